@@ -12,13 +12,12 @@ import pytest
 from hypothesis import Phase
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
+from tests.model.planted_bugs import PlantedBug
 from tests.model.store_machine import run_on_store
 
 from claudebench.core.log.stream import EventLog
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.origin import Origin
-from claudebench.core.store.script import ScriptText
-from claudebench.domains.cluster import quorum
 from claudebench.domains.cluster.quorum import StoreBallots
 from claudebench.errors import Conflict, NotFound
 from claudebench.server.app import CATALOGUE
@@ -29,11 +28,12 @@ if TYPE_CHECKING:
 WORKSPACE, DEADLINE_MS = "w", 10_000
 VOTERS = ["a", "b", "c", "d", "e"]
 DECISIONS = st.sampled_from(["x", "y"])
-FAULTY_SCRIPTS = {
-    "a repeated vote counts": ("if vote == '' and", "if"),
-    "half is a majority": ("math.floor(counts[2] / 2) + 1", "math.ceil(counts[2] / 2)"),
-    "ties stay open": ("if most + counts[2] - votes < majority", "if false"),
-    "late votes count": ("elseif state == 'open' and until_ms <= now_ms", "elseif false"),
+# The script of each bug, the text that it replaces, and the new text.
+BUGS = {
+    "a repeated vote counts": ("vote", "if vote == '' and", "if"),
+    "half is a majority": ("vote", "math.floor(counts[2] / 2) + 1", "math.ceil(counts[2] / 2)"),
+    "ties stay open": ("vote", "if most + counts[2] - votes < majority", "if false"),
+    "late votes count": ("vote", "elseif state == 'open' and until_ms <= now_ms", "elseif false"),
 }
 
 
@@ -140,14 +140,12 @@ def test_ballots_match_their_model(store_socket: str) -> None:
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("fault", FAULTY_SCRIPTS)
+@pytest.mark.parametrize("fault", BUGS)
 def test_the_ballot_machine_finds_a_planted_fault(
     store_socket: str, monkeypatch: pytest.MonkeyPatch, fault: str
 ) -> None:
     """The comparison with the model fails for each planted fault."""
-    old, new = FAULTY_SCRIPTS[fault]
-    assert old in quorum.VOTE.text
-    monkeypatch.setattr(quorum.VOTE, "plain", ScriptText(quorum.VOTE.text.replace(old, new), quorum.VOTE.latency))
+    PlantedBug(*BUGS[fault]).plant(monkeypatch)
     with pytest.raises(AssertionError):
         run_on_store(BallotMachine, store_socket, 500, phases=[Phase.generate])
 

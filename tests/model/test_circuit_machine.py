@@ -11,10 +11,10 @@ from hypothesis import Phase
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 from tests.model.circuit_model import CircuitModel, ModelCall
+from tests.model.planted_bugs import PlantedBug
 from tests.model.store_machine import run_machine
 
 from claudebench.core.resilience import circuit as circuit_module
-from claudebench.core.resilience import circuit_store
 from claudebench.core.resilience.circuit import Circuits
 from claudebench.core.resilience.circuit_store import Admission, CircuitStore
 from claudebench.core.resilience.policy import Breaker
@@ -22,7 +22,6 @@ from claudebench.core.resilience.strategy import CallResult, CircuitState, Permi
 from claudebench.core.store.connection import Connection, StoreAddress
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.origin import Origin
-from claudebench.core.store.script import ScriptText
 from claudebench.errors import Unavailable
 from claudebench.server.app import SCRIPTS
 
@@ -160,13 +159,14 @@ class OpenTimeIsIgnored(MemoryTarget):
 FAULTY = [LateReportsCount, ProbesHaveNoLimit, HungProbesKeepTheirPlace, OpenTimeIsIgnored]
 
 # For each fault the text that it replaces in scripts, and the new text.
-FAULTY_SCRIPTS = {
-    "late reports count": ("tonumber(generation) < c.since", "false"),
-    "probes have no limit": ("c.successes + running >= tonumber(probes)", "false"),
-    "hung probes keep their place": ("if until_ms <= time_ms then", "if false then"),
-    "open time is ignored": ("if c.state == 'open' then", "if false then"),
-    "the clock goes back": ("if set_back_ms > 0 then", "if false then"),
-    "a success does not reset failures": ("  c.failures = 0\n", ""),
+# The script of each bug ("" for all that have the text), the text that it replaces, and the new text.
+BUGS = {
+    "late reports count": ("", "tonumber(generation) < c.since", "false"),
+    "probes have no limit": ("", "c.successes + running >= tonumber(probes)", "false"),
+    "hung probes keep their place": ("", "if until_ms <= time_ms then", "if false then"),
+    "open time is ignored": ("", "if c.state == 'open' then", "if false then"),
+    "the clock goes back": ("", "if set_back_ms > 0 then", "if false then"),
+    "a success does not reset failures": ("", "  c.failures = 0\n", ""),
 }
 
 
@@ -274,16 +274,12 @@ def test_the_state_machine_finds_a_planted_fault(faulty: type[MemoryTarget]) -> 
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("fault", FAULTY_SCRIPTS)
+@pytest.mark.parametrize("fault", BUGS)
 def test_the_state_machine_finds_a_planted_fault_in_a_script(
     store_socket: str, monkeypatch: pytest.MonkeyPatch, fault: str
 ) -> None:
     """The comparison with the model fails for each planted fault in a script."""
-    old, new = FAULTY_SCRIPTS[fault]
-    scripts = [each for each in circuit_store.SCRIPTS if old in each.text]
-    assert scripts, f"{old} is in no script"
-    for script in scripts:
-        monkeypatch.setattr(script, "plain", ScriptText(script.text.replace(old, new), script.latency))
+    PlantedBug(*BUGS[fault]).plant(monkeypatch)
     with pytest.raises(AssertionError):
         run_both(store_socket, 500, phases=[Phase.generate])
 

@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from hypothesis.errors import Flaky
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule, run_state_machine_as_test
 from tests.model.cursors_model import CursorsModel
+from tests.model.planted_bugs import PlantedBug
 from tests.scripts import invariants
 
 from claudebench.core.log.cursors import Cursor, Cursors, PartitionLease
@@ -21,7 +22,6 @@ from claudebench.core.log.stream import EventLog
 from claudebench.core.store.connection import Connection, StoreAddress
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.origin import Origin
-from claudebench.core.store.script import ScriptText
 from claudebench.errors import Conflict, NotFound, Stale
 from claudebench.server.app import CATALOGUE, SCRIPTS
 
@@ -39,7 +39,7 @@ _numbers = itertools.count(1)
 
 # The script of each bug, the text that it replaces, and the new text.
 BUGS = {
-    "a fence is kept": ("cursor_take", "cursor[3] = cursor[3] + 1", "cursor[3] = cursor[3]"),
+    "a fence is kept": ("cursor_take", "= cursor[3] + 1", "= cursor[3]"),
     "a held partition is taken": ("cursor_take", "tonumber(kept[4]) <= now_ms", "tonumber(kept[4]) <= now_ms + 500"),
     "more than its share": ("cursor_take", "if #mine >= share then break end", "if #mine > share then break end"),
     "the dead share": ("cursor_take", "'-inf', now_ms)", "'-inf', 0)"),
@@ -265,16 +265,6 @@ def run(socket: str, examples: int, length: int, **more: Any) -> None:
             runner.run(opened.close())
 
 
-@pytest.fixture
-def planted_bug(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> str:
-    """A bug in one of the scripts."""
-    name, old, new = BUGS[request.param]
-    (script,) = [each for each in SCRIPTS if each.domain == "log" and each.name == name]
-    assert old in script.text, f"{old} is in no script"
-    monkeypatch.setattr(script, "plain", ScriptText(script.text.replace(old, new), script.latency))
-    return str(request.param)
-
-
 def test_cursors_match_their_model(store_socket: str) -> None:
     """Cursors return and store what their model does, after any sequence of steps."""
     run(store_socket, 15, 60, phases=[Phase.generate])
@@ -287,8 +277,9 @@ def test_cursors_match_their_model_for_long(store_socket: str) -> None:
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("planted_bug", BUGS, indirect=True)
-def test_a_planted_bug_is_found(store_socket: str, planted_bug: str) -> None:
+@pytest.mark.parametrize("bug", BUGS)
+def test_a_planted_bug_is_found(store_socket: str, monkeypatch: pytest.MonkeyPatch, bug: str) -> None:
     """The state machine finds each planted bug."""
+    PlantedBug(*BUGS[bug]).plant(monkeypatch)
     with pytest.raises((AssertionError, Flaky)):  # when a bug shows depends on the ids that the store assigns
         run(store_socket, 500, 120, phases=[Phase.generate])

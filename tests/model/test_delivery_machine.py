@@ -8,9 +8,7 @@ import pytest
 from hypothesis import Phase
 from hypothesis.errors import Flaky
 from tests.model.delivery_machine import EFFECT, run
-
-from claudebench.core.store.script import ScriptText
-from claudebench.server.app import SCRIPTS
+from tests.model.planted_bugs import PlantedBug
 
 ROUND = 200
 
@@ -46,17 +44,6 @@ BUGS = {
 }
 
 
-@pytest.fixture
-def planted_bug(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> str:
-    """A bug in every script that has the replaced text."""
-    name, old, new = BUGS[request.param]
-    affected = [each for each in (*SCRIPTS, EFFECT) if name in {"", each.name} and old in each.text]
-    assert affected, f"{old} is in no script"
-    for script in affected:
-        monkeypatch.setattr(script, "plain", ScriptText(script.text.replace(old, new), script.latency))
-    return str(request.param)
-
-
 def test_delivery_matches_its_model(store_socket: str) -> None:
     """Delivery matches its model and keeps its guarantees, after any sequence of steps."""
     run(store_socket, 15, 60, phases=[Phase.generate])
@@ -70,8 +57,9 @@ def test_delivery_matches_its_model_for_long(store_socket: str) -> None:
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("planted_bug", BUGS, indirect=True)
-def test_a_planted_bug_is_found(store_socket: str, planted_bug: str) -> None:
+@pytest.mark.parametrize("bug", BUGS)
+def test_a_planted_bug_is_found(store_socket: str, monkeypatch: pytest.MonkeyPatch, bug: str) -> None:
     """The state machine finds each planted bug."""
+    PlantedBug(*BUGS[bug]).plant(monkeypatch, EFFECT)
     with pytest.raises((AssertionError, Flaky)):  # when a bug shows depends on the ids that the store assigns
         run(store_socket, 500, 100, phases=[Phase.generate])

@@ -7,14 +7,13 @@ import os
 import pytest
 from hypothesis import Phase
 from tests.model.ledger_machine import EXPECTED_ERRORS, run
+from tests.model.planted_bugs import PlantedBug
 
-from claudebench.core.store.script import LuaScript, ScriptText
 from claudebench.errors import ClaudeBenchError
-from claudebench.server.app import SCRIPTS
 
 # The script of each bug ("" for all that have the text), the text that it replaces, and the new text.
 BUGS = {
-    "epoch not raised on return": ("", "'pending', '', t.epoch + 1, true", "'pending', '', t.epoch, true"),
+    "epoch not raised on return": ("", "t.epoch = 'pending', '', t.epoch + 1", "t.epoch = 'pending', '', t.epoch"),
     "denied not honoured": ("claim", "local low, high = 0, redis.call('ZCARD', denied)", "local low, high = 0, 0"),
     "freed by a failure": ("", "if status == 'completed' then", "if is == 'completed' or is == 'failed' then"),
     "lease not removed on complete": ("complete", "if t.lease_ms > 0 or t.options.limit_ms then", "if false then"),
@@ -25,23 +24,6 @@ BUGS = {
     "key not honoured": ("", "local is_over = until_ms and until_ms <= now_ms", "local is_over = true"),
     "least urgent first": ("claim", "other.rank < head.rank", "other.rank > head.rank"),
 }
-
-
-@pytest.fixture
-def planted_bug(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> str:
-    """A bug in every script that has the replaced text."""
-    name, old, new = BUGS[request.param]
-    affected = [each for each in SCRIPTS if name in {"", each.name} and any(old in text.text for text in each.texts)]
-    assert affected, f"{old} is in no script"
-    for script in affected:
-        _plant(monkeypatch, script, old, new)
-    return str(request.param)
-
-
-def _plant(monkeypatch: pytest.MonkeyPatch, script: LuaScript, old: str, new: str) -> None:
-    monkeypatch.setattr(script, "plain", ScriptText(script.plain.text.replace(old, new), script.latency))
-    if script.keyed:
-        monkeypatch.setattr(script, "keyed", ScriptText(script.keyed.text.replace(old, new), script.latency))
 
 
 def test_the_ledger_matches_its_model(store_socket: str) -> None:
@@ -56,9 +38,10 @@ def test_the_ledger_matches_its_model_for_long(store_socket: str) -> None:
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("planted_bug", BUGS, indirect=True)
-def test_a_planted_bug_is_found(store_socket: str, planted_bug: str) -> None:
+@pytest.mark.parametrize("bug", BUGS)
+def test_a_planted_bug_is_found(store_socket: str, monkeypatch: pytest.MonkeyPatch, bug: str) -> None:
     """The state machine finds each planted bug."""
+    PlantedBug(*BUGS[bug]).plant(monkeypatch)
     with pytest.raises(AssertionError):
         run(store_socket, 300, 80, phases=[Phase.generate])
 
