@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 import pytest
 from tests.integration.stream_clients import open_subscribed
-from tests.integration.test_websocket import heard_until_closed
+from tests.integration.transports.test_websocket import heard_until_closed
 
 from claudebench.testing import eventually, serve
 

@@ -9,8 +9,8 @@ import subprocess
 from typing import TYPE_CHECKING
 
 import pytest
-from tests.integration.test_tasks import REDIS, redis
-from tests.integration.test_upgrade import is_outdated
+from tests.integration.store.test_upgrade import is_outdated
+from tests.integration.tasks.test_tasks import REDIS, redis
 from tests.scripts.server_load import ServerLoad
 
 from claudebench.core.store.schema_version import SCHEMA_VERSION

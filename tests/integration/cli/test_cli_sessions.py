@@ -1,0 +1,102 @@
+"""`claudebench task next`, `finish` and `note` belong to the agent whose shell runs them, or to the person."""
+
+from __future__ import annotations
+
+import getpass
+import os
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
+
+import pytest
+from tests.integration.agent_sessions import AgentSession
+from tests.integration.cli.test_cli import run
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator
+    from pathlib import Path
+
+    from tests.integration.command_line import CommandResult
+
+    from claudebench.testing import AsyncClient, Server
+
+
+@dataclass
+class TaskShell:
+    """Runs `claudebench task` in one workspace."""
+
+    folder: Path
+    url: str
+    workspace: str
+
+    async def task(self, *words: str, **variables: str) -> CommandResult:
+        """Run a command in a process of its own."""
+        server = {"CLAUDEBENCH_URL": self.url, "CLAUDEBENCH_WORKSPACE": self.workspace}
+        return await run(self.folder, "task", *words, environment=server | variables)
+
+
+@pytest.fixture
+async def asking(server: Server) -> AsyncIterator[AsyncClient]:
+    """A client of a server that has no session of another test, since all of them have this process."""
+    async with server.client(workspace="shop") as client:
+        yield client
+
+
+@pytest.fixture
+def shell(server: Server, tmp_path: Path) -> TaskShell:
+    """A shell in the workspace of `asking`."""
+    return TaskShell(tmp_path, server.url, "shop")
+
+
+async def test_a_person_takes_and_finishes_a_task(shell: TaskShell, asking: AsyncClient) -> None:
+    """In a terminal, the task belongs to the user, and every hint names the next command."""
+    await asking.call("task.create", text="Fix the login")
+
+    taken = await shell.task("next")
+    noted = await shell.task("note", "the cause is the cache")
+    finished = await shell.task("finish", "done", "fixed")
+
+    task = await asking.call("task.get", id="t-1")
+    assert [each.code for each in (taken, noted, finished)] == [0, 0, 0], (taken, noted, finished)
+    assert ("t-1  Fix the login" in taken.out, "claudebench task finish" in taken.err) == (True, True)
+    assert (task["status"], task["assignedTo"]) == ("completed", f"{getpass.getuser()}-1")
+
+
+async def test_a_person_takes_tasks_of_the_present_repository(shell: TaskShell, server: Server) -> None:
+    """A person who works in several repositories gets the tasks of the one in which the command is typed."""
+    for workspace in ("shop", "api"):
+        async with server.client(workspace=workspace) as client:
+            await client.call("task.create", text=f"Fix the {workspace}")
+
+    taken = [(await replace(shell, workspace=each).task("next")).out for each in ("shop", "api", "shop")]
+
+    assert taken == ["t-1  Fix the shop\n", "t-1  Fix the api\n", "t-1  Fix the shop\n"]
+
+
+async def test_the_shell_of_an_agent_takes_tasks_for_its_session(shell: TaskShell, asking: AsyncClient) -> None:
+    """The server finds the session by the id that Claude Code gives its shell, or by the process of the agent."""
+    named = await AgentSession(asking).join()
+    running = await AgentSession(asking, pid=os.getpid()).join()
+    for text in ("a", "b"):
+        await asking.call("task.create", text=text)
+
+    await shell.task("next")
+    await shell.task("next", CLAUDE_CODE_SESSION_ID=named.session_id)
+
+    tasks = (await asking.call("task.list", order="asc"))["tasks"]
+    assert [each["assignedTo"] for each in tasks] == [running.name, named.name]
+
+
+async def test_a_comment_names_its_author(shell: TaskShell, asking: AsyncClient) -> None:
+    """`task comment` is signed by the user, or by the agent whose shell runs it; a comment makes nobody a worker."""
+    await asking.call("task.create", text="a")
+
+    await shell.task("comment", "t-1", "from a person")
+    instances = (await asking.call("instance.list"))["instances"]
+    session = await AgentSession(asking, pid=os.getpid()).join()
+    await shell.task("comment", "t-1", "from an agent")
+    shown = await shell.task("get", "t-1")
+
+    comments = (await asking.call("task.get", id="t-1"))["comments"]
+    assert [each["by"] for each in comments] == [getpass.getuser(), session.name]
+    assert instances == []
+    assert f"\n{session.name}, {comments[1]['at']}:\nfrom an agent\n" in shown.out
