@@ -166,6 +166,16 @@ async def test_batches_use_limited_memory(batches: WorkspaceBatches) -> None:
     await count("HINCRBY", meta, "batchBytes", -63 * 1_048_576)
 
 
+async def test_a_batch_without_stored_items_can_end(batches: WorkspaceBatches) -> None:
+    """A batch without a method has no bytes of items to release; it is completed or cancelled all the same."""
+    await batches.add(2, "b", method="")
+    await batches.add(2, "c", method="", total=3)
+    await batches.store.cancel(batches.ledger.origin(), "c", "agent")
+
+    found = await batches.store.list(batches.ledger.workspace)
+    assert {each.id: each.state for each in found} == {"b": "completed", "c": "cancelled"}
+
+
 async def test_batches_are_deleted_a_day_after_their_end(batches: WorkspaceBatches) -> None:
     """A new batch deletes two of those that have ended, but none that is running."""
     for name in "abc":

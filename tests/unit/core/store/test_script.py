@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import re
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -194,3 +195,13 @@ def test_every_lua_file_is_loaded_by_the_app() -> None:
 
     assert {script.title for script in SCRIPTS} == titles
     assert len({script.sha for script in SCRIPTS}) == len(SCRIPTS)
+
+
+def test_no_script_makes_a_negative_zero() -> None:
+    """A script negates with `0 - x`: `-x` can be -0, which Redis 7.0 passes to a command as "-0", not an integer."""
+    string_or_comment = re.compile(r"""'(?:\\.|[^'\\])*'|"(?:\\.|[^"\\])*"|--.*""")
+    negation = re.compile(r"(?:[-+*/%^=<>({\[,]|\.\.|\b(?:and|or|return))\s*-\s*[a-z_(#].*")  # not of a constant
+
+    found = {script.title: negation.findall(string_or_comment.sub("''", script.text)) for script in SCRIPTS}
+
+    assert not {title: lines for title, lines in found.items() if lines}

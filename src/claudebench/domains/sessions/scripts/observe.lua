@@ -11,7 +11,7 @@ if redis.call('EXISTS', k_session(instance)) == 0 then return 0 end
 for at = 8, #ARGV do
   local ending = ARGV[at] .. '}'
   for _, entry in ipairs(redis.call('LRANGE', k_memory(instance), 0, -1)) do
-    if string.sub(entry, -#ending) == ending then redis.call('LREM', k_memory(instance), 1, entry) end
+    if string.sub(entry, 0 - #ending) == ending then redis.call('LREM', k_memory(instance), 1, entry) end
   end
   add_to_memory(instance, '{"at":' .. string.format('%d', now_ms) .. ',' .. ending)
 end
