@@ -9,6 +9,7 @@ import re
 from functools import lru_cache
 from typing import Literal, get_args
 
+from claudebench.known_agents import KNOWN_AGENTS
 from claudebench.shell.model import UNKNOWN, UNKNOWN_NONEMPTY
 
 PathClass = Literal[
@@ -98,11 +99,7 @@ _BROWSER = re.compile(
     r"|AppData/(Local|Roaming)/(Google/Chrome|Chromium|Mozilla/Firefox|Microsoft/Edge|BraveSoftware|Vivaldi)[^/]*)(/.*)?$"
 )
 _AGENT_SETTINGS = re.compile(
-    r"(^|/)\.claude/(settings[^/]*\.json|s\w*\*[^/]*|hooks(/.*)?|\*(\.json)?)$|(^|/)\.(claude|codex|gemini|opencode)/?$|(^|/)\.claude\.json$"
-    r"|(^|/)\.codex/(config\.toml|hooks\.json|hooks(/.*)?|\*(\.toml)?)$|(^|/)\.gemini/(settings\.json|hooks(/.*)?|\*(\.json)?)$"
-    r"|(^|/)(\.opencode|\.config/opencode)/((opencode|config)\.jsonc?|plugins?(/.*)?|\*)$|(^|/)opencode\.jsonc?$"
-    r"|^/etc/(claude-code|codex|gemini-cli|opencode)(/.*)?$"
-    r"|^/Library/Application Support/(ClaudeCode|GeminiCli)(/.*)?$",
+    "|".join(rf"{each.settings_pattern}|(^|/){re.escape(each.project_folder)}/?$" for each in KNOWN_AGENTS.values())
 )
 _GIT_HOOKS = re.compile(
     r"(^|/)(\.git/(hooks(/.*)?|config(\.worktree)?|info/attributes)|\.husky(/.*)?|\.gitconfig|\.config/git(/.*)?)$"

@@ -9,6 +9,8 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING
 
+from claudebench.known_agents import KNOWN_AGENTS
+
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
@@ -28,7 +30,8 @@ DATA_PROGRAMS = words_of(
     "PlistBuddy cat bat head tail less more nl tac tee uniq cut tr comm join paste column fold",
     "cp mv rm ln mkdir rmdir touch chmod chown chgrp install truncate shred unlink rimraf",
     "ps pgrep pkill kill killall pidof lsof fuser ss netstat ping dig host nslookup getent id dmesg journalctl adb",
-    "git gh glab hub jira linear bd claude codex gemini opencode aider llm ollama goose amp",
+    "git gh glab hub jira linear bd aider llm ollama goose amp",
+    *(agent.program for agent in KNOWN_AGENTS.values()),
     "curl wget http https xh aria2c grpcurl websocat apt-cache dpkg dpkg-query rpm",
     "psql pgcli mysql mariadb mycli sqlite3 sqlite litecli sqlcmd duckdb clickhouse-client mongosh mongo redis-cli",
     "bq cockroach cqlsh snow snowsql trino presto usql sqlplus spark-sql beeline hive turso wrangler",

@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING
 
+from claudebench.known_agents import KNOWN_AGENTS
 from claudebench.shell.command_builder import CommandBuilder, ExpandedWord, Stdin
 from claudebench.shell.commands import add_command
 from claudebench.shell.model import UNKNOWN, UNKNOWN_NONEMPTY, Redirect, has_unknown
@@ -23,12 +24,12 @@ if TYPE_CHECKING:
 HOME = "\ue07e"  # the home directory at the start of a path; outside a shell, `~` is an ordinary file name
 TextValue = str | None  # UNKNOWN replaces unknown parts; None if all of it is unknown
 
-
+_AGENT_FOLDERS = "|".join(re.escape(agent.project_folder.removeprefix(".")) for agent in KNOWN_AGENTS.values())
 # Code that matches nothing here is assumed to change only files of the workspace.
 _SENSITIVE_PLACE = re.compile(
     r"/(etc|usr|home|root|Users|var|opt|s?bin|lib|boot|dev|srv|mnt|Library)\b|^'/+$|[\"'`](~|\.\.)"
     r"|(walk|dir|glob|Path|Sync)\(\s*[\"'`]/+[\"'`*]|chdir|homedir|expanduser|HOME|home\(|claudebench"
-    r"|(?<![\w)\]])\.(claude|codex|gemini|opencode|git|husky|ssh|aws|gnupg|kube|config|local|netrc|npmrc|pypirc"
+    rf"|(?<![\w)\]])\.({_AGENT_FOLDERS}|git|husky|ssh|aws|gnupg|kube|config|local|netrc|npmrc|pypirc"
     r"|\w*profile|\w*shrc|github)\b"
 )
 

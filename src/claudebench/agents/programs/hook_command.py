@@ -16,7 +16,7 @@ if __name__ == "__main__":  # -I and -S leave only the standard library
 
 from claudebench.agents.programs.light_http import DEFAULT_URL, EVENT_BYTES_MAX, post, session_headers, workspace_header
 from claudebench.agents.programs.light_json import decode
-from claudebench.agents.programs.reading_tools import READING_TOOLS
+from claudebench.known_agents import KNOWN_AGENTS
 
 TIMEOUT_S = 10.0
 STDIN_BYTES_MAX = 64 * EVENT_BYTES_MAX
@@ -71,7 +71,7 @@ def _decide_alone(agent: str, event: bytes, problem: str) -> int:
     try:
         fields = json.loads(event)
         is_harmless = fields["hook_event_name"] not in ("BeforeTool", "PreToolUse")
-        is_harmless = is_harmless or fields.get("tool_name") in READING_TOOLS[agent]
+        is_harmless = is_harmless or fields.get("tool_name") in KNOWN_AGENTS[agent].reading_tools
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
         is_harmless = False
     if is_harmless:

@@ -27,7 +27,7 @@ from claudebench.agents.programs.light_http import (
     workspace_header,
 )
 from claudebench.agents.programs.light_json import decode, encode
-from claudebench.agents.programs.reading_tools import READING_TOOLS
+from claudebench.known_agents import KNOWN_AGENTS
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -208,7 +208,7 @@ def _decide_alone(agent: str, event: bytes) -> str:
 
 
 def _decide_by_name(agent: str, event: Json, reason: str) -> str:
-    if event.get("tool_name") in READING_TOOLS.get(agent, ()):
+    if agent in KNOWN_AGENTS and event.get("tool_name") in KNOWN_AGENTS[agent].reading_tools:
         return "{}"
     denial = {"hookEventName": "PreToolUse", "permissionDecision": "deny", "permissionDecisionReason": reason}
     return encode({"hookSpecificOutput": denial}).decode()

@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from claudebench.agents.claude_code_settings import MANAGED_SETTINGS
-from claudebench.agents.programs.reading_tools import READING_TOOLS
 from claudebench.agents.setup.json_settings import (
     add_entry,
     add_hooks,
@@ -24,13 +23,14 @@ from claudebench.agents.setup.json_settings import (
 )
 from claudebench.agents.setup.json_text import update
 from claudebench.agents.setup.settings_files import SettingsFile
+from claudebench.known_agents import KNOWN_AGENTS
 
 if TYPE_CHECKING:
     from claudebench.agents.setup.json_settings import HookGroups, Json
     from claudebench.agents.setup.server_link import ServerLink
 
 AGENT = "claude-code"
-READING = "|".join(READING_TOOLS[AGENT])
+READING = "|".join(KNOWN_AGENTS[AGENT].reading_tools)
 OTHER_TOOLS = f"^(?!({READING})$)"
 TIMEOUT_S = 5
 CALL_WAIT_S = 25

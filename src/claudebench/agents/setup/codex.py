@@ -16,13 +16,14 @@ from claudebench.agents.setup.json_settings import NAME, add_hooks, read_object,
 from claudebench.agents.setup.json_text import update
 from claudebench.agents.setup.settings_files import SettingsFile
 from claudebench.agents.setup.toml_text import add_table, remove_table
+from claudebench.known_agents import KNOWN_AGENTS
 
 if TYPE_CHECKING:
     from claudebench.agents.setup.json_settings import HookGroups, Json
     from claudebench.agents.setup.server_link import ServerLink
 
 AGENT = "codex"
-FOLDER = ".codex"
+FOLDER = KNOWN_AGENTS[AGENT].user_folder
 CONFIG = "config.toml"
 TABLE = f"mcp_servers.{NAME}"
 PASSED_VARIABLES = ["CLAUDEBENCH_TASK", "TRACEPARENT"]  # Codex passes only a few others, such as PATH

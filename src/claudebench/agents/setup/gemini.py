@@ -13,6 +13,7 @@ from claudebench.agents.programs.light_http import APPROVAL_WAIT_S
 from claudebench.agents.setup.json_settings import add_entry, add_hooks, read_object, remove_entry, remove_hooks
 from claudebench.agents.setup.json_text import update
 from claudebench.agents.setup.settings_files import SettingsFile
+from claudebench.known_agents import KNOWN_AGENTS
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
     from claudebench.agents.setup.server_link import ServerLink
 
 AGENT = "gemini"
-FOLDER = ".gemini"
+FOLDER = KNOWN_AGENTS[AGENT].user_folder
 TIMEOUT_MS = 30_000  # Gemini runs the call when this time is over, so the hook must decide first
 DECIDING_EVENT = "BeforeTool"
 EVENTS = ("SessionStart", "BeforeAgent", "BeforeTool", "AfterTool", "AfterAgent", "SessionEnd")

@@ -9,14 +9,13 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from claudebench.agents.programs.reading_tools import READING_TOOLS
 from claudebench.agents.setup.settings_files import SettingsFile
+from claudebench.known_agents import KNOWN_AGENTS
 
 if TYPE_CHECKING:
     from claudebench.agents.setup.server_link import ServerLink
 
 AGENT = "opencode"
-FOLDER = ".config/opencode"
 PLUGIN = Path(__file__).parents[1] / "programs" / "opencode_plugin.js"
 FILE = "plugins/claudebench.js"
 MARK = "`claudebench init` installs this file"
@@ -24,12 +23,12 @@ MARK = "`claudebench init` installs this file"
 
 def user_files(home: Path, link: ServerLink) -> list[SettingsFile]:
     folder = os.environ.get("XDG_CONFIG_HOME")
-    path = (Path(folder) / "opencode" if folder else home / FOLDER) / FILE
+    path = (Path(folder) / "opencode" if folder else home / KNOWN_AGENTS[AGENT].user_folder) / FILE
     return [SettingsFile(path, partial(add, link=link), remove)]
 
 
 def project_files(repository: Path, link: ServerLink) -> list[SettingsFile]:
-    return [SettingsFile(repository / ".opencode" / FILE, partial(add, link=link), remove)]
+    return [SettingsFile(repository / KNOWN_AGENTS[AGENT].project_folder / FILE, partial(add, link=link), remove)]
 
 
 def add(_text: str, link: ServerLink) -> str:
@@ -39,7 +38,7 @@ def add(_text: str, link: ServerLink) -> str:
         "TOKEN_FILE": str(link.token_file or ""),
         "IS_REQUIRED": link.is_required,
         "MCP_COMMAND": link.mcp_command(AGENT),
-        "READING_TOOLS": READING_TOOLS[AGENT],
+        "READING_TOOLS": KNOWN_AGENTS[AGENT].reading_tools,
     }
     text = PLUGIN.read_text(encoding="utf-8")
     for name, value in constants.items():

@@ -17,9 +17,9 @@ from claudebench.core.store.workspaces import Workspaces
 from claudebench.domains.sessions import model
 from claudebench.domains.sessions.directory import SessionDirectory
 from claudebench.domains.sessions.store import SILENT_CALL_MS, SILENT_MS, SessionStore
+from claudebench.known_agents import KNOWN_AGENTS
 
 DENIED_WORKSPACES_MAX = 10
-AGENTS = frozenset({"claude-code", "codex", "gemini", "opencode"})
 _NUMBERS = re.compile(r"(\d+)")
 
 
@@ -130,7 +130,7 @@ def describe_session(workspace: str, now_ms: int, row: list[Any]) -> model.Sessi
         instance_id=name,
         agent=details.agent,
         state=shown,
-        guarded=bool(state) or not (process or details.agent in AGENTS),
+        guarded=bool(state) or not (process or details.agent in KNOWN_AGENTS),
         activity=shown if ended_ms else activity.decode() or shown,
         active_ms=_age_ms(now_ms, ended_ms or since_ms or now_ms),
         directory=details.directory,

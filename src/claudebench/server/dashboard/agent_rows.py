@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from msgspec import UNSET
 
-from claudebench.domains.sessions.handlers import AGENTS
+from claudebench.known_agents import KNOWN_AGENTS
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from claudebench.domains.sessions.model import SessionInfo
     from claudebench.server.dashboard.page import PageRequest
 
-PROGRAMS = {"claude-code": "Claude Code", "codex": "Codex", "gemini": "Gemini", "opencode": "OpenCode", "": "Worker"}
+PROGRAMS = {name: agent.title for name, agent in KNOWN_AGENTS.items()} | {"": "Worker"}
 LIMIT = 500
 VERBS = (
     "running a subagent:",
@@ -57,7 +57,9 @@ class AgentRow:
     def is_person(self) -> bool:
         """Whether a person at a terminal has this session: it has another name than an agent, and sends no hooks."""
         session = self.session
-        return bool(session.agent) and session.agent not in AGENTS and session.guarded and session.seen_ms is UNSET
+        return (
+            bool(session.agent) and session.agent not in KNOWN_AGENTS and session.guarded and session.seen_ms is UNSET
+        )
 
     @property
     def is_silent(self) -> bool:

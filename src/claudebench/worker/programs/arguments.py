@@ -8,6 +8,7 @@ from pathlib import Path, PurePath
 from typing import TYPE_CHECKING, Any
 
 from claudebench.errors import SettingsError
+from claudebench.known_agents import KNOWN_AGENTS
 from claudebench.worker.job import FailTask
 
 if TYPE_CHECKING:
@@ -15,7 +16,7 @@ if TYPE_CHECKING:
 
 _FIELD = re.compile(r"\{(id|text|description)\}")
 _SHELLS = frozenset({"sh", "bash", "dash", "zsh", "ksh", "fish"})
-_HAVE_SLASH_COMMANDS = frozenset({"claude", "gemini", "opencode"})
+_HAVE_SLASH_COMMANDS = frozenset(agent.program for agent in KNOWN_AGENTS.values() if agent.has_slash_commands)
 _OPTION_WITH_VALUE = re.compile(r"[-+]\w*[oO]|--rcfile|--init-file")
 
 

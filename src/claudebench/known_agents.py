@@ -1,0 +1,84 @@
+"""The coding agents that ClaudeBench supports. `CONTRIBUTING.md` describes how to add one.
+
+This module imports nothing, because the hook program loads it for each event.
+"""
+
+
+class KnownAgent:
+    """The facts about an agent that are needed outside its package in `agents/`.
+
+    Args:
+        name: its id on the wire and in `--agent`. With `_` for `-`, it is the name of its package.
+        title: its name for people.
+        program: the name of its executable.
+        user_folder: the folder of its settings in the user's home.
+        project_folder: the folder of its settings in a repository.
+        settings_pattern: a regular expression for the paths that can switch its hooks off. The guard protects them.
+        reading_tools: its tools that only read. They can run while no server checks them.
+        has_slash_commands: whether it reads a prompt that begins with `/` as a command.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        *,
+        title: str,
+        program: str,
+        user_folder: str,
+        project_folder: str,
+        settings_pattern: str,
+        reading_tools: tuple[str, ...],
+        has_slash_commands: bool,
+    ) -> None:
+        self.name, self.title, self.program = name, title, program
+        self.package = f"claudebench.agents.{name.replace('-', '_')}"
+        self.user_folder, self.project_folder, self.settings_pattern = user_folder, project_folder, settings_pattern
+        self.reading_tools, self.has_slash_commands = reading_tools, has_slash_commands
+
+
+_TABLE = (
+    KnownAgent(
+        "claude-code",
+        title="Claude Code",
+        program="claude",
+        user_folder=".claude",
+        project_folder=".claude",
+        settings_pattern=r"(^|/)\.claude/(settings[^/]*\.json|s\w*\*[^/]*|hooks(/.*)?|\*(\.json)?)$"
+        r"|(^|/)\.claude\.json$|^(/etc/claude-code|/Library/Application Support/ClaudeCode)(/.*)?$",
+        reading_tools=("Read", "Grep", "Glob", "ToolSearch"),
+        has_slash_commands=True,
+    ),
+    KnownAgent(
+        "codex",
+        title="Codex",
+        program="codex",
+        user_folder=".codex",
+        project_folder=".codex",
+        settings_pattern=r"(^|/)\.codex/(config\.toml|hooks\.json|hooks(/.*)?|\*(\.toml)?)$|^/etc/codex(/.*)?$",
+        reading_tools=("read_file", "list_dir", "grep_files", "view_image"),
+        has_slash_commands=False,
+    ),
+    KnownAgent(
+        "gemini",
+        title="Gemini",
+        program="gemini",
+        user_folder=".gemini",
+        project_folder=".gemini",
+        settings_pattern=r"(^|/)\.gemini/(settings\.json|hooks(/.*)?|\*(\.json)?)$"
+        r"|^(/etc/gemini-cli|/Library/Application Support/GeminiCli)(/.*)?$",
+        reading_tools=("read_file", "read_many_files", "list_directory", "glob", "grep_search", "search_file_content"),
+        has_slash_commands=True,
+    ),
+    KnownAgent(
+        "opencode",
+        title="OpenCode",
+        program="opencode",
+        user_folder=".config/opencode",
+        project_folder=".opencode",
+        settings_pattern=r"(^|/)(\.opencode|\.config/opencode)/((opencode|config)\.jsonc?|plugins?(/.*)?|\*)$"
+        r"|(^|/)opencode\.jsonc?$|^/etc/opencode(/.*)?$",
+        reading_tools=("read", "grep", "glob", "list", "lsp", "skill", "todoread"),
+        has_slash_commands=True,
+    ),
+)
+KNOWN_AGENTS = {agent.name: agent for agent in _TABLE}
