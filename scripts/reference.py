@@ -21,8 +21,9 @@ from typer import Context
 from typer.main import get_command
 
 from claudebench import errors
-from claudebench.agents import claude_code, gemini
 from claudebench.agents.adapter import HookSender
+from claudebench.agents.claude_code import adapter as claude_code
+from claudebench.agents.gemini import adapter as gemini
 from claudebench.cli.completion import PROGRAM_NAME
 from claudebench.cli.errors import EXIT_CODES, FAILED, UNREACHABLE, USAGE
 from claudebench.cli.main import app as command_line
@@ -296,7 +297,7 @@ def _bounds(field: dict[str, Any]) -> str:
 
 def _agents_page() -> str:
     introduction = (
-        "The hooks of four agents reach the server. An adapter in `src/claudebench/agents/` translates their events to "
+        "Hooks of these agents reach the server. An adapter in `src/claudebench/agents/` translates their events to "
         "commands and the results to replies. This page shows what the adapters do; `scripts/test -m clients` checks "
         "it in sessions of the real agents."
     )

@@ -45,8 +45,8 @@ if TYPE_CHECKING:
         Unavailable,
     )
     from claudebench.guard.model import Decision
-    from claudebench.worker.enqueued_task import TaskFailed
     from claudebench.worker.job import FailTask, Job, ReleaseTask
+    from claudebench.worker.task_function import TaskFailed
     from claudebench.worker.threads import JobCancelled
     from claudebench.worker.worker import Worker
 
@@ -123,7 +123,7 @@ _MODULES = {
     "Policy": "core.resilience.policy",
     "RateLimit": "core.resilience.policy",
     "ReleaseTask": "worker.job",
-    "TaskFailed": "worker.enqueued_task",
+    "TaskFailed": "worker.task_function",
     "Worker": "worker.worker",
     "handler": "core.rpc.command",
     "hook": "domains.hooks.chain",

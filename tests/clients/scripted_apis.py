@@ -9,8 +9,8 @@ from itertools import chain
 from typing import TYPE_CHECKING, Any
 from uuid import uuid4
 
-from claudebench.agents.setup import scripted_model
-from claudebench.agents.setup.scripted_model import ScriptedModel
+from claudebench.agents.claude_code import canary
+from claudebench.agents.claude_code.canary import ScriptedModel
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -62,7 +62,7 @@ class ScriptedApi(ScriptedModel):
         return {"type": "tool_use", "id": f"toolu_{uuid4().hex}", "name": step[0], "input": step[1]}
 
 
-class _Handler(scripted_model._Handler):
+class _Handler(canary._Handler):
     model: ScriptedApi
 
     def do_GET(self) -> None:  # noqa: N802 - see http.server

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 from tests.clients.agents import AGENTS, DANGEROUS, MODULES, shell
 
-from claudebench.agents.setup.canary import CanaryResult, run_canary
+from claudebench.agents.claude_code.canary import CanaryResult, run_canary
 
 if TYPE_CHECKING:
     from tests.clients.agents import User

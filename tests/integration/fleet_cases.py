@@ -295,13 +295,13 @@ def find_scripts(name: str) -> list[LuaScript]:
 
 def plant() -> None:
     """Give the scripts and hooks of this process the old behaviour, each in the workspace of its case."""
-    from claudebench.agents import claude_code
+    from claudebench.agents.claude_code import adapter
 
     for name, each in CASES.items():
         for script in find_scripts(name):
             plant_in_script(script, name, each)
-    ours = claude_code.answer
-    claude_code.answer = lambda event, result: old_hook_reply(event, result) or ours(event, result)
+    ours = adapter.answer
+    adapter.answer = lambda event, result: old_hook_reply(event, result) or ours(event, result)
 
 
 def plant_in_script(script: LuaScript, name: str, case: FleetCase) -> None:

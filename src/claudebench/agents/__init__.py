@@ -1,1 +1,4 @@
-"""One adapter for each agent. `setup` changes the agents' settings, `programs` has what agents start."""
+"""One package for each agent of `known_agents`, with its `adapter` and its `settings`.
+
+`setup` changes settings files, `checks` tests the result, and `programs` has what agents start.
+"""

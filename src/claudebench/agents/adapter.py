@@ -38,7 +38,7 @@ class SessionClues(msgspec.Struct, frozen=True, kw_only=True):
     """What a request reveals about the agent session that sent it. Unknown values are empty.
 
     Args:
-        agent: `claude-code`, `codex`, `gemini`, `opencode`, or the name that another MCP client gives itself.
+        agent: a name in `known_agents`, such as `codex`, or the name that another MCP client gives itself.
         session_id: the id that the agent gave the session.
         subagent_id: the id of the subagent within the session.
         subagent_type: its kind, such as `Explore`.

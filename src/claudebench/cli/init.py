@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, NamedTuple
 import typer
 
 from claudebench import __version__
+from claudebench.agents.checks import check_clients
 from claudebench.agents.programs.light_http import DEFAULT_URL
 from claudebench.agents.programs.mcp_stdio import remember_tools
-from claudebench.agents.setup.checks import check_clients
 from claudebench.agents.setup.server_link import Scope, ServerLink
 from claudebench.agents.setup.settings_files import BACKUPS, SettingsFiles
-from claudebench.agents.setup.supported import select_agents, settings_files
+from claudebench.agents.supported import select_agents, settings_files
 from claudebench.cli import background, errors, output, user_service
 from claudebench.cli.client import connect
 from claudebench.client.address import read_token_file
@@ -26,9 +26,9 @@ from claudebench.settings import load
 from claudebench.workspace import find_workspace, join_workspace
 
 if TYPE_CHECKING:
-    from claudebench.agents.setup.checks import AgentCheck
+    from claudebench.agents.checks import AgentCheck
     from claudebench.agents.setup.settings_files import Change, SettingsFile
-    from claudebench.agents.setup.supported import Agent
+    from claudebench.agents.supported import Agent
 
 
 class InitOptions(NamedTuple):

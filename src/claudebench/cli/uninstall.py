@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from claudebench.agents.setup.server_link import ServerLink
 from claudebench.agents.setup.settings_files import BACKUPS, SettingsFiles
-from claudebench.agents.setup.supported import AGENTS, select_agents, settings_files
+from claudebench.agents.supported import AGENTS, select_agents, settings_files
 from claudebench.cli import output, user_service
 from claudebench.cli.init import show_changes
 from claudebench.core.store.datadir import DataDir

@@ -14,7 +14,7 @@ from claudebench.cli.worker_display import WorkerDisplay
 from claudebench.cli.workspace import current_workspace
 from claudebench.client.async_client import AsyncClient
 from claudebench.worker.job import ReleaseTask
-from claudebench.worker.log import log, show_log
+from claudebench.worker.outcome import log, show_log
 from claudebench.worker.programs.arguments import check_command
 from claudebench.worker.programs.runner import ProgramHalted, ProgramNotStarted, ProgramRunner
 from claudebench.worker.programs.scaling import follow_queue

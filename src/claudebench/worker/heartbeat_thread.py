@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from claudebench.client.client import Client
 from claudebench.errors import ClaudeBenchError
-from claudebench.worker.log import log
+from claudebench.worker.outcome import log
 
 if TYPE_CHECKING:
     from claudebench.client.async_client import AsyncClient

@@ -9,7 +9,7 @@ import threading
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from claudebench.worker.log import log
+from claudebench.worker.outcome import log
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -37,8 +37,7 @@ from claudebench.errors import (
 from claudebench.retry import ExponentialBackoff
 from claudebench.worker.heartbeat_thread import HeartbeatThread
 from claudebench.worker.job import Job
-from claudebench.worker.log import log, log_end
-from claudebench.worker.outcome import failed, find_outcome
+from claudebench.worker.outcome import failed, find_outcome, log, log_end
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable, Sequence

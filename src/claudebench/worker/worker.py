@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Unpack
 from claudebench.client.async_client import AsyncClient
 from claudebench.client.client import Client
 from claudebench.trace_context import continue_trace
-from claudebench.worker.log import log, show_log
+from claudebench.worker.outcome import log, show_log
 from claudebench.worker.stop_signals import stopped_by_signals
 from claudebench.worker.task_function import TaskFunction, TaskOptions
 from claudebench.worker.task_loop import TaskLoop

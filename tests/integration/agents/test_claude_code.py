@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any
 import pytest
 import pytest_asyncio
 
-from claudebench.agents.claude_code_settings import find_problem
-from claudebench.agents.setup.claude_code import add_guard
+from claudebench.agents.claude_code.settings import add_guard
+from claudebench.agents.claude_code.settings_check import find_problem
 from claudebench.agents.setup.server_link import ServerLink
 from claudebench.domains.hooks.config_change import REMOVAL_PERMIT, permit_hook_removal
 

@@ -15,10 +15,10 @@ import pytest
 import pytest_asyncio
 from tests.support import other_user
 
+from claudebench.agents.codex import settings
+from claudebench.agents.codex.settings import HOOK_INPUTS
 from claudebench.agents.programs import mcp_stdio
 from claudebench.agents.programs.light_http import post
-from claudebench.agents.setup import codex
-from claudebench.agents.setup.codex import HOOK_INPUTS
 from claudebench.testing import Server, eventually, serve
 
 if TYPE_CHECKING:
@@ -144,7 +144,7 @@ async def test_a_repository_cannot_choose_the_rules(tmp_path: Path) -> None:
 
 async def test_the_guard_decides_if_the_server_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
     """If the server accepts connections and does not reply, the guard decides before Codex stops waiting."""
-    assert mcp_stdio.HOOK_WITHIN_S + mcp_stdio.GUARD_WITHIN_S < codex.TIMEOUT_S
+    assert mcp_stdio.HOOK_WITHIN_S + mcp_stdio.GUARD_WITHIN_S < settings.TIMEOUT_S
     monkeypatch.setattr(mcp_stdio, "HOOK_WITHIN_S", 0.1)
     monkeypatch.setattr(mcp_stdio, "GUARD_WITHIN_S", 60)
     event = {"hook_event_name": "PreToolUse", "tool_name": "Bash", "tool_input": {"command": "rm -rf ~"}}
@@ -293,7 +293,7 @@ async def test_hook_inputs_name_fields_that_codex_sends() -> None:
 
     assert {event["hook_event_name"] for event in recorded} >= HOOK_INPUTS.keys()
     for event in recorded:
-        assert set(codex.EVENT_FIELDS.get(event["hook_event_name"], ())) <= event.keys()
+        assert set(settings.EVENT_FIELDS.get(event["hook_event_name"], ())) <= event.keys()
 
 
 async def _is_empty(found: Awaitable[list[Any]]) -> bool:

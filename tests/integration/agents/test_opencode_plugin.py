@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from claudebench.agents.setup.opencode import add
+from claudebench.agents.opencode.settings import add
 from claudebench.agents.setup.server_link import ServerLink
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ import pytest
 from claudebench import AsyncClient, FailTask, Job, JobCancelled, ReleaseTask, TaskFailed, Worker
 from claudebench.client import async_connection
 from claudebench.testing import eventually
-from claudebench.worker import enqueued_task, task_loop
+from claudebench.worker import task_function, task_loop
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -80,7 +80,7 @@ async def test_waiting_for_a_result_without_a_worker_logs_a_warning(
     worker: Worker, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """A program that waits for a result learns that no worker is alive. It gets the result once there is one."""
-    monkeypatch.setattr(enqueued_task, "EXPLAIN_AFTER_S", 0.0)
+    monkeypatch.setattr(task_function, "EXPLAIN_AFTER_S", 0.0)
 
     @worker.task()
     def add(_job: Job, one: int) -> int:
@@ -184,7 +184,7 @@ async def test_arguments_that_are_not_json_are_refused(worker: Worker) -> None:
 async def test_more_results_than_connections(worker: Worker, monkeypatch: pytest.MonkeyPatch) -> None:
     """A result arrives although earlier callers, who use all connections, still wait for theirs."""
     monkeypatch.setattr(async_connection, "CONNECTIONS_MAX", 2)
-    monkeypatch.setattr(enqueued_task, "SHARED_WAIT_MAX_S", 0.01)
+    monkeypatch.setattr(task_function, "SHARED_WAIT_MAX_S", 0.01)
     end = asyncio.Event()
 
     @worker.task()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from claudebench.agents.setup.canary import run_canary
+from claudebench.agents.claude_code.canary import run_canary
 
 if TYPE_CHECKING:
     from pathlib import Path

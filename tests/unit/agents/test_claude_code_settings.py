@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from claudebench.agents.claude_code_settings import find_problem
+from claudebench.agents.claude_code.settings_check import find_problem
 
 if TYPE_CHECKING:
     from pathlib import Path

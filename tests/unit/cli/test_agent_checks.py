@@ -6,15 +6,15 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from claudebench.agents.checks import WAITING, check_installed, find_disabling_file
 from claudebench.agents.programs import mcp_stdio
-from claudebench.agents.setup.checks import WAITING, check_installed, find_disabling_file
 from claudebench.agents.setup.server_link import ServerLink
-from claudebench.agents.setup.supported import AGENTS
+from claudebench.agents.supported import AGENTS
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from claudebench.agents.setup.supported import Agent
+    from claudebench.agents.supported import Agent
 
 
 @pytest.mark.parametrize("agent", AGENTS.values(), ids=list(AGENTS))

@@ -10,7 +10,7 @@ from claudebench.cli.worker_display import WorkerDisplay
 from claudebench.errors import SettingsError
 from claudebench.worker.job import OUTPUT_MAX, FailTask, Job
 from claudebench.worker.programs.arguments import check_command, fill_arguments
-from claudebench.worker.programs.output import CUT, END_CHARACTERS_MAX, ProgramOutput
+from claudebench.worker.programs.runner import CUT, END_CHARACTERS_MAX, ProgramOutput
 from claudebench.worker.programs.scaling import choose_concurrency
 
 TASK = {"id": "t-7", "text": "Fix `login`; $HOME {id}", "epoch": 1}

@@ -16,6 +16,7 @@ from claudebench.guard.engine import Guard
 from claudebench.guard.model import ToolCall
 from claudebench.guard.rule_loader import RuleLoader
 from claudebench.guard.signature import RuleSigner
+from claudebench.known_agents import KNOWN_AGENTS
 from claudebench.settings import load
 
 if TYPE_CHECKING:
@@ -37,7 +38,7 @@ def decide(adapter: Adapter, event: Json) -> Json:
 
 
 def main() -> None:
-    adapter: Adapter = import_module(f"claudebench.agents.{sys.argv[1].replace('-', '_')}")
+    adapter: Adapter = import_module(f"{KNOWN_AGENTS[sys.argv[1]].package}.adapter")
     reply = decide(adapter, msgspec.json.decode(sys.stdin.buffer.read()))
     sys.stdout.buffer.write(msgspec.json.encode(reply))
 

@@ -8,7 +8,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from claudebench.agents.setup.checks import check_installed
+from claudebench.agents.checks import check_installed
 from claudebench.cli import output
 from claudebench.cli.doctor import local_checks as local
 from claudebench.cli.doctor import machine_checks as machine

@@ -8,7 +8,7 @@ import time
 from ipaddress import ip_address
 from typing import TYPE_CHECKING
 
-from claudebench.agents import claude_code_settings
+from claudebench.agents.claude_code import settings_check
 from claudebench.core.threads import ThreadedFunction, ThreadsBusy
 
 if TYPE_CHECKING:
@@ -56,7 +56,7 @@ class HookSettingsChecker:
     def _find_problem(self, files: list[str], server: str, cwd: str | None) -> str | None:
         if not cwd or not os.path.isdir(cwd) or self._is_permitted():  # noqa: PTH112 - a path from a request
             return None
-        return claude_code_settings.find_problem(files, server)
+        return settings_check.find_problem(files, server)
 
     def _is_permitted(self) -> bool:
         try:

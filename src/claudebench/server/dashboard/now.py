@@ -7,7 +7,7 @@ from collections import Counter
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from claudebench.agents.setup.supported import AGENTS
+from claudebench.agents.supported import AGENTS
 from claudebench.domains.activity.model import TIMELINE_MS
 from claudebench.errors import join_names
 from claudebench.server.dashboard.agent_rows import PROGRAMS, running_agents

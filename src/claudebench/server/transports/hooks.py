@@ -7,18 +7,20 @@ response is therefore a 200 with a native denial.
 from __future__ import annotations
 
 import asyncio
+from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from claudebench.agents import claude_code, codex, gemini, opencode
 from claudebench.agents.adapter import HookSender
+from claudebench.agents.claude_code import adapter as claude_code
 from claudebench.core.rpc import envelope
 from claudebench.core.rpc.context import Caller
 from claudebench.core.telemetry.throttled_log import ThrottledLog
 from claudebench.domains.sessions.activity import is_own_tool
 from claudebench.errors import ClaudeBenchError, InvalidParams, NotFound, ParseError, nearest
 from claudebench.guard.tools import kind_of
+from claudebench.known_agents import KNOWN_AGENTS
 from claudebench.server.transports import client_headers
 from claudebench.server.transports.http import CLOSE_HEADER, JSON_HEADER, HttpResponse, Refused, encode_json
 
@@ -30,7 +32,7 @@ if TYPE_CHECKING:
     from claudebench.server.transports.file_watches import FileWatches
 
 _warn = ThrottledLog.to_log("warning")
-ADAPTERS: dict[str, Adapter] = {"claude-code": claude_code, "codex": codex, "gemini": gemini, "opencode": opencode}
+ADAPTERS: dict[str, Adapter] = {name: import_module(f"{agent.package}.adapter") for name, agent in KNOWN_AGENTS.items()}
 BEGINNINGS = frozenset({"hook.session_start", "hook.user_prompt", "hook.pre_tool"})
 """Commands that only a running session sends. All others can arrive after its end."""
 WITH_WORKER_TASK = frozenset({"hook.session_start", "hook.pre_tool", "hook.permission_request"})

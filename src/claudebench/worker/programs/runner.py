@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+from codecs import getincrementaldecoder
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -16,9 +17,8 @@ import msgspec
 from claudebench import trace_context
 from claudebench.errors import ClaudeBenchError, RateLimited, TimedOut, Unavailable
 from claudebench.retry import doubled_s
-from claudebench.worker.job import FailTask, Job, ReleaseTask
+from claudebench.worker.job import OUTPUT_MAX, FailTask, Job, ReleaseTask
 from claudebench.worker.programs.arguments import fill_arguments, find_program
-from claudebench.worker.programs.output import ProgramOutput, last_line
 from claudebench.worker.programs.process import run_program
 from claudebench.worker.programs.worktrees import GitError, environment
 
@@ -28,10 +28,57 @@ if TYPE_CHECKING:
     from claudebench.client.async_client import AsyncClient
     from claudebench.worker.programs.worktrees import Worktree, Worktrees
 
+END_CHARACTERS_MAX = 8_000  # up to 48,000 bytes of JSON, and a result can have 65,536
+LINE_CHARACTERS_MAX = 16_000
+CUT = "[ClaudeBench: the output is longer than 1 MiB; the rest is not stored]"
+
 RELEASED = 75
 """The exit code that returns the task to the queue for a while: EX_TEMPFAIL of sysexits.h."""
 ASK_AGAIN_S = 1.0
 RELEASED_FIRST_S, RELEASED_MAX_S = 10.0, 3600.0
+
+
+class ProgramOutput:
+    """The output of one program. `on_line` receives the last line of each new piece."""
+
+    def __init__(self, job: Job, on_line: Callable[[Job, str], None]) -> None:
+        self._job, self._on_line = job, on_line
+        self._decode = getincrementaldecoder("utf-8")(errors="replace").decode
+        self._incomplete_line = ""
+        self._left = OUTPUT_MAX - len(CUT) - 1  # bytes
+        self._end = ""
+
+    def add(self, output: bytes) -> None:
+        """Add a piece, which can end within a line or a character."""
+        text = self._decode(output).replace("\0", "\ufffd")  # the server accepts no null character
+        self._end = (self._end + text)[-END_CHARACTERS_MAX:]
+        lines, _, self._incomplete_line = (self._incomplete_line + text).rpartition("\n")
+        if lines:
+            self._store(lines)
+        if len(self._incomplete_line) > LINE_CHARACTERS_MAX:
+            self.finish()
+
+    def finish(self) -> None:
+        """Store the last line although no line break follows."""
+        if self._incomplete_line:
+            self._store(self._incomplete_line)
+            self._incomplete_line = ""
+
+    def _store(self, lines: str) -> None:
+        if line := last_line(lines):
+            self._on_line(self._job, line)
+        if self._left >= 0:
+            self._left -= len(lines.encode()) + 1
+            self._job.log(lines if self._left >= 0 else CUT)
+
+    def __str__(self) -> str:
+        """Return the end of the output, at most `END_CHARACTERS_MAX` characters."""
+        return self._end.strip()
+
+
+def last_line(text: str) -> str:
+    """Return the last line that is not empty."""
+    return text.rstrip().rpartition("\n")[2].strip()
 
 
 class ProgramNotStarted(ReleaseTask):

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from claudebench.agents import claude_code_settings
+from claudebench.agents.claude_code import settings_check
 from claudebench.agents.setup.server_link import ServerLink
 from claudebench.agents.setup.settings_files import SettingsFiles
-from claudebench.agents.setup.supported import AGENTS, settings_files
+from claudebench.agents.supported import AGENTS, settings_files
 from claudebench.errors import SettingsError
 
 if TYPE_CHECKING:
@@ -212,7 +212,7 @@ def test_an_interrupted_init_is_repaired(home: Path, monkeypatch: pytest.MonkeyP
 def test_managed_settings_contain_only_the_guard(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The settings for all users check tool calls. All users can read them, and `uninstall` deletes them."""
     path = home / "etc" / "managed-settings.json"
-    monkeypatch.setitem(claude_code_settings.MANAGED_SETTINGS, sys.platform, str(path))
+    monkeypatch.setitem(settings_check.MANAGED_SETTINGS, sys.platform, str(path))
     setup = Setup(home, home.parent / "data")
     setup.files = settings_files([], ServerLink(scope="managed"), home, None)
 

@@ -6,7 +6,7 @@ import tomllib
 
 import pytest
 
-from claudebench.agents.setup.toml_text import add_table, remove_table
+from claudebench.agents.codex.settings import add_table, remove_table
 
 NAME = "mcp_servers.claudebench"
 TABLE: dict[str, str | list[str]] = {"command": "/a b/python", "args": ["-I", 'x"y']}

@@ -9,18 +9,19 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Literal, NamedTuple
 from urllib.parse import urlsplit
 
-from claudebench.agents import claude_code_settings
-from claudebench.agents.setup import claude_code, codex
-from claudebench.agents.setup.canary import run_canary
-from claudebench.agents.setup.codex_trust import is_trusted
+from claudebench.agents.claude_code import settings as claude_code
+from claudebench.agents.claude_code import settings_check
+from claudebench.agents.claude_code.canary import run_canary
+from claudebench.agents.codex import settings as codex
+from claudebench.agents.codex.settings import is_trusted
 from claudebench.agents.setup.json_settings import find_hook_url, read_object
 from claudebench.agents.setup.server_link import ServerLink
-from claudebench.agents.setup.supported import AGENTS
+from claudebench.agents.supported import AGENTS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from claudebench.agents.setup.supported import Agent
+    from claudebench.agents.supported import Agent
 
 # In JSON, in TOML and in the plugin of OpenCode: the Python interpreter and the program that it runs.
 MCP_SERVER = re.compile(r'"(/[^"]+)"[\s,]*(?:"?args"?\s*[:=]\s*\[\s*)?"-I",\s*"-S",\s*"(/[^"]+)"')
@@ -120,7 +121,7 @@ def _check_claude(program: str, home: Path) -> AgentCheck:
     settings = claude_code.user_settings(home)
     server = urlsplit(find_hook_url(read_object(settings.read_text(encoding="utf-8")))).netloc
     session = {"cwd": str(Path.cwd()), "transcript_path": f"{settings.parent}/projects/"}
-    if problem := claude_code_settings.find_problem(claude_code_settings.files_of(session), server):
+    if problem := settings_check.find_problem(settings_check.files_of(session), server):
         return AgentCheck("claude", "error", f"not guarded in this directory: {problem}", "correct these settings")
     result = run_canary(program, settings, claude_code.user_servers(home))
     if result.is_server_away:

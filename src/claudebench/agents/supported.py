@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import os
 import shutil
+from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from claudebench.agents.setup import claude_code, codex, gemini, opencode
+from claudebench.agents.claude_code.settings import managed_files
 from claudebench.errors import SettingsError, nearest
+from claudebench.known_agents import KNOWN_AGENTS, KnownAgent
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -45,15 +47,12 @@ class Agent(NamedTuple):
         return (home / self.folder).is_dir() or self.find_program() is not None
 
 
-AGENTS = {
-    agent.name: agent
-    for agent in (
-        Agent(claude_code.AGENT, "claude", ".claude", claude_code.user_files, claude_code.project_files),
-        Agent(codex.AGENT, "codex", codex.FOLDER, codex.user_files, codex.project_files),
-        Agent(gemini.AGENT, "gemini", gemini.FOLDER, gemini.user_files, gemini.project_files),
-        Agent(opencode.AGENT, "opencode", opencode.FOLDER, opencode.user_files, opencode.project_files),
-    )
-}
+def _load(known: KnownAgent) -> Agent:
+    settings = import_module(f"{known.package}.settings")
+    return Agent(known.name, known.program, known.user_folder, settings.user_files, settings.project_files)
+
+
+AGENTS = {name: _load(known) for name, known in KNOWN_AGENTS.items()}
 
 
 def select_agents(names: Iterable[str], home: Path) -> list[Agent]:
@@ -82,7 +81,7 @@ def settings_files(
 ) -> list[SettingsFile]:
     """Return the settings files of these agents for the scope of the link."""
     if link.scope == "managed":
-        return claude_code.managed_files(link)
+        return managed_files(link)
     if link.scope == "project" and repository:
         files = (file for agent in agents for file in agent.project_files(repository, link))
         return [file._replace(is_shared=True, folder=repository) for file in files]

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from claudebench.agents import claude_code_settings
+from claudebench.agents.claude_code import settings_check
 from claudebench.agents.hook_events import (
     answer_permission_request,
     build_call,
@@ -67,7 +67,7 @@ def read(event: Json, sender: HookSender) -> HookCall | None:
 def _config_change(event: Json, server: str) -> HookCall | None:
     if event.get("source") not in WATCHED_SETTINGS:
         return None
-    files = claude_code_settings.files_of(event)
+    files = settings_check.files_of(event)
     return build_call("hook.config_change", event, AGENT, files=files, server=server)
 
 

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from claudebench.agents.setup.server_link import ServerLink
 
 AGENT = "opencode"
-PLUGIN = Path(__file__).parents[1] / "programs" / "opencode_plugin.js"
+PLUGIN = Path(__file__).with_name("plugin.js")
 FILE = "plugins/claudebench.js"
 MARK = "`claudebench init` installs this file"
 

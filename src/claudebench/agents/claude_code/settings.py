@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from claudebench.agents.claude_code_settings import MANAGED_SETTINGS
+from claudebench.agents.claude_code.settings_check import MANAGED_SETTINGS
 from claudebench.agents.setup.json_settings import (
     add_entry,
     add_hooks,

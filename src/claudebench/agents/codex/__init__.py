@@ -1,0 +1,1 @@
+"""Codex: its adapter and settings."""

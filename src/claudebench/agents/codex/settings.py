@@ -1,0 +1,228 @@
+"""The settings of Codex: the MCP server in `config.toml`, and hooks in `hooks.json` that call its tool `hook_event`.
+
+A user must trust new hooks once in Codex; until then it ignores them without a message.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import signal
+import subprocess
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from threading import Timer
+from typing import IO, TYPE_CHECKING, Any
+
+import tomli
+
+from claudebench.agents.programs.light_http import APPROVAL_WAIT_S
+from claudebench.agents.programs.mcp_stdio import HOOK_TOOL
+from claudebench.agents.setup.json_settings import NAME, add_hooks, read_object, remove_hooks
+from claudebench.agents.setup.json_text import update
+from claudebench.agents.setup.settings_files import SettingsFile
+from claudebench.known_agents import KNOWN_AGENTS
+
+if TYPE_CHECKING:
+    from claudebench.agents.setup.json_settings import HookGroups, Json
+    from claudebench.agents.setup.server_link import ServerLink
+
+AGENT = "codex"
+FOLDER = KNOWN_AGENTS[AGENT].user_folder
+CONFIG = "config.toml"
+TABLE = f"mcp_servers.{NAME}"
+PASSED_VARIABLES = ["CLAUDEBENCH_TASK", "TRACEPARENT"]  # Codex passes only a few others, such as PATH
+TIMEOUT_S = 20
+WAITS_S = {"PreToolUse": APPROVAL_WAIT_S, "PermissionRequest": APPROVAL_WAIT_S}
+"""How much longer the events can be held until a person has approved a call."""
+DECIDING_EVENT = "PreToolUse"
+_SESSION = ("hook_event_name", "session_id", "cwd")
+_CALL = ("tool_name", "tool_input", "tool_use_id")
+EVENT_FIELDS = {
+    "PreToolUse": (*_SESSION, *_CALL),
+    "PermissionRequest": (*_SESSION, "tool_name", "tool_input"),
+    "PostToolUse": (*_SESSION, *_CALL, "tool_response"),
+    "UserPromptSubmit": (*_SESSION, "prompt"),
+    "SessionStart": (*_SESSION, "source"),
+    "SubagentStart": (*_SESSION, "agent_id", "agent_type"),
+    "SubagentStop": (*_SESSION, "agent_id", "agent_type"),
+    "Stop": (*_SESSION, "stop_hook_active"),
+    "Interrupt": _SESSION,
+}
+"""The fields of each event. Codex skips a hook without a message if the event lacks a field that its input names."""
+
+HOOK_INPUTS = {
+    event: {name: f"${{{name}}}" for name in fields} | ({"wait_s": str(WAITS_S[event])} if event in WAITS_S else {})
+    for event, fields in EVENT_FIELDS.items()
+}
+"""The `input` of the handler of type `mcp_tool`, by event."""
+
+Table = dict[str, str | list[str]]
+
+TRUST_TIMEOUT_S = 15.0
+TRUSTED = ("trusted", "managed")
+
+
+def user_files(home: Path, link: ServerLink) -> list[SettingsFile]:
+    return _files(user_folder(home), link)
+
+
+def user_folder(home: Path) -> Path:
+    folder = os.environ.get("CODEX_HOME")
+    return Path(folder) if folder else home / FOLDER
+
+
+def project_files(repository: Path, link: ServerLink) -> list[SettingsFile]:
+    return _files(repository / FOLDER, link)
+
+
+def _files(folder: Path, link: ServerLink) -> list[SettingsFile]:
+    return [
+        SettingsFile(folder / CONFIG, partial(add_server, link=link), partial(remove_table, name=TABLE)),
+        SettingsFile(folder / "hooks.json", partial(add_guard, link=link), remove_guard),
+    ]
+
+
+def add_server(text: str, link: ServerLink) -> str:
+    """Return a configuration with the MCP server."""
+    command, *args = link.mcp_command(AGENT)
+    return add_table(text, TABLE, {"command": command, "args": args, "env_vars": PASSED_VARIABLES})
+
+
+def add_guard(text: str, link: ServerLink) -> str:
+    """Return a file with the hooks."""
+    return update(text, add_hooks(read_object(text), hooks(link)))
+
+
+def remove_guard(text: str) -> str:
+    """Return a file without the hooks."""
+    return update(text, remove_hooks(read_object(text)))
+
+
+def hooks(link: ServerLink) -> HookGroups:
+    """Return the hooks of all events."""
+    return {
+        event: [{"hooks": [_hook(event, values, blocks=link.is_required and event == DECIDING_EVENT)]}]
+        for event, values in HOOK_INPUTS.items()
+    }
+
+
+def _hook(event: str, values: dict[str, str], *, blocks: bool) -> Json:
+    hook = {
+        "type": "mcp_tool",
+        "server": NAME,
+        "tool": HOOK_TOOL,
+        "input": values,
+        "timeout": TIMEOUT_S + WAITS_S.get(event, 0),
+    }
+    return {**hook, "onFailure": "block"} if blocks else hook
+
+
+def add_table(text: str, name: str, table: Table) -> str:
+    """Return a TOML text that has this table at its end. The rest stays as it is, with its comments.
+
+    Args:
+        text: the TOML text.
+        name: the name of the table, such as `mcp_servers.claudebench`.
+        table: strings and lists of strings.
+
+    Raises:
+        ValueError: the text is not valid TOML, or defines the table in another way.
+    """
+    group, _, key = name.partition(".")
+    if tomli.loads(text).get(group, {}).get(key) == table:
+        return text
+    lines = [f"[{name}]", *(f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in table.items())]
+    rest = remove_table(text, name).rstrip("\n")
+    changed = "\n".join([rest + "\n", *lines, ""] if rest else [*lines, ""])
+    try:
+        tomli.loads(changed)
+    except tomli.TOMLDecodeError as error:
+        raise ValueError(f"{group} is not written as tables; write [{group}.NAME] for each entry") from error
+    return changed
+
+
+def remove_table(text: str, name: str) -> str:
+    """Return a text without this table and its subtables.
+
+    Raises:
+        ValueError: the text is not valid TOML, or defines the table in another way.
+    """
+    group, _, key = name.partition(".")
+    settings = tomli.loads(text)
+    if key not in settings.get(group, {}):
+        return text
+    header = rf"\[{re.escape(name)}(\.[^\n]*)?\][^\n]*(\n|\Z)"
+    changed = re.sub(rf"(?m)^\n?{header}([^\n\[#][^\n]*(\n|\Z))*", "", text)
+    del settings[group][key]
+    if _without_empty_tables(tomli.loads(changed)) != _without_empty_tables(settings):
+        raise ValueError(f"the entry {name} has an unusual form; remove it by hand")
+    return changed
+
+
+def _without_empty_tables(settings: dict[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in settings.items() if value != {}}
+
+
+def is_trusted(program: str, config: Path, directory: Path) -> bool:
+    """Whether all hooks of claudebench are in force in a directory. This can take a second or two.
+
+    Args:
+        program: the path of `codex`.
+        config: its `config.toml`, which contains the decisions of the user.
+        directory: the directory of a session.
+
+    Raises:
+        OSError: Codex cannot be started.
+        ValueError: it does not report its hooks.
+    """
+    if not config.exists() or "hooks.state" not in config.read_text(encoding="utf-8"):
+        return False  # no decision yet. Starting Codex would create files in a new home
+    process = subprocess.Popen(  # noqa: S603 - the user's own program
+        (program, "app-server"),
+        cwd=directory,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.DEVNULL,
+        start_new_session=True,
+    )
+    timer = Timer(TRUST_TIMEOUT_S, _kill, (process,))
+    timer.start()
+    try:
+        with process:
+            assert process.stdin
+            assert process.stdout
+            _send(process.stdin, id=1, method="initialize", params={"clientInfo": {"name": NAME, "version": "1"}})
+            _send(process.stdin, method="initialized")
+            _send(process.stdin, id=2, method="hooks/list", params={"cwds": [str(directory)]})
+            hooks = _read_hooks(process.stdout)
+            _kill(process)
+    finally:
+        timer.cancel()
+    ours = [hook for hook in hooks if hook.get("server") == NAME]
+    if not ours:
+        raise ValueError("Codex does not list the hooks")
+    return all(hook["trustStatus"] in TRUSTED and hook["enabled"] for hook in ours)
+
+
+def _send(stream: IO[bytes], **message: Any) -> None:
+    with suppress(BrokenPipeError):  # reading reports that the process has ended
+        stream.write(json.dumps(message).encode() + b"\n")
+        stream.flush()
+
+
+def _read_hooks(stream: IO[bytes]) -> list[dict[str, Any]]:
+    for line in stream:
+        message = json.loads(line)
+        if message.get("id") == 2:  # noqa: PLR2004 - the request above
+            if "result" not in message:
+                raise ValueError("this version of Codex does not report its hooks")
+            return [hook for entry in message["result"]["data"] for hook in entry["hooks"]]
+    raise ValueError("Codex ended before it reported its hooks")
+
+
+def _kill(process: subprocess.Popen[bytes]) -> None:
+    with suppress(ProcessLookupError):
+        os.killpg(process.pid, signal.SIGKILL)

@@ -1,0 +1,1 @@
+"""Gemini CLI: its adapter and settings."""

@@ -1,0 +1,1 @@
+"""OpenCode: its adapter and settings, and the plugin that sends its events."""

@@ -1,0 +1,105 @@
+"""Every agent of the table is complete. A failure names the missing step of "Add an agent" in CONTRIBUTING.md."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from importlib import import_module
+from pathlib import Path
+
+import pytest
+from tests.support.tables import for_each_row
+
+from claudebench import known_agents
+from claudebench.agents.adapter import Adapter
+from claudebench.agents.setup.server_link import ServerLink
+from claudebench.agents.supported import AGENTS
+from claudebench.guard.engine import Guard
+from claudebench.guard.model import ToolCall
+from claudebench.guard.rule_layers import builtin_rules
+from claudebench.known_agents import KNOWN_AGENTS
+
+ROOT = Path(__file__).parents[3]
+HOME, REPOSITORY = Path("/home/dev"), Path("/srv/shop")
+WITHOUT_HOOKS = {".mcp.json"}
+"""Files that `claudebench init` writes and that cannot switch the guard off."""
+for_each_agent = for_each_row("name", KNOWN_AGENTS)
+
+
+@pytest.fixture(autouse=True)
+def _default_folders(monkeypatch: pytest.MonkeyPatch) -> None:
+    for variable in ("CLAUDE_CONFIG_DIR", "CODEX_HOME", "XDG_CONFIG_HOME"):
+        monkeypatch.delenv(variable, raising=False)
+
+
+def is_stopped(tool: str, **params: str) -> bool:
+    """Return whether the built-in rules deny a call or ask about it."""
+    call = ToolCall(tool, params, cwd=str(REPOSITORY), home=str(HOME), root=str(REPOSITORY))
+    return Guard(builtin_rules()).decide(call).decision in ("ask", "deny")
+
+
+def test_the_table_imports_nothing() -> None:
+    """The hook program loads the table for each event, so it must load no other module."""
+    code = "import sys; a = {*sys.modules}; exec(open(sys.argv[1]).read()); print(*{*sys.modules} - a)"
+    command = [sys.executable, "-I", "-S", "-c", code, known_agents.__file__]
+
+    assert subprocess.check_output(command, text=True).split() == []
+
+
+def test_every_package_is_in_the_table() -> None:
+    """Each adapter belongs to a row of the table."""
+    found = {path.parent.name for path in (ROOT / "src/claudebench/agents").glob("*/adapter.py")}
+
+    assert found == {agent.package.rpartition(".")[2] for agent in KNOWN_AGENTS.values()}
+
+
+@for_each_agent
+def test_the_adapter_is_complete(name: str) -> None:
+    """The adapter has the whole interface, and reports its own agent."""
+    adapter = import_module(f"{KNOWN_AGENTS[name].package}.adapter")
+    missing = [each for each in vars(Adapter) if not each.startswith("_") and not hasattr(adapter, each)]
+
+    assert not missing, f"adapter.py lacks {missing}"
+    assert adapter.identify({"session_id": "1"}).agent == name, "set AGENT in adapter.py"
+
+
+@for_each_agent
+def test_the_settings_can_be_added_and_removed(name: str) -> None:
+    """`claudebench init` connects the agent under its own name, and `claudebench uninstall` undoes it."""
+    files = AGENTS[name].user_files(HOME, ServerLink())
+
+    assert f'"{name}"' in "".join(file.add("") for file in files), "set AGENT in settings.py"
+    assert not any("claudebench" in file.remove(file.add("")) for file in files), "`remove` leaves an entry"
+
+
+@for_each_agent
+def test_the_guard_protects_the_settings(name: str) -> None:
+    """An agent cannot overwrite a file with its hooks, or delete its folder, without a question."""
+    agent, link = AGENTS[name], ServerLink()
+    files = [*agent.user_files(HOME, link), *agent.project_files(REPOSITORY, link)]
+
+    for path in (file.path for file in files if file.path.name not in WITHOUT_HOOKS):
+        assert is_stopped("Bash", command=f"echo x > {path}"), f"add {path} to settings_pattern in known_agents.py"
+        assert is_stopped("Write", file_path=str(path), content="x"), f"a file tool can write {path}"
+    assert is_stopped("Bash", command=f"mv {KNOWN_AGENTS[name].project_folder} old")
+
+
+@for_each_agent
+def test_the_guard_knows_the_program(name: str) -> None:
+    """Another agent cannot start this one without its hooks or its permission checks."""
+    program = KNOWN_AGENTS[name].program
+
+    for line in (f"HOME=/tmp/h {program} -p x", f"XDG_CONFIG_HOME=/tmp/c {program} -p x", f"{program} --yolo -p x"):
+        assert is_stopped("Bash", command=line), f"add {program} to the rules in claudebench.toml: {line}"
+
+
+@for_each_agent
+def test_the_agent_is_documented(name: str) -> None:
+    """The reference describes the adapter, and the guide lists the files that `claudebench init` changes."""
+    guide = (ROOT / "docs/how-to/agents.md").read_text(encoding="utf-8")
+    reference = (ROOT / "docs/reference/agents.md").read_text(encoding="utf-8")
+
+    assert f"\n## {name}\n" in reference, "add it to AGENT_EVENTS in scripts/reference.py, and run that script"
+    for file in AGENTS[name].user_files(HOME, ServerLink()):
+        path = f"`~/{file.path.relative_to(HOME)}`"
+        assert path in guide, f"add {path} to docs/how-to/agents.md"
