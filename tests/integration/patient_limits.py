@@ -1,14 +1,17 @@
 """Lets servers wait a minute for each decision about a rate limit. `PYTEST_PLANTED` makes a server load this module.
 
-Otherwise, a server decides alone after a second. On a busy machine, the servers would then admit too many calls.
+A server that has no decision after a second decides alone, and the limit can then be exceeded. This happens on a busy
+machine. `test_each_server_applies_a_limit_alone_while_the_store_hangs` checks that exception with the real time.
 """
 
 from __future__ import annotations
 
-from importlib import import_module
+import pytest
+
+from claudebench.core.resilience import centralized, distributed, store_decision
 
 
 def plant() -> None:
     """Change the time in all strategies."""
-    for strategy in ("centralized", "distributed", "store_decision"):
-        import_module(f"claudebench.core.resilience.{strategy}").__dict__["DECIDED_WITHIN_S"] = 60.0
+    for strategy in (centralized, distributed, store_decision):
+        pytest.MonkeyPatch().setattr(strategy, "DECIDED_WITHIN_S", 60.0)

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from claudebench.core.resilience import circuit_copy
 from claudebench.core.resilience.circuit_store import CircuitStore
 from claudebench.core.resilience.local import LocalStrategy
 from claudebench.core.resilience.policy import Breaker
@@ -148,6 +149,13 @@ async def test_a_flapping_circuit_stays_open_for_longer(fleet: Fleet) -> None:
             await two.call(SUCCESS)
         for server in fleet.servers:
             await server.knows(CircuitState.CLOSED)
+
+
+async def test_a_change_is_published_to_every_server(fleet: Fleet, monkeypatch: pytest.MonkeyPatch) -> None:
+    """All servers learn that a circuit has opened, although they would load a missing change only after an hour."""
+    monkeypatch.setattr(circuit_copy, "PUBLISH_WITHIN_S", 3_600.0)
+    await fleet.open_circuit()
+    assert [(await server.refusal())[0] for server in fleet.servers] == ["c", "c"]
 
 
 async def test_lost_changes_are_loaded(fleet: Fleet) -> None:

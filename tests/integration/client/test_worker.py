@@ -47,6 +47,20 @@ async def running(worker: Worker) -> AsyncIterator[None]:
         worker.async_client.close()
 
 
+async def test_a_worker_is_declared_dead_after_five_seconds(worker: Worker) -> None:
+    """A worker registers with the five seconds after which the README promises its tasks to another one."""
+
+    @worker.task()
+    def nothing(_job: Job) -> None:
+        pass
+
+    async def find_deadlines() -> list[int]:
+        return [each["deadAfterMs"] for each in (await worker.async_client.call("instance.list"))["instances"]]
+
+    async with running(worker):
+        assert await eventually(find_deadlines) == [5_000]
+
+
 async def test_a_function_returns_its_result_to_the_caller(worker: Worker) -> None:
     """An async function and a plain one receive their arguments, and the caller receives their results."""
 

@@ -6,6 +6,7 @@ import asyncio
 import itertools
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
+from pathlib import Path
 from time import sleep
 from typing import TYPE_CHECKING
 
@@ -21,6 +22,7 @@ from claudebench.core.resilience.scope import ResilienceDependencies
 from claudebench.core.resilience.store_decision import DECIDED_WITHIN_S
 from claudebench.core.resilience.strategy import CallResult, Demand, Quota
 from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.engine import send_commands
 from claudebench.core.store.lease import RoleLeases
 from claudebench.core.store.origin import Origin
 from claudebench.core.store.pubsub import PubSub
@@ -107,6 +109,29 @@ async def test_limits_hold_while_a_server_is_busy(servers: list[ResilienceServer
     for call in calls:
         with pytest.raises(RateLimited):
             await call
+
+
+async def test_each_server_applies_a_limit_alone_while_the_store_hangs(
+    servers: list[ResilienceServer], store_socket: str
+) -> None:
+    """Under every strategy, a server without a decision of the store admits at most the whole limit."""
+    quota, workspaces = Quota("narrow", 3600, 5), [next(_workspaces) for _ in Pattern]
+    await eventually(lambda: {server.pattern(each) for server in servers for each in workspaces} == {Pattern.HYBRID})
+    for workspace, pattern in zip(workspaces, Pattern, strict=True):
+        if pattern is not Pattern.HYBRID:
+            assert (await servers[0].switch(workspace, pattern)).is_completed
+
+    async def count_admitted(server: ResilienceServer, workspace: str) -> int:
+        results = await asyncio.gather(*(server.call(workspace, quota) for _ in range(8)), return_exceptions=True)
+        assert all(each is None or isinstance(each, RateLimited) for each in results)
+        return results.count(None)
+
+    await send_commands(Path(store_socket), ("CLIENT", "PAUSE", "600000", "WRITE"), timeout_s=60)
+    try:
+        admitted = await asyncio.gather(*(count_admitted(server, each) for server in servers for each in workspaces))
+    finally:
+        await send_commands(Path(store_socket), ("CLIENT", "UNPAUSE"), timeout_s=60)
+    assert set(admitted) == {5}
 
 
 async def test_limits_hold_while_the_strategy_is_switched(servers: list[ResilienceServer]) -> None:

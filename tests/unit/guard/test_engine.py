@@ -6,6 +6,7 @@ import tomllib
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+import msgspec
 import pytest
 from tests.support.tables import for_each_row
 
@@ -215,6 +216,19 @@ def test_internal_errors_deny() -> None:
     assert guard.decide(bash("ls")).decision == "deny"
     assert guard.decide(ToolCall("Write", {"file_path": "x"})).decision == "deny"
     assert reported == ["broken", "broken"]
+
+
+@for_each_row("field", ToolCall.__struct_fields__)
+def test_the_cache_distinguishes_every_field_that_a_decision_reads(field: str) -> None:
+    """A call that differs in one field is decided again, unless the field only names the caller."""
+    guard = Guard(builtin_rules())
+    call = bash("cat large-file", cwd="/srv/shop/src", home="/home/dev", root="/srv/shop")
+    other = {"tool": "shell", "params": {"command": "cat large-file "}}.get(field, "/srv")
+    first = guard.decide(call)
+
+    is_cached = guard.decide(msgspec.structs.replace(call, **{field: other})) is first
+
+    assert is_cached == (field in {"agent", "session_id", "instance_id"})
 
 
 def test_decisions_are_cached(guard: Guard, monkeypatch: pytest.MonkeyPatch) -> None:
