@@ -26,7 +26,7 @@ import msgspec
 
 PRELOADED = (
     "claudebench.cli.main",
-    "claudebench.cli.serve",
+    "claudebench.server.run",
     "sqlalchemy.dialects.sqlite",
     "sqlalchemy.ext.asyncio",
     "asyncpg",
@@ -44,8 +44,8 @@ class ForkRequest(NamedTuple):
 
     def run(self) -> None:
         """Run the command line in this process, with the module path of the `claudebench` program."""
-        from claudebench.cli import streams
         from claudebench.cli.main import run
+        from claudebench.cli.output import streams
 
         signal.signal(signal.SIGINT, signal.default_int_handler)
         sys.stdin = sys.stdout = sys.stderr = None  # `run` opens them on the new files

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from claudebench.cli import output
-from claudebench.cli.lazy_groups import create_app
-from claudebench.cli.options import OWN_SERVER, Json, TokenFile, Url, example
+from claudebench.cli.parsing.groups import create_app
+from claudebench.cli.parsing.options import OWN_SERVER, Json, TokenFile, Url, example
 
 if TYPE_CHECKING:
     from claudebench.cli.client import Client

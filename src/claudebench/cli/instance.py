@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from claudebench.cli import output
-from claudebench.cli.lazy_groups import create_app
-from claudebench.cli.options import OWN_SERVER, Json, TokenFile, Url, Workspace, example
-from claudebench.cli.request_options import PAGE_SIZE, RequestCommand, add_commands
+from claudebench.cli.parsing.groups import create_app
+from claudebench.cli.parsing.options import OWN_SERVER, Json, TokenFile, Url, Workspace, example
+from claudebench.cli.parsing.request_options import PAGE_SIZE, RequestCommand, add_commands
 from claudebench.errors import NotFound, nearest
 
 if TYPE_CHECKING:

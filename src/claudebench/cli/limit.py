@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from claudebench.cli import output
-from claudebench.cli.lazy_groups import create_app
-from claudebench.cli.request_options import RequestCommand, add_commands
+from claudebench.cli.parsing.groups import create_app
+from claudebench.cli.parsing.request_options import RequestCommand, add_commands
 
 MODEL = "claudebench.domains.resilience.model"
 COLUMNS = ("command", "limit", "burst", "for", "source", "refused", "callers refused most")

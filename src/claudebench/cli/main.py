@@ -13,9 +13,11 @@ from typer.main import get_command
 
 from claudebench import __version__
 from claudebench.agents.programs.light_http import DEFAULT_URL
-from claudebench.cli import completion, errors, output, streams
-from claudebench.cli.lazy_groups import add_command_groups
-from claudebench.cli.options import (
+from claudebench.cli import output
+from claudebench.cli.output import errors, streams
+from claudebench.cli.parsing import completion
+from claudebench.cli.parsing.groups import add_command_groups
+from claudebench.cli.parsing.options import (
     OWN_SERVER,
     DatabaseUrl,
     DataDir,
@@ -70,10 +72,10 @@ def main(
 ) -> None:
     """Show what the agents do if there is no command."""
     if context.invoked_subcommand is None:
-        from claudebench.cli import screen
+        from claudebench.cli.screen import live
 
         clean_up_when_terminated()
-        screen.run(url, token_file, json=json)
+        live.run(url, token_file, json=json)
         return
     for name in ("url", "token_file", "json"):
         if (source := context.get_parameter_source(name)) and source.name == "COMMANDLINE":
@@ -152,8 +154,8 @@ def trace(
 
     Without ID, it lists the latest requests of all workspaces: running, slow and failed ones first.
     """
-    from claudebench.cli import trace as traces
     from claudebench.cli.client import connect
+    from claudebench.cli.commands import trace as traces
 
     traces.show(connect(url, workspace, token_file), about, has_workspace=workspace is not None, json=json)
 
@@ -165,7 +167,7 @@ def doctor(url: Url = OWN_SERVER, token_file: TokenFile = None, json: Json = Fal
     Checks settings, data, disk, port, server, store, clock and packages. Nothing is changed. Exits with 1 if a check
     fails.
     """
-    from claudebench.cli.doctor.run import print_checks
+    from claudebench.cli.setup.doctor.run import print_checks
 
     raise typer.Exit(print_checks(url, token_file, json=json))
 
@@ -183,7 +185,7 @@ def backup(
 
     It contains the store, the SQL record, the audit and the keys, so keep it secret. The server may be running.
     """
-    from claudebench.cli import backup as backups
+    from claudebench.cli.commands import backup as backups
     from claudebench.settings import load
 
     backups.take_backup(
@@ -212,7 +214,7 @@ def restore(
 
     The backup is verified before anything is changed.
     """
-    from claudebench.cli import backup as backups
+    from claudebench.cli.commands import backup as backups
     from claudebench.settings import load
 
     settings = load(data_dir=data_dir, redis_url=redis_url, database_url=database_url)
@@ -233,8 +235,8 @@ def halt(
 
     Every tool call is denied. Commands that already run continue. Tasks keep their owners, and nobody gets a new one.
     """
-    from claudebench.cli import halt as halts
     from claudebench.cli.client import connect
+    from claudebench.cli.commands import agent as halts
 
     halts.halt(connect(url, token_file=token_file), " ".join(reason or ()), workspace, json=json)
 
@@ -244,8 +246,8 @@ def resume(
     workspace: OneWorkspace = "", url: Url = OWN_SERVER, token_file: TokenFile = None, json: Json = False
 ) -> None:
     """Let the agents work again after `claudebench halt`."""
-    from claudebench.cli import halt as halts
     from claudebench.cli.client import connect
+    from claudebench.cli.commands import agent as halts
 
     halts.resume(connect(url, token_file=token_file), workspace, json=json)
 

@@ -9,8 +9,8 @@ from typing import Annotated
 
 import typer
 
-from claudebench.cli.lazy_groups import create_app
-from claudebench.cli.options import Json, example
+from claudebench.cli.parsing.groups import create_app
+from claudebench.cli.parsing.options import Json, example
 
 app = create_app()
 

@@ -8,7 +8,7 @@ from typing import Annotated
 
 import typer
 
-from claudebench.cli.options import (
+from claudebench.cli.parsing.options import (
     OWN_SERVER,
     DatabaseUrl,
     DataDir,
@@ -117,13 +117,13 @@ def up(
     if rules_file and not settings.rules_file.exists():  # the default file is optional
         raise SettingsError(f"--rules-file {settings.rules_file} does not exist; create it, or correct the path")
     if detach:
-        from claudebench.cli import background
+        from claudebench.cli.setup import background
 
         background.start_detached(settings.data_dir, json=json)
     else:
-        from claudebench.cli import serve
+        from claudebench.server import run
 
-        serve.run(settings, json=json)
+        run.run(settings, json=json)
 
 
 def _import_structlog() -> None:
@@ -191,7 +191,7 @@ def work(
     of the output as its result, 75 returns it to the queue for a while, and any other one is a
     failed attempt.
     """
-    from claudebench.cli import worker
+    from claudebench.cli.commands import worker
 
     options = worker.WorkerOptions(
         name=name,
@@ -216,7 +216,7 @@ def _number_of_programs(concurrency: int | None, min_: int | None, max_: int | N
 
 
 def _time_limit_s(timeout: str | None) -> float | None:
-    from claudebench.cli.values import parse_duration
+    from claudebench.cli.parsing.values import parse_duration
 
     if timeout is None:
         return None

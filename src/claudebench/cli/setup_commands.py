@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from claudebench.cli.options import DataDir, Json, example
+from claudebench.cli.parsing.options import DataDir, Json, example
 
 if TYPE_CHECKING:
     from claudebench.agents.setup.server_link import Scope
@@ -50,7 +50,7 @@ def init(
     Adds hooks and tools to the settings of each installed agent, starts the server and checks the result. Run it again
     after an update. `claudebench uninstall` restores the settings.
     """
-    from claudebench.cli import init as setup
+    from claudebench.cli.setup import init as setup
 
     options = setup.InitOptions(
         agents=tuple(agent or ()),
@@ -72,14 +72,14 @@ def uninstall(
     json: Json = False,
 ) -> None:
     """Restore the settings of the agents. The server and its data stay."""
-    from claudebench.cli import uninstall as setup
+    from claudebench.cli.setup import uninstall as setup
 
     setup.uninstall(tuple(agent or ()), _scope(project=project, managed=managed), dry_run=dry_run, json=json)
 
 
 def status(data_dir: DataDir = None, json: Json = False) -> None:
     """Show the server on this machine. Exits with 3 if none is running."""
-    from claudebench.cli import background
+    from claudebench.cli.setup import background
     from claudebench.settings import load
 
     background.show_status(load(data_dir=data_dir).data_dir, json=json, is_default=data_dir is None)
@@ -87,7 +87,7 @@ def status(data_dir: DataDir = None, json: Json = False) -> None:
 
 def stop(data_dir: DataDir = None, json: Json = False) -> None:
     """Stop the server on this machine. The agents cannot run commands until it is started again."""
-    from claudebench.cli import background
+    from claudebench.cli.setup import background
     from claudebench.settings import load
 
     background.stop(load(data_dir=data_dir).data_dir, json=json, is_default=data_dir is None)

@@ -6,8 +6,8 @@ import json
 from typing import Any
 
 from claudebench.cli import output
-from claudebench.cli.lazy_groups import create_app
-from claudebench.cli.request_options import Pagination, RequestCommand, add_commands
+from claudebench.cli.parsing.groups import create_app
+from claudebench.cli.parsing.request_options import Pagination, RequestCommand, add_commands
 
 MODEL = "claudebench.domains.cluster.state"
 COPY_FIELDS = ("clock", "writtenMs")

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from claudebench.cli import output
-from claudebench.cli.options import OWN_SERVER, TokenFile, Url, Workspace
+from claudebench.cli.parsing.options import OWN_SERVER, TokenFile, Url, Workspace
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

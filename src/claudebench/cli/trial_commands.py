@@ -9,7 +9,7 @@ from typing import Annotated
 
 import typer
 
-from claudebench.cli.options import Json, example
+from claudebench.cli.parsing.options import Json, example
 
 
 def demo(
@@ -22,7 +22,7 @@ def demo(
     Starts a server with an embedded store, kills one agent while it holds a task, and sends a dangerous command to the
     guard. Exits with 1 if a check fails.
     """
-    from claudebench.cli import demo as demo_run
+    from claudebench.bench import demo as demo_run
 
     clean_up_when_terminated()
     raise typer.Exit(demo_run.run(tasks=tasks, workers=workers, json=json))
@@ -49,7 +49,7 @@ def drill(
     Starts its own servers, store and workers, and kills, pauses and cuts them off while they do tasks. Takes about a
     minute. Exits with 1 if the event log shows a broken promise.
     """
-    from claudebench.cli import drill as drill_run
+    from claudebench.cli.commands import drill as drill_run
 
     clean_up_when_terminated()
     fleet = {"servers": servers, "workers": workers, "tasks": tasks, "scheduler": scheduler}
@@ -58,7 +58,7 @@ def drill(
 
 
 def add_trial_commands(app: typer.Typer) -> None:
-    from claudebench.cli.bench import create_bench_app
+    from claudebench.cli.commands.bench import create_bench_app
 
     app.command(epilog=example("claudebench demo --tasks 1000 --workers 8"))(demo)
     app.add_typer(create_bench_app(), name="bench")

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 import pytest_asyncio
 from tests.integration.command_line import run_command
 
-from claudebench.cli.user_service import UNIT, launchd_agent, systemd_unit
+from claudebench.cli.setup.user_service import UNIT, launchd_agent, systemd_unit
 from claudebench.testing import serve
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ from claudebench.bench.drill.plan import Plan, random_faults
 from claudebench.bench.drill.recovery import p50_and_p99
 from claudebench.bench.drill.run import Drill
 from claudebench.bench.recovery import measure_recovery
-from claudebench.cli import drill
+from claudebench.cli.commands import drill
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -20,7 +20,7 @@ from tests.support.tables import for_each_row
 from typer.main import get_command
 
 from claudebench.cli.main import app
-from claudebench.cli.request_options import RequestCommand, _request_fields
+from claudebench.cli.parsing.request_options import RequestCommand, _request_fields
 from claudebench.core.log.cursors import Cursors
 from claudebench.server.app import COMMANDS
 from claudebench.testing import Server, eventually, serve

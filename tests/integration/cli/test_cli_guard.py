@@ -13,7 +13,7 @@ import pytest
 from tests.integration.cli.test_cli import write_settings
 from tests.integration.command_line import run_command
 
-from claudebench.cli.guard_explain import explain
+from claudebench.cli.guard.explain import explain
 
 if TYPE_CHECKING:
     from tests.integration.command_line import CommandResult

@@ -13,7 +13,7 @@ import pytest
 from tests.integration.cli.test_cli import write_settings
 from tests.integration.command_line import run_command
 
-from claudebench.cli.lazy_groups import COMMAND_GROUPS
+from claudebench.cli.parsing.groups import COMMAND_GROUPS
 
 if TYPE_CHECKING:
     from pathlib import Path

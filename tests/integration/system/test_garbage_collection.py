@@ -9,9 +9,9 @@ from collections import Counter
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from claudebench.cli.serve import _uvicorn_config, _UvicornServer
 from claudebench.server.app import App
 from claudebench.server.asgi import AsgiApp
+from claudebench.server.run import _uvicorn_config, _UvicornServer
 from claudebench.settings import load
 from claudebench.shell.parser import parse
 from claudebench.testing.client import AsyncClient

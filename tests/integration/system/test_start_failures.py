@@ -66,7 +66,7 @@ STEPS = {
     "the format": ("claudebench.server.store", "check_schema_version"),
     "the record": ("claudebench.server.record:ServerRecord", "reconcile_store"),
     "the composition": ("claudebench.server.app:App", "_compose"),
-    "the ready line": ("claudebench.cli.serve", "_print_ready"),
+    "the ready line": ("claudebench.server.run", "_print_ready"),
 }
 HANGS = ["the first answer", "the connection", "the format"]
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from claudebench.cli.batch import read_lines
+from claudebench.cli.commands.batch import read_lines
 from claudebench.errors import SettingsError
 
 if TYPE_CHECKING:

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from rich.console import Console
 
-from claudebench.cli import question_prompt
-from claudebench.cli.question_prompt import ANSWER_AFTER_S, QuestionPrompt
-from claudebench.cli.screen import TOO_LONG, lines_above
-from claudebench.cli.screen_pages import ScreenPage
+from claudebench.cli.screen import question_prompt
+from claudebench.cli.screen.live import TOO_LONG, lines_above
+from claudebench.cli.screen.pages import ScreenPage
+from claudebench.cli.screen.question_prompt import ANSWER_AFTER_S, QuestionPrompt
 from claudebench.errors import Conflict, Unavailable
 
 if TYPE_CHECKING:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from claudebench.cli.task import describe_next_step
+from claudebench.cli.commands.task import describe_next_step
 
 
 def test_a_new_task_names_who_does_it() -> None:

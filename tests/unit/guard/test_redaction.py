@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from tests.support.tables import for_each_row
 
-from claudebench.cli.guard_explain import explanation_to_json
+from claudebench.cli.guard.explain import explanation_to_json
 from claudebench.guard.call_summary import call_from_summary, summarise_call
 from claudebench.guard.engine import Guard
 from claudebench.guard.model import ToolCall

@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from claudebench.cli.trace import format_trace
+from claudebench.cli.commands.trace import format_trace
 from claudebench.core.log.event import Event
 from claudebench.domains.traces.model import TraceEvent, TraceSpan, TraceTree
 from claudebench.domains.traces.outline import outline

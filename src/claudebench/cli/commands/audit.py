@@ -1,0 +1,201 @@
+"""`claudebench audit`: read, verify and export the audit log. All commands need the operator token."""
+
+from __future__ import annotations
+
+import os
+import stat
+import sys
+from contextlib import contextmanager
+from pathlib import Path  # noqa: TC003 - typer reads it
+from time import sleep
+from typing import TYPE_CHECKING, Annotated, Any, Literal
+
+import typer
+
+from claudebench.cli import output
+from claudebench.cli.parsing.groups import create_app
+from claudebench.cli.parsing.options import OWN_SERVER, Json, TokenFile, Url, Workspace, example
+from claudebench.cli.parsing.request_options import RequestCommand, add_commands
+from claudebench.errors import SettingsError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from typing import TextIO
+
+    from claudebench.cli.client import Client
+
+POLL_EVERY_S = 0.5
+PAGE_SIZE = 1000
+VERIFY_ROWS_MAX = 20_000
+EXIT_TAMPERED = 1
+COLUMNS = ("row", "time", "action", "subject", "actor", "role", "outcome", "detail")
+app = create_app()
+
+add_commands(
+    app,
+    RequestCommand(
+        name="accept",
+        command="audit.accept",
+        request_type="claudebench.domains.audit.model:AuditAcceptRequest",
+        help="Accept the audit log as it is and clear the alarm. The findings are recorded in an event.",
+        example="claudebench audit accept --reason 'restored the table from the night before'",
+    ),
+)
+
+
+@app.command(epilog=example("claudebench audit verify --file audit.jsonl --key audit.key"))
+def verify(
+    file: Annotated[Path | None, typer.Option(help="Verify this exported file instead of the server.")] = None,
+    key: Annotated[Path | None, typer.Option(help="Key for --file: `audit.key` in the data directory.")] = None,
+    url: Url = OWN_SERVER,
+    workspace: Workspace = None,
+    token_file: TokenFile = None,
+    json: Json = False,
+) -> None:
+    """Verify the hash chain of the audit log.
+
+    Lists missing and changed rows. Exits with 1 if there are any.
+    """
+    if (file is None) != (key is None):
+        raise SettingsError("--file and --key must be given together: an exported file and the key that signed it")
+    if file and key:
+        result = _verify_file(file.expanduser(), key.expanduser())
+    else:
+        from claudebench.cli.client import connect
+
+        result = _verify_server(connect(url, workspace, token_file))
+    output.print_json(result) if json else _print_result(result)
+    if not result["intact"]:
+        raise typer.Exit(EXIT_TAMPERED)
+
+
+def _verify_server(client: Client) -> dict[str, Any]:
+    position: dict[str, Any] = {"afterSeq": 0, "mac": ""}
+    rows, findings = 0, []
+    with output.progress("rows") as report:
+        while True:
+            page = client.call("audit.verify", limit=VERIFY_ROWS_MAX, **position)
+            rows += page["rows"]
+            findings += page["findings"]
+            report(rows, page["last"])
+            if "next" not in page:
+                intact = all(each["kind"] == "unchecked" for each in findings)
+                return {**page, "intact": intact, "rows": rows, "findings": findings}
+            position = page["next"]
+
+
+def _verify_file(file: Path, key: Path) -> dict[str, Any]:
+    import msgspec
+
+    from claudebench.domains.audit.export import verify_file
+    from claudebench.domains.audit.keys import read_keys
+
+    with output.progress("rows") as report:
+        chain = verify_file(file, read_keys(key), report)
+    findings = msgspec.to_builtins(chain.findings())
+    intact = all(each["kind"] == "unchecked" for each in findings)
+    head = {"head": msgspec.to_builtins(chain.head)} if chain.head else {}
+    return {"intact": intact, "rows": chain.rows, "last": chain.last, "findings": findings, **head}
+
+
+def _print_result(result: dict[str, Any]) -> None:
+    unchecked = sum(each["to"] - each["seq"] + 1 for each in result["findings"] if each["kind"] == "unchecked")
+    summary = f"yes, except {unchecked} rows that cannot be verified" if unchecked else "yes"
+    output.print_fields(
+        {"intact": summary if result["intact"] else "NO", "rows": result["rows"], "last": result["last"]}
+    )
+    if "head" not in result:
+        output.print_note("the end of the chain is not known: rows removed at the end would not be detected")
+    if result["findings"]:
+        rows = ((each["kind"], each["seq"], each["to"], each["message"]) for each in result["findings"])
+        output.print_table(("finding", "from row", "to row", "message"), rows)
+
+
+@app.command(epilog=example("claudebench audit tail --follow"))
+def tail(
+    count: Annotated[int, typer.Option(min=1, max=PAGE_SIZE, help="Number of rows.")] = 20,
+    follow: Annotated[bool, typer.Option("--follow", help="Print new rows until interrupted.")] = False,
+    url: Url = OWN_SERVER,
+    workspace: Workspace = None,
+    token_file: TokenFile = None,
+    json: Annotated[bool, typer.Option("--json", help="Print one JSON object per line.")] = False,
+) -> None:
+    """Print the newest rows of the audit log."""
+    from claudebench.cli.client import connect
+
+    client = connect(url, workspace, token_file)
+    page = client.call("audit.tail", limit=count)
+    if not json:
+        output.print_table(COLUMNS, map(_row_cells, page["rows"]))
+    while True:
+        if json:
+            for row in page["rows"]:
+                output.print_json(row)
+        if not follow:
+            return
+        try:
+            page = _wait_for_rows(client, page["nextAfterSeq"])
+        except KeyboardInterrupt:
+            return
+        if not json:
+            output.print_rows(map(_row_cells, page["rows"]))
+
+
+def _wait_for_rows(client: Client, after: int) -> dict[str, Any]:
+    while not (page := client.call("audit.tail", afterSeq=after, limit=PAGE_SIZE))["rows"]:
+        sleep(POLL_EVERY_S)
+    return dict(page)
+
+
+def _row_cells(row: dict[str, Any]) -> tuple[Any, ...]:
+    cells = (row[name] for name in ("at", "action", "subject", "actor", "role", "outcome", "detail"))
+    return (row["seq"], *cells)
+
+
+@app.command(epilog=example("claudebench audit export --out audit.jsonl"))
+def export(
+    out: Annotated[Path | None, typer.Option(help="Output file [default: standard output].")] = None,
+    form: Annotated[
+        Literal["jsonl", "csv"],
+        typer.Option("--format", help="Output format. Only jsonl includes the head of the chain."),
+    ] = "jsonl",
+    url: Url = OWN_SERVER,
+    workspace: Workspace = None,
+    token_file: TokenFile = None,
+) -> None:
+    """Export the audit log with its hash chain.
+
+    The file can be verified without a server, with the audit key.
+    """
+    import msgspec
+
+    from claudebench.cli.client import connect
+    from claudebench.domains.audit.export import AuditExporter
+    from claudebench.domains.audit.hash_chain import AuditChainState, AuditRow
+
+    client = connect(url, workspace, token_file)
+    newest = client.call("audit.tail", limit=1)
+    head, state = newest.get("head"), msgspec.convert(newest, AuditChainState)
+    with _open_output(out) as file, output.progress("rows") as report:
+        exporter = AuditExporter(file, form, newest["workspace"], state)
+        after, last = 0, head["seq"] if head else None
+        while last is None or after < last:
+            page = client.call("audit.tail", afterSeq=after, limit=PAGE_SIZE)
+            rows = [row for row in msgspec.convert(page["rows"], list[AuditRow]) if last is None or row.seq <= last]
+            exporter.write(rows)
+            if not rows:
+                return
+            after = page["nextAfterSeq"]
+            report(after, last)
+
+
+@contextmanager
+def _open_output(out: Path | None) -> Iterator[TextIO]:
+    if out is None:
+        yield sys.stdout
+        return
+    fd = os.open(out.expanduser(), os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
+    with os.fdopen(fd, "w", encoding="utf-8", newline="") as file:
+        if stat.S_ISREG(os.fstat(fd).st_mode):
+            os.fchmod(fd, 0o600)
+        yield file

@@ -1,0 +1,234 @@
+"""`claudebench batch`: run a command once for each line of a file."""
+
+from __future__ import annotations
+
+import re
+import sys
+from codecs import BOM_UTF8
+from hashlib import sha256
+from pathlib import Path
+from time import sleep
+from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
+
+import typer
+
+from claudebench.cli import output
+from claudebench.cli.parsing.groups import create_app
+from claudebench.cli.parsing.options import OWN_SERVER, Json, TokenFile, Url, Workspace, example
+from claudebench.cli.parsing.request_options import RequestCommand, add_commands
+from claudebench.errors import NotFound, SettingsError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from claudebench.cli.client import Client
+
+MODEL = "claudebench.domains.cluster.batches"
+ITEMS_MAX = 10_000
+CALL_BYTES_MAX, CALL_VALUES_MAX = 500_000, 9_000  # of one call, below the limits of a request
+POLL_EVERY_S = 0.2
+STDIN = Path("-")
+ENDED = ("completed", "cancelled")
+
+
+class BatchLine(NamedTuple):
+    """A line of the file: its number, its text and the JSON object in it."""
+
+    number: int
+    text: bytes
+    item: dict[str, Any]
+
+
+def print_batch(batch: dict[str, Any]) -> None:
+    output.print_text(describe(batch))
+    if batch["failed"]:
+        output.print_table(("item", "error"), ((each["index"] + 1, describe_failure(each)) for each in batch["failed"]))
+
+
+def describe(batch: dict[str, Any]) -> str:
+    """Return the progress of a batch as a sentence."""
+    failed = f", {batch['itemsFailed']:,} of them failed" if batch["itemsFailed"] else ""
+    return f"{batch['batchId']} is {batch['state']}: {batch['itemsProcessed']:,} of {batch['items']:,} items{failed}"
+
+
+def describe_failure(failure: dict[str, Any]) -> str:
+    """Return the error of an item, and whether it may have had an effect."""
+    return f"{failure['message']}{'' if failure['outcome'] == 'not_done' else ' (the item may have had an effect)'}"
+
+
+def print_batches(answer: dict[str, Any]) -> None:
+    rows = (
+        (
+            each["batchId"],
+            each["state"],
+            f"{each['itemsProcessed']}/{each['items']}",
+            each["itemsFailed"],
+            each["createdAt"],
+        )
+        for each in answer["batches"]
+    )
+    output.print_table(("batch", "state", "items", "failed", "created"), rows)
+
+
+app = create_app()
+
+
+@app.command(epilog=example("claudebench batch run task.create tasks.jsonl"))
+def run(
+    method: Annotated[str, typer.Argument(metavar="METHOD", help="Command to run, such as task.create.")],
+    file: Annotated[
+        Path,
+        typer.Argument(metavar="FILE", help="File with the parameters of one call in each line, as JSON; - for stdin."),
+    ],
+    id_: Annotated[
+        str | None, typer.Option("--id", metavar="NAME", help="Name of the batch [default: made from the file].")
+    ] = None,
+    url: Url = OWN_SERVER,
+    workspace: Workspace = None,
+    token_file: TokenFile = None,
+    json: Json = False,
+) -> None:
+    """Run a command once for each line of a file.
+
+    The server continues when this command is interrupted. Repeating the command never runs a line twice.
+    """
+    from claudebench.cli.client import connect
+
+    lines = read_lines(file)
+    batch_id = id_ or _make_id(method, file, lines)
+    client = connect(url, workspace, token_file)
+    if _has_ended(client, batch_id):
+        output.print_note(f"the file was run before, as {batch_id}; to run it again, choose another name with --id")
+    batch = _send(client, method, batch_id, lines)
+    try:
+        batch = _wait(client, batch)
+    except KeyboardInterrupt:
+        output.print_note(f"the batch continues; to stop it, run: claudebench batch cancel {batch_id}")
+        raise
+    if json:
+        output.print_json(batch)
+    else:
+        output.print_text(describe(batch))
+        if batch["failed"]:
+            rows = ((lines[each["index"]].number, describe_failure(each)) for each in batch["failed"])
+            output.print_table(("line", "error"), rows)
+            output.print_note("to run these lines again, correct them in a new file without the others")
+    if batch["itemsFailed"] or batch["state"] != "completed":
+        raise typer.Exit(1)
+
+
+def read_lines(file: Path) -> list[BatchLine]:
+    """Return the lines of a file that are not empty.
+
+    Raises:
+        SettingsError: a line is not a JSON object, or there are too many lines or none.
+    """
+    import msgspec
+
+    content = sys.stdin.buffer.read() if file == STDIN else file.expanduser().read_bytes()
+    texts = content.removeprefix(BOM_UTF8).splitlines()
+    if len(texts) > ITEMS_MAX:
+        raise SettingsError(
+            f"{file} has more than {ITEMS_MAX:,} lines; split it, for example with: split -l {ITEMS_MAX}"
+        )
+    lines = []
+    for number, text in enumerate(texts, 1):
+        if text.strip():
+            try:
+                lines.append(BatchLine(number, text, msgspec.json.decode(text, type=dict[str, Any])))
+            except (msgspec.DecodeError, UnicodeDecodeError) as error:
+                raise SettingsError(f"line {number} of {file} is not a JSON object: {error}") from None
+    if not lines:
+        raise SettingsError(f"{file} is empty; write the parameters of one call into each line, as a JSON object")
+    return lines
+
+
+def _make_id(method: str, file: Path, lines: list[BatchLine]) -> str:
+    """Return an id that depends on the content, so that a repeated command continues the same batch."""
+    digest = sha256(b"\n".join((method.encode(), *(each.text for each in lines)))).hexdigest()
+    name = re.sub(r"[^A-Za-z0-9._-]+", "-", file.stem).strip("._-")[:60]
+    return f"{name or 'batch'}-{digest[:12]}"
+
+
+def _has_ended(client: Client, batch_id: str) -> bool:
+    try:
+        return client.call("system.batch.status", batchId=batch_id)["state"] in ENDED
+    except NotFound:
+        return False
+
+
+def _send(client: Client, method: str, batch_id: str, lines: list[BatchLine]) -> dict[str, Any]:
+    """Send the lines. The batch begins with the last one."""
+    first = 0
+    for items in _split(lines):
+        call: dict[str, Any] = {
+            "batchId": batch_id,
+            "method": method,
+            "items": items,
+            "first": first,
+            "total": len(lines),
+        }
+        batch = client.call("system.batch.process", timeoutMs=0, **call)
+        first += len(items)
+    return dict(batch)
+
+
+def _wait(client: Client, batch: dict[str, Any]) -> dict[str, Any]:
+    """Wait for the end of a batch, and return it with all failures."""
+    batch_id = batch["batchId"]
+    with output.progress("items") as report:
+        while batch["state"] not in ENDED:
+            report(batch["itemsProcessed"], batch["items"])
+            sleep(POLL_EVERY_S)
+            batch = client.call("system.batch.status", batchId=batch_id)
+    while len(batch["failed"]) < batch["itemsFailed"]:
+        after = batch["failed"][-1]["index"]
+        batch["failed"] += client.call("system.batch.status", batchId=batch_id, failedAfter=after)["failed"]
+    return batch
+
+
+def _split(lines: list[BatchLine]) -> Iterator[list[dict[str, Any]]]:
+    """Yield the items in parts that fit into one request."""
+    part: list[dict[str, Any]] = []
+    size = values = 0
+    for line in lines:
+        line_values = line.text.count(b",") + 1
+        if part and (size + len(line.text) > CALL_BYTES_MAX or values + line_values > CALL_VALUES_MAX):
+            yield part
+            part, size, values = [], 0, 0
+        part.append(line.item)
+        size, values = size + len(line.text), values + line_values
+    yield part
+
+
+add_commands(
+    app,
+    RequestCommand(
+        name="list",
+        command="system.batch.list",
+        request_type="claudebench.domains.system.model:EmptyRequest",
+        help="List the 50 newest batches.",
+        example="claudebench batch list",
+        changes=False,
+        show=print_batches,
+    ),
+    RequestCommand(
+        name="show",
+        command="system.batch.status",
+        request_type=f"{MODEL}:BatchStatusRequest",
+        help="Show the progress of a batch and the errors of its items.",
+        example="claudebench batch show import-7",
+        arguments=("batchId",),
+        changes=False,
+        show=print_batch,
+    ),
+    RequestCommand(
+        name="cancel",
+        command="system.batch.cancel",
+        request_type=f"{MODEL}:BatchRequest",
+        help="Cancel a batch. A few items may still run.",
+        example="claudebench batch cancel import-7",
+        arguments=("batchId",),
+        show=print_batch,
+    ),
+)

@@ -1,0 +1,274 @@
+"""`claudebench event`: the event log, its consumer groups and dead letters."""
+
+from __future__ import annotations
+
+import json
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from claudebench.cli import output
+from claudebench.cli.parsing.groups import create_app, create_group
+from claudebench.cli.parsing.options import OWN_SERVER, TokenFile, Url, Workspace, example
+from claudebench.cli.parsing.request_options import Pagination, RequestCommand, add_commands
+from claudebench.errors import Unavailable
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from claudebench.cli.client import Client
+
+MODEL = "claudebench.domains.events.model"
+EVENT_COLUMNS = ("position", "time", "type", "subject", "actor", "payload")
+DEAD_LETTER_COLUMNS = ("group", "id", "dead-lettered", "type", "subject", "attempts", "error")
+LAG_COLUMNS = ("group", "partition", "position", "consumer", "fence", "lag", "lag ms", "gap")
+
+READERS = {
+    "record": "the SQL record; see: claudebench record status",
+    "audit": "the audit; see: claudebench audit verify",
+    "consumer": "the consumer group {name}; see: claudebench event lag --group {name}",
+    "server": "the server {name}, which is slow, cut off or has just stopped",
+}
+
+
+def print_events(answer: dict[str, Any]) -> None:
+    if trimmed := answer.get("trimmed"):
+        output.print_note(f"the log was trimmed: events up to {trimmed} are no longer available")
+    if lost := answer.get("lost"):
+        output.print_note(f"the store has lost the event at this position; the last event before it is {lost}")
+    output.print_table(EVENT_COLUMNS, map(event_row, answer["events"]))
+    if answer["hasMore"]:
+        output.print_note(f"there may be more; continue with --all or --after {answer['nextAfter']}")
+
+
+def print_found_events(answer: dict[str, Any]) -> None:
+    output.print_table(EVENT_COLUMNS, map(event_row, answer["events"]))
+    if answer["hasMore"]:
+        output.print_note(f"there may be older ones; continue with --all or --before {answer['nextBefore']}")
+
+
+def print_dead_letters(answer: dict[str, Any]) -> None:
+    output.print_table(DEAD_LETTER_COLUMNS, map(_dead_letter_row, answer["deadLetters"]))
+    if answer["hasMore"]:
+        output.print_note(f"there may be more; continue with --all or --after {answer['nextAfter']!r}")
+
+
+def _dead_letter_row(each: dict[str, Any]) -> tuple[Any, ...]:
+    event = each["event"]
+    return (
+        each["group"],
+        each["id"],
+        each["deadLetteredAt"],
+        event["type"],
+        event["subject"],
+        each["attempts"],
+        each["error"],
+    )
+
+
+def print_group_lag(answer: dict[str, Any]) -> None:
+    output.print_table(
+        LAG_COLUMNS, (_lag_row(group, each) for group in answer["groups"] for each in group["partitions"])
+    )
+    for group in answer["groups"]:
+        if group["deadLetters"] or group["retrying"]:
+            output.print_note(
+                f"{group['group']}: {group['deadLetters']} dead letters, {group['retrying']} events waiting for a retry"
+            )
+        if any("gap" in each for each in group["partitions"]):
+            output.print_note(
+                f"{group['group']}: events were lost before they were delivered; handle the loss, then run "
+                f"claudebench event group resolve-gaps {group['group']}"
+            )
+    trimmed = f" and was trimmed up to {answer['trimmed']}" if answer["trimmed"] else ""
+    output.print_note(f"the log ends at {answer['logEnd'] or '0-0 (empty)'}{trimmed}")
+
+
+def print_readers(answer: dict[str, Any]) -> None:
+    position = answer["position"] or "0-0 (empty)"
+    if answer["passed"]:
+        output.print_text(f"everything that reads the event log has passed {position}")
+        return
+    output.print_text(f"behind {position}:")
+    for reader in answer["behind"]:
+        output.print_text(f"  {READERS[reader['kind']].format(**reader)}")
+
+
+def _lag_row(group: dict[str, Any], each: dict[str, Any]) -> tuple[Any, ...]:
+    behind = f"{'' if group['behindExact'] else 'at least '}{each['behind']}"
+    counts = (each["fence"], behind, each["behindMs"])
+    return group["group"], each["partition"], each["position"], each.get("holder"), *counts, each.get("gap")
+
+
+def event_row(event: dict[str, Any]) -> tuple[Any, ...]:
+    return event["id"], event["time"], event["type"], event["subject"], event.get("actor"), event["payload"]
+
+
+app = create_app()
+
+add_commands(
+    app,
+    RequestCommand(
+        name="list",
+        command="event.list",
+        request_type=f"{MODEL}:EventList",
+        help="List events, oldest first.",
+        example="claudebench event list --types 'task.*' --subject t-1",
+        changes=False,
+        pagination=Pagination(items_field="events", cursor_param="after", next_cursor_field="nextAfter"),
+        show=print_events,
+    ),
+    RequestCommand(
+        name="search",
+        command="event.search",
+        request_type=f"{MODEL}:EventSearchRequest",
+        help="Search events by text, type, subject and actor, newest first.",
+        example="claudebench event search --text 'npm publish' --types hook.decided",
+        changes=False,
+        pagination=Pagination(items_field="events", cursor_param="before", next_cursor_field="nextBefore"),
+        show=print_found_events,
+    ),
+    RequestCommand(
+        name="emit",
+        command="event.emit",
+        request_type=f"{MODEL}:EmitRequest",
+        help="Append a custom event to the log. Its type must begin with `x.`.",
+        example="claudebench event emit x.build.done --subject build-7 --payload ok=true",
+        arguments=("type",),
+    ),
+    RequestCommand(
+        name="lag",
+        command="event.lag",
+        request_type=f"{MODEL}:EventLag",
+        help="Show the position and lag of each consumer group.",
+        example="claudebench event lag",
+        changes=False,
+        show=print_group_lag,
+    ),
+    RequestCommand(
+        name="wait",
+        command="event.wait",
+        request_type="claudebench.domains.events.wait:EventWaitRequest",
+        help="Wait until the record, the audit and all consumers are up to date. Exits with 1 if they are not in time.",
+        example="claudebench event wait --timeout 30s",
+        changes=False,
+        show=print_readers,
+        is_failure=lambda answer: not answer["passed"],
+    ),
+)
+
+
+dead_letters = create_group(
+    "List, retry and drop dead letters. Retry and drop need the operator token.",
+    "claudebench event dead list --group notify",
+)
+app.add_typer(dead_letters, name="dead")
+DEAD_LETTER_COMMANDS = (
+    ("retry", "Deliver dead letters again to their consumer group."),
+    ("drop", "Delete dead letters. The events stay in the log."),
+)
+add_commands(
+    dead_letters,
+    RequestCommand(
+        name="list",
+        command="event.dead.list",
+        request_type=f"{MODEL}:DeadLetterListRequest",
+        help="List dead letters by consumer group, oldest first.",
+        example="claudebench event dead list --group notify",
+        changes=False,
+        pagination=Pagination(items_field="deadLetters", cursor_param="after", next_cursor_field="nextAfter"),
+        show=print_dead_letters,
+    ),
+    *(
+        RequestCommand(
+            name=name,
+            command=f"event.dead.{name}",
+            request_type=f"{MODEL}:DeadLetterRequest",
+            help=help_text,
+            example=f"claudebench event dead {name} --group notify --all",
+        )
+        for name, help_text in DEAD_LETTER_COMMANDS
+    ),
+)
+
+group = create_group(
+    "Delete consumer groups and resolve their gaps. Needs the operator token.",
+    "claudebench event group drop notify",
+)
+app.add_typer(group, name="group")
+GROUP_COMMANDS = (
+    ("drop", "Delete an unused consumer group. Its dead letters are deleted too."),
+    ("resolve-gaps", "Mark the gaps of a consumer group as resolved. Handle the lost events first."),
+)
+add_commands(
+    group,
+    *(
+        RequestCommand(
+            name=name,
+            command=f"event.group.{name.replace('-', '_')}",
+            request_type=f"{MODEL}:ConsumerGroupRequest",
+            help=help_text,
+            example=f"claudebench event group {name} notify",
+            arguments=("group",),
+        )
+        for name, help_text in GROUP_COMMANDS
+    ),
+)
+
+
+@app.command(epilog=example("claudebench event tail --types task.failed"))
+def tail(
+    after: Annotated[
+        str | None, typer.Option(metavar="POSITION", help="Start after this position [default: now].")
+    ] = None,
+    types: Annotated[
+        list[str] | None, typer.Option(metavar="A,B", help="Event types, such as task.* or task.failed.")
+    ] = None,
+    count: Annotated[int | None, typer.Option(min=1, help="Stop after this number of events.")] = None,
+    url: Url = OWN_SERVER,
+    workspace: Workspace = None,
+    token_file: TokenFile = None,
+    as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object per line.")] = False,
+) -> None:
+    """Print new events until interrupted."""
+    from claudebench.cli.client import connect
+
+    patterns = [part for each in types or () for part in each.split(",")]
+    client = connect(url, workspace, token_file)
+    try:
+        for number, event in enumerate(follow_events(client, after, patterns), 1):
+            output.print_json(event) if as_json else output.print_rows([event_row(event)])
+            if number == count:
+                return
+    except KeyboardInterrupt:
+        return
+
+
+def follow_events(client: Client, after: str | None, types: list[str]) -> Iterator[dict[str, Any]]:
+    """Yield events without end. The error of a lost connection names the position to resume from."""
+    from claudebench.core.log.position import BEGINNING
+
+    position = BEGINNING if after == "" else after or ""
+    while True:
+        try:
+            for message in client.stream_events(types, position):
+                position = message.get("id", position)
+                kind = message.get("event", "")
+                if kind == "lagged":
+                    break
+                if kind == "gap":
+                    output.print_note(f"events are missing: {_gap_message(message['data'])}")
+                elif kind:
+                    yield json.loads(message["data"])
+        except Unavailable as error:
+            error.outcome = "not_done"
+            if position:  # else the server was never reached
+                error.args = (f"{error.message}; resume with --after {position}",)
+            raise
+
+
+def _gap_message(data: str) -> str:
+    gap = json.loads(data)
+    if trimmed := gap.get("trimmed"):
+        return f"the log was trimmed up to {trimmed}, after the requested position {gap['after']}"
+    return f"the log ends at {gap['logEnd']}, before the requested position {gap['after']}"

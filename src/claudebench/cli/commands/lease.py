@@ -1,0 +1,63 @@
+"""`claudebench lease`: the files that agents are changing."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from claudebench.cli import output
+from claudebench.cli.parsing.groups import create_app
+from claudebench.cli.parsing.request_options import RequestCommand, add_commands
+
+MODEL = "claudebench.domains.leases.model"
+
+
+def print_leases(answer: dict[str, Any]) -> None:
+    has_several = len({each["checkout"] for each in answer["leases"]}) > 1
+    output.print_table(
+        ("file", "held by", "since", "task"), (_lease_row(each, has_several) for each in answer["leases"])
+    )
+    if not answer["leases"]:
+        output.print_note("no agent is changing files here; for all repositories: add --all-workspaces")
+
+
+def _lease_row(lease: dict[str, Any], in_checkout: bool) -> tuple[str, ...]:
+    from claudebench.core.telemetry.timestamps import format_duration
+
+    task = lease.get("task")
+    title = f"{task['id']} {task['text']}" if task else ""
+    path = str(Path(lease["checkout"].partition(":")[2], lease["path"])) if in_checkout else lease["path"]
+    return path, lease["instanceId"], format_duration(lease["sinceMs"]), title
+
+
+def print_released(answer: dict[str, Any]) -> None:
+    for lease in answer["released"]:
+        output.print_text(f"released {lease['path']} from {lease['instanceId']}")
+    if not answer["released"]:
+        output.print_text("no agent is changing this file; see claudebench lease list --all-workspaces")
+
+
+app = create_app()
+
+add_commands(
+    app,
+    RequestCommand(
+        name="list",
+        command="lease.list",
+        request_type=f"{MODEL}:ListLeases",
+        help="Show the files that agents are changing.",
+        example="claudebench lease list",
+        changes=False,
+        show=print_leases,
+    ),
+    RequestCommand(
+        name="release",
+        command="lease.release",
+        request_type=f"{MODEL}:ReleaseLeases",
+        help="Let other agents change a file that one agent still holds. Needs the operator token.",
+        example="claudebench lease release src/auth.py",
+        arguments=("path",),
+        show=print_released,
+        is_failure=lambda answer: not answer["released"],
+    ),
+)

@@ -1,0 +1,189 @@
+"""`claudebench pattern`: the strategies of the components, and live switchover between them."""
+
+from __future__ import annotations
+
+import sys
+from concurrent.futures import ThreadPoolExecutor, wait
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from claudebench.cli import output
+from claudebench.cli.parsing.groups import create_app
+from claudebench.cli.parsing.options import OWN_SERVER, IdempotencyKey, Json, TokenFile, Url, Workspace, example
+from claudebench.cli.parsing.request_options import Pagination, RequestCommand, add_commands
+from claudebench.errors import ClaudeBenchError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from claudebench.cli.client import Client
+
+MODEL = "claudebench.domains.system.model"
+EXIT_ROLLED_BACK = 1
+ROLLBACK_WITHIN_S = 90
+POLL_EVERY_S = 0.2
+STRATEGIES = ("centralized", "distributed", "hybrid")
+COMPONENT_COLUMNS = ("component", "strategy", "epoch", "phase", "process", "state", "at epoch", "lease until", "error")
+STOPPED_PHASES = frozenset({"draining", "rolling_back"})
+SWITCHOVER_COLUMNS = ("position", "time", "component", "step", "from", "to", "epoch", "by", "reason")
+BAR_WIDTH = 25
+SHARE_COLUMNS = ("commands", "share", "2025 assessment")
+
+
+def print_components(answer: dict[str, Any]) -> None:
+    """Print the components, one line for each server process."""
+    output.print_table(
+        COMPONENT_COLUMNS, (row for component in answer["components"] for row in _component_rows(component))
+    )
+    for component in answer["components"]:
+        if "target" in component:
+            output.print_note(switchover_progress(component))
+        elif "reason" in component:
+            reason = output.format_cell(component["reason"])
+            output.print_note(f"{component['component']}: the last switchover was rolled back: {reason}")
+
+
+def _component_rows(component: dict[str, Any]) -> Iterator[tuple[Any, ...]]:
+    head = component["component"], component["strategy"], component["epoch"], component["phase"]
+    for each in component["members"]:
+        yield *head, each["process"], each["state"], each["epoch"], each["leaseUntil"], each.get("error")
+    if not component["members"]:
+        yield *head, *[None] * (len(COMPONENT_COLUMNS) - len(head))
+
+
+def switchover_progress(component: dict[str, Any]) -> str:
+    """Return the state of a switchover on one line."""
+    members, phase = component["members"], component["phase"]
+    if "target" not in component:
+        return f"{component['component']}: {component['strategy']} on {len(members)} processes"
+    state = "stopped" if phase in STOPPED_PHASES else "running"
+    ready = sum((each["state"], each["epoch"]) == (state, component["epoch"]) for each in members)
+    change = f"{component.get('former', component['strategy'])} -> {component['target']}"
+    coordinator = f", coordinated by {component['leader']}" if "leader" in component else ", no coordinator"
+    return output.format_cell(
+        f"{component['component']}: {change}: {phase}, {ready} of {len(members)} processes {state}{coordinator}"
+    )
+
+
+def print_switchover_steps(answer: dict[str, Any]) -> None:
+    if trimmed := answer.get("trimmed"):
+        output.print_note(f"the log was trimmed: events up to {trimmed} are no longer available")
+    output.print_table(SWITCHOVER_COLUMNS, map(_step_row, answer["steps"]))
+    if answer["hasMore"]:
+        output.print_note(f"there may be more; continue with --all or --after {answer['nextAfter']}")
+
+
+def _step_row(step: dict[str, Any]) -> tuple[Any, ...]:
+    fields = (step[name] for name in ("id", "time", "component", "step", "from", "to", "epoch"))
+    return *fields, step.get("actor") or step.get("role"), step.get("reason")
+
+
+def print_pattern_shares(answer: dict[str, Any]) -> None:
+    """Print the share of commands for each label, with bars on a terminal."""
+    for label, rows in answer.items():
+        bars = sys.stdout.isatty()
+        columns = (label, *SHARE_COLUMNS, *(("actual (top), assessment (bottom)",) if bars else ()))
+        output.print_table(columns, (line for each in rows for line in _share_rows(each, bars=bars)))
+
+
+def _share_rows(each: dict[str, Any], *, bars: bool) -> Iterator[tuple[Any, ...]]:
+    assessed, name = each.get("assessmentShare"), each.get("assessmentLabel")
+    assessment = "" if assessed is None else f"{assessed:.0%} {name}" if name else f"{assessed:.0%}"
+    label = f"{each['letter']} {each['label']}" if "letter" in each else each["label"]
+    row = label, each["commands"], f"{each['share']:.0%}", assessment
+    if not bars:
+        yield row
+        return
+    yield *row, "\u2588" * round(each["share"] * BAR_WIDTH)
+    if assessed is not None:
+        yield "", "", "", "", "\u2591" * round(assessed * BAR_WIDTH)
+
+
+app = create_app()
+
+add_commands(
+    app,
+    RequestCommand(
+        name="show",
+        command="pattern.show",
+        request_type=f"{MODEL}:PatternShow",
+        help="Show the strategy of each component. Includes each server process and the progress of a switchover.",
+        example="claudebench pattern show",
+        changes=False,
+        show=print_components,
+    ),
+    RequestCommand(
+        name="history",
+        command="pattern.history",
+        request_type=f"{MODEL}:PatternHistory",
+        help="List the steps of past switchovers, oldest first.",
+        example="claudebench pattern history --component events",
+        changes=False,
+        pagination=Pagination(items_field="steps", cursor_param="after", next_cursor_field="nextAfter"),
+        show=print_switchover_steps,
+    ),
+    RequestCommand(
+        name="shares",
+        command="pattern.shares",
+        request_type=f"{MODEL}:EmptyRequest",
+        help="Count the commands of each pattern and consistency. Compares them with the 2025 assessment.",
+        example="claudebench pattern shares",
+        changes=False,
+        show=print_pattern_shares,
+    ),
+)
+
+
+def _complete_strategy(incomplete: str) -> list[str]:
+    return [each for each in STRATEGIES if each.startswith(incomplete)]
+
+
+@app.command(epilog=example("claudebench pattern switch events distributed"))
+def switch(
+    component: Annotated[str, typer.Argument(metavar="COMPONENT", help="Component, such as events.")],
+    to: Annotated[
+        str,
+        typer.Argument(
+            metavar=f"{'|'.join(STRATEGIES)}|A|B|C", help="New strategy.", autocompletion=_complete_strategy
+        ),
+    ],
+    timeout_ms: Annotated[
+        int,
+        typer.Option(min=100, max=600_000, help="Roll back after this time, in milliseconds."),
+    ] = 60_000,
+    idempotency_key: IdempotencyKey = None,
+    url: Url = OWN_SERVER,
+    workspace: Workspace = None,
+    token_file: TokenFile = None,
+    json: Json = False,
+) -> None:
+    """Switch the strategy of a component while it runs.
+
+    Needs the operator token. Exits with 1 if the switchover was rolled back.
+    """
+    from claudebench.cli.client import connect
+
+    client = connect(url, workspace, token_file, timeout_s=timeout_ms / 1000 + ROLLBACK_WITHIN_S)
+    metadata = {} if idempotency_key is None else {"idempotencyKey": idempotency_key}
+    with ThreadPoolExecutor(1) as pool:
+        reply = pool.submit(client.call, "pattern.switch", metadata, component=component, to=to, timeoutMs=timeout_ms)
+        if sys.stderr.isatty():
+            _report_progress(connect(url, workspace, token_file), component, lambda: wait((reply,), POLL_EVERY_S).done)
+        result = reply.result()
+    output.print_json(result) if json else output.print_fields(result)
+    if result["outcome"] != "completed":
+        raise typer.Exit(EXIT_ROLLED_BACK)
+
+
+def _report_progress(client: Client, component: str, is_done: Any) -> None:
+    """Print each new stage of a switchover until it ends."""
+    printed = ""
+    while not is_done():
+        try:
+            (snapshot,) = client.call("pattern.show", component=component)["components"]
+        except ClaudeBenchError:
+            return
+        if (progress := switchover_progress(snapshot)) != printed:
+            printed = progress
+            output.print_note(printed)

@@ -1,0 +1,121 @@
+"""`claudebench schedule`: tasks that the server creates at given times."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Any
+
+from claudebench.cli import output
+from claudebench.cli.parsing.groups import create_app
+from claudebench.cli.parsing.request_options import RequestCommand, add_commands
+
+MODEL = "claudebench.domains.schedules.model"
+DETAILS = ("upcoming", "history")
+
+
+def print_schedules(answer: dict[str, Any]) -> None:
+    columns = ("name", "state", "times", "next run (local time)", "last task", "text")
+    output.print_table(columns, map(_schedule_row, answer["schedules"]))
+    for each in answer["schedules"]:
+        _print_problem(each)
+
+
+def _schedule_row(each: dict[str, Any]) -> tuple[Any, ...]:
+    times = f"{each['cron']} {each['tz']}" if "cron" in each else f"every {each['every']}"
+    last_task = " ".join(each[name] for name in ("lastTask", "lastTaskStatus") if name in each)
+    return each["name"], each["state"], times, _local_time(each.get("nextRun")), last_task, each["text"]
+
+
+def _local_time(time: str | None) -> str:
+    """Return an ISO time in the time zone of this terminal."""
+    return datetime.fromisoformat(time).astimezone().strftime("%a %Y-%m-%d %H:%M:%S") if time else ""
+
+
+def _print_problem(schedule: dict[str, Any]) -> None:
+    if "problem" in schedule:
+        output.print_note(f"the schedule {schedule['name']} cannot run: {schedule['problem']}")
+
+
+def print_schedule(answer: dict[str, Any]) -> None:
+    output.print_fields({name: value for name, value in answer.items() if name not in DETAILS})
+    if answer["upcoming"]:
+        output.print_text("\nNext runs (local time)")
+        output.print_rows((_local_time(each),) for each in answer["upcoming"])
+    if answer["history"]:
+        output.print_text("\nHistory")
+        output.print_table(
+            ("scheduled for (local time)", "outcome", "task", "details"), map(_run_row, answer["history"])
+        )
+
+
+def _run_row(run: dict[str, Any]) -> tuple[Any, ...]:
+    details = f"until {_local_time(run['until'])}" if "until" in run else run.get("reason")
+    return _local_time(run.get("scheduledFor", run["at"])), run["outcome"], run.get("taskId"), details
+
+
+app = create_app()
+
+add_commands(
+    app,
+    RequestCommand(
+        name="add",
+        command="schedule.create",
+        request_type=f"{MODEL}:ScheduleCreateRequest",
+        help="Create a task regularly, by a cron expression or an interval.",
+        example='claudebench schedule add nightly --cron "0 2 * * *" --tz Europe/Berlin -- Update the dependencies',
+        arguments=("name", "task.text"),
+        hidden=("task.dependsOn", "task.parentId", "task.runAt", "task.delayMs"),
+        joins_words=True,
+    ),
+    RequestCommand(
+        name="list",
+        command="schedule.list",
+        request_type=f"{MODEL}:ListSchedules",
+        help="List schedules with their next run and last task.",
+        example="claudebench schedule list",
+        changes=False,
+        show=print_schedules,
+    ),
+    RequestCommand(
+        name="show",
+        command="schedule.get",
+        request_type=f"{MODEL}:ScheduleNameRequest",
+        help="Show a schedule with its next five runs and its history.",
+        example="claudebench schedule show nightly",
+        arguments=("name",),
+        changes=False,
+        show=print_schedule,
+    ),
+    RequestCommand(
+        name="pause",
+        command="schedule.pause",
+        request_type=f"{MODEL}:ScheduleNameRequest",
+        help="Pause a schedule. Its runs during the pause are not made up for.",
+        example="claudebench schedule pause nightly",
+        arguments=("name",),
+    ),
+    RequestCommand(
+        name="resume",
+        command="schedule.resume",
+        request_type=f"{MODEL}:ScheduleNameRequest",
+        help="Resume a paused schedule with its next run.",
+        example="claudebench schedule resume nightly",
+        arguments=("name",),
+    ),
+    RequestCommand(
+        name="run",
+        command="schedule.trigger",
+        request_type=f"{MODEL}:ScheduleNameRequest",
+        help="Create a task of a schedule now. Its next run stays the same.",
+        example="claudebench schedule run nightly",
+        arguments=("name",),
+    ),
+    RequestCommand(
+        name="remove",
+        command="schedule.delete",
+        request_type=f"{MODEL}:ScheduleNameRequest",
+        help="Delete a schedule and its history. Its tasks remain.",
+        example="claudebench schedule remove nightly",
+        arguments=("name",),
+    ),
+)

@@ -1,0 +1,337 @@
+"""`claudebench task`: the task queue."""
+
+from __future__ import annotations
+
+import sys
+from typing import Any
+
+from claudebench.cli import output
+from claudebench.cli.output.errors import replace_tool_names
+from claudebench.cli.parsing.groups import create_app
+from claudebench.cli.parsing.options import example
+from claudebench.cli.parsing.request_options import Pagination, RequestCommand, add_commands
+from claudebench.cli.session_headers import person_name
+from claudebench.cli.task_output import print_output
+
+MODEL = "claudebench.domains.tasks.model"
+TOOLS = "claudebench.domains.session_tasks.model"
+NAMED_DEPENDENCIES = 3
+
+
+def print_tasks(answer: dict[str, Any]) -> None:
+    first = [name for name in ("workspace",) if any(name in task for task in answer["tasks"])]  # set by --all
+    rows = ((*(task[name] for name in first), *_task_row(task)) for task in answer["tasks"])
+    output.print_table((*first, "id", "status", "priority", "assigned to", "attempts", "text"), rows)
+    if answer.get("hasMore"):
+        least = "" if answer["totalCountExact"] else "at least "
+        shown, next_page = len(answer["tasks"]), f"--cursor {answer['nextCursor']}"
+        output.print_note(
+            f"{shown} of {least}{answer['totalCount']} tasks; continue with a higher --limit or {next_page}"
+        )
+    for each in answer.get("todoLists", ()):
+        output.print_note(f"{each['instanceId']} has todos of its own: {_describe_todos(each['todos'])}")
+
+
+def _describe_todos(todos: list[dict[str, str]]) -> str:
+    done = sum(each["status"] == "completed" for each in todos)
+    current = [f", now: {each['content']}" for each in todos if each["status"] == "in_progress"]
+    return "".join([f"{done} of {len(todos)} done", *current[:1]])
+
+
+def _task_row(task: dict[str, Any]) -> tuple[Any, ...]:
+    attempts = f"{task['attempts']}/{task['maxAttempts']}"
+    return task["id"], _status(task), task["priority"], task.get("assignedTo"), attempts, task["text"]
+
+
+def _status(task: dict[str, Any]) -> str:
+    """Return the status, with the dependencies that a task waits for, or at least their number."""
+    if task.get("cancelled"):
+        return "cancelled"
+    if "runAt" in task:
+        return f"pending until {task['runAt']}"
+    if task["status"] != "pending" or "waitsFor" not in task:
+        return str(task["status"])
+    names = task.get("openDependencies", [])[:NAMED_DEPENDENCIES]
+    others = task["waitsFor"] - len(names)
+    dependencies = ", ".join([*names, *([f"{others} more"] if others else [])])
+    return f"{task['status']}, {'blocked by' if task.get('blocked') else 'waits for'} {dependencies}"
+
+
+def print_claimed(answer: dict[str, Any]) -> None:
+    if not answer["claimed"]:
+        output.print_note("no task is available for this worker")
+        return
+    deadline = answer["deadline"]
+    rows = ((task["id"], task["epoch"], task["priority"], deadline, task["text"]) for task in answer["tasks"])
+    output.print_table(("id", "epoch", "priority", "deadline", "text"), rows)
+
+
+def describe_next_step(task: dict[str, Any]) -> str:
+    """Describe who does a new task."""
+    if "type" in task:
+        return f"Workers with the function {task['type']} take it. If none does: claudebench task why {task['id']}"
+    return 'To have it done, write to an agent in this repository: "take the next task"'
+
+
+def print_task(task: dict[str, Any]) -> None:
+    """Print the fields of a task, and below them its description and its comments."""
+    fields = {name: value for name, value in task.items() if name not in ("description", "comments")}
+    if "progress" in task:
+        fields["progress"] = _describe_progress(task["progress"])
+    output.print_fields(fields)
+    if "description" in task:
+        output.print_text(f"\n{task['description']}")
+    for each in task.get("comments", ()):
+        output.print_text(f"\n{each['by']}, {each['at']}:\n{each['text']}")
+    if task["status"] == "pending" and sys.stdout.isatty():
+        output.print_note(f"To see why it does not run: claudebench task why {task['id']}")
+
+
+def _describe_progress(progress: dict[str, Any]) -> str:
+    share = f"{progress['share']:.0%}" if "share" in progress else ""
+    return ", ".join(filter(None, (share, progress.get("message"), f"at {progress['at']}")))
+
+
+def print_backlog(backlog: dict[str, Any]) -> None:
+    output.print_fields(backlog)
+    if backlog["unserved"] and sys.stdout.isatty():
+        output.print_note("No live instance can take the unserved tasks. To see why: claudebench task why ID")
+
+
+def print_explanation(answer: dict[str, Any]) -> None:
+    output.print_text(f"{answer['id']} is {answer['status'].replace('_', ' ')}. {answer['explanation']}")
+    if "nextStep" in answer:
+        output.print_note(f"Try: {answer['nextStep']}")
+
+
+def print_history(answer: dict[str, Any]) -> None:
+    rows = ((each["time"], each["type"], each.get("actor"), each["payload"].get("reason")) for each in answer["events"])
+    output.print_table(("time", "event", "by", "reason"), rows)
+
+
+def print_taken(answer: dict[str, Any]) -> None:
+    if "id" in answer:
+        output.print_text(f"{answer['id']}  {answer['text']}")
+    if "description" in answer:
+        output.print_text(f"\n{answer['description']}")
+    if "earlierWork" in answer:
+        output.print_text(f"\nEarlier work on it:\n{answer['earlierWork']}")
+    print_hint(answer)
+
+
+def print_hint(answer: dict[str, Any]) -> None:
+    output.print_note(replace_tool_names(answer["hint"]))
+
+
+app = create_app()
+
+add_commands(
+    app,
+    RequestCommand(
+        name="next",
+        command="session.next_task",
+        request_type=f"{TOOLS}:NextTaskRequest",
+        help="Take the most urgent free task, or the one with --id. You keep it until you finish it.",
+        example="claudebench task next",
+        show=print_taken,
+        in_session=True,
+    ),
+    RequestCommand(
+        name="finish",
+        command="session.finish_task",
+        request_type=f"{TOOLS}:FinishTaskRequest",
+        help="End the task that you took: done, failed or given_back.",
+        example='claudebench task finish done "The login works again"',
+        arguments=("outcome", "summary"),
+        joins_words=True,
+        show=print_hint,
+        in_session=True,
+    ),
+    RequestCommand(
+        name="note",
+        command="session.note_task",
+        request_type=f"{TOOLS}:NoteTaskRequest",
+        help="Write a note on your task, or to an agent with --to. The next agent on the task reads it.",
+        example='claudebench task note "The cause is the cache"',
+        arguments=("note",),
+        joins_words=True,
+        show=print_hint,
+        in_session=True,
+    ),
+    RequestCommand(
+        name="create",
+        command="task.create",
+        request_type=f"{MODEL}:TaskCreateRequest",
+        help="Create a task.",
+        example='claudebench task create "Write the changelog" --priority 70 --labels docs --delay 10m',
+        arguments=("text",),
+        joins_words=True,
+        next_step=describe_next_step,
+    ),
+    RequestCommand(
+        name="get",
+        command="task.get",
+        request_type=f"{MODEL}:TaskGetRequest",
+        help="Show a task and its comments.",
+        example="claudebench task get t-1",
+        arguments=("id",),
+        changes=False,
+        show=print_task,
+    ),
+    RequestCommand(
+        name="why",
+        command="task.why",
+        request_type=f"{MODEL}:TaskIdRequest",
+        help="Explain why a task does not run, or who has it.",
+        example="claudebench task why t-1",
+        arguments=("id",),
+        changes=False,
+        show=print_explanation,
+    ),
+    RequestCommand(
+        name="history",
+        command="task.history",
+        request_type="claudebench.domains.tasks.lifecycle:TaskHistoryRequest",
+        help="Show what happened to a task, oldest first.",
+        example="claudebench task history t-1",
+        arguments=("id",),
+        changes=False,
+        show=print_history,
+    ),
+    RequestCommand(
+        name="list",
+        command="task.list",
+        request_type=f"{MODEL}:TaskListRequest",
+        help="List tasks, newest first.",
+        example="claudebench task list --status pending --order-by priority",
+        changes=False,
+        pagination=Pagination(
+            items_field="tasks", cursor_param="cursor", next_cursor_field="nextCursor", all_workspaces=True
+        ),
+        show=print_tasks,
+        extra_query="todo.list",
+    ),
+    RequestCommand(
+        name="backlog",
+        command="task.backlog",
+        request_type=f"{MODEL}:TaskCountRequest",
+        help="Show the unfinished work, and tasks that nobody can claim.",
+        example="claudebench task backlog",
+        changes=False,
+        show=print_backlog,
+    ),
+    RequestCommand(
+        name="comment",
+        command="task.comment",
+        request_type="claudebench.domains.tasks.comments:TaskCommentRequest",
+        help="Comment on a task. The agent that works on it reads the comment after its next tool call.",
+        example='claudebench task comment t-1 "The draft is in docs/"',
+        arguments=("id", "text"),
+        joins_words=True,
+        in_session=True,
+        defaults=lambda: {"by": person_name()},
+    ),
+    RequestCommand(
+        name="update",
+        command="task.update",
+        request_type=f"{MODEL}:TaskUpdateRequest",
+        help="Change a task, such as its text, priority or status.",
+        example="claudebench task update t-1 --priority 90 --metadata ticket=42",
+        arguments=("id",),
+    ),
+    RequestCommand(
+        name="assign",
+        command="task.assign",
+        request_type=f"{MODEL}:TaskAssignRequest",
+        help="Reserve a pending task for one instance.",
+        example="claudebench task assign t-1 worker-1",
+        arguments=("taskId", "instanceId"),
+    ),
+    RequestCommand(
+        name="unassign",
+        command="task.unassign",
+        request_type=f"{MODEL}:TaskUnassignRequest",
+        help="Take a task from its instance. With the operator token, the instance cannot claim it for 30 seconds.",
+        example="claudebench task unassign t-1",
+        arguments=("id",),
+    ),
+    RequestCommand(
+        name="claim",
+        command="task.claim",
+        request_type=f"{MODEL}:TaskClaimRequest",
+        help="Claim the most urgent task for a registered worker. Exits with 0 if there is none.",
+        example="claudebench task claim worker-1 --lease 10m",
+        arguments=("instanceId",),
+        show=print_claimed,
+    ),
+    RequestCommand(
+        name="renew",
+        command="task.renew",
+        request_type=f"{MODEL}:TaskRenewRequest",
+        help="Extend the lease of a claimed task.",
+        example="claudebench task renew t-1 --instance-id worker-1 --epoch 1 --lease 10m",
+        arguments=("id",),
+        hidden=("taskId",),
+    ),
+    RequestCommand(
+        name="report",
+        command="task.report",
+        request_type="claudebench.domains.tasks.reports:TaskReportRequest",
+        help="Report the progress of a claimed task, or more of its output.",
+        example='claudebench task report t-1 --instance-id worker-1 --progress 0.5 --message "12 of 24 files"',
+        arguments=("id",),
+        hidden=("taskId",),
+    ),
+    RequestCommand(
+        name="complete",
+        command="task.complete",
+        request_type=f"{MODEL}:TaskCompleteRequest",
+        help="Complete a task.",
+        example="""claudebench task complete t-1 --instance-id worker-1 --epoch 1 --result '{"ok": true}'""",
+        arguments=("id",),
+        hidden=("taskId",),
+    ),
+    RequestCommand(
+        name="fail",
+        command="task.fail",
+        request_type=f"{MODEL}:TaskFailRequest",
+        help="Report a failed attempt. With --retryable the task returns to the queue.",
+        example='claudebench task fail t-1 --instance-id worker-1 --error "the tests are red" --retryable',
+        arguments=("id",),
+        hidden=("taskId",),
+    ),
+    RequestCommand(
+        name="retry",
+        command="task.retry",
+        request_type=f"{MODEL}:TaskRetryRequest",
+        help="Return a finished task to the queue. A dead letter needs the operator token.",
+        example="claudebench task retry t-1 --token-file ~/.local/share/claudebench/token",
+        arguments=("id",),
+    ),
+    RequestCommand(
+        name="release",
+        command="task.release",
+        request_type=f"{MODEL}:TaskReleaseRequest",
+        help="Return a claimed task to the queue. It does not count as an attempt.",
+        example="claudebench task release t-1 --instance-id worker-1",
+        arguments=("id",),
+        hidden=("taskId",),
+    ),
+    RequestCommand(
+        name="cancel",
+        command="task.cancel",
+        request_type=f"{MODEL}:TaskCancelRequest",
+        help="End an unfinished task as failed. A worker that has it must stop.",
+        example='claudebench task cancel t-1 --reason "no longer needed"',
+        arguments=("id",),
+    ),
+    RequestCommand(
+        name="delete",
+        command="task.delete",
+        request_type=f"{MODEL}:TaskIdRequest",
+        help="Delete a task that no instance holds.",
+        example="claudebench task delete t-1",
+        arguments=("id",),
+    ),
+)
+app.command("output", epilog=example("claudebench task output t-1 --follow"))(print_output)

@@ -1,0 +1,256 @@
+"""Prints how the guard decides on a tool call, with secrets masked."""
+
+from __future__ import annotations
+
+import json as jsonlib
+import re
+import shlex
+from contextlib import suppress
+from copy import copy
+from itertools import chain, pairwise
+from typing import TYPE_CHECKING, Any, cast
+
+from claudebench.cli import output
+from claudebench.cli.guard.rules import load_rules
+from claudebench.errors import nearest
+from claudebench.guard.engine import UNCERTAIN, UNCHECKED, Guard
+from claudebench.guard.match_reason import find_outer_command
+from claudebench.guard.model import SEVERITIES, STRICTNESS, ToolCall
+from claudebench.guard.redaction import hide_secrets, mask_json, masked, masked_words
+from claudebench.guard.secret_arguments import find_argument_secrets
+from claudebench.guard.tools import SHELL_TOOLS, WRITE_TOOLS, kind_of
+from claudebench.settings import load
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterator
+    from pathlib import Path
+
+    from claudebench.guard.engine import CheckedText, Explanation
+    from claudebench.guard.model import Action
+    from claudebench.guard.rule_file import RuleFile
+    from claudebench.guard.tools import Kind
+    from claudebench.shell import ShellCommand
+
+UNKNOWN_CHAR = "?"  # for text that is only known when the command runs
+COMMAND_SHOWN_MAX = 160  # characters
+LABEL_WIDTH = len("allow ")
+INDENT = " " * LABEL_WIDTH
+PARAMETERS: dict[Kind, str] = {"shell": "command", "write": "file_path", "other": "url"}
+
+
+def explain(line: str, *, cwd: Path, tool: str, json: bool) -> None:
+    rules, root, layers = load_rules(cwd)
+    call = ToolCall(tool, _tool_params(line, kind_of(tool)), cwd=str(cwd.absolute()), root=root)
+    own = (str(load().data_dir.resolve()),)
+    explanation = explanation_to_json(Guard(rules, own_directories=own).explain(call))
+    if rules.exceptions:
+        without = copy(rules)
+        without.exceptions = {}
+        matching = _rule_ids(explanation_to_json(Guard(without, own_directories=own).explain(call)))
+        explanation["exceptions"] = sorted(matching - _rule_ids(explanation))
+    actions = {hit["id"]: hit["action"] for text in explanation["texts"] for hit in text["hits"]}
+    explanation["unsigned"] = [
+        layer.path for layer in layers if not layer.may_loosen and _would_loosen(layer.file, actions)
+    ]
+    if json:
+        output.print_json({"tool": tool, "cwd": call.cwd, "rulesVersion": rules.version} | explanation)
+        return
+    output.print_text("\n".join((*_format_explanation(explanation), *_suggest_tool(tool))))
+
+
+def _suggest_tool(tool: str) -> Iterator[str]:
+    """Suggest a known tool for a mistyped name, because the guard allows all calls of unknown tools."""
+    known = nearest(tool.lower(), SHELL_TOOLS | WRITE_TOOLS) if kind_of(tool) == "other" else None
+    if known and abs(len(known) - len(tool)) <= 1:
+        yield f"  the guard knows no tool {tool!r}; did you mean {known!r}?"
+
+
+def _rule_ids(explanation: dict[str, Any]) -> set[str]:
+    return {hit["id"] for text in explanation["texts"] for hit in text["hits"]}
+
+
+def _would_loosen(file: RuleFile, actions: dict[str, Action]) -> bool:
+    """Whether a file has an exception from one of these rules, or an override that makes one less strict."""
+    return any(actions.get(each.rule, "deny") != "deny" for each in file.exceptions) or any(
+        each.action == "off" or STRICTNESS[each.action] < STRICTNESS[actions[each.id]]
+        for each in file.overrides
+        if each.id in actions
+    )
+
+
+def _tool_params(text: str, kind: Kind) -> object:
+    with suppress(ValueError):
+        params = jsonlib.loads(text)
+        if isinstance(params, dict):
+            return params
+    return {PARAMETERS[kind]: text}
+
+
+def explanation_to_json(explanation: Explanation) -> dict[str, Any]:
+    """Return an explanation as JSON values. Command numbers start at 1."""
+    decision = explanation.decision
+    explained = {
+        "kind": explanation.kind,
+        "texts": [_text_to_json(text) for text in explanation.checked_texts],
+        "decision": {
+            "decision": decision.decision,
+            "ruleId": decision.rule_id,
+            "severity": decision.severity,
+            "reason": decision.reason,
+            "warnings": list(decision.warnings),
+            "modified": mask_json(decision.modified),
+        },
+        "exceptions": [],  # ids of rules that an exception kept from matching
+        "unsigned": [],  # rules files that would loosen these rules if they were signed
+        "changes": [*decision.effects.files, *decision.effects.globs] if decision.effects else [],
+    }
+    secrets = set[str]().union(*(find_argument_secrets(checked.text) for checked in explanation.checked_texts))
+    return cast("dict[str, Any]", _hide(explained, secrets))
+
+
+def _text_to_json(checked: CheckedText) -> dict[str, Any]:
+    script = checked.script
+    commands = script.commands if script else ()
+    numbers = {id(command): number for number, command in enumerate(commands, 1)}
+    hits = [
+        {
+            "id": hit.rule.id,
+            "severity": hit.rule.severity,
+            "action": hit.rule.action,
+            "shared": hit.rule.shared,
+            "command": numbers.get(id(find_outer_command(hit.command, script))) if hit.command and script else None,
+            "reason": hit.rule.reason,
+            "because": _printable(masked(because)),
+        }
+        for hit, because in zip(checked.hits, checked.because, strict=True)
+    ]
+    return {
+        "text": _printable(masked(checked.text)),
+        "commands": [
+            _command_to_json(command, number) | {"decision": _strictest_action(hits, {number})}
+            for number, command in enumerate(commands, 1)
+        ],
+        "uncertain": [masked(doubt) for doubt in script.uncertain] if script else [],
+        "unchecked": [masked(part) for part in script.unchecked] if script else [],
+        "hits": hits,
+    }
+
+
+def _strictest_action(hits: list[dict[str, Any]], commands: Collection[int | None]) -> Action:
+    """Return the decision on some commands. Rules for shared checkouts do not count: they need another agent."""
+    actions = (hit["action"] for hit in hits if hit["command"] in commands and not hit["shared"])
+    return max(actions, key=STRICTNESS.__getitem__, default="allow")
+
+
+def _hide(value: Any, secrets: set[str]) -> Any:
+    if isinstance(value, str):
+        return hide_secrets(value, secrets)
+    if isinstance(value, list):
+        return [_hide(each, secrets) for each in value]
+    return {name: _hide(each, secrets) for name, each in value.items()} if isinstance(value, dict) else value
+
+
+def _command_to_json(command: ShellCommand, number: int) -> dict[str, Any]:
+    assigned = [f"{name}={value}" for name, value in command.assignments]
+    return {
+        "number": number,
+        "program": _printable(command.program),
+        "written": _printable(masked(command.written)),
+        "words": [_printable(word) for word in masked_words(command.words)],
+        "assignments": [_printable(word) for word in masked_words(("", *assigned))][1:],
+        "wrappers": list(command.wrappers),
+        "redirects": [f"{each.operator} {_printable(masked(each.target))}" for each in command.redirects],
+        "directory": _printable(command.directory),
+        "stdin": None if command.stdin is None else _printable(masked(command.stdin)),
+        "readsOutputOf": _command_numbers(command.upstream),
+        "runsOutputOf": _command_numbers(command.code_from),
+        "substitutes": _command_numbers(command.substitutions),
+    }
+
+
+def _command_numbers(span: tuple[int, int]) -> list[int]:
+    return [at + 1 for at in range(*span)]
+
+
+def _printable(text: str) -> str:
+    return "".join(char if char.isprintable() or char in "\n\t" else UNKNOWN_CHAR for char in text)
+
+
+# -- text output
+
+
+def _format_explanation(explanation: dict[str, Any]) -> Iterator[str]:
+    decision = explanation["decision"]
+    doubt = decision["reason"] if decision["ruleId"] in (UNCERTAIN, UNCHECKED) else ""
+    for number, checked in enumerate(explanation["texts"]):
+        if number:
+            yield f"then checked: {_shorten(checked['text'])}"
+        yield from _format_text(checked, doubt)
+    yield f"decision: {decision['decision']}"
+    shown = {hit["reason"] for checked in explanation["texts"] for hit in checked["hits"]}
+    if decision["reason"] and not doubt and not any(decision["reason"].startswith(reason) for reason in shown):
+        yield f"  reason: {decision['reason']}"
+    if decision["modified"] is not None:
+        yield f"  runs instead: {show_params(decision['modified'])}"
+    yield from (f"  warning: {warning}" for warning in decision["warnings"] if warning not in shown)
+    yield from (f"  exception: your rules exempt this from the rule {rule}" for rule in explanation["exceptions"])
+    for path in explanation["unsigned"]:
+        yield f"  {path} can loosen these rules only after: claudebench guard rules sign {shlex.quote(path)}"
+    yield from (f"  changes: {path}" for path in explanation["changes"])
+
+
+def show_params(params: Any) -> str:
+    """Return the parameters of a call as text: a command line as it is, and others as JSON."""
+    return str(params["command"]) if isinstance(params, dict) and [*params] == ["command"] else jsonlib.dumps(params)
+
+
+def _format_text(checked: dict[str, Any], doubt: str) -> Iterator[str]:
+    """Yield each command with its decision. What another command runs belongs to that one, and a loop is shown once.
+
+    `doubt` is why the guard asks about the whole line, since it may run more than these commands.
+    """
+    if doubt:
+        yield f"{'ask':<{LABEL_WIDTH - 1}} {_shorten(checked['text'])}"
+        yield f"{INDENT}{doubt}"
+        return
+    commands = checked["commands"]
+    starts = [at for at, command in enumerate(commands) if not (at and command["wrappers"])]
+    parts: dict[tuple[str, ...], None] = {}
+    for start, end in pairwise([*starts, len(commands)]):
+        numbers = {command["number"] for command in commands[start:end]}
+        parts[tuple(_format_part(_command_text(commands[start]), checked["hits"], numbers))] = None
+    yield from chain.from_iterable(parts)
+    if not commands or any(hit["command"] is None for hit in checked["hits"]):
+        yield from _format_part(checked["text"], checked["hits"], {None})
+
+
+def _format_part(text: str, hits: list[dict[str, Any]], commands: Collection[int | None]) -> Iterator[str]:
+    decision = _strictest_action(hits, commands)
+    yield f"{decision:<{LABEL_WIDTH - 1}} {_shorten(text)}"
+    found = {hit["id"]: hit for hit in reversed(hits) if hit["command"] in commands}
+    always = [hit for hit in found.values() if not hit["shared"]]
+    shared = [hit for hit in found.values() if hit["shared"]]
+    strictest = max(
+        always, key=lambda hit: (STRICTNESS[hit["action"]], -SEVERITIES.index(hit["severity"])), default=None
+    )
+    if strictest:
+        yield f"{INDENT}rule {strictest['id']}: {strictest['reason']}"
+        yield from [f"{INDENT}because  {strictest['because']}"] if strictest["because"] else []
+    if others := [f"{hit['id']} ({hit['action']})" for hit in reversed(always) if hit is not strictest]:
+        yield f"{INDENT}also     {', '.join(others)}"
+    for hit in shared[-1:]:
+        yield f"{INDENT}{hit['action']} if another agent works in this {hit['shared']}: rule {hit['id']}"
+
+
+def _command_text(command: dict[str, Any]) -> str:
+    words = (*command["assignments"], *map(_quote_word, command["words"]), *command["redirects"])
+    return command["written"] or " ".join(words)
+
+
+def _quote_word(word: str) -> str:
+    return repr(word) if not word or re.search(r"\s", word) else word
+
+
+def _shorten(text: str) -> str:
+    text = " ".join(text.split())
+    return text if len(text) <= COMMAND_SHOWN_MAX else f"{text[: COMMAND_SHOWN_MAX - 3]}..."

@@ -1,0 +1,163 @@
+"""Lists, shows, checks and signs the rules of the guard."""
+
+from __future__ import annotations
+
+import json as jsonlib
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from claudebench.cli import output
+from claudebench.errors import NotFound, nearest
+from claudebench.guard.rule_file import parse_rule_file
+from claudebench.guard.rule_layers import RuleLayer, builtin_file, compose, pack_file, pack_names, shipped_examples
+from claudebench.guard.rule_loader import EffectiveRules, RuleLoader, read_rule_text
+from claudebench.guard.signature import RuleSigner
+from claudebench.settings import load
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from claudebench.guard.rules import Rule
+
+RULE_TABLES = ("command", "file", "call")
+
+
+def load_rules(cwd: Path) -> EffectiveRules:
+    """Return the rules for calls from a directory, as a server with the same settings would."""
+    settings = load()
+    return RuleLoader(settings.rules_file, RuleSigner(settings.data_dir)).load_sync(str(cwd.absolute()))
+
+
+def _describe_files(effective: EffectiveRules) -> list[dict[str, Any]]:
+    """Describe the rules files in force. The user's file is listed even if it does not exist."""
+    files = [
+        {
+            "path": layer.path,
+            "exists": True,
+            "rules": len(layer.file.rules),
+            "overrides": len(layer.file.overrides),
+            "exceptions": len(layer.file.exceptions),
+            "loosens": layer.may_loosen,
+            "error": layer.load_error or None,
+        }
+        for layer in effective.layers
+    ]
+    user_file = str(load().rules_file)
+    if user_file not in [layer.path for layer in effective.layers]:
+        files.insert(0, {"path": user_file, "exists": False})
+    return files
+
+
+def show_rules(cwd: Path, answers: list[dict[str, Any]] | None, *, json: bool) -> None:
+    """Print the rules for calls from a directory, and the remembered answers, which are None without a server."""
+    effective = load_rules(cwd)
+    found, files = effective.rules, _describe_files(effective)
+    rules = [
+        {**_rule_summary(rule, effective), "shared": rule.shared, "reason": rule.reason} for rule in found.all_rules
+    ]
+    if json:
+        error = found.load_error or None
+        output.print_json(
+            {"version": found.version, "error": error, "files": files, "rules": rules, "answers": answers}
+        )
+        return
+    rows = [(each["id"], each["action"], each["from"], each["reason"]) for each in rules]
+    output.print_table(("id", "action", "from", "reason"), rows)
+    output.print_note(f"{len(rows)} rules, version {found.version}; to see all of one: claudebench guard rules show ID")
+    for file in files:
+        output.print_note(f"{file['path']}: {_file_status(file)}")
+    if answers:
+        from claudebench.cli.guard.remembered_answers import print_answers
+
+        print_answers(answers)
+    elif answers is None:
+        output.print_note("the server is not running, so your remembered answers are not listed")
+    print_load_error(effective)
+
+
+def print_load_error(effective: EffectiveRules) -> None:
+    """Print why a rules file has no effect, if one has none."""
+    if error := effective.rules.load_error:
+        output.print_note(f"every call needs approval, because a rules file cannot be loaded: {error}")
+
+
+def show_rule(rule_id: str, cwd: Path, *, json: bool) -> None:
+    effective = load_rules(cwd)
+    rules = effective.rules
+    known = {rule.id: rule for rule in rules.all_rules}
+    if rule_id not in known:
+        similar = nearest(rule_id, known)
+        raise NotFound(f"there is no rule {rule_id!r}" + (f"; did you mean {similar!r}?" if similar else ""))
+    rule = known[rule_id]
+    values = {
+        **_rule_summary(rule, effective),
+        "shared": rule.shared,
+        "reason": rule.reason,
+        "failMode": rule.fail_mode,
+    } | {name: [_non_default_fields(table) for table in getattr(rule, name)] for name in RULE_TABLES}
+    values["examples"] = shipped_examples().get(rule_id, [])
+    values["exceptions"] = [_non_default_fields(each) for each in rules.exceptions.get(rule_id, ())]
+    if json:
+        output.print_json(values)
+        return
+    for name in ("id", "severity", "action", "reason"):
+        output.print_text(f"{name:<9} {values[name]}")
+    if rule.shared:
+        output.print_text(f"{'shared':<9} applies while another agent works in the same {rule.shared}")
+    output.print_text(f"{'tools':<9} {', '.join(values['tools'])}")
+    output.print_text(f"{'from':<9} {values['from']}")
+    for kind in (*RULE_TABLES, "exceptions"):
+        for number, table in enumerate(values[kind]):
+            conditions = (f"{key} = {jsonlib.dumps(value)}" for key, value in table.items() if key != "rule")
+            lines = [values["examples"][number]] if kind == "command" and values["examples"] else []
+            for label, line in zip((kind.removesuffix("ions"), ""), (*lines, "; ".join(conditions)), strict=False):
+                output.print_text(f"{label:<9} {line}")
+
+
+def check(file: Path, *, json: bool) -> None:
+    layer = RuleLayer(str(file), parse_rule_file(read_rule_text(file), str(file)), may_loosen=True)
+    version, rules = compose([layer]).version, len(layer.file.rules)
+    if json:
+        output.print_json({"file": str(file), "ok": True, "rules": rules, "version": version})
+        return
+    output.print_text(
+        f"{file}: ok, {rules} rule{'' if rules == 1 else 's'}; version with the built-in rules: {version}"
+    )
+
+
+def sign(file: Path, data_dir: Path | None) -> None:
+    text = read_rule_text(file)
+    parse_rule_file(text, str(file))
+    RuleSigner(load(data_dir=data_dir).data_dir).sign(str(file), text)
+    output.print_text(f"{file}: signed. Sign it again after every change.")
+
+
+def _file_status(file: dict[str, Any]) -> str:
+    if not file["exists"]:
+        return "does not exist; create it to add your own rules"
+    if file["error"]:
+        return str(file["error"]).removeprefix(f"{file['path']}: ")
+    permission = "can loosen rules" if file["loosens"] else "can only tighten rules"
+    return f"rules: {file['rules']}, overrides: {file['overrides']}, exceptions: {file['exceptions']}; {permission}"
+
+
+def _rule_summary(rule: Rule, effective: EffectiveRules) -> dict[str, Any]:
+    kinds = zip(("any shell", "any writer", "any other"), (rule.command, rule.file, rule.call), strict=True)
+    tools = list(rule.tools) or [kind for kind, tables in kinds if tables]
+    origin = _rule_origin(rule, effective)
+    return {"id": rule.id, "severity": rule.severity, "tools": tools, "action": rule.action, "from": origin}
+
+
+def _rule_origin(rule: Rule, effective: EffectiveRules) -> str:
+    """Return "built-in", the pack or the path of the file that defines a rule."""
+    for origin, file in (("built-in", builtin_file()), *((f"pack {name}", pack_file(name)) for name in pack_names())):
+        if shipped := next((each for each in file.rules if each.id == rule.id), None):
+            return origin if shipped == rule else f"{origin}, overridden"
+    return next(layer.path for layer in effective.layers if any(each.id == rule.id for each in layer.file.rules))
+
+
+def _non_default_fields(table: msgspec.Struct) -> dict[str, Any]:
+    values: dict[str, Any] = msgspec.to_builtins(table)
+    fields = msgspec.structs.fields(table)
+    return {field.name: values[field.name] for field in fields if getattr(table, field.name) != field.default}

@@ -1,0 +1,1 @@
+"""How a command line is read: groups of commands, their options, and completion in shells."""

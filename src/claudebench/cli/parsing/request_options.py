@@ -1,0 +1,416 @@
+"""Makes a command of the server available on the command line, with the fields of its request as options.
+
+The request type is imported only when the options are needed, since importing the server's types is slow.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+from dataclasses import dataclass
+from datetime import timedelta
+from functools import partial
+from inspect import Parameter, Signature
+from math import inf
+from typing import TYPE_CHECKING, Annotated, Any, cast
+
+import typer
+from typer.core import TyperCommand
+from typer.main import get_command
+
+from claudebench.cli import output
+from claudebench.cli.parsing.options import (
+    OWN_SERVER,
+    IdempotencyKey,
+    Json,
+    TokenFile,
+    Url,
+    Workspace,
+    example,
+    pass_text,
+)
+from claudebench.cli.parsing.values import OBJECT_METAVAR, format_duration, parse_duration, parse_object, parse_value
+from claudebench.errors import ClaudeBenchError, InvalidParams, SettingsError
+from claudebench.retry import format_wait
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from claudebench.cli.client import Client
+
+Schema = dict[str, Any]
+PAGE_SIZE = 1000
+ALL_WORKSPACES = ", without --workspace of the 50 workspaces that changed last"
+OPTION_TYPES = {"integer": int, "number": float, "array": list[str], "object": list[str]}
+METAVARS = {"array": "A,B", "object": OBJECT_METAVAR, "": "JSON|TEXT"}
+BOUND_KEYWORDS = (("minimum", "maximum", ""), ("minLength", "maxLength", " characters"), ("minItems", "maxItems", ""))
+
+
+@dataclass(frozen=True, slots=True)
+class Pagination:
+    """Names of the items field, the cursor parameter and the field with the next cursor.
+
+    `--all` also reads other workspaces if `all_workspaces` is set and the user selected none.
+    """
+
+    items_field: str
+    cursor_param: str
+    next_cursor_field: str
+    all_workspaces: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RequestCommand:
+    """A command of the server. The request fields in `arguments` are positional, all others are options.
+
+    A dot separates the names of a nested field: `task.text`. With `joins_words`, the last argument takes several words.
+
+    Fields in `hidden` have no option. `defaults` returns values for fields that were not given. With `in_session`, the
+    command is called for the agent session whose shell runs it. The reply of `extra_query` is added to that of a list
+    without filters.
+
+    `show` prints the reply; a terminal also shows the `next_step`. `is_failure` marks replies that must exit with 1.
+    """
+
+    name: str
+    command: str
+    request_type: str
+    help: str
+    example: str
+    arguments: tuple[str, ...] = ()
+    hidden: tuple[str, ...] = ()
+    joins_words: bool = False
+    changes: bool = True
+    pagination: Pagination | None = None
+    show: Callable[[Any], None] = output.print_fields
+    is_failure: Callable[[Any], bool] = lambda _: False
+    in_session: bool = False
+    defaults: Callable[[], dict[str, Any]] = dict
+    extra_query: str = ""
+    next_step: Callable[[Any], str] = lambda _: ""
+
+
+def add_commands(app: typer.Typer, *commands: RequestCommand) -> None:
+    for command in commands:
+        app.command(
+            command.name,
+            cls=cast("type[TyperCommand]", partial(_LazyCommand, command)),
+            help=command.help,
+            epilog=example(command.example),
+        )(_placeholder)
+
+
+def _placeholder() -> None:
+    """Replaced by the real callback when the options are built."""
+
+
+class _LazyCommand(TyperCommand):
+    """Builds its options from the request type on first use."""
+
+    def __init__(self, command: RequestCommand, **options: Any) -> None:
+        self._request_command = command
+        self._params: list[Any] | None = None
+        super().__init__(**options)
+
+    @property
+    def params(self) -> list[Any]:
+        if self._params is None:
+            built = _build_command(self._request_command)
+            self._params, self.callback = list(built.params), built.callback
+            pass_text(self._params)
+        return self._params
+
+    @params.setter
+    def params(self, _empty: list[Any]) -> None:
+        """Ignore the empty list that the base class assigns."""
+
+
+def _build_command(command: RequestCommand) -> Any:
+    fields = list(_request_fields(command))
+    for field in fields:
+        field.schema["description"] = _with_option_names(field.schema.get("description", ""), fields)
+    parameters = [field.build_parameter() for field in fields]
+    if command.pagination:
+        scope = ALL_WORKSPACES if command.pagination.all_workspaces else ""
+        option = typer.Option("--all", help=f"Fetch all pages{scope}.")
+        parameters.append(_build_parameter("all_", bool, option, False))
+    if command.changes:
+        parameters.append(_build_parameter("idempotency_key", IdempotencyKey))
+    parameters += [
+        _build_parameter("url", Url, default=OWN_SERVER),
+        _build_parameter("workspace", Workspace),
+        _build_parameter("token_file", TokenFile),
+        _build_parameter("json", Json, default=False),
+    ]
+
+    def run(**values: Any) -> None:
+        _run_command(command, fields, values)
+
+    run.__signature__ = Signature(parameters)  # type: ignore[attr-defined]
+    app = typer.Typer(add_completion=False)
+    app.command()(run)
+    return get_command(app)
+
+
+def _build_parameter(name: str, type_: Any, option: Any = None, default: Any = None) -> Parameter:
+    annotation = Annotated[type_, option] if option else type_
+    return Parameter(name, Parameter.KEYWORD_ONLY, default=default, annotation=annotation)
+
+
+# -- request fields as options
+
+
+@dataclass(frozen=True, slots=True)
+class RequestField:
+    """A field of a request, possibly nested, and the option or argument that sets it."""
+
+    path: tuple[str, ...]
+    schema: Schema
+    is_argument: bool
+    default: Any
+    joins_words: bool = False
+
+    @property
+    def name(self) -> str:
+        """The name of the parameter. Arguments get a suffix to avoid clashes with options such as --url."""
+        return "_".join(self.path) + "_" * self.is_argument
+
+    @property
+    def cli_name(self) -> str:
+        name = self.path[-1].removesuffix("Ms") if self.is_duration else self.path[-1]
+        words = re.sub(r"(?<=[a-z])(?=[A-Z])|_", "-", name)
+        return words.upper() if self.is_argument else f"--{words.lower()}"
+
+    @property
+    def is_duration(self) -> bool:
+        """Whether the field is a number of milliseconds. The option takes a number with a unit instead."""
+        return self.path[-1].endswith("Ms") and self.json_type == "integer"
+
+    @property
+    def json_type(self) -> str:
+        """The JSON type, '' for any."""
+        return str(self.schema.get("type", ""))
+
+    def build_parameter(self) -> Parameter:
+        if self.is_argument:
+            type_ = list[str] if self.joins_words else str
+            option = typer.Argument(metavar=self.cli_name, help=self._help_text())
+            return _build_parameter(self.name, type_, option, Parameter.empty)
+        if self.json_type == "boolean":
+            return _build_parameter(self.name, bool, typer.Option(self.cli_name, help=self._help_text()), False)
+        if self.is_duration:
+            option = typer.Option(self.cli_name, metavar="10m", help=self._help_text())
+            return _build_parameter(self.name, str | None, option)
+        choices = self.schema.get("enum", ())
+        metavar = "|".join(choices) or METAVARS.get(self.json_type)
+        option = typer.Option(
+            self.cli_name,
+            metavar=metavar,
+            help=self._help_text(),
+            autocompletion=_complete_from(choices) if choices else None,
+        )
+        return _build_parameter(self.name, OPTION_TYPES.get(self.json_type, str) | None, option)
+
+    def parse(self, value: Any) -> Any:
+        if self.is_duration:
+            return self._parse_duration(value)
+        if self.joins_words:
+            return " ".join(value)
+        if self.json_type == "array":
+            return [item for each in value for item in each.split(",") if item]
+        if self.json_type == "object":
+            return parse_object(value)
+        return value if self.json_type in ("string", "boolean") else parse_value(value)
+
+    def _parse_duration(self, text: str) -> int:
+        ms = int(parse_duration(text, self.cli_name) / timedelta(milliseconds=1))
+        least_ms, most_ms = self.schema.get("minimum", 0), self.schema.get("maximum", inf)
+        if ms < least_ms:
+            raise SettingsError(f"{self.cli_name} must be at least {format_wait(least_ms / 1000)}, not {text}")
+        if ms > most_ms:
+            raise SettingsError(f"{self.cli_name} must be at most {format_wait(most_ms / 1000)}, not {text}")
+        return ms
+
+    def _help_text(self) -> str:
+        description = self.schema.get("description", "")
+        if self.is_duration:
+            default = f" [default: {format_duration(self.default)}]" if self.default else ""
+            return f"{description.replace(', in milliseconds', '')}.{default}"
+        bounds = [
+            f"{self.schema[minimum]} to {self.schema[maximum]}{unit}"
+            if minimum in self.schema
+            else f"at most {self.schema[maximum]}{unit}"
+            for minimum, maximum, unit in BOUND_KEYWORDS
+            if maximum in self.schema
+        ]
+        limits = f" ({', '.join(bounds)})" if bounds else ""
+        default = "" if self.default in (None, "", [], {}, False) else f" [default: {self.default}]"
+        return f"{description}{limits}.{default}"
+
+
+def _complete_from(choices: list[str]) -> Callable[[str], list[str]]:
+    def complete(incomplete: str) -> list[str]:
+        return [each for each in choices if each.startswith(incomplete)]
+
+    return complete
+
+
+def _request_fields(command: RequestCommand) -> Iterator[RequestField]:
+    """Yield the arguments in their declared order, then the options in the order of the type."""
+    from importlib import import_module
+
+    from claudebench.domains.system.model import IGNORED
+
+    module, _, name = command.request_type.partition(":")
+    request_type = getattr(import_module(module), name)
+    fields = {".".join(field.path): field for field in _walk_fields(request_type, command)}
+    yield from (fields.pop(name) for name in command.arguments)
+    for name, field in fields.items():
+        if name not in command.hidden and field.schema.get("description") != IGNORED.description:
+            yield field
+
+
+def _walk_fields(type_: Any, command: RequestCommand, parents: tuple[str, ...] = ()) -> Iterator[RequestField]:
+    import msgspec
+
+    for each in msgspec.structs.fields(type_):
+        path = (*parents, each.encode_name)
+        if isinstance(each.type, type) and issubclass(each.type, msgspec.Struct):
+            yield from _walk_fields(each.type, command, path)
+            continue
+        schema = msgspec.json.schema(each.type)
+        schemas = [one for one in schema.get("anyOf", (schema,)) if one.get("type") != "null"]
+        default = None if each.default in (msgspec.NODEFAULT, msgspec.UNSET) else each.default
+        details = schemas[0] | {name: schema[name] for name in ("description",) if name in schema}
+        name = ".".join(path)
+        joins_words = command.joins_words and name == command.arguments[-1]
+        yield RequestField(path, details, name in command.arguments, default, joins_words)
+
+
+# -- running a command
+
+
+def _run_command(command: RequestCommand, fields: list[RequestField], values: dict[str, Any]) -> None:
+    from claudebench.cli.client import connect
+    from claudebench.cli.session_headers import call_in_session
+
+    params = command.defaults()
+    for field in fields:
+        if (value := values[field.name]) is not None and value is not False:
+            _set_path(params, field.path, field.parse(value))
+    client = connect(values["url"], values["workspace"], values["token_file"])
+    metadata = {} if (key := values.get("idempotency_key")) is None else {"idempotencyKey": key}
+    try:
+        if command.pagination:
+            limit = _item_limit(fields, params, fetch_all=values["all_"])
+            result = _fetch_list(client, command.command, command.pagination, params, limit, values["workspace"])
+        elif command.in_session:
+            result = call_in_session(client, command.command, metadata, params)
+        else:
+            result = client.call(command.command, metadata, **params)
+        if command.extra_query and not params and not values.get("all_"):
+            result |= client.call(command.extra_query)
+    except ClaudeBenchError as error:
+        raise _translate_error(error, command, fields) from None
+    (output.print_json if values["json"] else command.show)(result)
+    if command.changes and sys.stdout.isatty() and not values["json"]:
+        _print_context(client.workspace, command.next_step(result))
+    if command.is_failure(result):
+        raise typer.Exit(1)
+
+
+def _print_context(workspace: str, next_step: str) -> None:
+    if workspace:
+        output.print_fields({"workspace": workspace})
+    if next_step:
+        output.print_note(next_step)
+
+
+def _set_path(params: dict[str, Any], path: tuple[str, ...], value: Any) -> None:
+    *parents, last = path
+    for name in parents:
+        params = params.setdefault(name, {})
+    params[last] = value
+
+
+def _item_limit(fields: list[RequestField], params: dict[str, Any], *, fetch_all: Any) -> float:
+    """Return the number of requested items. An invalid limit counts as 0, so that the server rejects it."""
+    default = next(field.default for field in fields if field.path == ("limit",))
+    limit = params.get("limit", default)
+    return inf if fetch_all else limit if isinstance(limit, int) else 0
+
+
+def _fetch_list(
+    client: Client, method: str, names: Pagination, params: dict[str, Any], limit: float, workspace: str | None
+) -> dict[str, Any]:
+    """Fetch up to `limit` items, or all items of all workspaces, which then get the name of their workspace."""
+    with output.progress(names.items_field) as report:
+        if limit < inf or workspace or names.cursor_param in params or not names.all_workspaces:
+            return _fetch_items(client, method, names, params, limit, report)
+        items: list[Any] = []
+        for name in client.call("system.list_workspaces")["workspaces"]:
+            client.select_workspace(name)
+            found = _fetch_items(client, method, names, params, limit, report)[names.items_field]
+            items += [{"workspace": name, **item} for item in found]
+    return {names.items_field: items, "hasMore": False}
+
+
+def _fetch_items(
+    client: Client,
+    method: str,
+    names: Pagination,
+    params: dict[str, Any],
+    limit: float,
+    report: Callable[[int, int | None], None],
+) -> dict[str, Any]:
+    """Fetch pages until enough items are collected. Return the last page with all items."""
+    items: list[Any] = []
+    query = dict(params) if limit < inf else {"limit": PAGE_SIZE} | params
+    if PAGE_SIZE < limit < inf:
+        query["limit"] = PAGE_SIZE
+    while True:
+        page = client.call(method, **query)
+        items += page[names.items_field]
+        report(len(items), page.get("totalCount"))
+        if not page["hasMore"] or len(items) >= limit:
+            return {**page, names.items_field: items}
+        query[names.cursor_param] = page[names.next_cursor_field]
+        if limit < inf:
+            query["limit"] = min(limit - len(items), PAGE_SIZE)
+
+
+def _translate_error(error: ClaudeBenchError, command: RequestCommand, fields: list[RequestField]) -> ClaudeBenchError:
+    """Replace field names by option names. A failed query has no effect, so its outcome is never unknown."""
+    if not command.changes:
+        error.outcome = "not_done"
+    if isinstance(error, InvalidParams):
+        issues: Any = error.data.get("errors", ())
+        for issue in issues:
+            issue["message"] = _with_option_names(issue["message"], fields)
+            if options := _nested_options(issue["path"], fields):
+                issue |= {"path": "", "message": f"pass at least one of {', '.join(options)}"}
+            else:
+                issue["path"] = _option_name(issue["path"], fields)
+    error.args = (_with_option_names(error.message, fields),)
+    return error
+
+
+def _with_option_names(text: str, fields: list[RequestField]) -> str:
+    """Replace fields in backticks by their options: "leave out `to`" becomes "leave out --to"."""
+    options = {".".join(field.path): field.cli_name for field in fields}
+    return re.sub(r"`([\w.]+)`", lambda name: options.get(name[1], name[0]), text)
+
+
+def _nested_options(path: str, fields: list[RequestField]) -> list[str]:
+    """Return the options whose values are members of the object at `path`. It is missing if none was given."""
+    return [field.cli_name for field in fields if path and ".".join(field.path).startswith(f"{path}.")]
+
+
+def _option_name(path: str, fields: list[RequestField]) -> str:
+    for field in fields:
+        dotted = ".".join(field.path)
+        if path.startswith(f"{dotted}["):  # the message describes the entry
+            return field.cli_name
+        if path == dotted or path.startswith(f"{dotted}."):
+            return f"{field.cli_name} {path[len(dotted) :].lstrip('.')}".rstrip()
+    return path

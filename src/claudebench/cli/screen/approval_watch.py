@@ -1,0 +1,97 @@
+"""`claudebench approval watch`: shows each new question of an agent, and answers it with one key."""
+
+from __future__ import annotations
+
+import sys
+import time
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from claudebench.cli import output
+from claudebench.cli.parsing.options import OWN_SERVER, Json, TokenFile, Url
+from claudebench.errors import TimedOut, Unavailable
+
+if TYPE_CHECKING:
+    from claudebench.cli.screen.question_prompt import QuestionPrompt
+
+REFRESH_S = 1.0
+COLUMNS = ("id", "instanceId", "workspace", "call", "reason")
+ROWS_BELOW = 6
+WAITING = "Waiting for questions of your agents. q ends this."
+
+
+def watch(url: Url = OWN_SERVER, token_file: TokenFile = None, json: Json = False) -> None:
+    """Answer each question of an agent when it comes, with one key.
+
+    In a pipe, or with --json, each question is printed once.
+    """
+    from claudebench.cli.client import connect
+    from claudebench.cli.screen.question_prompt import QuestionPrompt
+
+    prompt = QuestionPrompt(connect(url, None, token_file))
+    with suppress(KeyboardInterrupt):
+        if sys.stdin.isatty() and sys.stdout.isatty() and not json:
+            _ask(prompt)
+        else:
+            _print_questions(prompt, json=json)
+
+
+def _ask(prompt: QuestionPrompt) -> None:
+    """Print each question in full. Below it, a part that changes shows the keys."""
+    from rich.console import Console, Group
+    from rich.live import Live
+    from rich.text import Text
+
+    from claudebench.cli.screen.question_prompt import question_key
+    from claudebench.cli.screen.terminal_keys import QUIT, read_keys
+
+    console = Console(markup=False, highlight=False, emoji=False)
+    printed = None
+    with read_keys() as wait_for_keys, Live(console=console, auto_refresh=False, transient=True) as live:
+        while True:
+            problem = _refresh(prompt)
+            if prompt.must_ring:
+                console.bell()
+            question = prompt.questions[0] if prompt.questions else None
+            lines = [*prompt.result.splitlines(), ""] if prompt.result else []
+            prompt.result = ""
+            if question and question_key(question) != printed:
+                lines += prompt.describe_question()
+            printed = question and question_key(question)
+            if lines:
+                console.print(Text(output.escape_controls("\n".join(lines))), soft_wrap=True)
+            below = prompt.describe_answer() or [problem or WAITING]
+            if question and len(Text(question["call"]).wrap(console, console.width)) > console.height - ROWS_BELOW:
+                below = ["This call is longer than the terminal. Scroll up to read all of it.", *below]
+            live.update(Group(*(Text(output.format_cell(each)) for each in below)), refresh=True)
+            prompt.mark_shown()
+            pressed = wait_for_keys(REFRESH_S)
+            if not prompt.press(pressed) and QUIT in pressed:
+                return
+
+
+def _refresh(prompt: QuestionPrompt) -> str:
+    """Read the questions. Return why this is not possible, or ''."""
+    try:
+        prompt.refresh()
+    except (TimedOut, Unavailable) as error:
+        return f"{error.message}. This goes on as soon as the server replies. q ends it."
+    return ""
+
+
+def _print_questions(prompt: QuestionPrompt, *, json: bool) -> None:
+    from claudebench.cli.screen.question_prompt import question_key
+
+    printed: set[tuple[str, str]] = set()
+    while True:
+        prompt.refresh()
+        questions = {question_key(each): each for each in prompt.questions}
+        for key, each in questions.items():
+            if key in printed:
+                continue
+            if json:
+                output.print_json(each)
+            else:
+                output.print_rows([[each[name] for name in COLUMNS]])
+        printed = set(questions)
+        time.sleep(REFRESH_S)

@@ -1,0 +1,57 @@
+"""`claudebench config`: the settings and their sources."""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING, Any
+
+from claudebench.cli import output
+from claudebench.cli.parsing.groups import create_app
+from claudebench.cli.parsing.options import Json, example
+from claudebench.cli.workspace import current_workspace
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+app = create_app()
+
+
+@app.command(epilog=example("claudebench config show"))
+def show(json: Json = False) -> None:
+    """Show all settings with their sources. Secrets are masked."""
+    if workspace := current_workspace():
+        output.print_note(f"commands in this directory use the workspace {workspace!r}")
+    rows = list(_setting_rows())
+    if json:
+        output.print_json({"settings": rows})
+        return
+    output.print_table(("setting", "value", "source", "variable"), (list(each.values()) for each in rows))
+
+
+def _setting_rows() -> Iterator[dict[str, Any]]:
+    from claudebench.client.address import find_own_server
+    from claudebench.settings import DEFAULT, ENVIRONMENT, PREFIX, load, sources
+
+    settings = load()
+    for name, source in sources().items():
+        yield _setting_row(name, _displayed_value(name, getattr(settings, name)), source, PREFIX)
+    for name, value in {"url": find_own_server(), "token_file": None}.items():
+        configured = os.environ.get(f"{PREFIX}{name.upper()}")
+        yield _setting_row(name, configured or value, ENVIRONMENT if configured else DEFAULT, PREFIX)
+
+
+def _setting_row(name: str, value: Any, source: str, prefix: str) -> dict[str, Any]:
+    return {"name": name, "value": value, "from": source, "variable": f"{prefix}{name.upper()}"}
+
+
+def _displayed_value(name: str, value: Any) -> Any:
+    from pathlib import Path
+
+    from claudebench.core.telemetry.secret_names import MASK, mask_url
+    from claudebench.settings import SECRET_NAMES
+
+    if value is not None and name in SECRET_NAMES:
+        return MASK
+    if name in {"redis_url", "database_url"} and value:
+        return mask_url(value)
+    return str(value) if isinstance(value, Path) else value

@@ -1,0 +1,165 @@
+"""Checks of the settings, the data directory, its disk and the port."""
+
+from __future__ import annotations
+
+import errno
+import os
+import shlex
+import shutil
+import socket
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from claudebench.cli.setup.doctor.finding import Finding, check_minimum, error, ok, warning
+from claudebench.core.store.datadir import DataDir
+from claudebench.core.store.disk_reserve import MARGIN_BYTES, RESERVE_BYTES
+from claudebench.core.store.engine import find_engine, parse_memory_size
+from claudebench.errors import ClaudeBenchError
+from claudebench.guard.rule_loader import RuleLoader
+from claudebench.guard.signature import RuleSigner
+from claudebench.settings import DEFAULT, sources, user_file
+
+if TYPE_CHECKING:
+    from claudebench.cli.setup.doctor.installation import Installation
+    from claudebench.core.store.aof import AofDamage
+
+MB = 2**20
+DISK_WARNING = 1024 * MB
+GROUP_AND_OTHERS = 0o077
+
+
+def check_settings(installation: Installation) -> Finding:
+    parse_memory_size(installation.settings.max_memory)
+    configured = [f"{name} ({source})" for name, source in sources().items() if source != DEFAULT]
+    return ok(", ".join(configured) or "all defaults")
+
+
+def check_rules(installation: Installation) -> Finding:
+    path = installation.settings.rules_file
+    if problem := installation.settings.rules_file_error:
+        return warning(problem, f"touch {path}")
+    effective = RuleLoader(path, RuleSigner(installation.settings.data_dir)).load_sync(str(Path.cwd()))
+    if problem := effective.rules.load_error:
+        return error(problem, "correct this file", "until then, every tool call here needs your approval")
+    return ok(", ".join(layer.path for layer in effective.layers) or "none of your own")
+
+
+def check_data_dir(installation: Installation) -> Finding:
+    path = installation.settings.data_dir
+    if not path.exists():
+        return _check_creatable(path)
+    if not path.is_dir():
+        return error(f"{path} is not a directory", _move_aside_command(path))
+    if not os.access(path, os.R_OK | os.W_OK | os.X_OK):
+        return error(f"{path} is not writable", f"chown -R $USER {path}")
+    token = path / "token"
+    if token.is_file() and _is_exposed(token):
+        return error(f"other users can read {token}", f"chmod 600 {token}")
+    if _is_exposed(path):
+        return warning(f"other users can enter {path}", f"chmod 700 {path}")
+    return ok(str(path))
+
+
+def _check_creatable(path: Path) -> Finding:
+    parent = _existing_parent(path)
+    if parent.is_dir() and os.access(parent, os.W_OK | os.X_OK):
+        return ok(f"{path} will be created")
+    return error(f"{path} does not exist and cannot be created in {parent}", "claudebench up --data-dir OTHER")
+
+
+def _is_exposed(path: Path) -> bool:
+    return path.stat().st_mode & GROUP_AND_OTHERS != 0
+
+
+def _existing_parent(path: Path) -> Path:
+    return next(each for each in (path, *path.parents) if each.exists())
+
+
+def _move_aside_command(path: Path) -> str:
+    return f"mv {path} {path}.aside"
+
+
+def check_token(installation: Installation) -> Finding:
+    path = installation.settings.data_dir / "token"
+    if not path.exists():
+        return ok("it will be created")
+    if not path.is_file():
+        return error(f"{path} is not a file", _move_aside_command(path))
+    if not path.read_bytes().strip():
+        return error(f"{path} is empty", f"rm {path}")
+    return ok(str(path))
+
+
+def check_data(installation: Installation) -> Finding:
+    directory, holder = DataDir(installation.settings.data_dir), installation.holder
+    if installation.settings.redis_url:
+        return ok("in the external store of redis_url")
+    if not directory.path.is_dir():
+        return ok("none yet")
+    try:
+        directory.check_engine(find_engine())
+        directory.check_complete()
+    except ClaudeBenchError as failure:
+        if holder and holder.store_socket:  # a store that still runs can write its files again
+            return error(failure.message, f"redis-cli -s {holder.store_socket} BGREWRITEAOF, before the server stops")
+        return error(failure.message, quoted_command(failure.message))
+    if holder is None and (damage := directory.find_aof_damage()):
+        return error(f"{damage}; truncating the file there loses all later changes", _truncate_command(damage))
+    return ok("no file is missing")
+
+
+def _truncate_command(damage: AofDamage) -> str:
+    folder = shlex.quote(str(damage.path.parent))
+    file = shlex.quote(damage.path.name)
+    return f"cp -r {folder} {folder}.damaged && head -c {damage.valid_bytes} {folder}.damaged/{file} > {folder}/{file}"
+
+
+def quoted_command(message: str) -> str:
+    """Return the command that an error message suggests in backticks, or ''."""
+    return message.partition("`")[2].partition("`")[0]
+
+
+def check_lock(installation: Installation) -> Finding:
+    for path in (installation.settings.data_dir / name for name in ("lock", "store.lock")):
+        if path.is_dir():
+            return error(f"{path} is a directory", _move_aside_command(path))
+    holder = installation.holder
+    if holder is None:
+        return ok("not in use")
+    return ok(f"in use by server {holder.pid}{f' at {holder.url}' if holder.url else ''}")
+
+
+def check_disk(installation: Installation) -> Finding:
+    free = shutil.disk_usage(_existing_parent(installation.settings.data_dir)).free
+    return check_minimum(
+        free,
+        f"{free // MB:,} MB free",
+        error_below=MARGIN_BYTES + RESERVE_BYTES,
+        warning_below=DISK_WARNING,
+        fix="claudebench up --data-dir OTHER",
+    )
+
+
+def check_port(installation: Installation) -> Finding:
+    host, port, holder = installation.settings.host, installation.settings.port, installation.holder
+    if holder and holder.url and holder.url.endswith(f":{port}"):
+        return ok(f"{host}:{port} is used by this server")
+    with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_STREAM) as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind((host, port))
+        except OSError as failure:
+            reason = "in use by another program" if failure.errno == errno.EADDRINUSE else str(failure.strerror)
+            # `init` also changes the hooks.
+            return error(f"{host}:{port}: {reason}", f"set another port in {user_file()}, then run: claudebench init")
+    return ok(f"{host}:{port} is free")
+
+
+def check_notices(installation: Installation) -> Finding:
+    if installation.settings.notify == "off":
+        return ok(f'off; to switch them on, add to {user_file()}: notify = "on"')
+    program = "osascript" if sys.platform == "darwin" else "notify-send"
+    if not shutil.which(program):
+        return warning(f"{program} is missing", "install libnotify, such as: apt install libnotify-bin")
+    return ok("shown when a question of an agent has waited for 20 s")

@@ -1,0 +1,97 @@
+"""Runs the checks and prints their findings. A check that raises an error is reported, and the others still run."""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import asdict, dataclass
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from claudebench.agents.checks import check_installed
+from claudebench.cli import output
+from claudebench.cli.setup.doctor import local_checks as local
+from claudebench.cli.setup.doctor import machine_checks as machine
+from claudebench.cli.setup.doctor import server_checks as server
+from claudebench.cli.setup.doctor.installation import Installation
+from claudebench.core.store.disk_reserve import MARGIN_BYTES
+from claudebench.errors import ClaudeBenchError, SettingsError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from claudebench.cli.setup.doctor.finding import Finding, Level
+
+# Name, function, and why the result matters.
+INSTALLATION_CHECKS: tuple[tuple[str, Callable[[Installation], Finding], str], ...] = (
+    ("settings", local.check_settings, "a server started here uses them"),
+    ("rules", local.check_rules, "it has your own rules for the tool calls of agents"),
+    ("data dir", local.check_data_dir, "it contains the store, the lock and the operator token"),
+    ("token", local.check_token, "it authenticates the operator; a server does not start without a valid one"),
+    ("data", local.check_data, "a server does not start on damaged data"),
+    ("lock", local.check_lock, "only one server may use a data directory"),
+    ("disk", local.check_disk, f"below {MARGIN_BYTES // local.MB} MB of free space the server rejects writes"),
+    ("port", local.check_port, "the server listens on it"),
+    ("notices", local.check_notices, "agents wait for you while you look elsewhere"),
+    ("server", server.check_server, "agents and the command line connect to it"),
+    ("halts", server.check_halts, "every tool call of a halted agent is denied"),
+    ("tasks", server.check_tasks, "tasks that nobody can take wait forever"),
+    ("store", server.check_store, "it stores all data; version 7.0 or later is required"),
+    ("durability", server.check_durability, "it determines how much data a power loss can destroy"),
+    ("clock", server.check_clock, "leases and heartbeats expire by the clock of the store"),
+)
+MACHINE_CHECKS: tuple[tuple[str, Callable[[], Finding], str], ...] = (
+    ("python", machine.check_python, "version 3.11 or later is required"),
+    ("packages", machine.check_packages, "older versions lack features that the server uses"),
+    ("open files", machine.check_open_files, "each connection needs an open file"),
+    ("memory", machine.check_memory, "the store keeps all data in memory, about 0.55 KB for each task"),
+)
+
+
+@dataclass(frozen=True, slots=True)
+class CheckResult:
+    """`why` states why the check matters; `fix` is the command that solves the problem."""
+
+    level: Level
+    name: str
+    message: str
+    why: str
+    fix: str = ""
+
+
+def print_checks(url: str, token_file: Path | None, *, json: bool) -> int:
+    """Print the results. Return 1 if a check failed, else 0."""
+    logging.disable(logging.CRITICAL)
+    results = run_checks(url, token_file)
+    failed = any(each.level == "error" for each in results)
+    if json:
+        output.print_json({"ok": not failed, "checks": [asdict(each) for each in results]})
+    else:
+        rows = ((each.level, each.name, each.message, each.why, each.fix) for each in results)
+        output.print_table(("level", "check", "message", "why it matters", "fix"), rows, fold=3)
+    return 1 if failed else 0
+
+
+def run_checks(url: str, token_file: Path | None) -> list[CheckResult]:
+    """Run all checks, or only those that need no settings if the settings are invalid."""
+    of_machine = [_run_check(name, check, why) for name, check, why in MACHINE_CHECKS]
+    try:
+        installation = Installation(url, token_file)
+    except SettingsError as error:
+        why = "no server starts with invalid settings, and most checks need them"
+        return [CheckResult("error", "settings", error.message, why, "correct or remove this setting"), *of_machine]
+    agents = [
+        CheckResult(each.level, each.agent, each.message, "it shows what the guard enforces in this agent", each.fix)
+        for each in check_installed(Path.home())
+    ]
+    of_installation = [_run_check(name, partial(check, installation), why) for name, check, why in INSTALLATION_CHECKS]
+    return [*of_installation, *agents, *of_machine]
+
+
+def _run_check(name: str, check: Callable[[], Finding], why: str) -> CheckResult:
+    try:
+        finding = check()
+    except (ClaudeBenchError, OSError, ValueError, KeyError) as error:
+        message = error.message if isinstance(error, ClaudeBenchError) else str(error)
+        return CheckResult("error", name, message, "the check could not be completed")
+    return CheckResult(finding.level, name, finding.message, finding.why or why, finding.fix)

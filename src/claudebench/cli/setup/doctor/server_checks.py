@@ -1,0 +1,129 @@
+"""Checks of the server and its store."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from claudebench import __version__
+from claudebench.cli.commands.agent import halted_agents, resume_command
+from claudebench.cli.parsing.options import OWN_SERVER
+from claudebench.cli.setup.doctor.finding import Finding, error, ok, warning
+from claudebench.cli.setup.doctor.installation import StoreFacts
+from claudebench.cli.setup.doctor.local_checks import quoted_command
+from claudebench.cli.workspace import default_workspace
+from claudebench.core.store.engine import find_engine
+from claudebench.errors import ClaudeBenchError, Unavailable
+
+if TYPE_CHECKING:
+    from claudebench.cli.setup.doctor.installation import Installation
+
+CLOCK_ERROR_S = 5.0
+CLOCK_WARNING_S = 0.5
+
+
+def check_server(installation: Installation) -> Finding:
+    url = installation.url
+    try:
+        health = installation.health
+    except Unavailable as failure:
+        is_expected = installation.holder is not None or installation.requested_url != OWN_SERVER
+        return Finding("error" if is_expected else "warning", failure.message, "claudebench up --detach")
+    if reasons := list(health.get("reasons", {}).values()):
+        commands = [installation.client_command(command) for each in reasons if (command := quoted_command(each))]
+        return error(" ".join(reasons), "; ".join(commands) or f"curl {url}/health")
+    if health.get("paused"):
+        return warning(
+            f"webhooks, subscribers and schedules are paused: {health['paused']}",
+            installation.client_command("claudebench delivery resume"),
+            why="they send nothing",
+        )
+    if health["version"] != __version__:
+        message = f"{url} runs version {health['version']}, but {__version__} is installed"
+        return warning(message, "restart it: claudebench up")
+    return ok(f"{url} is {health['status']}, durability {health['durability']}")
+
+
+def check_halts(installation: Installation) -> Finding:
+    try:
+        halts = installation.call("agent.list_halts")["halts"]
+    except Unavailable:
+        return ok("unknown, because no server answers")
+    if not halts:
+        return ok("none")
+    workspace, reason = halts[0]["workspace"], halts[0]["reason"]
+    return warning(
+        f"a person has halted {halted_agents(workspace)}: {reason}",
+        installation.client_command(resume_command(workspace)),
+    )
+
+
+def check_tasks(installation: Installation) -> Finding:
+    workspace = default_workspace()
+    try:
+        backlog = installation.call("task.backlog", workspace)
+    except Unavailable:
+        return ok("unknown, because no server answers")
+    if backlog["unserved"]:
+        return _describe_unserved(max(backlog["unserved"], key=lambda each: each["waitingMs"]), workspace)
+    if backlog["blocked"] or backlog["deadLetters"]:
+        list_command = installation.client_command(f"claudebench task list --status failed --workspace {workspace}")
+        return warning(
+            f"in workspace {workspace}, {backlog['deadLetters']} tasks failed too often, and {backlog['blocked']} wait "
+            "for a failed task",
+            f"{list_command}, then retry or delete them",
+        )
+    return ok(f"{backlog['pending']} pending, {backlog['inProgress']} in progress in workspace {workspace}")
+
+
+def _describe_unserved(queue: dict[str, Any], workspace: str) -> Finding:
+    waiting = f"{queue['tasks']} tasks in workspace {workspace} wait"
+    needs = [f"the type {queue['type']}"] if "type" in queue else []
+    needs += [f"the roles {', '.join(queue['requires'])}"] if queue["requires"] else []
+    if not needs:
+        return warning(
+            f"{waiting}, and no agent is running there", 'open an agent there, and write: "take the next task"'
+        )
+    worker = " and ".join(needs)
+    return warning(f"{waiting} for an instance with {worker}; none is alive", f"start a worker with {worker}")
+
+
+def check_store(installation: Installation) -> Finding:
+    store = installation.store
+    if store is None:
+        return ok(f"{find_engine()} will be started with the server")
+    if isinstance(store, ClaudeBenchError):
+        is_external = installation.settings.redis_url
+        fix = "claudebench config show, to check redis_url" if is_external else "restart the server: claudebench up"
+        return error(store.message, fix)
+    return ok(f"{store.engine} answers in {store.latency_ms:.1f} ms")
+
+
+def check_durability(installation: Installation) -> Finding:
+    if not installation.settings.redis_url:
+        is_running = installation.holder and installation.holder.url == installation.url
+        return ok(installation.health["durability"] if is_running else installation.settings.durability)
+    config = installation.store.config if isinstance(installation.store, StoreFacts) else {}
+    policy = config.get("maxmemory-policy", "noeviction")
+    if policy != "noeviction":
+        message = f"maxmemory-policy {policy}: the store deletes keys when its memory is full"
+        return error(message, "CONFIG SET maxmemory-policy noeviction", why="tasks can be lost")
+    if config.get("appendonly") == "no":
+        message = "appendonly no: changes since the last snapshot are lost when the store stops"
+        return error(message, "CONFIG SET appendonly yes", why="tasks can be lost")
+    if "appendonly" not in config:
+        return warning("the store does not permit reading its configuration")
+    return ok(f"appendonly yes, appendfsync {config['appendfsync']}")
+
+
+def check_clock(installation: Installation) -> Finding:
+    if installation.store is None:
+        return ok("the store will use the clock of this machine")
+    if isinstance(installation.store, ClaudeBenchError):
+        return warning("unknown, because the store does not answer")
+    ahead_s = installation.store.clock_ahead_s
+    message = f"that of the store is {abs(ahead_s):.3f} s {'ahead' if ahead_s > 0 else 'behind'}"
+    if abs(ahead_s) <= CLOCK_WARNING_S:
+        return ok(message)
+    return Finding(
+        "error" if abs(ahead_s) > CLOCK_ERROR_S else "warning", message, "timedatectl set-ntp true (on both machines)"
+    )

@@ -1,0 +1,212 @@
+"""`claudebench init`: guards the agents of this machine and gives them the shared task list."""
+
+from __future__ import annotations
+
+import difflib
+import shlex
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+import typer
+
+from claudebench import __version__
+from claudebench.agents.checks import check_clients
+from claudebench.agents.programs.light_http import DEFAULT_URL
+from claudebench.agents.programs.mcp_stdio import remember_tools
+from claudebench.agents.setup.server_link import Scope, ServerLink
+from claudebench.agents.setup.settings_files import BACKUPS, SettingsFiles
+from claudebench.agents.supported import select_agents, settings_files
+from claudebench.cli import output
+from claudebench.cli.client import connect
+from claudebench.cli.output import errors
+from claudebench.cli.setup import background, user_service
+from claudebench.client.address import read_token_file
+from claudebench.core.store.datadir import DataDir
+from claudebench.errors import SettingsError
+from claudebench.repository import find_root
+from claudebench.settings import load
+from claudebench.workspace import find_workspace, join_workspace
+
+if TYPE_CHECKING:
+    from claudebench.agents.checks import AgentCheck
+    from claudebench.agents.setup.settings_files import Change, SettingsFile
+    from claudebench.agents.supported import Agent
+
+
+class InitOptions(NamedTuple):
+    """The options of `claudebench init`."""
+
+    agents: tuple[str, ...] = ()
+    scope: Scope = "user"
+    server: str | None = None
+    token_file: Path | None = None
+    workspace: str | None = None
+    service: bool = False
+    check: bool = True
+
+
+class Setup(NamedTuple):
+    """What `init` has done."""
+
+    agents: list[Agent]
+    server: background.Started | None
+    changes: list[Change]
+    notes: list[str]
+
+
+def init(options: InitOptions, *, dry_run: bool, json: bool) -> None:
+    """Set up the agents and print the result.
+
+    Raises:
+        SettingsError: a settings file cannot be changed. Then no file was changed.
+    """
+    home, data_dir = Path.home(), load().data_dir
+    agents = select_agents(options.agents, home) if options.scope != "managed" else []
+    if dry_run:
+        link = _link(options, DEFAULT_URL)._replace(token="***" if options.token_file else "")
+        files = _files(options, agents, link, home, data_dir)
+        show_changes(SettingsFiles(data_dir / BACKUPS).plan_additions(files), json=json)
+        return
+    joined = [_join_workspace(options.workspace)] if options.workspace else []
+    setup = _set_up(options, agents, home, data_dir)
+    setup.notes.extend(joined)
+    if not json:
+        _print_setup(setup, options.scope)  # before the checks, which take seconds
+    checks = check_clients(agents, home) if options.check and options.scope == "user" else []
+    if json:
+        _print_json(setup, checks)
+    else:
+        _print_checks(checks)
+        if setup.server:
+            output.print_text("  dashboard: claudebench open")
+    if any(check.level == "error" for check in checks):
+        raise typer.Exit(errors.FAILED)
+
+
+def _join_workspace(name: str) -> str:
+    """Let the repository use another workspace. Return what has changed."""
+    previous = find_workspace(Path.cwd())
+    join_workspace(Path.cwd(), name)
+    earlier = f"; earlier ones stay in {previous}" if previous != name else ""
+    return f"this repository uses the tasks of the workspace {name}{earlier}"
+
+
+def _set_up(options: InitOptions, agents: list[Agent], home: Path, data_dir: Path) -> Setup:
+    if options.server and options.check:
+        connect(options.server, token_file=options.token_file).call("task.list", limit=1)  # raises if it refuses
+    DataDir(data_dir).create()
+    backups = SettingsFiles(data_dir / BACKUPS)
+    with backups.locked():
+        # Check all files before the server starts: a refusal changes nothing.
+        backups.plan_additions(_files(options, agents, _link(options, DEFAULT_URL), home, data_dir))
+        # Managed settings are written by root, but the server belongs to the user.
+        is_elsewhere = options.server or options.scope == "managed"
+        server = None if is_elsewhere else _start_server(data_dir)
+        link = _link(options, server.url if server else DEFAULT_URL)
+        changes = backups.plan_additions(_files(options, agents, link, home, data_dir))
+        backups.write(changes)
+    if server:
+        remember_tools(server.url)
+    notes = [note] if server and (note := _describe_old_server(server)) else []
+    notes += [f"commit {change.path}" for change in changes] if options.scope == "project" else []
+    if options.server and options.scope == "user":
+        notes.append(f"for your own commands, add to the profile of your shell: {_shell_variables(link)}")
+    if options.service:
+        problem = user_service.enable()
+        notes.append(f"the server will not start at login: {problem}" if problem else "the server starts at each login")
+    return Setup(agents, server, changes, notes)
+
+
+def _shell_variables(link: ServerLink) -> str:
+    """Return the line that makes the command line use this server."""
+    token = f" CLAUDEBENCH_TOKEN_FILE={shlex.quote(str(link.token_file))}" if link.token_file else ""
+    return f"export CLAUDEBENCH_URL={shlex.quote(link.url)}{token}"
+
+
+def _describe_old_server(server: background.Started) -> str:
+    """Return what to do if the server was started before an update, else ''."""
+    version = __version__ if server.is_new else background.find_version(server.url)
+    if version in {None, __version__}:
+        return ""
+    return f"the server is version {version}; restart it: claudebench stop && claudebench up --detach"
+
+
+def _start_server(data_dir: Path) -> background.Started:
+    try:
+        return background.start(data_dir, cwd=data_dir)
+    except typer.Exit:  # the server has printed why
+        output.print_note("no settings were changed; correct this, then run this command again")
+        raise
+
+
+def _files(
+    options: InitOptions, agents: list[Agent], link: ServerLink, home: Path, data_dir: Path
+) -> list[SettingsFile]:
+    repository = find_root(Path.cwd()) if options.scope == "project" else None
+    files = settings_files(agents, link, home, repository)
+    if options.service:
+        files.append(user_service.service_file(home, data_dir / background.LOG_FILE))
+    return files
+
+
+def _link(options: InitOptions, url: str) -> ServerLink:
+    """Return how the agents reach the server.
+
+    Raises:
+        SettingsError: the options contradict each other.
+    """
+    if not options.server:
+        if options.token_file:
+            raise SettingsError("--token-file is for a server on another machine; add --server URL")
+        return ServerLink(DEFAULT_URL if options.scope == "project" else url, scope=options.scope)
+    if options.token_file and options.scope == "project":
+        raise SettingsError("a repository must not contain a token; leave out --project or --token-file")
+    if options.service:
+        raise SettingsError("--service is for a server on this machine; leave out --server")
+    token_file = options.token_file.expanduser().absolute() if options.token_file else None
+    token = read_token_file(token_file) if token_file else ""
+    return ServerLink(options.server.rstrip("/"), token, token_file, options.scope)
+
+
+def show_changes(changes: list[Change], *, json: bool) -> None:
+    """Print the changes as a diff."""
+    if json:
+        paths = [{"path": str(change.path), "exists": change.before is not None} for change in changes]
+        output.print_json({"changes": paths})
+        return
+    for change in changes:
+        before, after = ((text or b"").decode().splitlines() for text in (change.before, change.after))
+        lines = difflib.unified_diff(before, after, str(change.path), str(change.path), n=1, lineterm="")
+        output.print_text("\n".join(lines))
+    if not changes:
+        output.print_text("nothing to change")
+
+
+def _print_setup(setup: Setup, scope: Scope) -> None:
+    undo = {"user": "", "project": " --project", "managed": " --managed"}[scope]
+    if scope == "managed":
+        found, done = "Claude Code", "guarded for all users of this machine"
+    else:
+        found = f"found {', '.join(agent.program for agent in setup.agents)}"
+        done = "hooks and tools added" if setup.changes else "hooks and tools are up to date"
+    state = "" if not setup.server else "server started · " if setup.server.is_new else "server running · "
+    hint = f" (undo: claudebench uninstall{undo})" if setup.changes else ""
+    output.print_text(f"  {found} · {state}{done}{hint}")
+    for note in setup.notes:
+        output.print_text(f"  {note}")
+
+
+def _print_checks(checks: list[AgentCheck]) -> None:
+    for check in checks:
+        name = "" if check.agent == "claude" and check.level == "ok" else f"{check.agent}: "
+        output.print_text(f"  {name}{check.message}")
+
+
+def _print_json(setup: Setup, checks: list[AgentCheck]) -> None:
+    output.print_json({
+        "agents": [agent.name for agent in setup.agents],
+        "server": setup.server and {"url": setup.server.url, "started": setup.server.is_new},
+        "changed": [str(change.path) for change in setup.changes],
+        "notes": setup.notes,
+        "checks": [check._asdict() for check in checks],
+    })  # fmt: skip

@@ -1,0 +1,321 @@
+"""`claudebench up`: runs the app in uvicorn, from binding the port to draining the last request."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import gc
+import json as jsonlib
+import logging
+import os
+import resource
+import signal
+import socket
+import sys
+import threading
+from contextlib import suppress
+from functools import partial
+from threading import Lock
+from typing import TYPE_CHECKING, Any, cast
+
+import msgspec
+import structlog
+import uvicorn
+import uvloop
+
+from claudebench import __version__
+from claudebench.core.store.datadir import DataDir
+from claudebench.core.telemetry.throttled_log import ThrottledLog
+from claudebench.errors import SettingsError
+from claudebench.guard.redaction import masked
+from claudebench.server.app import App
+from claudebench.server.asgi import AsgiApp
+from claudebench.server.transports.connections import HOOK_RESERVE
+from claudebench.server.transports.uvicorn_http import HttpProtocol
+from claudebench.server.transports.uvicorn_websocket import MESSAGE_BYTES_MAX, WebSocketProtocol
+from claudebench.settings import user_file
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+    from claudebench.settings import Settings
+
+FILE_BYTES_MAX = 8 * 2**20
+
+DRAIN_S = 8
+END_WITHIN_S = 2.0
+BACKLOG = 2048
+KEEP_ALIVE_S = 75
+PORT_ERRORS = frozenset({errno.EADDRINUSE, errno.EACCES})
+RESERVED_FILES = 256 + HOOK_RESERVE  # store, record, webhooks, connections that are being closed
+MACOS_FILES_MAX = 10_240  # OPEN_MAX: macOS rejects more, although it reports an infinite hard limit
+_warn = ThrottledLog.to_log("warning")
+_LOGFMT = structlog.processors.LogfmtRenderer(key_order=("timestamp", "level", "event"))
+
+
+class LogStream:
+    """Writes to standard error. If this fails, such as on a full disk, the command that logs goes on."""
+
+    def __init__(self) -> None:
+        self._path: Path | None = None
+        self._lock = Lock()
+
+    def write(self, text: str) -> None:
+        with suppress(OSError):
+            sys.stderr.write(text)
+            if self._path:
+                self._limit_file(self._path)
+
+    def flush(self) -> None:
+        with suppress(OSError):
+            sys.stderr.flush()
+
+    def move_to(self, path: Path) -> None:
+        """Write everything that this process prints to a file. A full file is renamed to `PATH.1`."""
+        self._path = path
+        _redirect_to(path)
+
+    def _limit_file(self, path: Path) -> None:
+        with self._lock:
+            if os.fstat(sys.stderr.fileno()).st_size > FILE_BYTES_MAX:
+                path.replace(f"{path}.1")
+                _redirect_to(path)
+
+
+def _redirect_to(path: Path) -> None:
+    fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
+    for stream in (sys.stdout, sys.stderr):
+        stream.flush()
+        os.dup2(fd, stream.fileno())
+    os.close(fd)
+
+
+def run(settings: Settings, *, json: bool) -> None:
+    """Serve until SIGINT, SIGTERM or SIGHUP, then drain and return.
+
+    Raises:
+        ClaudeBenchError: the address is in use, or the store cannot be started or reached.
+    """
+    os.umask(0o077)  # commands and their output, which can contain secrets, are in most files
+    _freeze_imports()
+    log = LogStream()
+    _configure_logs(log, to_terminal=sys.stderr.isatty() and not settings.log_file)
+    settings = _fit_file_limit(settings)
+    listener = _listen(settings)
+    with contextlib.closing(listener):
+        uvloop.run(_serve(settings, listener, log, json=json))
+
+
+def _fit_file_limit(settings: Settings) -> Settings:
+    """Raise the limit of open files to what the connections need. If the system permits less, allow fewer connections.
+
+    Raises:
+        SettingsError: the limit is too low for any server.
+    """
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    connections = 2 * settings.max_connections + settings.max_streams  # as many may wait for tasks
+    limit = connections + RESERVED_FILES
+    permitted = MACOS_FILES_MAX if sys.platform == "darwin" else limit
+    if hard != resource.RLIM_INFINITY:
+        permitted = min(permitted, hard)
+    if soft < min(limit, permitted):
+        soft = min(limit, permitted)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
+    if soft >= limit:
+        return settings
+    if soft <= RESERVED_FILES:
+        raise SettingsError(f"this process may open only {soft} files; raise the limit with: ulimit -n {limit}")
+    share = (soft - RESERVED_FILES) / connections
+    fitting = msgspec.structs.replace(
+        settings,
+        max_connections=max(1, int(settings.max_connections * share)),
+        max_streams=int(settings.max_streams * share),
+    )
+    structlog.get_logger("claudebench").warning(
+        f"this process may open only {soft} files, so it accepts fewer connections; raise it with: ulimit -n {limit}",
+        max_connections=fitting.max_connections,
+        max_streams=fitting.max_streams,
+    )
+    return fitting
+
+
+class _UvicornServer(uvicorn.Server):
+    """uvicorn without its signal handlers. They raise the signal again at the end, but `up` must exit with 0."""
+
+    @contextlib.contextmanager
+    def capture_signals(self) -> Iterator[None]:
+        yield
+
+
+async def _serve(settings: Settings, listener: socket.socket, log: LogStream, *, json: bool) -> None:
+    app = App(settings)
+    asgi_app = AsgiApp(app)
+    server = _UvicornServer(_uvicorn_config(asgi_app))
+    stopping: list[asyncio.Task[None]] = []
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        asyncio.get_running_loop().add_signal_handler(
+            number, lambda: stopping.append(asyncio.create_task(_drain_and_stop(asgi_app, server)))
+        )
+    serving = asyncio.create_task(server.serve(sockets=[listener]))
+    starting = asyncio.create_task(app.start())
+    try:
+        await asyncio.wait((serving, starting), return_when=asyncio.FIRST_COMPLETED)
+        if starting.done():
+            await starting
+            if not server.should_exit:  # else uvicorn has closed the listener
+                _tune_gc()
+                url = _url(settings, listener)
+                app.save_url(url)
+                _print_ready(app, url, json=json)
+                if settings.log_file:  # errors of the start are printed, so that a user sees them
+                    log.move_to(settings.log_file)
+            await serving
+    finally:
+        server.should_exit = True
+        starting.cancel()
+        await asyncio.wait((serving, starting))
+        await app.stop()
+        _exit_after_timeout(code=1 if sys.exc_info()[0] else 0)
+
+
+def _freeze_imports() -> None:
+    """Exclude imported modules from garbage collection, and enable it again."""
+    gc.freeze()
+    gc.enable()
+
+
+def _tune_gc() -> None:
+    """Exclude long-lived objects from garbage collection: a full collection of them takes 28 ms."""
+    gc.collect()
+    gc.freeze()
+    gc.set_threshold(20_000, 50, 100)
+
+
+def _exit_after_timeout(code: int) -> None:
+    """End the process even if a function of an app does not return. Everything else has stopped by now."""
+
+    def end() -> None:
+        logging.getLogger("claudebench").warning("a function of an app did not return; exiting without it")
+        os._exit(code)
+
+    timer = threading.Timer(END_WITHIN_S, end)
+    timer.daemon = True
+    timer.start()
+
+
+async def _drain_and_stop(asgi_app: AsgiApp, server: uvicorn.Server) -> None:
+    """Close open streams, which never end on their own, then stop the server."""
+    try:
+        await asgi_app.drain()
+    finally:
+        server.should_exit = True
+
+
+def _uvicorn_config(asgi_app: AsgiApp) -> uvicorn.Config:
+    return uvicorn.Config(
+        asgi_app,
+        loop="none",
+        http=cast("type[HttpProtocol]", partial(HttpProtocol, asgi_app.http_limits)),
+        timeout_keep_alive=KEEP_ALIVE_S,
+        ws=WebSocketProtocol,
+        ws_max_size=MESSAGE_BYTES_MAX,
+        ws_per_message_deflate=False,
+        lifespan="off",
+        interface="asgi3",
+        access_log=False,
+        log_config=None,
+        server_header=False,
+        proxy_headers=False,
+        timeout_graceful_shutdown=DRAIN_S,
+        backlog=BACKLOG,
+    )
+
+
+def _listen(settings: Settings) -> socket.socket:
+    family = socket.AF_INET6 if ":" in settings.host else socket.AF_INET
+    listener = socket.socket(family, socket.SOCK_STREAM)
+    listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    try:
+        listener.bind((settings.host, settings.port))
+        listener.listen(BACKLOG)  # until then, another process can bind the same port
+    except OSError as error:
+        listener.close()
+        if (settings.data_dir / "lock").exists():
+            with DataDir(settings.data_dir):
+                pass  # raises DataDirInUse if another server runs here: a better message than a port in use
+        name, example = ("port", settings.port % 65_535 + 1) if error.errno in PORT_ERRORS else ("host", '"127.0.0.1"')
+        raise SettingsError(
+            f"cannot listen on {settings.host}:{settings.port} ({error.strerror}); choose another with --{name}, or "
+            f"permanently with `{name} = {example}` in {user_file()}"
+        ) from None
+    return listener
+
+
+def _url(settings: Settings, listener: socket.socket) -> str:
+    host = f"[{settings.host}]" if ":" in settings.host else settings.host
+    return f"http://{host}:{listener.getsockname()[1]}"
+
+
+def _print_ready(app: App, url: str, *, json: bool) -> None:
+    facts: dict[str, Any] = {
+        "url": url,
+        "server": app.services.process,
+        "durability": app.durability,
+        "dataDir": str(app.data_dir.path),
+        "version": __version__,
+    }
+    if app.paused_reason:
+        facts["paused"] = app.paused_reason
+    text = f"ready at {url} · durability {app.durability} · dashboard: claudebench open"
+    print(jsonlib.dumps({"ready": True, **facts}) if json else _escape_controls(text), flush=True)
+    if app.paused_reason and not json:
+        paused = f"webhooks, subscribers and schedules are paused: {_escape_controls(app.paused_reason)}"
+        print(f"{paused}; see: claudebench delivery resume --dry-run", flush=True)
+
+
+def _configure_logs(stream: LogStream, *, to_terminal: bool) -> None:
+    """Log JSON to a file or pipe, and `key=value` lines to a terminal; both from structlog and from `logging`."""
+    render: Any = _render_line if to_terminal else structlog.processors.JSONRenderer()
+    processors: list[Any] = [
+        structlog.processors.add_log_level,
+        structlog.processors.TimeStamper(fmt="iso"),
+        structlog.processors.format_exc_info,
+        _mask_secrets,
+    ]
+    handler = logging.StreamHandler(cast("Any", stream))
+    formatter = structlog.stdlib.ProcessorFormatter
+    handler.setFormatter(formatter(processors=[formatter.remove_processors_meta, render], foreign_pre_chain=processors))
+    logging.basicConfig(level=logging.WARNING, handlers=[handler])
+    logging.getLogger("uvicorn.error").addFilter(_throttle_warnings)
+    structlog.configure(
+        processors=[structlog.contextvars.merge_contextvars, *processors, render],
+        logger_factory=structlog.PrintLoggerFactory(cast("Any", stream)),
+        wrapper_class=structlog.make_filtering_bound_logger(logging.INFO),
+        cache_logger_on_first_use=True,
+    )
+
+
+def _throttle_warnings(record: logging.LogRecord) -> bool:
+    """Limit the warnings of uvicorn to one a second: clients can cause one with each request."""
+    if record.levelno != logging.WARNING:
+        return True
+    _warn(record.getMessage())
+    return False
+
+
+def _mask_secrets(_logger: Any, _method: str, event: Any) -> Any:
+    """Errors and tracebacks may quote the input of an agent."""
+    return {name: masked(value) if isinstance(value, str) else value for name, value in event.items()}
+
+
+def _render_line(logger: Any, method: str, event: Any) -> str:
+    """Return `key=value` pairs, followed by the traceback on separate lines."""
+    trace = event.pop("exception", "")
+    line = _LOGFMT(logger, method, event)
+    return _escape_controls(f"{line}\n{trace}" if trace else line)
+
+
+def _escape_controls(text: str) -> str:
+    return "".join(each if each.isprintable() or each in "\n\t" else repr(each)[1:-1] for each in text)
