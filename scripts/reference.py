@@ -61,7 +61,6 @@ if TYPE_CHECKING:
 
 ROOT = Path(__file__).parent.parent
 SOURCE = ROOT / "src" / "claudebench"
-LIB = SOURCE / "core" / "store" / "scripts" / "lib"
 TARGET = ROOT / "docs" / "reference"
 MONITORING = ROOT / "monitoring"
 NOTE = "<!-- Generated from the code by `python scripts/reference.py`. Do not edit. -->"
@@ -559,15 +558,15 @@ def _scripts_page() -> str:
         "*Parts* are shared code that is included in the scripts that list them under *uses*."
     )
     ordered = sorted(SCRIPTS, key=lambda script: script.title)
-    parts = (_source(path) for path in sorted(LIB.glob("*.lua")))
+    parts = {path: _source(path) for path in sorted(SOURCE.rglob("*.lua")) if path.parent.name != "scripts"}
     part_rows = (
         (
-            _code(each.name),
+            _code(path.relative_to(ROOT)),
             each.header[each.name],
             _code(each.header.get("when")),
             _codes((*each.header_words("needs"), *each.header_words("uses"))),
         )
-        for each in parts
+        for path, each in parts.items()
     )
     return _page(
         "Scripts",

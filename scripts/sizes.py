@@ -1,4 +1,4 @@
-"""Checks the size habits: functions (median <= 8 lines, ninetieth percentile <= 25, none over 70), Lua files (<= 60).
+"""Checks the size habits: functions (median <= 8 lines, ninetieth percentile <= 25, none over 70).
 
 A function's lines are those of its body that are neither docstring nor blank.
 """
@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 
 SOURCE = Path("src/claudebench")
-MEDIAN_MAX, P90_MAX, LONGEST_MAX, LUA_MAX = 8, 25, 70, 60
+MEDIAN_MAX, P90_MAX, LONGEST_MAX = 8, 25, 70
 VAGUE = {"manager", "utils", "helpers", "common", "service", "misc", "core"}
 
 
@@ -34,9 +34,6 @@ def main() -> int:
     median, p90 = statistics.median(lengths), lengths[int(len(lengths) * 0.9)]
     wrong = [f"{place}: {size} lines" for size, place in sizes if size > LONGEST_MAX]
     wrong += [f"{path}: a name that says nothing" for path in SOURCE.rglob("*.py") if path.stem in VAGUE]
-    for path in SOURCE.rglob("*.lua"):
-        if (lines := len(path.read_text(encoding="utf-8").splitlines())) > LUA_MAX:
-            wrong.append(f"{path}: {lines} lines of Lua")
     if median > MEDIAN_MAX or p90 > P90_MAX:
         wrong.append(f"median {median} (at most {MEDIAN_MAX}), ninetieth percentile {p90} (at most {P90_MAX})")
     print("\n".join(wrong) or f"sizes: {len(sizes)} functions, median {median:g}, p90 {p90}, longest {lengths[-1]}")

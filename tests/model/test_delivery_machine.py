@@ -34,7 +34,7 @@ BUGS = {
     "completed before all run": ("component_complete", " or not_all(desired, 'running')", ""),
     "a former leader takes steps": ("", "and tonumber(kept[2]) == tonumber(term)", ""),
     "a step happens twice": ("", " or desired.epoch ~= tonumber(epoch)", ""),
-    "an epoch is had twice": ("component_give_up", "enter(desired, 1)", "enter(desired, 0)"),
+    "an epoch is had twice": ("component_give_up", "enter_phase(desired, 1)", "enter_phase(desired, 0)"),
     "a retry is never processed": (
         "",
         "then return not redis.call('ZSCORE'",

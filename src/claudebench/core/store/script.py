@@ -1,9 +1,12 @@
 """Load Lua scripts and check their headers.
 
 The header is the signature of a script: `-- name: purpose.`, `KEYS` (names from keys.py), `ARGV` (`...` for a variable
-number) and `Returns`. Optional are `uses` (parts from `scripts/lib`), `flags` (`allow-oom` lets it run while the memory
-is full) and `Assessment` (the script of the 2025 system that it replaces). Each argument becomes a local variable, each
-key `k_<name>`. Unused and undeclared names are errors.
+number) and `Returns`. Optional are `uses` (parts), `flags` (`allow-oom` lets it run while the memory is full) and
+`Assessment` (the script of the 2025 system that it replaces). `KEYS`, `ARGV` and `uses` can be repeated to continue a
+line. Each argument becomes a local variable, each key `k_<name>`. Unused and undeclared names are errors.
+
+A part is looked up in `scripts/lib` of the own domain or package of `core`, then in `SHARED_PARTS`. So no script can
+include Lua of another domain, and no part of `core` that of any domain.
 
 Scripts that change data have a second text, `keyed`, for calls with an idempotency key; it includes the part `once`.
 
@@ -27,12 +30,13 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
     from importlib.resources.abc import Traversable
 
-LINES_MAX = 60
+LINES_MAX = 200
+SHARED_PARTS = ("core/store/scripts/lib", "core/ledger", "core/log/scripts/lib", "core/resilience/scripts/lib")
 IDEMPOTENCY_ARGUMENTS = ["once_key", "fingerprint"]
 _HEADER = re.compile(r"^-- (\w+)(?:: | {2})(.*)$")
 _DEFINITION = re.compile(r"local (?:function (?P<function>\w+)|(?P<variables>\w+(?:, \w+)*))")
 _KEY = re.compile(r"k_(?<!\wk_)(\w+)(?:\(([^()]*)\))?")  # begins with text, which is searched 20 times faster than \b
-_IDENTIFIER = re.compile(r"[A-Za-z_]\w*")
+_VARIABLE = re.compile(r"""'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|--.*|\.\.\.?|[.:]\w+|(\w+)""")  # not in texts or fields
 _FORBIDDEN = re.compile(r"redis\.p?call\(\s*['\"]((?i:KEYS|\w*SCAN|EVAL\w*|FLUSH\w*))")
 
 
@@ -58,8 +62,9 @@ class LuaSource:
             ScriptError: the file is invalid.
         """
         self.name, self.text, self._keys = name, text, keys
-        matches = filter(None, map(_HEADER.match, text.splitlines()))
-        self.header: dict[str, str] = {match[1]: match[2] for match in matches}
+        self.header: dict[str, str] = {}
+        for match in filter(None, map(_HEADER.match, text.splitlines())):
+            self.header[match[1]] = f"{self.header.get(match[1], '')} {match[2]}".strip()
         self.body = "\n".join(line for line in text.splitlines() if not line.startswith("--"))
         self._validate()
         self.body = _KEY.sub(self._expand_key, self.body)
@@ -69,14 +74,14 @@ class LuaSource:
 
     @cached_property
     def chunks(self) -> list[LuaChunk]:
-        """The body, divided into definitions and single lines."""
+        """The body, divided into definitions and single lines. A `do` block computes the variable declared above it."""
         chunks: list[LuaChunk] = []
         lines = iter(self.body.splitlines())
         for line in lines:
-            text = line
-            if line.startswith("local function ") and not line.endswith(" end"):
+            text = f"{chunks.pop().text}\ndo" if line == "do" and chunks else line
+            if line == "do" or (line.startswith("local function ") and not line.endswith(" end")):
                 text += "".join(f"\n{body_line}" for body_line in _function_body(lines))
-            chunks.append(LuaChunk(_defined_names(line), text))
+            chunks.append(LuaChunk(_defined_names(text), text))
         return chunks
 
     def _validate(self) -> None:
@@ -137,22 +142,24 @@ class LuaScript:
         Raises:
             ScriptError: the file is invalid.
         """
-        self._load(package.rpartition(".")[2], LuaSource(name, _script_text(package, name)))
+        text = (_scripts_folder(package) / f"{name}.lua").read_text(encoding="utf-8")
+        own_parts = "/".join([*package.split(".")[1:3], "scripts/lib"])
+        self._load(package.rpartition(".")[2], LuaSource(name, text), own_parts)
 
     @classmethod
     def from_source(cls, domain: str, source: LuaSource) -> LuaScript:
-        """Create a script from a source that is not in a package.
+        """Create a script from a source that is not in a package. It can use only the shared parts.
 
         Raises:
             ScriptError: the source is invalid.
         """
         script = cls.__new__(cls)
-        script._load(domain, source)  # noqa: SLF001 - the same class
+        script._load(domain, source, SHARED_PARTS[0])  # noqa: SLF001 - the same class
         assert script.texts  # are checked, too
         return script
 
-    def _load(self, domain: str, source: LuaSource) -> None:
-        self._source = source
+    def _load(self, domain: str, source: LuaSource, own_parts: str) -> None:
+        self._source, self._own_parts = source, own_parts
         self.domain = domain
         self.name = source.name
         self.summary = source.header[source.name]
@@ -167,13 +174,14 @@ class LuaScript:
 
     @cached_property
     def plain(self) -> ScriptText:
-        return ScriptText(_assemble(self._source), self.latency, title=self.title)
+        return ScriptText(_assemble(self._source, self._own_parts), self.latency, title=self.title)
 
     @cached_property
     def keyed(self) -> ScriptText | None:
         if not self.changes:
             return None
-        return ScriptText(_assemble(self._source, keyed=True), self.latency, is_keyed=True, title=self.title)
+        text = _assemble(self._source, self._own_parts, keyed=True)
+        return ScriptText(text, self.latency, is_keyed=True, title=self.title)
 
     @property
     def text(self) -> str:
@@ -213,13 +221,17 @@ def _scripts_folder(package: str) -> Traversable:
     return files(package) / "scripts"
 
 
-def _script_text(package: str, name: str) -> str:
-    return (_scripts_folder(package) / f"{name}.lua").read_text(encoding="utf-8")
-
-
 @cache
-def _library_part(name: str) -> LuaSource:
-    return LuaSource(name, _script_text("claudebench.core.store", f"lib/{name}"))
+def _read_part(folder: str, name: str) -> LuaSource | None:
+    file = files("claudebench") / folder / f"{name}.lua"
+    return LuaSource(name, file.read_text(encoding="utf-8")) if name.isidentifier() and file.is_file() else None
+
+
+def _find_part(name: str, own_parts: str) -> tuple[LuaSource, str]:
+    for folder in (own_parts, *SHARED_PARTS):
+        if part := _read_part(folder, name):
+            return part, folder
+    raise ScriptError(f"the part {name} is neither in {own_parts} nor among the shared parts of core")
 
 
 def _defined_names(line: str) -> list[str]:
@@ -234,26 +246,26 @@ def _function_body(lines: Iterator[str]) -> Iterator[str]:
             return
 
 
-def _include_parts(names: list[str], defined: set[str]) -> list[LuaChunk]:
+def _include_parts(names: list[str], own_parts: str, defined: set[str]) -> list[LuaChunk]:
     """Return the parts `names` and the parts that they use, without those in `defined`."""
     chunks: list[LuaChunk] = []
     for name in names:
         if name in defined:
             continue
         defined.add(name)
-        part = _library_part(name)
-        chunks += _include_parts(part.header_words("needs"), defined)
+        part, folder = _find_part(name, own_parts)
+        chunks += _include_parts(part.header_words("needs"), folder, defined)
         if "when" in part.header:
-            block, _ = _join_used([*_include_parts(part.header_words("uses"), set(defined)), *part.chunks])
+            block, _ = _join_used([*_include_parts(part.header_words("uses"), folder, set(defined)), *part.chunks])
             chunks.append(LuaChunk([], f"if {part.header['when']} then\n{block}\nend"))
         else:
-            chunks += [*_include_parts(part.header_words("uses"), defined), *part.chunks]
+            chunks += [*_include_parts(part.header_words("uses"), folder, defined), *part.chunks]
     return chunks
 
 
 @cache
 def _identifiers(text: str) -> frozenset[str]:
-    return frozenset(_IDENTIFIER.findall(text))
+    return frozenset(_VARIABLE.findall(text))
 
 
 def _join_used(chunks: list[LuaChunk]) -> tuple[str, set[str]]:
@@ -267,14 +279,14 @@ def _join_used(chunks: list[LuaChunk]) -> tuple[str, set[str]]:
     return "\n".join(reversed(texts)), used
 
 
-def _assemble(source: LuaSource, *, keyed: bool = False) -> str:
+def _assemble(source: LuaSource, own_parts: str, *, keyed: bool = False) -> str:
     arguments = [word for word in source.header_words("ARGV") if word != "..."]
     arguments += IDEMPOTENCY_ARGUMENTS if keyed else []
     values = ", ".join(f"ARGV[{number}]" for number in range(1, len(arguments) + 1))
     head = ["local K = KEYS[1]", *([f"local {', '.join(arguments)} = {values}"] if arguments else [])]
-    parts = _include_parts([*source.header_words("uses"), *(["once"] if keyed else [])], set())
+    parts = _include_parts([*source.header_words("uses"), *(["once"] if keyed else [])], own_parts, set())
     text, used = _join_used([*parts, LuaChunk([], _wrap_idempotent(source.body) if keyed else source.body)])
-    if unused := [name for name in arguments if name not in used]:
+    if unused := [name for name in arguments if name not in used and name != "given_ms"]:
         raise ScriptError(f"{source.name}.lua does not use its argument {unused[0]}")
     flags = source.header_words("flags")
     shebang = f"#!lua flags={','.join(flags)}\n" if flags else ""

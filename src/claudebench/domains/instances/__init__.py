@@ -9,5 +9,5 @@
 `deadAfterMs` is the value of the registration. Without one it is 10 minutes, and 5 s from the first heartbeat on.
 
 Deadlines use the clock of the store. Every changing script and a timer in each server run the sweep, which expires
-instances (`core/store/scripts/lib/sweep.lua`). After a store outage instances first get time to send a heartbeat.
+instances (`core/ledger/sweep.lua`). After a store outage instances first get time to send a heartbeat.
 """

@@ -94,7 +94,7 @@ class InstanceSpec(msgspec.Struct, rename="camel", omit_defaults=True):
 
     @property
     def script_roles(self) -> str:
-        """The types and roles as `scripts/lib/roles.lua` reads them."""
+        """The types and roles as `core/ledger/queue.lua` reads them."""
         return f",{','.join([*self.roles, *(f'@{type_}' for type_ in self.types)])},"
 
     @property

@@ -34,7 +34,7 @@ class OptionalTaskState(msgspec.Struct, frozen=True, omit_defaults=True):
     """The part of a TaskState that most tasks do not need.
 
     A task is delayed until `run_at_ms`. If `is_fixed` is set, a clock that is set back does not change this time. At
-    `limit_ms` the attempt in progress fails. `parent` is a task number. `is_counted`: see `scripts/lib/kinds.lua`.
+    `limit_ms` the attempt in progress fails. `parent` is a task number. `is_counted`: see `core/ledger/task.lua`.
     At `placed_ms` the scheduler reserved the task for a worker that has not started it.
     """
 
@@ -55,7 +55,7 @@ NO_OPTIONS = OptionalTaskState()
 
 
 class TaskState(msgspec.Struct, array_like=True):
-    """The fields that change with the state of a task, in the order of `scripts/lib/task.lua`."""
+    """The fields that change with the state of a task, in the order of `core/ledger/task.lua`."""
 
     status: Status
     priority: int
@@ -71,7 +71,7 @@ class TaskState(msgspec.Struct, array_like=True):
     finished_ms: int
     was_released: bool
     dead: bool  # a dead letter
-    deny: list[str]  # instances that failed the task, see `lib/deny.lua`
+    deny: list[str]  # instances that failed the task, see `core/ledger/queue.lua`
     waiting: int = 0  # number of open dependencies
     blocked: int = 0  # how many of them failed or were deleted
     lost: int = 0  # attempts whose worker disappeared
@@ -121,7 +121,7 @@ class StoredTask(NamedTuple):
 
     `doc` is a TaskSpec, `row` a TaskState. `text` and `metadata` contain only later changes to the spec. `waits_for`
     contains the numbers of the open dependencies; only queries read it. Lists contain no description and arguments.
-    `progress` is written by report.lua, `comments` by lib/comments.lua, newest first.
+    `progress` is written by report.lua, `comments` by core/ledger/task.lua, newest first.
     """
 
     doc: bytes
@@ -228,7 +228,7 @@ def merge_metadata(metadata: Raw, changed: bytes) -> Raw:
 
 
 def signature(type_: str | None, requires: list[str]) -> str:
-    """Return the name of the queue for tasks with this type and these roles, which `scripts/lib/roles.lua` reads."""
+    """Return the name of the queue for tasks with this type and these roles, which `core/ledger/queue.lua` reads."""
     return ",".join([*([f"@{type_}"] if type_ else []), *sorted(set(requires))])
 
 

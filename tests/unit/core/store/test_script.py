@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import re
+from collections import Counter
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -12,7 +13,7 @@ from tests.support.tables import for_each_row
 
 import claudebench
 from claudebench.core.store.keys import KEYS
-from claudebench.core.store.script import LINES_MAX, LuaScript, LuaSource, ScriptError
+from claudebench.core.store.script import LINES_MAX, SHARED_PARTS, LuaScript, LuaSource, ScriptError
 from claudebench.server.app import SCRIPTS
 
 if TYPE_CHECKING:
@@ -28,7 +29,12 @@ GOOD = """-- probe: an example.
 -- Returns the field.
 return redis.call('HGET', k_task(n), field) or redis.call('HGET', k_meta, field)
 """
+SOURCE = Path(claudebench.__file__).parent
 _numbers = itertools.count(1)
+
+
+def is_part(path: Path) -> bool:
+    return path.parent.name != "scripts"
 
 
 @pytest.fixture
@@ -141,18 +147,52 @@ def test_forbidden_commands(load: Load, command: str, call: str) -> None:
         load(f"{GOOD}{call.format(command)}\n")
 
 
-def test_a_script_has_at_most_60_lines(load: Load) -> None:
-    """A script with 61 lines is rejected."""
+def test_a_script_has_at_most_200_lines(load: Load) -> None:
+    """A script with 201 lines is rejected."""
     lines = GOOD.splitlines()
     load("\n".join([*lines, *["-- more"] * (LINES_MAX - len(lines))]))
-    with pytest.raises(ScriptError, match="more than 60 lines"):
+    with pytest.raises(ScriptError, match="more than 200 lines"):
         load("\n".join([*lines, *["-- more"] * (LINES_MAX + 1 - len(lines))]))
 
 
 def test_an_unknown_part_is_an_error(load: Load) -> None:
     """A missing part is an error when the script is loaded."""
-    with pytest.raises(FileNotFoundError):
+    with pytest.raises(ScriptError, match="the part nothing_like_it is neither"):
         load(GOOD.replace("-- KEYS", "-- uses  nothing_like_it\n-- KEYS"))
+
+
+@pytest.mark.parametrize("part", ["transitions", "../../domains/tasks/scripts/lib/transitions"])
+@pytest.mark.parametrize("package", ["claudebench.domains.leases", "claudebench.core.log"])
+def test_a_script_cannot_use_a_part_of_another_domain(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, package: str, part: str
+) -> None:
+    """A part of a domain is found for the scripts of this domain, and for no others."""
+    monkeypatch.setattr("claudebench.core.store.script._scripts_folder", lambda _: tmp_path)
+    for name, used in (("own", "transitions"), ("foreign", part)):
+        (tmp_path / f"{name}.lua").write_text(f"-- {name}: a probe.\n-- uses  {used}\n-- Returns it.\nreturn reopen")
+
+    assert "local function reopen(" in LuaScript("claudebench.domains.tasks.schedulers", "own").text
+    with pytest.raises(ScriptError, match="nor among the shared parts"):
+        assert LuaScript(package, "foreign").text
+
+
+def test_a_header_line_can_be_continued(load: Load) -> None:
+    """A repeated header field adds to the first one."""
+    assert (
+        load(GOOD.replace("meta task", "meta\n-- KEYS  task").replace("n field", "n\n-- ARGV  field")).sha
+        == load(GOOD).sha
+    )
+
+
+def test_a_name_in_a_text_includes_no_definition(load: Load) -> None:
+    """Texts, comments and fields do not use a function or the clock, so the script does not pay for them."""
+    text = load(
+        GOOD.replace("-- KEYS", "-- uses  task\n-- KEYS").replace("return ", "return 'emit' .. n.rank or ")
+        + " -- now_ms"
+    ).text
+
+    assert "function" not in text
+    assert "TIME" not in text
 
 
 @pytest.mark.parametrize(("count", "fits"), [(0, False), (1, False), (2, True), (3, False)])
@@ -178,20 +218,27 @@ def test_an_ellipsis_takes_any_number(load: Load, count: int, fits: bool) -> Non
 
 
 def test_every_part_is_valid() -> None:
-    """The files of `scripts/lib` have valid headers."""
-    folder = Path(claudebench.__file__).parent / "core" / "store" / "scripts" / "lib"
-    parts = [LuaSource(path.stem, path.read_text()) for path in sorted(folder.glob("*.lua"))]
+    """The parts have valid headers and unique names, and no part hides a definition of a shared one."""
+    parts = {path: LuaSource(path.stem, path.read_text()) for path in SOURCE.rglob("*.lua") if is_part(path)}
+    shared = {SOURCE / folder for folder in SHARED_PARTS}
 
-    assert len(parts) > 10
-    assert all(part.header[part.name] for part in parts)
+    assert len({part.name for part in parts.values()}) == len(parts) > 10
+    for folder in {path.parent for path in parts}:
+        visible = (part for path, part in parts.items() if path.parent in {folder, *shared})
+        names = Counter(name for part in visible for chunk in part.chunks for name in chunk.names)
+        assert not [name for name, count in names.items() if count > 1], folder
+
+
+def test_the_lua_of_the_store_knows_no_domain() -> None:
+    """No Lua file in `core/store` names a task, a session or a ballot."""
+    paths = (SOURCE / "core" / "store").rglob("*.lua")
+
+    assert not [path.name for path in paths if re.search("(?i)task|session|ballot", path.read_text())]
 
 
 def test_every_lua_file_is_loaded_by_the_app() -> None:
     """There are no unused script files, and titles and hashes are unique."""
-    files = {
-        path.relative_to(Path(claudebench.__file__).parent) for path in Path(claudebench.__file__).parent.rglob("*.lua")
-    }
-    titles = {f"{path.parts[-3]}.{path.stem}" for path in files if "lib" not in path.parts}
+    titles = {f"{path.parts[-3]}.{path.stem}" for path in SOURCE.rglob("*.lua") if not is_part(path)}
 
     assert {script.title for script in SCRIPTS} == titles
     assert len({script.sha for script in SCRIPTS}) == len(SCRIPTS)

@@ -1,7 +1,7 @@
 -- dead_drop: deletes one dead letter, or a batch of the oldest ones.
 --
 -- flags  allow-oom
--- uses  presence sweep event letters
+-- uses  presence sweep event dead_letters
 -- KEYS
 -- ARGV  given_ms actor meta group id upto
 -- Returns {position, deleted, upto, remaining up to `upto`}; fails with NOT_FOUND if the id is not a dead letter.

@@ -1,6 +1,6 @@
 -- dead_list: returns a page of the dead letters of a consumer group, oldest first.
 --
--- uses  order
+-- uses  position
 -- KEYS  letters letterage
 -- ARGV  group at id limit
 -- Returns {1 if more follow, id, time in ms, dead letter, ...}, after the dead letter `id` of the time `at`; an empty

@@ -1,6 +1,6 @@
 -- dead_retry: retries one dead letter, or a batch of the oldest ones.
 --
--- uses  presence sweep event letters
+-- uses  presence sweep event dead_letters
 -- KEYS  letters lettermeta retrying retries
 -- ARGV  given_ms actor meta group id upto
 -- Returns {position, retried, upto, remaining up to `upto`}; fails with NOT_FOUND if the id is not a dead letter, with

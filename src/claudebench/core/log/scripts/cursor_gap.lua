@@ -1,7 +1,7 @@
 -- cursor_gap: records that events were trimmed before a consumer group had read them.
 --
 -- flags  allow-oom
--- uses  gap
+-- uses  consumer_group
 -- KEYS  group
 -- ARGV  given_ms actor meta group partition from to
 -- Returns 1, or 0 if the group no longer exists.

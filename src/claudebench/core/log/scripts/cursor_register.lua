@@ -1,6 +1,6 @@
 -- cursor_register: creates a consumer group. Events that it has not handled are not trimmed.
 --
--- uses  group
+-- uses  consumer_group
 -- KEYS  groups
 -- ARGV  group partitions start
 -- Returns 1 if the group is new, else 0; fails with CONFLICT if it exists with another number of partitions, with LIMIT

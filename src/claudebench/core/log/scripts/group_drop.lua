@@ -1,7 +1,7 @@
 -- group_drop: deletes a consumer group, even if a process holds it.
 --
 -- flags  allow-oom
--- uses  group
+-- uses  consumer_group
 -- KEYS
 -- ARGV  group
 -- Returns 1 if the group existed, else 0.

@@ -1,7 +1,7 @@
 -- group_drop_if_idle: deletes a consumer group that no process serves, with its cursors, dead letters and retries.
 --
 -- flags  allow-oom
--- uses  presence sweep refuse event group
+-- uses  presence sweep refuse event consumer_group
 -- KEYS  groups group holders letters retrying
 -- ARGV  given_ms actor meta group
 -- Returns {position, partitions, dead letters, waiting retries}; fails with NOT_FOUND for an unknown group, with

@@ -1,6 +1,6 @@
 -- page: returns a page of events after a position, optionally filtered by type and subject.
 --
--- uses  type_filter
+-- uses  event
 -- KEYS  ev evmeta
 -- ARGV  after limit subject ...
 -- Returns {1 if more events may follow, last trimmed position or '', last position read, entries as in XRANGE}. The

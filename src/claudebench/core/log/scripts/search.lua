@@ -1,6 +1,6 @@
 -- search: returns the events between two positions, newest first, filtered by type, subject, actor and words.
 --
--- uses  type_filter
+-- uses  event
 -- KEYS  ev evmeta
 -- ARGV  after before limit subject actor types ...
 -- Returns {1 if older events may follow, last trimmed position or '', newest and oldest position read or '', entries as

@@ -1,7 +1,7 @@
 -- trim: removes a batch of events that are too old or too many and that every consumer group has handled.
 --
 -- flags  allow-oom
--- uses  clock gap position expiry
+-- uses  clock consumer_group position expiry
 -- KEYS  ev evmeta groups group gaps
 -- ARGV  given_ms actor meta retain_ms events_max
 -- Returns {removed events, gaps}. It records a gap for each cursor that the size limit of the log has overtaken.

@@ -1,6 +1,6 @@
 -- component_begin: starts a switchover to another strategy. The members drain and stop the current one.
 --
--- uses  presence sweep switch event
+-- uses  presence sweep component event
 -- ARGV  given_ms actor meta component default owner term epoch target
 -- Returns {position, epoch}; fails with STALE for a former coordinator, with CONFLICT if the component is not steady,
 -- or the target is already in force.
@@ -9,4 +9,4 @@ local refusal = not_at(desired, 'steady')
 if refusal then return refusal end
 if target == desired.strategy then return refuse(CONFLICT, target .. ' is in force already', 'reason', 'in force') end
 desired.phase, desired.target, desired.former, desired.reason = 'draining', target, desired.strategy, ''
-return {emit('pattern.switch.started', component, enter(desired, 1)), desired.epoch}
+return {emit('pattern.switch.started', component, enter_phase(desired, 1)), desired.epoch}

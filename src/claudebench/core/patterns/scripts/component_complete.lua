@@ -1,7 +1,7 @@
 -- component_complete: completes a switchover after every member has started and verified the target.
 --
 -- flags  allow-oom
--- uses  switch event
+-- uses  component event
 -- ARGV  given_ms actor meta component default owner term epoch
 -- Returns {position, epoch}; fails with STALE for a former coordinator, with CONFLICT if the component is not verifying
 -- at this epoch, or a live member does not run the target.
@@ -9,4 +9,4 @@ local desired = read_desired()
 local refusal = not_at(desired, 'verifying') or not_all(desired, 'running')
 if refusal then return refusal end
 desired.phase = 'steady'
-return {emit('pattern.switch.completed', component, enter(desired, 0)), desired.epoch}
+return {emit('pattern.switch.completed', component, enter_phase(desired, 0)), desired.epoch}

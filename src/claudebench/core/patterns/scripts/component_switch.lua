@@ -1,7 +1,7 @@
 -- component_switch: puts the target strategy in force after every member has stopped the former one.
 --
 -- flags  allow-oom
--- uses  switch event
+-- uses  component event
 -- ARGV  given_ms actor meta component default owner term epoch
 -- Returns {position, epoch}; fails with STALE for a former coordinator, with CONFLICT if the component is not draining
 -- at this epoch, or a live member has not stopped.
@@ -9,4 +9,4 @@ local desired = read_desired()
 local refusal = not_at(desired, 'draining') or not_all(desired, 'stopped')
 if refusal then return refusal end
 desired.phase, desired.strategy = 'verifying', desired.target
-return {emit('pattern.switch.switched', component, enter(desired, 1)), desired.epoch}
+return {emit('pattern.switch.switched', component, enter_phase(desired, 1)), desired.epoch}

@@ -1,7 +1,7 @@
 -- component_undo: puts the former strategy in force again after every member has stopped the target.
 --
 -- flags  allow-oom
--- uses  switch event
+-- uses  component event
 -- ARGV  given_ms actor meta component default owner term epoch
 -- Returns {position, epoch}; fails with STALE for a former coordinator, with CONFLICT if the component is not
 -- rolling back at this epoch, or a live member has not stopped.
@@ -9,4 +9,4 @@ local desired = read_desired()
 local refusal = not_at(desired, 'rolling_back') or not_all(desired, 'stopped')
 if refusal then return refusal end
 desired.phase, desired.strategy = 'steady', desired.former
-return {emit('pattern.switch.rolled_back', component, enter(desired, 1)), desired.epoch}
+return {emit('pattern.switch.rolled_back', component, enter_phase(desired, 1)), desired.epoch}

@@ -1,7 +1,7 @@
 -- circuit_admit: admits or refuses a call whose circuit may not be closed, or depends on one that may not be closed.
 --
 -- flags  allow-oom
--- uses  circuit_state
+-- uses  circuit
 -- ARGV  given_ms actor meta name probes probe_ms ...
 -- Returns {number of the last change, probe or 0, ms until a refused call can be repeated or 0, name of the circuit that refused
 -- it}. `...` are the circuits on which it depends. An open circuit whose time is over becomes half-open. Then at most `probes`

@@ -1,7 +1,7 @@
 -- circuit_change: opens a circuit for `open_ms`, or closes it, for an operator.
 --
 -- flags  allow-oom
--- uses  circuit_state
+-- uses  circuit
 -- ARGV  given_ms actor meta name state open_ms
 -- Returns {position}. A call that changes nothing returns the position of the newest event.
 local c = read_circuit(name)

@@ -1,7 +1,7 @@
 -- circuit_report: records how a call ended.
 --
 -- flags  allow-oom
--- uses  circuit_state
+-- uses  circuit
 -- ARGV  given_ms actor meta name generation probe result failures open_ms probes
 -- Returns the number of the last change. `result` is 'success', 'failure' or 'ignored'. `generation` is the number of the last
 -- change when the call was admitted. If the circuit has changed its state since, or the time of the probe is over, the report is

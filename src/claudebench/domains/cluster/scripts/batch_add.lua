@@ -42,7 +42,7 @@ add_bytes(id, bytes + PART_BYTES) -- with the hash of the part, which is kept
 redis.call('HINCRBY', k_batch(id), 'itemBytes', bytes)
 received = first + #items
 redis.call('HSET', k_batch(id), 'received', received, PART, digest)
-redis.call('ZADD', k_batches, now_ms + KEPT_MS, id)
+redis.call('ZADD', k_batches, now_ms + BATCH_KEPT_MS, id)
 if method == '' then redis.call('HSET', k_batch(id), 'done', received, 'processor', actor) end
 if received < total then return position end
 if method == '' then

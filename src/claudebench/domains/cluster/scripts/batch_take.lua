@@ -2,13 +2,42 @@
 -- Assessment: COORDINATE_BATCH
 --
 -- flags  allow-oom
--- uses  refuse once batch_claims event
--- KEYS  batch batchitems batchclaims batchwork
+-- uses  refuse once clock batch event
+-- KEYS  batch batchitems batchclaims batchwork batchfailures
 -- ARGV  given_ms actor meta id claim failures
 -- `claim` is that of the processed items, '' for none. `failures` (MessagePack) is a list of {number of the item, failure as JSON}.
 -- Returns {claim, item, ...}; {''} if all items are claimed, and {} after the end of the batch.
 -- A repeated item has no second effect as long as the store keeps its idempotency key. The items of a claim that expires later
 -- are not repeated: they have failed with an unknown outcome.
+
+-- Claims on items of a batch, and the leases of their processors.
+-- Defines read_claim(claim) -> first item,
+-- last item, since_ms; end_claim(id, claim, failures), which ignores a claim that another processor has taken over; and
+-- fail_claim(id, claim), which ends a claim that nobody can repeat.
+local UNKNOWN = ',"code":-32004,"message":"the server stopped while it processed the item","outcome":"unknown"}'
+local function read_claim(claim)
+  local first, last, since_ms = string.match(claim, '^%d+ (%d+) (%d+) (%d+)$')
+  return tonumber(first), tonumber(last), tonumber(since_ms)
+end
+
+local function end_claim(id, claim, failures)
+  if redis.call('ZREM', k_batchclaims(id), claim) == 0 then return end
+  local first, last = read_claim(claim)
+  redis.call('HINCRBY', k_batch(id), 'done', last - first + 1)
+  redis.call('HINCRBY', k_batch(id), 'failed', #failures)
+  for _, each in ipairs(failures) do
+    redis.call('ZADD', k_batchfailures(id), each[1], each[2])
+    add_bytes(id, #each[2])
+  end
+end
+
+local function fail_claim(id, claim)
+  local first, last = read_claim(claim)
+  local failures = {}
+  for item = first, last do failures[#failures + 1] = {item, '{"index":' .. item .. UNKNOWN} end
+  end_claim(id, claim, failures)
+end
+
 local ITEMS_MAX, BYTES_MAX, REPEATED_MS, FULL_REPEATED_MS = 20, 1048576, 82800000, 110000
 local function read_items(first, last)
   local items, bytes = {}, 0

@@ -1,6 +1,6 @@
 -- stalled_queues: reports ready tasks that nobody takes.
 --
--- uses  clock event task candidates
+-- uses  clock event task wait_reasons
 -- KEYS  sigs ready placed held reserved own stalled offline session
 -- ARGV  given_ms actor meta
 -- Returns the number of tasks in stalled queues. A queue is stalled if its first task has been ready for STALLED_MS, and no live

@@ -1,6 +1,6 @@
 -- report: appends the event of a hook, and returns the notes that the session `actor` has not read yet, oldest first.
 --
--- uses  presence sweep session awaited questions event
+-- uses  presence sweep agent_sessions path_leases questions event
 -- KEYS  unread
 -- ARGV  given_ms actor meta type subject payload
 -- A reply has at most about NOTES_BYTES of notes; the next hook returns the others. A note on a task is a comment, and returns

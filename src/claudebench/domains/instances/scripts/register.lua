@@ -1,7 +1,7 @@
 -- register: registers the actor. Another boot id replaces the previous process and releases its tasks.
 --
 -- flags  allow-oom
--- uses  deadline sweep give_up lease event refuse
+-- uses  deadline sweep attempts ownership event refuse
 -- KEYS  inst held alive offline
 -- ARGV  given_ms actor meta doc roles capacity dead_after_ms heartbeat_timeout_ms boot_id
 -- Returns {position, incarnation, boot id, {released n, ...}, {held n, epoch, lease_ms, ...}}; fails with LIMIT if the

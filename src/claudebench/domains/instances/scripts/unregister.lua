@@ -1,7 +1,7 @@
 -- unregister: deletes an instance and releases its tasks.
 --
 -- flags  allow-oom
--- uses  sweep give_up path_leases event refuse
+-- uses  sweep attempts path_leases event refuse
 -- KEYS  inst held alive offline
 -- ARGV  given_ms actor meta instance
 -- Returns {position, n, ...} with the released tasks.

@@ -1,6 +1,6 @@
 -- below: returns files that other active sessions have leased in a directory.
 --
--- uses  clock activity path_leases
+-- uses  clock agent_sessions path_leases
 -- KEYS  leasepaths
 -- ARGV  given_ms actor directory limit
 -- `directory` is a checkout, or a path after its checkout; it can also be a file. Returns {{file, session}, ...}.

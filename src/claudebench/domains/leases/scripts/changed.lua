@@ -1,7 +1,7 @@
 -- changed: reports to a session that a file that it has leased was changed, but not by its tool calls.
 --
 -- flags  allow-oom
--- uses  activity unread path_leases event
+-- uses  agent_sessions path_leases event
 -- KEYS  active leased
 -- ARGV  given_ms actor meta file
 -- The report of a change can be late, so a session whose last call has just ended may have made it. Returns {position}, which

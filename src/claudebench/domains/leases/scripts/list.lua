@@ -1,6 +1,6 @@
 -- list: returns leased files of active sessions, in any order.
 --
--- uses  clock activity path_leases current_task
+-- uses  clock agent_sessions path_leases
 -- KEYS  active leased
 -- ARGV  given_ms path limit
 -- An empty `path` stands for all files. Returns {now_ms, {file, session, ms of the lease, n, text}, ...}, where n is its task.

@@ -1,13 +1,48 @@
 -- take: leases files to the session of the actor, all or none, unless another active session has leased one of them.
 --
 -- flags  allow-oom
--- uses  activity path_leases lease_conflicts foreign_sessions awaited event refuse
--- KEYS  inst session leases leased
+-- uses  agent_sessions path_leases clock event refuse
+-- KEYS  inst session leases leased active
 -- ARGV  given_ms actor meta files leased_max repository checkout watched
 -- `files` is a JSON list. All are checked, and the first `leased_max` are leased. The actor works in `checkout`. `watched` is a
 -- JSON list of checkouts and repositories. Returns {position, unleased, others, denied, elsewhere}: how many files are not leased
 -- because of a limit; the other sessions that are active in the watched places; the leases of others for these files, and for
 -- the same files in other checkouts, both as in `list`. Only the position is returned if the actor is no agent session.
+
+-- The leases that other sessions have for a file.
+-- Defines add_conflicts(session, file, found), which adds the leases for a file to the lists of `found`: `denied`, of other active
+-- sessions; `elsewhere`, of such sessions for the same file in other checkouts; and `former`, which end when `session` leases the
+-- file. Also describe_leases(leases) -> rows as `list` returns them, at most SHOWN_MAX.
+local SHOWN_MAX = 20
+local function add_conflicts(session, file, found)
+  local in_all_checkouts = string.match(file, '^%Z*%z%Z*%z')
+  for _, lease in ipairs(redis.call('ZRANGEBYLEX', k_leases, '[' .. in_all_checkouts, '(' .. in_all_checkouts .. '\255')) do
+    local leased, holder = split_lease(lease)
+    local is_same = leased == file
+    if is_other(session, holder) then table.insert(is_same and found.denied or found.elsewhere, lease)
+    elseif is_same then table.insert(found.former, lease) end
+  end
+end
+
+local function describe_leases(leases)
+  local rows = {}
+  for at = 1, math.min(#leases, SHOWN_MAX) do
+    local file, i = split_lease(leases[at])
+    rows[at] = {file, i, tonumber(redis.call('ZSCORE', k_leased(i), file)), current_task(i)}
+  end
+  return rows
+end
+
+-- Sessions of other workspaces that changed files here.
+-- Defines forget_inactive(), which releases the files of up to FORGOTTEN_MAX of them that are inactive. Their own workspace does not
+-- do this at their end.
+local FORGOTTEN_MAX = 2
+local function forget_inactive()
+  for _, i in ipairs(redis.call('ZRANGEBYSCORE', k_active, '-inf', now_ms, 'LIMIT', 0, FORGOTTEN_MAX)) do
+    if is_foreign(i) then release_all_paths(i, 'inactive') else redis.call('ZREM', k_active, i) end
+  end
+end
+
 local SESSION_MAX, LEASES_MAX = 1000, 20000
 local session = session_of(actor)
 if not is_foreign(session) then

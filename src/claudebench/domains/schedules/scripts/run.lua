@@ -20,7 +20,7 @@ if problem then
   if redis.call('HGET', k_schedule(name), 'problem') == problem[2] then return {last_position(), 0} end
   redis.call('HSET', k_schedule(name), 'problem', problem[2])
   local run = '"scheduledMs":' .. run_ms .. ',"reason":' .. cjson.encode(problem[2])
-  return {emit('schedule.blocked', name, remember(name, 'blocked', run)), 0}
+  return {emit('schedule.blocked', name, record_run(name, 'blocked', run)), 0}
 end
 
 plan_run(name, next_ms, now_ms)
@@ -29,6 +29,6 @@ local position
 if missed_ms ~= '' then position = miss(name, due_ms, missed_ms) end
 if busy then
   local run = '"scheduledMs":' .. run_ms .. ',"taskId":"t-' .. redis.call('HGET', k_schedule(name), 'last') .. '"'
-  position = emit('schedule.skipped', name, remember(name, 'skipped', run))
+  position = emit('schedule.skipped', name, record_run(name, 'skipped', run))
 elseif run_ms ~= '' then position = start_task(name, run_ms, new, aging_setting) end
 return {position, 1}

@@ -1,7 +1,7 @@
 -- finish: ends a task for the session that works on it. A repeated call returns the same reply and changes nothing.
 --
 -- flags  allow-oom
--- uses  presence sweep session comments give_up deny path_leases refuse event
+-- uses  presence sweep session task attempts queue path_leases refuse event
 -- KEYS  work
 -- ARGV  given_ms actor meta n outcome summary
 -- `outcome` is `done`, `failed` or `given_back`, `summary` a JSON string. Returns {position, n}.
@@ -33,7 +33,7 @@ remember(session, 'task', '"' .. id .. ' ' .. string.gsub(outcome, '_', ' ') .. 
 if outcome == 'given_back' then
   add_comment(t.n, session, summary)
   set_work(session, 'givenBack', t.n)
-  deny(t, session)
+  deny_for(t, session)
 end
 if not current_tasks(session)[2] then release_all_paths(session, 'task ended') end
 if outcome == 'given_back' then return {give_back(t, 'released'), t.n} end

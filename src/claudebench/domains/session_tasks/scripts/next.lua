@@ -1,7 +1,7 @@
 -- next: starts the most urgent free task, or the task n, for the session `actor`. A session that works on a task gets it again.
 --
 -- flags  allow-oom
--- uses  presence sweep untried begin session refuse event
+-- uses  presence sweep session claiming refuse event
 -- KEYS  task ls notes memory work session
 -- ARGV  given_ms actor meta n keep_going
 -- Returns {position, 0, pending tasks, tasks in progress} if no task is free, else {position, n, doc, row, result, error,

@@ -1,6 +1,6 @@
 -- note: writes a note on the task n, or on the one that the session works on, or sends it to the session `to`.
 --
--- uses  presence sweep session comments unread refuse event
+-- uses  presence sweep session task agent_sessions refuse event
 -- KEYS  inst session
 -- ARGV  given_ms actor meta n to note
 -- `note` is a JSON string. Without `n`, a note to a session is also a comment on its task, so that the next agent gets it.

@@ -2,7 +2,7 @@
 -- session calls next_task, and none that the session has given back; so every agent can stop.
 --
 -- flags  allow-oom
--- uses  presence sweep untried session event
+-- uses  presence sweep session event
 -- KEYS  work
 -- ARGV  given_ms actor meta
 -- Returns {position, n, doc, row, result, error, text, metadata}; n is 0 if there is nothing to offer.

@@ -1,6 +1,6 @@
 -- send: sends a note of a person to an agent session. It is also a comment on the task of the session, so that the next agent gets it.
 --
--- uses  presence sweep session comments unread refuse event
+-- uses  presence sweep session task agent_sessions refuse event
 -- KEYS  inst session
 -- ARGV  given_ms actor meta to by text
 -- `text` is a JSON string. Returns {position, n, reader, state of the reader} like note.lua. An instance that is no session reads no

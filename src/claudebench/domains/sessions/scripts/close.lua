@@ -1,7 +1,7 @@
 -- close: ends a session with its subagents, or one subagent, and releases their tasks and files.
 --
 -- flags  allow-oom
--- uses  sweep give_up path_leases event questions
+-- uses  sweep attempts path_leases event questions
 -- KEYS  inst held alive offline session subagents work
 -- ARGV  given_ms actor meta instance process is_lost reason
 -- With `process`, the session only ends if this is its current process. If `is_lost` is 1, tasks that were in progress count

@@ -1,6 +1,6 @@
 -- get: returns one session, subagent or worker program with its newest subagents and its memory, also after its end.
 --
--- uses  session_row refuse
+-- uses  session refuse
 -- KEYS  inst session subagents memory
 -- ARGV  given_ms instance
 -- Returns {now_ms, id or '', ms of its start or '', {row, ...}, {entry, ...}}: first its own row, see session_row, and the memory newest first.

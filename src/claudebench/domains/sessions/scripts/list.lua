@@ -1,6 +1,6 @@
 -- list: returns the sessions of a workspace, the latest active ones first, each with its running subagents.
 --
--- uses  session_row
+-- uses  session
 -- KEYS  recent subagents
 -- ARGV  given_ms limit
 -- Returns {now_ms, row, ...}, see session_row. Sessions that ended more than ENDED_MS ago are left out.

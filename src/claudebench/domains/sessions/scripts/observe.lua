@@ -1,7 +1,7 @@
 -- observe: stores what a session does now, and adds entries to its memory. It keeps the session alive.
 --
 -- flags  allow-oom
--- uses  clock activity memory
+-- uses  clock agent_sessions
 -- KEYS  inst session recent alive memory
 -- ARGV  given_ms instance state activity is_calling repository checkout ...
 -- `state` is working, idle or '' (unchanged). `is_calling` is 1 while a tool call runs, '' without a hook. Further arguments are

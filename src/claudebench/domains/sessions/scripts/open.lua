@@ -1,13 +1,35 @@
 -- open: returns the instance of an agent session or of a subagent, and registers it under a new name if it has none.
 --
 -- flags  allow-oom
--- uses  sweep event refuse old_sessions
--- KEYS  sessions subagents agents session recent inst alive
+-- uses  sweep event refuse clock expiry
+-- KEYS  sessions subagents agents session recent inst alive held memory
 -- ARGV  given_ms actor meta id former parent agent doc details process started_by timeout_ms is_late
 -- `id` is the one that the agent gave, `parent` the instance of a subagent's session. If there is a session `former`, it gets
 -- the new id. A late request, which is a remainder of earlier work, registers nothing.
 -- `started_by` is the session that has started the process, or ''.
 -- Returns {position, instance}; the position is '' if nothing was registered, the instance '' if there is none.
+
+-- Deletes what is stored about agent sessions that ended long ago.
+-- Defines delete_old_sessions(), which deletes up to two. Above SESSIONS_MAX the oldest are deleted earlier.
+local SESSIONS_MAX, SESSION_KEPT_MS = 10000, 2592000000
+local function delete_session(i)
+  for _, subagent in ipairs(redis.call('HVALS', k_subagents(i))) do
+    redis.call('UNLINK', k_session(subagent), k_memory(subagent))
+  end
+  redis.call('HDEL', k_sessions, redis.call('HGET', k_session(i), 'id'))
+  redis.call('UNLINK', k_session(i), k_subagents(i), k_memory(i))
+  redis.call('ZREM', k_recent, i)
+end
+
+local function delete_old_sessions()
+  local is_full = redis.call('ZCARD', k_recent) > SESSIONS_MAX
+  local until_ms = is_full and now_ms or now_ms - SESSION_KEPT_MS
+  for _, i in ipairs(redis.call('ZRANGEBYSCORE', k_recent, '-inf', until_ms, 'LIMIT', 0, 2)) do
+    local is_registered = redis.call('EXISTS', k_inst(i), k_held(i)) > 0
+    if not is_registered and (is_full or may_expire()) then delete_session(i) end
+  end
+end
+
 local INSTANCES_MAX, SUBAGENTS_MAX, NAMES_MAX = 10000, 1000, 100
 local index = parent == '' and k_sessions or k_subagents(parent)
 local instance = redis.call('HGET', index, id)

@@ -1,6 +1,6 @@
 -- backlog: counts the unfinished work of a workspace, and the ready tasks of each queue.
 --
--- uses  clock task roles
+-- uses  clock task queue
 -- KEYS  ls dead sigs ready alive offline stuck placed
 -- ARGV  given_ms
 -- Returns {pending, in progress, completed, failed, dead letters, live instances, offline instances, blocked tasks, age of

@@ -1,7 +1,7 @@
 -- cancel: ends an unfinished task as failed. Its holder is refused from then on. A repeated call changes nothing.
 --
 -- flags  allow-oom
--- uses  presence sweep owner refuse event
+-- uses  presence sweep ownership refuse event
 -- KEYS
 -- ARGV  given_ms actor meta n reason
 -- Returns {position, n, doc, row, result, error, text, metadata}. `reason` is JSON.

@@ -2,7 +2,7 @@
 -- reserved for it, and with the hybrid scheduler one other.
 --
 -- flags  allow-oom
--- uses  presence sweep pick begin strategy refuse
+-- uses  presence sweep claiming queue refuse
 -- KEYS  task alive session sigs placed wake inst
 -- ARGV  given_ms actor meta claims_max lease_ms halted
 -- Returns {position, deadline_ms, n, row, doc, text, metadata, description, arguments, n, ...}; the position is '' if there was no task.

@@ -1,7 +1,7 @@
 -- complete: completes a task for its holder. A repeated call returns the same reply and changes nothing.
 --
 -- flags  allow-oom
--- uses  presence sweep holder owner refuse event
+-- uses  presence sweep transitions ownership refuse event
 -- KEYS
 -- ARGV  given_ms actor meta n instance epoch result
 -- Returns {position, status, finished_ms}.

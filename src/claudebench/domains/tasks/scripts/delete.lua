@@ -1,7 +1,7 @@
 -- delete: deletes a task that no instance holds.
 --
 -- flags  allow-oom
--- uses  presence sweep ready owner forget dependents refuse event
+-- uses  presence sweep queue ownership transitions dependencies refuse event
 -- KEYS
 -- ARGV  given_ms actor meta n
 -- Returns {position}; fails with CONFLICT if the task is reserved or in progress.

@@ -1,6 +1,6 @@
 -- explain: finds the reason why a task does not run, or who has it.
 --
--- uses  clock task candidates waits refuse
+-- uses  clock task wait_reasons refuse
 -- KEYS  task alive inst
 -- ARGV  given_ms n
 -- Returns a `TaskReason` (explanation.py) as MessagePack.

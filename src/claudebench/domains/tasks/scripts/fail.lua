@@ -1,7 +1,7 @@
 -- fail: fails a task for its holder, or releases it if the error is retryable and an attempt is left.
 --
 -- flags  allow-oom
--- uses  presence sweep holder attempt refuse event
+-- uses  presence sweep transitions attempts refuse event
 -- KEYS
 -- ARGV  given_ms actor meta n instance epoch error retryable
 -- Returns {position, status, finished_ms}. A retryable failure of the last attempt makes the task a dead letter.

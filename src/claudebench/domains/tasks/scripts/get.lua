@@ -1,6 +1,6 @@
 -- get: returns a task.
 --
--- uses  refuse waits
+-- uses  refuse wait_reasons
 -- KEYS  task meta done notes children waits stuck
 -- ARGV  n
 -- Returns {doc, row, result, error, text, metadata, description, arguments, open dependencies, progress, comments, up to

@@ -1,7 +1,7 @@
 -- reindex: adds a range of tasks to all indexes. Idempotent.
 --
 -- flags  allow-oom
--- uses  task related
+-- uses  task
 -- KEYS  meta own done finished
 -- ARGV  given_ms from
 -- Returns the number of the next task to index, 0 at the end.

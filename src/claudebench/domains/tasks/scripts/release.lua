@@ -1,7 +1,7 @@
 -- release: releases a task for its holder. The attempt is not counted, but a task that is always released fails.
 --
 -- flags  allow-oom
--- uses  presence sweep holder give_up refuse event
+-- uses  presence sweep transitions attempts refuse event
 -- KEYS
 -- ARGV  given_ms actor meta n instance epoch delay_ms
 -- Returns {position, n, doc, row, result, error, text, metadata}.

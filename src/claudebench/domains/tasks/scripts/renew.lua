@@ -1,7 +1,7 @@
 -- renew: extends the lease of a task for its holder, but not its time limit. This appends no event.
 --
 -- flags  allow-oom
--- uses  presence sweep holder lease refuse event
+-- uses  presence sweep transitions ownership refuse event
 -- KEYS
 -- ARGV  given_ms actor meta n instance epoch lease_ms
 -- Returns {position, n, doc, row, result, error, text, metadata}; the position is that of the newest event.

@@ -1,6 +1,6 @@
 -- report: stores the progress of a task and appends its output to the log, for its holder.
 --
--- uses  presence sweep holder refuse event
+-- uses  presence sweep transitions refuse event
 -- KEYS  task evmeta
 -- ARGV  given_ms actor meta n instance epoch progress output output_bytes
 -- `progress` and `output` are the payloads of the events, '' for none. Returns {position}. `outputAfter` is a position before

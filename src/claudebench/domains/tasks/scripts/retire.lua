@@ -1,7 +1,7 @@
 -- retire: removes the oldest finished tasks if they are too old or too many. This appends no event.
 --
 -- flags  allow-oom
--- uses  clock task forget expiry
+-- uses  clock task transitions expiry
 -- KEYS  finished
 -- ARGV  given_ms retain_ms finished_max
 -- Returns the number of removed tasks, at most STEP.

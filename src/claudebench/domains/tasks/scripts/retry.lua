@@ -1,6 +1,6 @@
 -- retry: resets a finished task to pending. `epoch` is that of its end, or ''. Only the operator can retry a dead letter.
 --
--- uses  presence sweep kinds reopen holder refuse event
+-- uses  presence sweep task transitions refuse event
 -- KEYS
 -- ARGV  given_ms actor meta n epoch operator
 -- Returns {position, n, doc, row, result, error, text, metadata}.

@@ -1,7 +1,7 @@
 -- set_aging: changes how fast the priority of waiting tasks rises, and orders the queues again, in steps.
 --
 -- flags  allow-oom
--- uses  ready
+-- uses  queue
 -- KEYS  meta ls held reserved
 -- ARGV  given_ms points
 -- `points` are per minute. Returns 1 if another call must continue. `reorder` is the next task number, so that a server that

@@ -1,7 +1,7 @@
 -- unassign: releases a task from its holder, or only from `holder` if this is not ''. `denied` keeps the holder from claiming it again at once.
 --
 -- flags  allow-oom
--- uses  presence sweep owner deny refuse event
+-- uses  presence sweep ownership queue refuse event
 -- KEYS
 -- ARGV  given_ms actor meta n holder denied
 -- Returns {position, n, doc, row, result, error, text, metadata}.
@@ -13,7 +13,7 @@ if holder ~= '' and holder ~= t.owner then return refuse(STALE, 'the task belong
 
 local former = t.owner
 if t.status == 'in_progress' then t.attempts = t.attempts - 1 end
-if denied == '1' then deny(t, former) end
+if denied == '1' then deny_for(t, former) end
 free_task(t)
 local payload = '{' .. task_members(t) .. ',"from":"' .. former .. '","reason":"unassigned"}'
 return {emit('task.released', 't-' .. t.n, payload), t.n, unpack(stored(n))}

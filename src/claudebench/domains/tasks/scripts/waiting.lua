@@ -1,7 +1,7 @@
 -- waiting: describes instances that wait for a task, and the queues of ready tasks. It keeps these instances alive.
 --
 -- flags  allow-oom
--- uses  clock roles placed strategy
+-- uses  clock queue
 -- KEYS  alive held sigs placed
 -- ARGV  given_ms ...
 -- Returns {{sig, size, ...}, strategy of the scheduler, roles, is_full, roles, is_full, ...} for the instances in `...`. Reserved
@@ -9,7 +9,7 @@
 -- kept alive: one that holds tasks loses them if it sends no commands, whether it waits for more or not.
 local ALIVE_MS = 3000
 local queues = redis.call('HGETALL', k_sigs)
-for _, n in ipairs(redis.call('ZRANGEBYSCORE', k_placed, '-inf', now_ms - IGNORED_MS, 'LIMIT', 0, CHECKED_MAX)) do
+for _, n in ipairs(redis.call('ZRANGEBYSCORE', k_placed, '-inf', now_ms - IGNORED_MS, 'LIMIT', 0, PLACED_CHECKED)) do
   queues[#queues + 1], queues[#queues + 2] = load_task(n).sig, '1'
 end
 local reply = {queues, scheduler()}

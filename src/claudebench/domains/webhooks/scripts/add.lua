@@ -1,6 +1,6 @@
 -- add: adds a webhook and its consumer group, which starts after this event.
 --
--- uses  presence sweep refuse event group
+-- uses  presence sweep refuse event consumer_group
 -- KEYS  webhooks webhook webhookmeta
 -- ARGV  given_ms actor meta doc secret payload partitions
 -- Returns {position, id, now_ms}; fails with LIMIT if there are too many webhooks or consumer groups.

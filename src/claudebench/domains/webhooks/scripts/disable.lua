@@ -1,7 +1,7 @@
 -- disable: disables a webhook and deletes its consumer group and dead letters. It stays in the list.
 --
 -- flags  allow-oom
--- uses  refuse event group
+-- uses  refuse event consumer_group
 -- KEYS  webhook webhookmeta
 -- ARGV  given_ms actor meta id reason
 -- Returns {position, 1}, or {position of the newest event, 0} if it was disabled or removed before. `reason` is JSON.

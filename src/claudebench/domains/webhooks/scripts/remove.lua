@@ -1,7 +1,7 @@
 -- remove: removes a webhook with its secrets, consumer group and dead letters.
 --
 -- flags  allow-oom
--- uses  presence sweep refuse event group
+-- uses  presence sweep refuse event consumer_group
 -- KEYS  webhooks webhook webhookmeta
 -- ARGV  given_ms actor meta id
 -- Returns {position}.

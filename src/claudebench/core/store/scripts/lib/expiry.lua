@@ -1,5 +1,5 @@
 -- expiry: pauses the deletion of old data after a jump of the clock, so that a wrong clock deletes nothing.
--- needs  clock
+-- uses  clock
 -- KEYS  meta
 --
 -- Defines may_expire(). It returns false for PAUSE_MS after a step of more than JUMP_MS since an earlier call. Servers call

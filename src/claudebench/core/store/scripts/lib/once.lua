@@ -1,6 +1,5 @@
 -- once: applies a change with an idempotency key once. Repeated calls get the stored reply.
--- needs  clock
--- uses  refuse expiry
+-- uses  clock refuse expiry
 -- KEYS  idem idemage
 --
 -- Needs `once_key` and `fingerprint`. Defines kept_reply() -> reply or nil, and keep_reply(reply) -> reply. Errors are not

@@ -1,7 +1,7 @@
 -- withdraw: returns tasks that the scheduler reserved to their queues, because workers now pull them.
 --
 -- flags  allow-oom
--- uses  presence sweep strategy owner event
+-- uses  presence sweep queue ownership event
 -- KEYS  placed
 -- ARGV  given_ms actor meta
 -- Returns the number of tasks that another call must return. It does nothing while a leader reserves tasks.

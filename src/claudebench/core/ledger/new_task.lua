@@ -1,0 +1,52 @@
+-- new_task: creates tasks.
+-- uses  task queue dependencies event refuse
+-- KEYS  meta ls
+--
+-- Defines refuse_tasks(tasks, queue_max) -> error or nil, which a script must call before it writes anything, and
+-- new_task(new, aging) -> position, n, row. `new` is an unpacked `TaskToCreate` (domains/tasks/stored_task.py), `aging` the
+-- setting for the first task of a workspace. refuse_tasks adds its open dependencies to `new`.
+local AHEAD_MAX_MS = 31622400000
+local function refuse_tasks(tasks, queue_max)
+  if redis.call('ZCARD', k_ls('pending', 'created')) + #tasks > tonumber(queue_max) then
+    return refuse(LIMIT, 'the queue is full; complete or delete pending tasks first', 'reason', 'queue', 'limit', tonumber(queue_max))
+  end
+  for _, new in ipairs(tasks) do
+    local refusal = refuse_kind(new.sig)
+    if refusal then return refusal end
+    if (new.run_at_ms or 0) > now_ms + AHEAD_MAX_MS then
+      return refuse(LIMIT, 'a task can be delayed by at most 366 days', 'reason', 'runAt', 'limit', AHEAD_MAX_MS)
+    end
+    local parent = new.options and new.options.parent
+    if parent and not load_task(parent) then
+      return refuse(NOT_FOUND, 'the parent t-' .. parent .. ' does not exist', 'id', 't-' .. parent)
+    end
+    new.open = new.depends_on ~= '' and open_dependencies(new.depends_on) or {}
+    if type(new.open[1]) == 'number' then return new.open end
+  end
+end
+
+local function set_delay(new, options)
+  if new.delay_ms then options.run_at_ms = now_ms + new.delay_ms end
+  if (new.run_at_ms or 0) > now_ms then options.run_at_ms, options.is_fixed = new.run_at_ms, true end
+end
+
+local function new_task(new, aging_setting)
+  redis.call('HSETNX', k_meta, 'aging', aging_setting)
+  local t = {n = redis.call('HINCRBY', k_meta, 'seq', 1), was = false, status = 'pending', priority = new.priority,
+    owner = '', epoch = 0, attempts = 0, max_attempts = new.max_attempts, sig = new.sig, lease_ms = 0,
+    ready_ms = now_ms, created_ms = now_ms, finished_ms = 0, was_released = false, dead = false, deny = {},
+    waiting = #new.open, blocked = 0, lost = 0, releases = 0, queued_ms = now_ms, options = new.options or {}}
+  for _, dependency in ipairs(new.open) do t.blocked = t.blocked + (dependency[2] == 'failed' and 1 or 0) end
+  set_delay(new, t.options)
+  count_kind(t)
+  local fields, members = {'doc', new.doc}, ',"doc":' .. new.doc
+  if new.depends_on ~= '' then fields[3], fields[4] = 'deps', new.depends_on end
+  for name, value in pairs(new.details or {}) do
+    fields[#fields + 1], fields[#fields + 2], members = name, value, members .. ',"' .. name .. '":' .. value
+  end
+  local row = store_task(t, unpack(fields))
+  wait_for(t, new.open)
+  add_related(t)
+  add_ready(t)
+  return emit('task.created', 't-' .. t.n, '{' .. task_members(t) .. members .. '}'), t.n, row
+end

@@ -1,0 +1,128 @@
+-- sweep: releases the tasks of dead instances and of expired leases, and ends delays. Limited per call.
+-- when  sweep_is_due
+-- needs  clock event sweep_due
+-- uses  queue ownership task attempts dependencies expiry path_leases
+-- KEYS  alive inst lease sigs ready delayed meta held offline freeing placed
+
+-- Moves deadlines after a pause of the store or a step of the clock.
+-- Defines shift_deadlines(gap_ms), shift_leases(gap_ms), shift_delays(gap_ms) and shift_queues(gap_ms), where `gap_ms` is the
+-- time since the last sweep. A pause does not count as silence of an instance, since it may be silent while it works, nor
+-- towards the time limit of an attempt. The others only move if the clock was set back, queues only by more than a minute:
+-- tasks that began to wait in the future would come last. A task with `runAt` always starts by the clock. Each function moves
+-- at most the SHIFTED_MAX latest entries.
+local SHIFTED_MAX, QUEUE_STEP_MS = 1000, 60000
+local function shift_deadlines(gap_ms)
+  local latest = redis.call('ZREVRANGE', k_alive, 0, SHIFTED_MAX - 1, 'WITHSCORES')
+  for at = 1, #latest, 2 do
+    local longest_ms = now_ms + (redis.call('HGET', k_inst(latest[at]), 'deadAfterMs') or 0)
+    redis.call('ZADD', k_alive, math.min(latest[at + 1] + math.max(gap_ms, 0), longest_ms), latest[at])
+  end
+end
+
+local function shift_leases(gap_ms)
+  for _, n in ipairs(redis.call('ZREVRANGE', k_lease, 0, SHIFTED_MAX - 1)) do
+    local t = load_task(n)
+    if t.lease_ms > 0 then t.lease_ms = t.lease_ms + math.min(gap_ms, 0) end
+    if t.options.limit_ms then t.options.limit_ms = t.options.limit_ms + gap_ms end
+    if gap_ms < 0 or t.options.limit_ms then
+      save_lease(t)
+      store_task(t)
+    end
+  end
+end
+
+local function shift_delays(gap_ms)
+  for _, n in ipairs(redis.call('ZREVRANGE', k_delayed, 0, SHIFTED_MAX - 1)) do
+    local t = load_task(n)
+    if not t.options.is_fixed then
+      t.options.run_at_ms = t.options.run_at_ms + gap_ms
+      add_ready(t)
+      store_task(t)
+    end
+  end
+end
+
+local function shift_queues(gap_ms)
+  for _, sig in ipairs(gap_ms < -QUEUE_STEP_MS and redis.call('HKEYS', k_sigs) or {}) do
+    for _, n in ipairs(redis.call('ZREVRANGE', k_ready(sig), 0, SHIFTED_MAX - 1)) do
+      local t = load_task(n)
+      if t.queued_ms > now_ms then
+        remove_ready(t)
+        t.queued_ms = now_ms
+        add_ready(t)
+        store_task(t)
+      end
+    end
+  end
+end
+
+-- Ends the delay of tasks whose time has come.
+-- Defines end_delays(), which handles at most DELAYS_MAX tasks.
+local DELAYS_MAX = 100
+local function end_delays()
+  for _, n in ipairs(redis.call('ZRANGEBYSCORE', k_delayed, '-inf', now_ms, 'LIMIT', 0, DELAYS_MAX)) do
+    local t = load_task(n)
+    remove_ready(t)
+    t.options.run_at_ms, t.options.is_fixed, t.ready_ms = nil, nil, now_ms
+    if not t.was_released then t.queued_ms = now_ms end
+    add_ready(t)
+    store_task(t)
+    emit('task.delay_ended', 't-' .. t.n, '{' .. task_members(t) .. '}')
+  end
+end
+
+-- Releases the tasks of dead instances and tasks with an expired lease, and ends delays. Idempotent, and limited per call.
+-- An outage of the store must not expire instances: after an unusual gap of more than SWEEP_GAP_MS, or if the clock was
+-- set back, each instance has the rest of its time, but at least min(GRACE_MS, its deadAfterMs), to send a heartbeat.
+-- Leases are extended by GRACE_MS. A gap is usual if the last one was half as long: a busy server sweeps less often.
+local SWEEP_GAP_MS, GRACE_MS, OFFLINE_KEPT_MS = 2000, 5000, 86400000
+local INSTANCES_MAX, TASKS_MAX, PLACED_MAX = 10, 100, 1000
+
+local function declare_dead(i, budget)
+  local released, held = {}, redis.call('ZRANGE', k_held(i), 0, budget - 1)
+  for _, n in ipairs(held) do
+    local t = load_task(n)
+    lose_task(t, 'owner died')
+    if is_free(t) then released[#released + 1] = '"t-' .. n .. '"' end
+  end
+  local is_news = redis.call('HSETNX', k_inst(i), 'offline', now_ms) == 1
+  redis.call('HSET', k_inst(i), 'released', (is_news and '' or redis.call('HGET', k_inst(i), 'released') or '') .. table.concat(released, ' ') .. ' ')
+  if redis.call('EXISTS', k_held(i)) == 0 then redis.call('ZREM', k_alive, i) end
+  if is_news then
+    redis.call('ZADD', k_offline, now_ms, i)
+    release_all_paths(i, 'session ended')
+    emit('instance.offline', i, '{"instanceId":"' .. i .. '","released":[' .. table.concat(released, ',') .. ']}')
+  end
+  return #held
+end
+
+if gap_ms > math.max(SWEEP_GAP_MS, 2 * last_gap_ms) or gap_ms < 0 or now_ms < grace_from then
+  grace_from = now_ms
+  redis.call('HSET', k_meta, 'graceFrom', now_ms)
+  shift_deadlines(gap_ms)
+  shift_leases(gap_ms)
+end
+if gap_ms < 0 then
+  shift_delays(gap_ms)
+  shift_queues(gap_ms)
+  for _, n in ipairs(redis.call('ZRANGEBYSCORE', k_placed, '(' .. now_ms, '+inf', 'LIMIT', 0, PLACED_MAX)) do withdraw(load_task(n), '') end
+end
+redis.call('HSET', k_meta, 'lastSweep', now_ms, 'lastGap', gap_ms)
+local expired = redis.call('ZRANGEBYSCORE', k_offline, '-inf', now_ms - OFFLINE_KEPT_MS, 'LIMIT', 0, INSTANCES_MAX)
+for _, i in ipairs(expired[1] and may_expire() and expired or {}) do
+  redis.call('ZREM', k_offline, i)
+  redis.call('UNLINK', k_inst(i))
+end
+local budget = TASKS_MAX
+for _, i in ipairs(redis.call('ZRANGEBYSCORE', k_alive, '-inf', now_ms, 'LIMIT', 0, INSTANCES_MAX)) do
+  local grace_ms = math.min(GRACE_MS, tonumber(redis.call('HGET', k_inst(i), 'deadAfterMs') or 0))
+  if budget > 0 and now_ms >= grace_from + grace_ms then budget = budget - declare_dead(i, budget) end
+end
+local leases_max = now_ms >= grace_from + GRACE_MS and math.max(budget, 0) or 0
+for _, n in ipairs(redis.call('ZRANGEBYSCORE', k_lease, '-inf', now_ms, 'LIMIT', 0, leases_max)) do
+  local t = load_task(n)
+  if (t.options.limit_ms or math.huge) <= now_ms then exceed_limit(t) else lose_task(t, 'lease over') end
+end
+end_delays()
+local freeing = redis.call('SRANDMEMBER', k_freeing)
+if freeing then settle(freeing) end

@@ -1,0 +1,126 @@
+-- task: a task as it is stored: its row, its order, its indexes and its comments.
+-- uses  clock refuse event
+-- KEYS  meta task ls kinds labelled children notes
+
+-- The mutable fields of a task in its events.
+-- Defines task_members(t) -> JSON members, without braces.
+local function task_members(t)
+  return string.format('"id":"t-%d","status":"%s","priority":%d,"assignedTo":"%s","epoch":%d,"attempts":%d,' ..
+    '"maxAttempts":%d,"leaseUntilMs":%d,"createdMs":%d,"updatedMs":%d,"completedMs":%d,"deadLetter":%s', t.n, t.status,
+    t.priority, t.owner, t.epoch, t.attempts, t.max_attempts, t.lease_ms, t.created_ms, t.updated_ms,
+    t.finished_ms, t.dead and 'true' or 'false')
+    .. (t.waiting > 0 and string.format(',"waitsFor":%d,"blocked":%d', t.waiting, t.blocked) or '')
+    .. (t.lost + t.releases > 0 and string.format(',"lost":%d,"releases":%d', t.lost, t.releases) or '')
+    .. (t.options.run_at_ms and string.format(',"runAtMs":%d', t.options.run_at_ms) or '')
+    .. (t.options.cancelled and ',"cancelled":true' or '')
+end
+
+-- The order of tasks.
+-- Defines priority_rank(t), the score in lists, which orders tasks by priority, then by number. Also defines rank(t), the
+-- score in queues, in which a waiting task gains `aging` points of priority per minute. The score does not change while the
+-- task waits: it is the time in ms at which the task would reach the priority 100. Its last 11 bits order the tasks of one ms
+-- by number. It stays below 2^53 until 2109.
+local function priority_rank(t) return (100 - t.priority) * 70368744177664 + t.n end
+local aging
+local function rank(t)
+  aging = aging or tonumber(redis.call('HGET', k_meta, 'aging') or 0)
+  if aging == 0 then return priority_rank(t) end
+  return math.floor(t.queued_ms + (100 - t.priority) * 60000 / aging) * 2048 + t.n % 2048
+end
+
+-- Reads and writes the mutable fields of a task.
+-- Defines load_task(n) -> t or nil, store_task(t, field, value, ...) -> packed row, list_task(t), unlist(t, status),
+-- finished(t), is_free(t), is_ready(t) and stored(n) -> all fields. `was` is the status in the store, false for a
+-- new task. `ready_ms` is the time at which the task became ready, or its attempt began. `options` has the fields that most
+-- tasks do not need, see `OptionalTaskState`; the row of a task without any is shorter.
+local function load_task(n)
+  local row = redis.call('HGET', k_task(n), 'row')
+  if not row then return nil end
+  local r = cmsgpack.unpack(row)
+  return {n = tonumber(n), was = r[1], status = r[1], priority = r[2], owner = r[3], epoch = r[4], attempts = r[5],
+    max_attempts = r[6], sig = r[7], lease_ms = r[8], ready_ms = r[9], created_ms = r[10], updated_ms = r[11],
+    finished_ms = r[12], was_released = r[13], dead = r[14], deny = r[15], waiting = r[16] or 0, blocked = r[17] or 0,
+    lost = r[18] or 0, releases = r[19] or 0, queued_ms = r[20] or r[10], options = r[21] or {}}
+end
+
+local function finished(t) return t.status == 'completed' or t.status == 'failed' end
+local function is_free(t) return t.status == 'pending' and t.owner == '' end
+local function is_ready(t) return is_free(t) and t.waiting == 0 and not t.options.run_at_ms end
+
+local function list_task(t)
+  redis.call('ZADD', k_ls(t.status, 'created'), t.n, t.n)
+  redis.call('ZADD', k_ls(t.status, 'priority'), priority_rank(t), t.n)
+  redis.call('ZADD', k_ls(t.status, 'updated'), t.updated_ms, t.n)
+end
+
+local function unlist(t, status)
+  redis.call('ZREM', k_ls(status, 'created'), t.n)
+  redis.call('ZREM', k_ls(status, 'priority'), t.n)
+  redis.call('ZREM', k_ls(status, 'updated'), t.n)
+end
+
+local function store_task(t, ...)
+  t.updated_ms = now_ms
+  local row = cmsgpack.pack({t.status, t.priority, t.owner, t.epoch, t.attempts, t.max_attempts, t.sig, t.lease_ms,
+    t.ready_ms, t.created_ms, t.updated_ms, t.finished_ms, t.was_released, t.dead, t.deny, t.waiting, t.blocked,
+    t.lost, t.releases, t.queued_ms, next(t.options) and t.options or nil})
+  redis.call('HSET', k_task(t.n), 'row', row, ...)
+  if t.was == t.status then
+    redis.call('ZADD', k_ls(t.status, 'updated'), now_ms, t.n)
+    return row
+  end
+  if t.was then unlist(t, t.was) end
+  list_task(t)
+  t.was = t.status
+  return row
+end
+
+local function stored(n)
+  return redis.call('HMGET', k_task(n), 'doc', 'row', 'result', 'error', 'text', 'metadata')
+end
+
+-- Counts the unfinished tasks with each type and set of required roles. Their number limits the work of a claim.
+-- Defines refuse_kind(sig) -> error or nil, count_kind(t) and discount_kind(t). All unfinished tasks count, because delayed,
+-- waiting and held ones return to the queues without a check. Tasks without a type and roles do not count.
+local KINDS_MAX = 500
+local function refuse_kind(sig)
+  if sig ~= '' and redis.call('HLEN', k_kinds) >= KINDS_MAX and redis.call('HEXISTS', k_kinds, sig) == 0 then
+    return refuse(LIMIT, 'unfinished tasks have too many different types and sets of required roles', 'reason', 'requires', 'limit', KINDS_MAX)
+  end
+end
+
+local function count_kind(t)
+  if t.sig == '' then return end
+  t.options.is_counted = true
+  redis.call('HINCRBY', k_kinds, t.sig, 1)
+end
+
+local function discount_kind(t)
+  if not t.options.is_counted then return end
+  t.options.is_counted = nil
+  if redis.call('HINCRBY', k_kinds, t.sig, -1) == 0 then redis.call('HDEL', k_kinds, t.sig) end
+end
+
+-- Indexes of tasks by label and by parent.
+-- Defines add_related(t), and relabel(t, labels), which replaces the labels of a task.
+local function add_related(t)
+  for _, label in ipairs(t.options.labels or {}) do redis.call('ZADD', k_labelled(label), t.n, t.n) end
+  if t.options.parent then redis.call('ZADD', k_children(t.options.parent), t.n, t.n) end
+end
+
+local function relabel(t, labels)
+  for _, label in ipairs(t.options.labels or {}) do redis.call('ZREM', k_labelled(label), t.n) end
+  t.options.labels = labels[1] and labels or nil
+  add_related(t)
+end
+
+-- The comments of people and the notes of agents on a task. They are one list.
+-- Defines add_comment(n, by, text) -> position, where `text` is a JSON string. Above COMMENTS_MAX the oldest comments are
+-- deleted; their events remain.
+local COMMENTS_MAX = 100
+local function add_comment(n, by, text)
+  local comment = '"by":"' .. by .. '","text":' .. text .. '}'
+  redis.call('LPUSH', k_notes(n), '{"at":' .. string.format('%d', now_ms) .. ',' .. comment)
+  redis.call('LTRIM', k_notes(n), 0, COMMENTS_MAX - 1)
+  return emit('task.commented', 't-' .. n, '{' .. comment)
+end

@@ -1,0 +1,73 @@
+-- component: the desired state of a component, its members, and the steps of a switchover.
+-- uses  clock refuse term
+-- KEYS  component members statuses
+
+-- The desired state of a component (strategy, epoch and phase of a switchover) and its members.
+-- Needs the arguments `component` and `default`. Defines read_desired() -> desired state, desired_fields(desired) ->
+-- list, expire_members() and live_members() -> processes with a valid membership. If the clock was set back, memberships
+-- are shortened.
+local MEMBERS_MAX, MEMBER_MAX_MS = 1000, 60000
+local function read_desired()
+  local kept = redis.call('HMGET', k_component(component), 'strategy', 'epoch', 'phase', 'target', 'former', 'reason', 'sinceMs')
+  return {
+    strategy = kept[1] or default, epoch = tonumber(kept[2] or 0), phase = kept[3] or 'steady',
+    target = kept[4] or '', former = kept[5] or '', reason = kept[6] or '', since_ms = tonumber(kept[7] or 0)
+  }
+end
+
+local function desired_fields(desired)
+  return {desired.strategy, desired.epoch, desired.phase, desired.target, desired.former, desired.reason,
+    desired.since_ms}
+end
+
+local function expire_members()
+  for _, process in ipairs(redis.call('ZRANGEBYSCORE', k_members(component), '-inf', now_ms)) do
+    redis.call('HDEL', k_statuses(component), process)
+    redis.call('ZREM', k_members(component), process)
+  end
+  local longest_ms = now_ms + MEMBER_MAX_MS
+  for _, process in ipairs(redis.call('ZRANGEBYSCORE', k_members(component), '(' .. longest_ms, '+inf')) do
+    redis.call('ZADD', k_members(component), longest_ms, process)
+  end
+end
+
+local function live_members()
+  return redis.call('ZRANGEBYSCORE', k_members(component), '(' .. now_ms, '+inf', 'LIMIT', 0, MEMBERS_MAX)
+end
+
+-- The steps of a switchover. Only the current coordinator can take them, each one once.
+-- Needs the arguments `owner`, `term` and `epoch`. Defines
+-- not_at(desired, phase) -> error or nil, which checks the lease of the coordinator, the phase and the epoch;
+-- not_all(desired, state) -> error or nil, which checks that every live member has reported this state in this epoch;
+-- enter_phase(desired, increment) -> payload of the event, which saves `desired` with its epoch increased. It removes members
+-- whose lease has expired, so that they cannot return if the clock is set back.
+local function not_at(desired, phase)
+  local leads, refusal = holds_term('switch:' .. component, owner, term)
+  if not leads then return refusal end
+  if desired.phase ~= phase or desired.epoch ~= tonumber(epoch) then
+    local message = 'the component is ' .. desired.phase .. ' at epoch ' .. desired.epoch
+    return refuse(CONFLICT, message, 'phase', desired.phase, 'current', desired.epoch)
+  end
+end
+
+local function not_all(desired, state)
+  for _, process in ipairs(live_members()) do
+    local status = redis.call('HGET', k_statuses(component), process) or ''
+    if string.match(status, '^%d+ %a+') ~= desired.epoch .. ' ' .. state then
+      return refuse(CONFLICT, 'a member is not ' .. state .. ' yet', 'reason', 'members', 'process', process)
+    end
+  end
+end
+
+local function enter_phase(desired, increment)
+  expire_members()
+  desired.epoch = desired.epoch + increment
+  local why = desired.reason ~= '' and ',"reason":' .. cjson.encode(desired.reason) or ''
+  local payload = '{"component":"' .. component .. '","from":"' .. desired.former .. '","to":"' .. desired.target
+    .. '","epoch":' .. desired.epoch .. why .. '}'
+  if desired.phase == 'steady' then desired.target, desired.former = '', '' end
+  redis.call('HSET', k_component(component), 'strategy', desired.strategy, 'epoch', desired.epoch,
+    'phase', desired.phase, 'target', desired.target, 'former', desired.former, 'reason', desired.reason,
+    'sinceMs', now_ms)
+  return payload
+end
