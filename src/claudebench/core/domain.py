@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from claudebench.core.cluster import halts, leadership, servers
@@ -41,6 +41,7 @@ from claudebench.core.telemetry.tracing import Tracer
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
+    from types import ModuleType
 
     from claudebench.core.background import Loop
     from claudebench.core.log.event import Catalogue, EventType
@@ -78,17 +79,15 @@ class Services:
         return service
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, kw_only=True)
 class Domain:
     """The parts that a domain adds to a server. Each domain defines one as `DOMAIN` in its `domain.py`.
 
     Args:
         name: the name of the package.
         pattern: the default pattern of the commands.
-        commands: the return values of `@handler`.
-        scripts: the Lua scripts of its stores.
-        events: the event types that its scripts append.
-        examples: examples and errors for the OpenRPC document, by command.
+        modules: its features. Each can define `COMMANDS` (the return values of `@handler`), `SCRIPTS`, `EVENTS` and
+            `EXAMPLES` (the `CommandDocs` of each command, for the OpenRPC document).
         services: creates the objects that handlers receive.
         projection: creates the part of the SQL record that belongs to the domain.
         background: the background loops by name.
@@ -99,10 +98,7 @@ class Domain:
 
     name: str
     pattern: Pattern
-    commands: Sequence[CommandSpec] = ()
-    scripts: Sequence[LuaScript] = ()
-    events: Sequence[EventType] = ()
-    examples: Mapping[str, CommandDocs] = field(default_factory=dict)
+    modules: Sequence[ModuleType] = ()
     services: Callable[[Services], Iterable[object]] = lambda _: ()
     projection: Callable[[Connection], Projection] | None = None
     background: Callable[[Services], Mapping[str, Loop]] = lambda _: {}
@@ -115,8 +111,25 @@ class Domain:
                     f"{command.name}: declare pattern= together with pattern_reason=, and only if it differs from "
                     f"{self.pattern.value}, the pattern of the domain {self.name}"
                 )
-        commands = tuple(replace(each, default_pattern=self.pattern) for each in self.commands)
-        object.__setattr__(self, "commands", commands)
+
+    @cached_property
+    def commands(self) -> list[CommandSpec]:
+        return [replace(each, default_pattern=self.pattern) for each in self._collect("COMMANDS")]
+
+    @property
+    def scripts(self) -> list[LuaScript]:
+        return self._collect("SCRIPTS")
+
+    @property
+    def events(self) -> list[EventType]:
+        return self._collect("EVENTS")
+
+    @property
+    def examples(self) -> dict[str, CommandDocs]:
+        return {name: docs for module in self.modules for name, docs in getattr(module, "EXAMPLES", {}).items()}
+
+    def _collect(self, name: str) -> list[Any]:
+        return [each for module in self.modules for each in getattr(module, name, ())]
 
 
 def _services(server: Services) -> Iterable[object]:
@@ -170,35 +183,10 @@ def _background(server: Services) -> Mapping[str, Loop]:
 CORE = Domain(
     name="core",
     pattern=Pattern.CENTRALIZED,
-    commands=openrpc.COMMANDS,
-    scripts=(
-        *schema_version.SCRIPTS,
-        *workspaces.SCRIPTS,
-        *lease.SCRIPTS,
-        *lookup.SCRIPTS,
-        *leadership.SCRIPTS,
-        *servers.SCRIPTS,
-        *halts.SCRIPTS,
-        *state.SCRIPTS,
-        *store_identity.SCRIPTS,
-        *log_reader.SCRIPTS,
-        *stream.SCRIPTS,
-        *cursors.SCRIPTS,
-        *dead_letters.SCRIPTS,
-        *pause.SCRIPTS,
-        *retention.SCRIPTS,
-        *circuit_store.SCRIPTS,
-        *centralized.SCRIPTS,
-        *hybrid.SCRIPTS,
-        *store_decision.SCRIPTS,
-    ),
-    events=(
-        *event.EVENTS,
-        *leadership.EVENTS,
-        *dead_letters.EVENTS,
-        *recovery.EVENT_TYPES,
-        *security_events.EVENTS,
-        *circuit_store.EVENTS,
+    modules=(
+        *(schema_version, workspaces, lease, lookup, event, stream, cursors, retention, leadership, servers, halts),
+        *(state, store_identity, log_reader, recovery, dead_letters, pause, openrpc, security_events),
+        *(circuit_store, centralized, hybrid, store_decision),
     ),
     services=_services,
     background=_background,

@@ -18,7 +18,7 @@ from claudebench.core.log.position import parse_position
 from claudebench.core.record.bulk_insert import BulkStatement
 from claudebench.core.record.database import is_data_error
 from claudebench.core.record.rows import decode_text
-from claudebench.core.record.tables import EVENTS, POSITION
+from claudebench.core.record.tables import EVENT_ROWS, POSITION
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -31,12 +31,12 @@ if TYPE_CHECKING:
 NEEDS_FILL = "fill"  # the gap of a workspace whose rows must be read from the store
 log = structlog.get_logger("claudebench")
 _ASSIGNMENTS = ", ".join(
-    f"{column.name} = excluded.{column.name}" for column in EVENTS.columns if not column.primary_key
+    f"{column.name} = excluded.{column.name}" for column in EVENT_ROWS.columns if not column.primary_key
 )
 _UPSERT_EVENTS = BulkStatement(
     "INSERT INTO events ({columns}) SELECT {columns} FROM {rows} WHERE true "
     f"ON CONFLICT (workspace, ms, seq) DO UPDATE SET {_ASSIGNMENTS}",
-    EVENTS.columns,
+    EVENT_ROWS.columns,
 )
 _INSERT_POSITIONS = BulkStatement(
     "INSERT INTO position ({columns}) SELECT {columns} FROM {rows} WHERE true ON CONFLICT DO NOTHING", POSITION.columns

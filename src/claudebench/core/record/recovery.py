@@ -21,7 +21,7 @@ from sqlalchemy import and_, func, or_, select, tuple_, update
 from claudebench.core.log.event import EventPayload, EventType
 from claudebench.core.record.batch import NEEDS_FILL, read_gaps
 from claudebench.core.record.rows import START, format_position
-from claudebench.core.record.tables import EVENTS, POSITION
+from claudebench.core.record.tables import EVENT_ROWS, POSITION
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -64,7 +64,7 @@ class RecordReleased(EventPayload):
     server: str
 
 
-EVENT_TYPES = (
+EVENTS = (
     EventType(
         "record.released", "a server could not write the record for ten seconds; another one can now", RecordReleased
     ),
@@ -160,8 +160,8 @@ class RecordRecovery:
         return START
 
     def _roll_back(self, connection: Connection, workspace: str, fork: StreamId) -> None:
-        is_lost = and_(EVENTS.c.workspace == workspace, _is_after(fork))
-        connection.execute(update(EVENTS).where(is_lost).values(lost=True))
+        is_lost = and_(EVENT_ROWS.c.workspace == workspace, _is_after(fork))
+        connection.execute(update(EVENT_ROWS).where(is_lost).values(lost=True))
         for projection in self.projections:
             projection.roll_back(connection, workspace, fork)
         is_workspace = POSITION.c.workspace == workspace
@@ -170,7 +170,7 @@ class RecordRecovery:
 
 def _is_after(position: StreamId) -> ColumnElement[bool]:
     ms, seq = position
-    return or_(EVENTS.c.ms > ms, and_(EVENTS.c.ms == ms, EVENTS.c.seq > seq))
+    return or_(EVENT_ROWS.c.ms > ms, and_(EVENT_ROWS.c.ms == ms, EVENT_ROWS.c.seq > seq))
 
 
 def _just_before(position: StreamId) -> StreamId:
@@ -179,10 +179,10 @@ def _just_before(position: StreamId) -> StreamId:
 
 
 def _lost_events(connection: Connection, workspace: str, fork: StreamId) -> dict[str, Any]:
-    is_lost = and_(EVENTS.c.workspace == workspace, _is_after(fork), EVENTS.c.lost.is_(False))
-    total = connection.scalar(select(func.count()).select_from(EVENTS).where(is_lost)) or 0
-    query = select(EVENTS.c.ms, EVENTS.c.seq, EVENTS.c.type, EVENTS.c.subject).where(is_lost)
-    first = connection.execute(query.order_by(EVENTS.c.ms, EVENTS.c.seq).limit(LOST_EVENTS_LISTED_MAX))
+    is_lost = and_(EVENT_ROWS.c.workspace == workspace, _is_after(fork), EVENT_ROWS.c.lost.is_(False))
+    total = connection.scalar(select(func.count()).select_from(EVENT_ROWS).where(is_lost)) or 0
+    query = select(EVENT_ROWS.c.ms, EVENT_ROWS.c.seq, EVENT_ROWS.c.type, EVENT_ROWS.c.subject).where(is_lost)
+    first = connection.execute(query.order_by(EVENT_ROWS.c.ms, EVENT_ROWS.c.seq).limit(LOST_EVENTS_LISTED_MAX))
     return {
         "total": total,
         "lost": [{"id": f"{ms}-{seq}", "type": type_, "subject": subject} for ms, seq, type_, subject in first],
@@ -191,11 +191,11 @@ def _lost_events(connection: Connection, workspace: str, fork: StreamId) -> dict
 
 def _newest_recorded(connection: Connection, workspace: str, positions: Sequence[StreamId]) -> StreamId:
     """Return the newest of these positions that is recorded, or START."""
-    is_listed = tuple_(EVENTS.c.ms, EVENTS.c.seq).in_(positions)
-    query = select(EVENTS.c.ms, EVENTS.c.seq).where(
-        EVENTS.c.workspace == workspace, is_listed, EVENTS.c.lost.is_(False)
+    is_listed = tuple_(EVENT_ROWS.c.ms, EVENT_ROWS.c.seq).in_(positions)
+    query = select(EVENT_ROWS.c.ms, EVENT_ROWS.c.seq).where(
+        EVENT_ROWS.c.workspace == workspace, is_listed, EVENT_ROWS.c.lost.is_(False)
     )
-    newest = connection.execute(query.order_by(EVENTS.c.ms.desc(), EVENTS.c.seq.desc()).limit(1)).first()
+    newest = connection.execute(query.order_by(EVENT_ROWS.c.ms.desc(), EVENT_ROWS.c.seq.desc()).limit(1)).first()
     return (newest.ms, newest.seq) if newest else START
 
 

@@ -9,7 +9,7 @@ from sqlalchemy import BigInteger, Boolean, Column, Integer, MetaData, Table, Te
 
 METADATA = MetaData()
 
-EVENTS = Table(
+EVENT_ROWS = Table(
     "events",
     METADATA,
     Column("workspace", Text, primary_key=True),

@@ -19,7 +19,7 @@ from claudebench.core.log.position import parse_position
 from claudebench.core.record import batch
 from claudebench.core.record.projection import RecordDifference
 from claudebench.core.record.rows import START, decode_text, format_position
-from claudebench.core.record.tables import EVENTS
+from claudebench.core.record.tables import EVENT_ROWS
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -145,15 +145,15 @@ def _page_condition(page: RawLogPage) -> Any:
     first = parse_position(page.raw_entries[0][0].decode())
     after = page.after if page.after != START and page.is_position_known else (first[0], first[1] - 1)
     last = parse_position(page.raw_entries[-1][0].decode())
-    is_after = or_(EVENTS.c.ms > after[0], and_(EVENTS.c.ms == after[0], EVENTS.c.seq > after[1]))
-    is_upto = or_(EVENTS.c.ms < last[0], and_(EVENTS.c.ms == last[0], EVENTS.c.seq <= last[1]))
-    return and_(is_after, is_upto, EVENTS.c.lost.is_(False))
+    is_after = or_(EVENT_ROWS.c.ms > after[0], and_(EVENT_ROWS.c.ms == after[0], EVENT_ROWS.c.seq > after[1]))
+    is_upto = or_(EVENT_ROWS.c.ms < last[0], and_(EVENT_ROWS.c.ms == last[0], EVENT_ROWS.c.seq <= last[1]))
+    return and_(is_after, is_upto, EVENT_ROWS.c.lost.is_(False))
 
 
 def _compare_page(connection: Connection, workspace: str, page: RawLogPage) -> list[RecordDifference]:
     if not page.raw_entries:
         return []
-    query = select(EVENTS).where(EVENTS.c.workspace == workspace, _page_condition(page))
+    query = select(EVENT_ROWS).where(EVENT_ROWS.c.workspace == workspace, _page_condition(page))
     recorded: dict[StreamId, Any] = {(row["ms"], row["seq"]): row for row in connection.execute(query).mappings()}
     logged = {event.position: event for event in page.entries}
     differences = []
@@ -186,8 +186,8 @@ def _replace_page(connection: Connection, workspace: str, page: RawLogPage, proj
     entries = page.entries
     if not entries:
         return
-    is_extra = tuple_(EVENTS.c.ms, EVENTS.c.seq).not_in([event.position for event in entries])
-    connection.execute(delete(EVENTS).where(EVENTS.c.workspace == workspace, _page_condition(page), is_extra))
+    is_extra = tuple_(EVENT_ROWS.c.ms, EVENT_ROWS.c.seq).not_in([event.position for event in entries])
+    connection.execute(delete(EVENT_ROWS).where(EVENT_ROWS.c.workspace == workspace, _page_condition(page), is_extra))
     batch.upsert_events(connection, workspace, entries)
     for projection in projections:
         projection.apply(connection, workspace, entries)

@@ -4,17 +4,13 @@ from __future__ import annotations
 
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
-from claudebench.domains.activity import log_summary
+from claudebench.domains.activity import examples, handlers, log_summary
 from claudebench.domains.activity.activity_reader import ActivityReader
-from claudebench.domains.activity.examples import EXAMPLES
-from claudebench.domains.activity.handlers import COMMANDS
 from claudebench.domains.activity.log_summary import LogSummaries
 
 DOMAIN = Domain(
     name="activity",
     pattern=Pattern.CENTRALIZED,
-    commands=COMMANDS,
-    scripts=log_summary.SCRIPTS,
-    examples=EXAMPLES,
+    modules=(handlers, examples, log_summary),
     services=lambda server: (ActivityReader(LogSummaries(server.connection, server.given_ms)),),
 )

@@ -7,10 +7,7 @@ from typing import TYPE_CHECKING
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.store.workspaces import Workspaces
-from claudebench.domains.approvals import store
-from claudebench.domains.approvals.examples import EXAMPLES
-from claudebench.domains.approvals.handlers import COMMANDS
-from claudebench.domains.approvals.model import EVENTS
+from claudebench.domains.approvals import examples, handlers, model, store
 from claudebench.domains.approvals.notices import DesktopNotices
 from claudebench.domains.approvals.store import QuestionStore
 
@@ -34,10 +31,7 @@ def _background(server: Services) -> Mapping[str, Loop]:
 DOMAIN = Domain(
     name="approvals",
     pattern=Pattern.CENTRALIZED,
-    commands=COMMANDS,
-    scripts=store.SCRIPTS,
-    events=EVENTS,
-    examples=EXAMPLES,
+    modules=(handlers, examples, model, store),
     services=_services,
     background=_background,
 )

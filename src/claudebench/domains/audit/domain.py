@@ -4,10 +4,6 @@ from __future__ import annotations
 
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
-from claudebench.domains.audit.examples import EXAMPLES
-from claudebench.domains.audit.handlers import COMMANDS, EVENTS
-from claudebench.domains.audit.writer import SCRIPTS
+from claudebench.domains.audit import examples, handlers, writer
 
-DOMAIN = Domain(
-    name="audit", pattern=Pattern.CENTRALIZED, commands=COMMANDS, scripts=SCRIPTS, events=EVENTS, examples=EXAMPLES
-)
+DOMAIN = Domain(name="audit", pattern=Pattern.CENTRALIZED, modules=(handlers, examples, writer))

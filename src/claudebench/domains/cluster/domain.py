@@ -57,21 +57,10 @@ def _background(server: Services) -> Mapping[str, Loop]:
     return {"batches": server[BatchRunner].run, "probes": server[ServerProbes].run}
 
 
-PROTOCOLS = (leader, locks, quorum, state, batches, gossip)
 DOMAIN = Domain(
     name="cluster",
     pattern=Pattern.HYBRID,
-    commands=tuple(command for protocol in PROTOCOLS for command in protocol.COMMANDS),
-    scripts=(
-        *locks.SCRIPTS,
-        *quorum.SCRIPTS,
-        *state_store.SCRIPTS,
-        *batch_store.SCRIPTS,
-        *gossip.SCRIPTS,
-        *stalled_queues.SCRIPTS,
-    ),
-    events=(*locks.EVENTS, *quorum.EVENTS, *state.EVENTS, *batches.EVENTS, *gossip.EVENTS, *stalled_queues.EVENTS),
-    examples={name: docs for protocol in PROTOCOLS for name, docs in protocol.EXAMPLES.items()},
+    modules=(leader, locks, quorum, state, batches, gossip, batch_store, stalled_queues, state_store),
     services=_services,
     background=_background,
 )

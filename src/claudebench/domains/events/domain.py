@@ -25,8 +25,6 @@ def _services(server: Services) -> Iterable[object]:
 DOMAIN = Domain(
     name="events",
     pattern=Pattern.CENTRALIZED,
-    commands=(*handlers.COMMANDS, *dead_letters.COMMANDS, *groups.COMMANDS, *wait.COMMANDS),
-    scripts=wait.SCRIPTS,
-    examples={**examples.EXAMPLES, **dead_letters.EXAMPLES, **groups.EXAMPLES, **wait.EXAMPLES},
+    modules=(handlers, dead_letters, groups, wait, examples),
     services=_services,
 )

@@ -11,7 +11,7 @@ from claudebench.core.log.event import Event, TraceContext
 from claudebench.core.log.position import parse_position
 from claudebench.core.log.stream import FoundEvents
 from claudebench.core.log.type_filter import compile_filter
-from claudebench.core.record.tables import EVENTS
+from claudebench.core.record.tables import EVENT_ROWS
 from claudebench.core.telemetry.timestamps import iso
 
 if TYPE_CHECKING:
@@ -47,11 +47,11 @@ def search_record(connection: Connection, workspace: str, search: EventSearch, l
 
 def _read_back(connection: Connection, workspace: str, search: EventSearch) -> Iterator[Any]:
     """Yield the rows between the positions of a search, newest first."""
-    position = tuple_(EVENTS.c.ms, EVENTS.c.seq)
-    query = select(EVENTS).where(EVENTS.c.workspace == workspace)
+    position = tuple_(EVENT_ROWS.c.ms, EVENT_ROWS.c.seq)
+    query = select(EVENT_ROWS).where(EVENT_ROWS.c.workspace == workspace)
     if search.after:
         query = query.where(position > parse_position(search.after))
-    query = query.order_by(EVENTS.c.ms.desc(), EVENTS.c.seq.desc()).limit(ROWS)
+    query = query.order_by(EVENT_ROWS.c.ms.desc(), EVENT_ROWS.c.seq.desc()).limit(ROWS)
     before = parse_position(search.before) if search.before else None
     while rows := connection.execute(query.where(position < before) if before else query).all():
         yield from rows

@@ -7,13 +7,10 @@ from typing import TYPE_CHECKING
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.telemetry.throttled_log import ThrottledLog
-from claudebench.domains.hooks import halt
+from claudebench.domains.hooks import events, examples, halt, handlers, notes
 from claudebench.domains.hooks.chain import ChainLink, HookChain
 from claudebench.domains.hooks.config_change import HookSettingsChecker
-from claudebench.domains.hooks.events import EVENTS
-from claudebench.domains.hooks.examples import EXAMPLES
-from claudebench.domains.hooks.handlers import COMMANDS
-from claudebench.domains.hooks.notes import SCRIPTS, HookReports
+from claudebench.domains.hooks.notes import HookReports
 from claudebench.domains.hooks.projection import DecisionProjection
 from claudebench.domains.hooks.questions import CallQuestions
 from claudebench.guard.engine import Guard
@@ -72,10 +69,7 @@ def _log_hook_failure(link: ChainLink, error: BaseException) -> None:
 DOMAIN = Domain(
     name="hooks",
     pattern=Pattern.CENTRALIZED,
-    commands=(*COMMANDS, *halt.COMMANDS),
-    scripts=SCRIPTS,
-    events=(*EVENTS, *halt.EVENTS),
-    examples={**EXAMPLES, **halt.EXAMPLES},
+    modules=(handlers, halt, events, examples, notes),
     services=_services,
     projection=lambda _: DecisionProjection(),
     background=lambda server: {"guard": server[GuardProcess].run},

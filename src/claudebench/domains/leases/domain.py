@@ -9,10 +9,7 @@ from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.store.lookup import Lookup
 from claudebench.core.store.workspaces import Workspaces
-from claudebench.domains.leases import store
-from claudebench.domains.leases.examples import EXAMPLES
-from claudebench.domains.leases.handlers import COMMANDS
-from claudebench.domains.leases.model import EVENTS
+from claudebench.domains.leases import examples, handlers, model, store
 from claudebench.domains.leases.path_leases import PathLeases
 from claudebench.domains.leases.repository_workspaces import RepositoryWorkspaces
 from claudebench.domains.leases.store import LeaseStore
@@ -30,11 +27,5 @@ def _services(server: Services) -> Iterable[object]:
 
 
 DOMAIN = Domain(
-    name="leases",
-    pattern=Pattern.CENTRALIZED,
-    commands=COMMANDS,
-    scripts=store.SCRIPTS,
-    events=EVENTS,
-    examples=EXAMPLES,
-    services=_services,
+    name="leases", pattern=Pattern.CENTRALIZED, modules=(handlers, examples, model, store), services=_services
 )

@@ -4,6 +4,6 @@ from __future__ import annotations
 
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
-from claudebench.domains.record.handlers import COMMANDS, EXAMPLES
+from claudebench.domains.record import handlers
 
-DOMAIN = Domain(name="record", pattern=Pattern.CENTRALIZED, commands=COMMANDS, examples=EXAMPLES)
+DOMAIN = Domain(name="record", pattern=Pattern.CENTRALIZED, modules=(handlers,))

@@ -7,9 +7,8 @@ from typing import TYPE_CHECKING
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.resilience.resilience_service import ResilienceService
-from claudebench.domains.resilience.examples import EXAMPLES
-from claudebench.domains.resilience.handlers import COMMANDS
-from claudebench.domains.resilience.limits import SCRIPTS, LimitOverrides
+from claudebench.domains.resilience import examples, handlers, limits
+from claudebench.domains.resilience.limits import LimitOverrides
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -24,9 +23,7 @@ def _services(server: Services) -> Iterable[object]:
 DOMAIN = Domain(
     name="resilience",
     pattern=Pattern.CENTRALIZED,
-    commands=COMMANDS,
-    scripts=SCRIPTS,
-    examples=EXAMPLES,
+    modules=(handlers, examples, limits),
     services=_services,
     background=lambda server: {"limits": server[LimitOverrides].follow},
 )

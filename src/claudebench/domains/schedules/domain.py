@@ -10,11 +10,9 @@ from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.store.workspaces import Workspaces
 from claudebench.core.telemetry.tracing import Tracer
-from claudebench.domains.schedules.events import EVENTS
-from claudebench.domains.schedules.examples import EXAMPLES
-from claudebench.domains.schedules.handlers import COMMANDS
+from claudebench.domains.schedules import events, examples, handlers, store
 from claudebench.domains.schedules.runner import ScheduleRunner
-from claudebench.domains.schedules.store import SCRIPTS, ScheduleStore
+from claudebench.domains.schedules.store import ScheduleStore
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -38,10 +36,7 @@ def _services(server: Services) -> Iterable[object]:
 DOMAIN = Domain(
     name="schedules",
     pattern=Pattern.CENTRALIZED,
-    commands=COMMANDS,
-    scripts=SCRIPTS,
-    events=EVENTS,
-    examples=EXAMPLES,
+    modules=(handlers, events, examples, store),
     services=_services,
     background=lambda server: {"schedules": server[ScheduleRunner].run},
 )

@@ -10,9 +10,6 @@ from claudebench.domains.session_tasks.store import SessionTaskStore
 DOMAIN = Domain(
     name="session_tasks",
     pattern=Pattern.CENTRALIZED,
-    commands=(*hooks.COMMANDS, *tools.COMMANDS, *messages.COMMANDS),
-    scripts=store.SCRIPTS,
-    events=events.EVENTS,
-    examples=examples.EXAMPLES,
+    modules=(hooks, tools, messages, events, examples, store),
     services=lambda server: (SessionTaskStore(server.connection, server.settings.priority_aging),),
 )

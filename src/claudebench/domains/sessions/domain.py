@@ -7,10 +7,8 @@ from typing import TYPE_CHECKING
 from claudebench.core.checkouts import CheckoutFinder
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
-from claudebench.domains.sessions import store
+from claudebench.domains.sessions import examples, handlers, store
 from claudebench.domains.sessions.directory import SessionDirectory
-from claudebench.domains.sessions.examples import EXAMPLES
-from claudebench.domains.sessions.handlers import COMMANDS
 from claudebench.domains.sessions.processes import host_id
 from claudebench.domains.sessions.store import SessionStore
 
@@ -28,9 +26,7 @@ def _services(server: Services) -> Iterable[object]:
 DOMAIN = Domain(
     name="sessions",
     pattern=Pattern.CENTRALIZED,
-    commands=COMMANDS,
-    scripts=store.SCRIPTS,
-    examples=EXAMPLES,
+    modules=(handlers, examples, store),
     services=_services,
     background=lambda server: {"sessions": server[SessionDirectory].run},
 )

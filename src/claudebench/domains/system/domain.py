@@ -9,9 +9,6 @@ from claudebench.domains.system import examples, handlers, pause, problems, stra
 DOMAIN = Domain(
     name="system",
     pattern=Pattern.CENTRALIZED,
-    commands=(*handlers.COMMANDS, *pause.COMMANDS, *strategies.COMMANDS, *problems.COMMANDS),
-    scripts=problems.SCRIPTS,
-    events=strategies.EVENTS,
+    modules=(handlers, pause, strategies, problems, examples),
     services=lambda server: (problems.ProblemStore(server.connection),),
-    examples={**examples.EXAMPLES, **pause.EXAMPLES, **strategies.EXAMPLES, **problems.EXAMPLES},
 )

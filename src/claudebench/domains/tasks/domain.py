@@ -13,10 +13,18 @@ from claudebench.core.patterns.state import ComponentStore
 from claudebench.core.patterns.switchover import Switchover
 from claudebench.core.store.pubsub import PubSub
 from claudebench.core.store.workspaces import Workspaces
-from claudebench.domains.tasks import comments, explanation, lifecycle, output, projection, reports, store
-from claudebench.domains.tasks.events import EVENTS
-from claudebench.domains.tasks.examples import EXAMPLES
-from claudebench.domains.tasks.handlers import COMMANDS
+from claudebench.domains.tasks import (
+    comments,
+    events,
+    examples,
+    explanation,
+    handlers,
+    lifecycle,
+    output,
+    projection,
+    reports,
+    store,
+)
 from claudebench.domains.tasks.projection import TaskProjection
 from claudebench.domains.tasks.retention import TaskRetention
 from claudebench.domains.tasks.schedulers import reservations
@@ -51,26 +59,18 @@ def _services(server: Services) -> Iterable[object]:
 DOMAIN = Domain(
     name="tasks",
     pattern=Pattern.CENTRALIZED,
-    commands=(
-        *COMMANDS,
-        *reports.COMMANDS,
-        *output.COMMANDS,
-        *lifecycle.COMMANDS,
-        *comments.COMMANDS,
-        *explanation.COMMANDS,
-    ),
-    scripts=(
-        *store.SCRIPTS,
-        *reservations.SCRIPTS,
-        *projection.SCRIPTS,
-        *reports.SCRIPTS,
-        *output.SCRIPTS,
-        *comments.SCRIPTS,
-        *explanation.SCRIPTS,
-    ),
-    events=(*EVENTS, *reports.EVENTS, *comments.EVENTS),
-    examples=(
-        EXAMPLES | reports.EXAMPLES | output.EXAMPLES | lifecycle.EXAMPLES | comments.EXAMPLES | explanation.EXAMPLES
+    modules=(
+        handlers,
+        reports,
+        output,
+        lifecycle,
+        comments,
+        explanation,
+        events,
+        examples,
+        projection,
+        reservations,
+        store,
     ),
     services=_services,
     projection=TaskProjection,

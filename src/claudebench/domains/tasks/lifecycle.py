@@ -13,7 +13,7 @@ from claudebench.core.log.event import Event, TraceContext
 from claudebench.core.patterns.label import Consistency
 from claudebench.core.record.queries import RecordQueries
 from claudebench.core.record.rows import format_position
-from claudebench.core.record.tables import EVENTS
+from claudebench.core.record.tables import EVENT_ROWS
 from claudebench.core.resilience.policy import WAITING
 from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
@@ -44,10 +44,17 @@ class TaskHistory(msgspec.Struct):
 
 def read_events(connection: Database, workspace: str, n: int, limit: int) -> list[Event]:
     """Return the newest events of a task, oldest first."""
-    columns = (EVENTS.c.ms, EVENTS.c.seq, EVENTS.c.type, EVENTS.c.subject, EVENTS.c.actor, EVENTS.c.at_ms)
+    columns = (
+        EVENT_ROWS.c.ms,
+        EVENT_ROWS.c.seq,
+        EVENT_ROWS.c.type,
+        EVENT_ROWS.c.subject,
+        EVENT_ROWS.c.actor,
+        EVENT_ROWS.c.at_ms,
+    )
     query = (
-        select(*columns, EVENTS.c.payload, EVENTS.c.meta)
-        .join(HISTORY, and_(*(EVENTS.c[name] == HISTORY.c[name] for name in ("workspace", "ms", "seq"))))
+        select(*columns, EVENT_ROWS.c.payload, EVENT_ROWS.c.meta)
+        .join(HISTORY, and_(*(EVENT_ROWS.c[name] == HISTORY.c[name] for name in ("workspace", "ms", "seq"))))
         .where(HISTORY.c.workspace == workspace, HISTORY.c.n == n, HISTORY.c.type.not_in(LEFT_OUT))
         .order_by(HISTORY.c.ms.desc(), HISTORY.c.seq.desc())
         .limit(limit)

@@ -14,7 +14,7 @@ from claudebench.core.log.event import Position
 from claudebench.core.log.position import parse_position
 from claudebench.core.patterns.label import Consistency
 from claudebench.core.record.queries import RecordQueries
-from claudebench.core.record.tables import EVENTS
+from claudebench.core.record.tables import EVENT_ROWS
 from claudebench.core.resilience.policy import WAITING
 from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
@@ -101,8 +101,8 @@ class OutputStore:
 def read_record(connection: Database, workspace: str, n: int, after: str, end: str) -> OutputPage:
     position = (HISTORY.c.ms, HISTORY.c.seq)
     query = (
-        select(*position, EVENTS.c.payload)
-        .join(EVENTS, and_(*(EVENTS.c[name] == HISTORY.c[name] for name in ("workspace", "ms", "seq"))))
+        select(*position, EVENT_ROWS.c.payload)
+        .join(EVENT_ROWS, and_(*(EVENT_ROWS.c[name] == HISTORY.c[name] for name in ("workspace", "ms", "seq"))))
         .where(HISTORY.c.workspace == workspace, HISTORY.c.n == n, HISTORY.c.type == "task.output")
         .where(tuple_(*position) > parse_position(after), tuple_(*position) <= parse_position(end))
         .order_by(*position)

@@ -10,8 +10,7 @@ from claudebench.core.log.stream import EventLog
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.store.workspaces import Workspaces
 from claudebench.core.telemetry.tracing import Tracer
-from claudebench.domains.traces.examples import EXAMPLES
-from claudebench.domains.traces.handlers import COMMANDS
+from claudebench.domains.traces import examples, handlers
 from claudebench.domains.traces.memory import TraceMemory
 from claudebench.domains.traces.reader import LIST, READ, TraceReader
 
@@ -29,4 +28,4 @@ def _services(server: Services) -> Iterable[object]:
     return (TraceReader(servers, server[EventLog], server[Workspaces]),)
 
 
-DOMAIN = Domain(name="traces", pattern=Pattern.CENTRALIZED, commands=COMMANDS, examples=EXAMPLES, services=_services)
+DOMAIN = Domain(name="traces", pattern=Pattern.CENTRALIZED, modules=(handlers, examples), services=_services)

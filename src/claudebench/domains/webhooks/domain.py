@@ -6,13 +6,11 @@ from typing import TYPE_CHECKING
 
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
+from claudebench.domains.webhooks import events, examples, handlers, store
 from claudebench.domains.webhooks.allowed_hosts import AllowedHosts
 from claudebench.domains.webhooks.delivery import WebhookSubscriptions
-from claudebench.domains.webhooks.events import EVENTS
-from claudebench.domains.webhooks.examples import EXAMPLES
-from claudebench.domains.webhooks.handlers import COMMANDS
 from claudebench.domains.webhooks.sender import WebhookSender
-from claudebench.domains.webhooks.store import SCRIPTS, WebhookStore
+from claudebench.domains.webhooks.store import WebhookStore
 from claudebench.guard.redaction import masked
 
 if TYPE_CHECKING:
@@ -30,11 +28,5 @@ def _services(server: Services) -> Iterable[object]:
 
 
 DOMAIN = Domain(
-    name="webhooks",
-    pattern=Pattern.CENTRALIZED,
-    commands=COMMANDS,
-    scripts=SCRIPTS,
-    events=EVENTS,
-    examples=EXAMPLES,
-    services=_services,
+    name="webhooks", pattern=Pattern.CENTRALIZED, modules=(handlers, events, examples, store), services=_services
 )

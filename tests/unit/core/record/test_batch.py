@@ -13,7 +13,7 @@ from claudebench.core.record import batch as writing
 from claudebench.core.record.batch import EventBatch, PositionConflict
 from claudebench.core.record.projection import ProjectionChunk
 from claudebench.core.record.rows import LogEntry
-from claudebench.core.record.tables import EVENTS
+from claudebench.core.record.tables import EVENT_ROWS
 from claudebench.domains.hooks.projection import DecisionProjection
 from claudebench.domains.instances.projection import InstanceProjection
 from claudebench.domains.tasks.projection import TaskProjection
@@ -66,7 +66,7 @@ async def test_a_batch_is_written_once(database: Database) -> None:
     for stale in ("", "1-7"):
         with pytest.raises(PositionConflict):
             await write(database, stale, created(2, 2))
-    assert await count(database, EVENTS) == await count(database, TASKS) == await count(database, HISTORY) == 1
+    assert await count(database, EVENT_ROWS) == await count(database, TASKS) == await count(database, HISTORY) == 1
     assert await database.read(partial(writing.read_positions, workspaces=["w"])) == {"w": "1-1"}
 
 
@@ -116,7 +116,7 @@ async def test_invalid_events(database: Database) -> None:
     with pytest.raises(writing.INVALID_EVENT_ERRORS):
         await database.write(lambda connection: writing.write_batch(connection, batch, PROJECTIONS))
     refused = await database.write(lambda connection: writing.write_one_by_one(connection, batch, PROJECTIONS))
-    assert (refused, await count(database, EVENTS), await count(database, TASKS)) == (2, 4, 2)
+    assert (refused, await count(database, EVENT_ROWS), await count(database, TASKS)) == (2, 4, 2)
 
 
 async def test_invalid_text(database: Database) -> None:
