@@ -15,7 +15,7 @@ from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.origin import Origin
 from claudebench.domains.instances import model as instance_model
 from claudebench.domains.instances.store import InstanceStore
-from claudebench.domains.session_tasks.store import Handover, SessionTaskStore
+from claudebench.domains.sessions.task_store import Handover, SessionTaskStore
 from claudebench.domains.tasks import model as task_model
 from claudebench.domains.tasks.store import TaskStore
 from claudebench.domains.tasks.stored_task import task_to_create
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from tests.model.ledger_steps import LedgerStep
 
     from claudebench.core.store.connection import Connection
-    from claudebench.domains.session_tasks.model import Outcome
+    from claudebench.domains.sessions.tool_model import Outcome
 
 
 class RealLedger:

@@ -18,7 +18,7 @@ from tests.model.store_machine import run_on_store
 from claudebench.core.log.stream import EventLog
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.origin import Origin
-from claudebench.domains.cluster.quorum import StoreBallots
+from claudebench.domains.coordination.votes import StoreBallots
 from claudebench.errors import Conflict, NotFound
 from claudebench.server.app import CATALOGUE
 

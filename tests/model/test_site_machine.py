@@ -15,15 +15,15 @@ from msgspec import Raw, json
 from tests.model.store_machine import run_on_store
 
 from claudebench.core.rpc.context import Caller, CommandRunner, Context
-from claudebench.domains.cluster import state
-from claudebench.domains.cluster.state import SharedKeys
-from claudebench.domains.cluster.state_store import StoreState
+from claudebench.domains.coordination import state
+from claudebench.domains.coordination.state import SharedKeys
+from claudebench.domains.coordination.state_store import StoreState
 from claudebench.errors import Stale
 
 if TYPE_CHECKING:
     from claudebench.core.rpc.event_waits import EventWaits
     from claudebench.core.store.connection import Connection
-    from claudebench.domains.cluster.siblings import SiteValue
+    from claudebench.domains.coordination.siblings import SiteValue
 
 KEY = "k"
 SITES = ("berlin", "oslo", "rome")

@@ -10,8 +10,8 @@ from msgspec.structs import astuple
 from tests.scripts.script_ledger import HOUR, MINUTE, SECOND
 
 from claudebench.core.store.keys import KEYS, prefix
-from claudebench.domains.cluster.quorum import StoreBallots
-from claudebench.domains.cluster.state_store import StoreState
+from claudebench.domains.coordination.state_store import StoreState
+from claudebench.domains.coordination.votes import StoreBallots
 from claudebench.errors import Conflict, LimitReached, NotFound
 
 if TYPE_CHECKING:
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     from tests.scripts.script_ledger import Ledger
 
-    from claudebench.domains.cluster.quorum import VoteResult
+    from claudebench.domains.coordination.votes import VoteResult
 
 BALLOTS_MAX, KEYS_MAX = 10_000, 10_000
 DAY = 24 * HOUR

@@ -10,7 +10,7 @@ from tests.scripts.script_ledger import HOUR, SECOND
 
 from claudebench.core.cluster.leadership import LEASE_MS, CurrentLeader, Leadership, StoreElection
 from claudebench.core.store.keys import KEYS, prefix
-from claudebench.domains.cluster.locks import LISTED_MAX, LockOwner, StoreLocks
+from claudebench.domains.coordination.locks import LISTED_MAX, LockOwner, StoreLocks
 from claudebench.errors import LimitReached, Stale
 
 if TYPE_CHECKING:

@@ -13,9 +13,9 @@ from claudebench.core.cluster.ping import SERVER_HEADER
 from claudebench.core.cluster.servers import Servers
 from claudebench.core.store.connection import Connection, StoreAddress
 from claudebench.core.store.pubsub import PubSub
-from claudebench.domains.cluster import gossip
-from claudebench.domains.cluster.gossip import GossipStore
-from claudebench.domains.cluster.probes import ServerProbes
+from claudebench.domains.fleet import gossip
+from claudebench.domains.fleet.gossip import GossipStore
+from claudebench.domains.fleet.probes import ServerProbes
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterable

@@ -9,7 +9,7 @@ from claudebench.cli import output
 from claudebench.cli.parsing.groups import create_app
 from claudebench.cli.parsing.request_options import Pagination, RequestCommand, add_commands
 
-MODEL = "claudebench.domains.cluster.state"
+MODEL = "claudebench.domains.coordination.state"
 COPY_FIELDS = ("clock", "writtenMs")
 
 

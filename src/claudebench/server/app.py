@@ -36,9 +36,8 @@ from claudebench.core.telemetry.garbage_collector import GarbageCollectorMonitor
 from claudebench.core.telemetry.span_export import start_export
 from claudebench.core.telemetry.tracing import Tracer
 from claudebench.domains.apps.loader import load_apps
-from claudebench.domains.cluster.batch_runner import BatchRunner
-from claudebench.domains.cluster.probes import ServerProbes
-from claudebench.domains.cluster.stalled_queues import StalledQueues
+from claudebench.domains.coordination.batch_runner import BatchRunner
+from claudebench.domains.fleet.probes import ServerProbes
 from claudebench.domains.hooks.chain import HookChain, create_links, is_hook
 from claudebench.domains.instances.store import InstanceStore
 from claudebench.domains.schedules.runner import ScheduleRunner
@@ -46,6 +45,7 @@ from claudebench.domains.sessions.store import SessionStore
 from claudebench.domains.system.fleet import METRICS_TOPIC
 from claudebench.domains.system.metrics import MetricsCollector
 from claudebench.domains.tasks.schedulers.scheduled_workspaces import Schedulers
+from claudebench.domains.tasks.stalled_queues import StalledQueues
 from claudebench.domains.tasks.store import TaskStore
 from claudebench.errors import InvalidParams, SettingsError
 from claudebench.server.backlog import BacklogMonitor
@@ -73,19 +73,18 @@ DOMAINS: tuple[Domain, ...] = tuple(
         "tasks",
         "instances",
         "sessions",
-        "session_tasks",
         "hooks",
+        "halts",
         "leases",
         "approvals",
-        "todos",
         "events",
         "activity",
         "traces",
         "webhooks",
         "schedules",
         "resilience",
-        "cluster",
-        "record",
+        "coordination",
+        "fleet",
         "audit",
         "system",
         "apps",

@@ -18,9 +18,9 @@ if TYPE_CHECKING:
 
     from claudebench.core.log.cursors import Cursors, GroupState
     from claudebench.core.store.workspaces import Workspaces
-    from claudebench.domains.cluster.stalled_queues import StalledQueues
     from claudebench.domains.sessions.store import SessionCounts, SessionStore
     from claudebench.domains.tasks.model import TaskBacklog
+    from claudebench.domains.tasks.stalled_queues import StalledQueues
     from claudebench.domains.tasks.store import TaskQueue, TaskStore
 
 UNSERVED_MAX_MS = 300_000  # a task without a suitable instance for longer needs a person

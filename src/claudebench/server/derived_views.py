@@ -17,7 +17,7 @@ from claudebench.core.log.cursors import AUDIT
 from claudebench.core.record.projector import HEALTHY_LAG_MAX_MS, PROJECTOR_GROUP
 from claudebench.core.resilience.resilience_service import ResilienceService
 from claudebench.domains.activity.activity_reader import ActivityReader
-from claudebench.domains.cluster.probes import ServerProbes
+from claudebench.domains.fleet.probes import ServerProbes
 from claudebench.domains.resilience.limits import LimitOverrides
 
 if TYPE_CHECKING:

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from claudebench.core.store.connection import Connection
     from claudebench.core.store.workspaces import Workspaces
-    from claudebench.domains.cluster.batch_runner import BatchRunner
+    from claudebench.domains.coordination.batch_runner import BatchRunner
     from claudebench.domains.instances.store import InstanceStore
     from claudebench.domains.system.metrics import MetricsCollector
     from claudebench.domains.tasks.schedulers.scheduled_workspaces import Schedulers

@@ -35,7 +35,7 @@ run_module("claudebench")
 """
 FAILING_APP = """
 from claudebench import handler
-from claudebench.domains.system.model import EmptyRequest
+from claudebench.core.rpc.empty_request import EmptyRequest
 
 @handler("broken.call")
 async def call(request: EmptyRequest) -> EmptyRequest:

@@ -16,7 +16,7 @@ from claudebench.core.log.cursors import AUDIT, GroupState
 from claudebench.core.record.projector import PROJECTOR_GROUP
 from claudebench.core.resilience.resilience_service import ResilienceService
 from claudebench.domains.activity.activity_reader import ActivityReader
-from claudebench.domains.cluster.probes import ServerProbes
+from claudebench.domains.fleet.probes import ServerProbes
 from claudebench.domains.resilience.limits import LimitOverrides
 from claudebench.server.derived_views import find_late_views, measure_views
 

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
     from claudebench.cli.client import Client
 
-MODEL = "claudebench.domains.cluster.batches"
+MODEL = "claudebench.domains.coordination.batches"
 ITEMS_MAX = 10_000
 CALL_BYTES_MAX, CALL_VALUES_MAX = 500_000, 9_000  # of one call, below the limits of a request
 POLL_EVERY_S = 0.2
@@ -206,7 +206,7 @@ add_commands(
     RequestCommand(
         name="list",
         command="system.batch.list",
-        request_type="claudebench.domains.system.model:EmptyRequest",
+        request_type="claudebench.core.rpc.empty_request:EmptyRequest",
         help="List the 50 newest batches.",
         example="claudebench batch list",
         changes=False,

@@ -10,7 +10,7 @@ from claudebench.cli.parsing.groups import create_app
 from claudebench.cli.parsing.request_options import RequestCommand, add_commands
 from claudebench.retry import format_wait
 
-MODEL = "claudebench.domains.cluster.quorum"
+MODEL = "claudebench.domains.coordination.votes"
 ENDS = {
     "tied": "No value can get a majority any more.",
     "expired": "The deadline passed without a decision.",
@@ -69,7 +69,7 @@ add_commands(
     RequestCommand(
         name="list",
         command="ballot.list",
-        request_type="claudebench.domains.system.model:EmptyRequest",
+        request_type="claudebench.core.rpc.empty_request:EmptyRequest",
         help="List the questions that are not decided yet.",
         example="claudebench vote list",
         changes=False,

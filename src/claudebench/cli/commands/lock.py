@@ -13,7 +13,7 @@ from claudebench.cli.parsing.options import OWN_SERVER, TokenFile, Url, Workspac
 from claudebench.cli.parsing.request_options import RequestCommand, add_commands
 from claudebench.errors import SettingsError
 
-MODEL = "claudebench.domains.cluster.locks"
+MODEL = "claudebench.domains.coordination.locks"
 LEASE_MAX_S = 86_400
 
 
@@ -31,7 +31,7 @@ add_commands(
     RequestCommand(
         name="list",
         command="system.lock.list",
-        request_type="claudebench.domains.system.model:EmptyRequest",
+        request_type="claudebench.core.rpc.empty_request:EmptyRequest",
         help="Show the held locks and their holders.",
         example="claudebench lock list",
         changes=False,

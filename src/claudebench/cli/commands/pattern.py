@@ -126,7 +126,7 @@ add_commands(
     RequestCommand(
         name="shares",
         command="pattern.shares",
-        request_type=f"{MODEL}:EmptyRequest",
+        request_type="claudebench.core.rpc.empty_request:EmptyRequest",
         help="Count the commands of each pattern and consistency. Compares them with the 2025 assessment.",
         example="claudebench pattern shares",
         changes=False,

@@ -24,7 +24,7 @@ add_commands(
     RequestCommand(
         name="status",
         command="record.status",
-        request_type="claudebench.domains.system.model:EmptyRequest",
+        request_type="claudebench.core.rpc.empty_request:EmptyRequest",
         help="Show the lag, writer and errors of the record.",
         example="claudebench record status",
         changes=False,

@@ -14,7 +14,7 @@ from claudebench.cli.session_headers import person_name
 from claudebench.cli.task_output import print_output
 
 MODEL = "claudebench.domains.tasks.model"
-TOOLS = "claudebench.domains.session_tasks.model"
+TOOLS = "claudebench.domains.sessions.tool_model"
 NAMED_DEPENDENCIES = 3
 
 

@@ -259,7 +259,7 @@ def _request_fields(command: RequestCommand) -> Iterator[RequestField]:
     """Yield the arguments in their declared order, then the options in the order of the type."""
     from importlib import import_module
 
-    from claudebench.domains.system.model import IGNORED
+    from claudebench.core.rpc.empty_request import IGNORED
 
     module, _, name = command.request_type.partition(":")
     request_type = getattr(import_module(module), name)

@@ -8,9 +8,9 @@ import msgspec
 from msgspec import UNSET, Meta, UnsetType
 
 from claudebench.core.log.event import EventPayload, EventType
+from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.core.rpc.envelope import MetadataText
 from claudebench.core.store.workspaces import AllWorkspaces
-from claudebench.domains.system.model import EmptyRequest
 
 WAIT_MAX_MS = 3_600_000
 QuestionState = Literal["open", "allowed", "denied", "closed"]

@@ -9,8 +9,9 @@ from msgspec import UNSET, Meta, UnsetType
 
 from claudebench.core.log.event import Event, Position
 from claudebench.core.log.type_filter import LENGTH_MAX, PATTERN_REGEX
+from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.core.rpc.envelope import OptionalInstanceId
-from claudebench.domains.system.model import After, EmptyRequest
+from claudebench.domains.system.model import After
 
 EventTypes = Annotated[
     list[Annotated[str, Meta(max_length=LENGTH_MAX, pattern=PATTERN_REGEX)]],

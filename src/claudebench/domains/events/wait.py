@@ -24,8 +24,8 @@ from claudebench.core.resilience.policy import WAITING
 from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context
+from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.core.store.script import LuaScript
-from claudebench.domains.system.model import EmptyRequest
 from claudebench.errors import NotFound, TimedOut
 
 if TYPE_CHECKING:

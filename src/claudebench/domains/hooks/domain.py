@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.telemetry.throttled_log import ThrottledLog
-from claudebench.domains.hooks import events, examples, halt, handlers, notes
+from claudebench.domains.hooks import events, examples, handlers, notes
 from claudebench.domains.hooks.chain import ChainLink, HookChain
 from claudebench.domains.hooks.config_change import HookSettingsChecker
 from claudebench.domains.hooks.notes import HookReports
@@ -69,7 +69,7 @@ def _log_hook_failure(link: ChainLink, error: BaseException) -> None:
 DOMAIN = Domain(
     name="hooks",
     pattern=Pattern.CENTRALIZED,
-    modules=(handlers, halt, events, examples, notes),
+    modules=(handlers, events, examples, notes),
     services=_services,
     projection=lambda _: DecisionProjection(),
     background=lambda server: {"guard": server[GuardProcess].run},

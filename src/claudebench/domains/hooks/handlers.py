@@ -21,7 +21,7 @@ from claudebench.core.telemetry.tracing import current_span
 from claudebench.domains.hooks import model as requests
 from claudebench.domains.hooks.chain import HookChain
 from claudebench.domains.hooks.config_change import HookSettingsChecker
-from claudebench.domains.hooks.halt import HALTED, deny_halted, explain_stop
+from claudebench.domains.hooks.halted_calls import HALTED, deny_halted, explain_stop
 from claudebench.domains.hooks.notes import HookReports
 from claudebench.domains.hooks.other_agents import protect_other_agents
 from claudebench.domains.hooks.questions import AgentDialog, CallQuestions

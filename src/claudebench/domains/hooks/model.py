@@ -8,8 +8,8 @@ import msgspec
 from msgspec import UNSET, Meta, Raw, UnsetType
 
 from claudebench.agents.adapter import Dialog
+from claudebench.core.rpc.empty_request import IGNORED
 from claudebench.core.rpc.envelope import MetadataText, OptionalInstanceId
-from claudebench.domains.system.model import IGNORED
 from claudebench.domains.tasks.model import TaskId
 
 Tool = Annotated[str, Meta(min_length=1, max_length=256, description="Name of the tool, such as Bash")]

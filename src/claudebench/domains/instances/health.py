@@ -18,10 +18,10 @@ from claudebench.core.resilience.policy import WAITING
 from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context
+from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.core.store.script import LuaScript
 from claudebench.domains.instances.examples import REGISTER
 from claudebench.domains.instances.model import derive_state
-from claudebench.domains.system.model import EmptyRequest
 
 if TYPE_CHECKING:
     from claudebench.core.store.connection import Connection

@@ -7,8 +7,8 @@ from typing import Annotated, Any, Literal
 import msgspec
 from msgspec import UNSET, Meta, Raw, UnsetType
 
+from claudebench.core.rpc.empty_request import IGNORED
 from claudebench.core.rpc.envelope import InstanceId
-from claudebench.domains.system.model import IGNORED
 
 Role = Annotated[
     str,

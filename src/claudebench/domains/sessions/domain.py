@@ -7,7 +7,21 @@ from typing import TYPE_CHECKING
 from claudebench.core.checkouts import CheckoutFinder
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
-from claudebench.domains.sessions import examples, handlers, store
+from claudebench.domains.sessions import (
+    examples,
+    handlers,
+    messages,
+    store,
+    task_store,
+    todo_examples,
+    todo_handlers,
+    todo_model,
+    todo_store,
+    tool_events,
+    tool_examples,
+    tools,
+    turns,
+)
 from claudebench.domains.sessions.directory import SessionDirectory
 from claudebench.domains.sessions.processes import host_id
 from claudebench.domains.sessions.store import SessionStore
@@ -20,13 +34,33 @@ if TYPE_CHECKING:
 
 def _services(server: Services) -> Iterable[object]:
     sessions, checkouts = SessionStore(server.connection, server.given_ms), CheckoutFinder(host_id())
-    return sessions, checkouts, SessionDirectory(sessions, server.settings.workspace, checkouts)
+    return (
+        sessions,
+        checkouts,
+        SessionDirectory(sessions, server.settings.workspace, checkouts),
+        task_store.SessionTaskStore(server.connection, server.settings.priority_aging),
+        todo_store.TodoStore(server.connection),
+    )
 
 
 DOMAIN = Domain(
     name="sessions",
     pattern=Pattern.CENTRALIZED,
-    modules=(handlers, examples, store),
+    modules=(
+        handlers,
+        turns,
+        tools,
+        messages,
+        todo_handlers,
+        examples,
+        store,
+        task_store,
+        todo_examples,
+        todo_model,
+        todo_store,
+        tool_events,
+        tool_examples,
+    ),
     services=_services,
     background=lambda server: {"sessions": server[SessionDirectory].run},
 )

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
-from claudebench.domains.system import examples, handlers, pause, problems, strategies
+from claudebench.domains.system import examples, handlers, pause, problems, record, strategies
 
 DOMAIN = Domain(
     name="system",
     pattern=Pattern.CENTRALIZED,
-    modules=(handlers, pause, strategies, problems, examples),
+    modules=(record, handlers, pause, strategies, problems, examples),
     services=lambda server: (problems.ProblemStore(server.connection),),
 )

@@ -12,6 +12,7 @@ from claudebench.core.record.queries import RecordQueries
 from claudebench.core.resilience.policy import UNLIMITED, Cache, Policy
 from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.context import Context
+from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.core.store.workspaces import Workspaces
 from claudebench.domains.system import model
 from claudebench.domains.system.fleet import measure_fleet
@@ -26,7 +27,7 @@ STORE_DOWN = "The store does not answer, so no command works. Run `claudebench d
 
 @handler("system.health", consistency=Consistency.DERIVED, changes=False, policy=UNLIMITED)
 async def health(
-    request: model.EmptyRequest,  # noqa: ARG001 - no parameters
+    request: EmptyRequest,  # noqa: ARG001 - no parameters
     collector: MetricsCollector,
     pause: DeliveryPause,
 ) -> model.Health:
@@ -51,7 +52,7 @@ async def health(
 
 
 @handler("system.get_state", consistency=Consistency.LINEARIZABLE, changes=False)
-async def get_state(request: model.EmptyRequest, context: Context, log: EventLog) -> model.WorkspaceState:  # noqa: ARG001
+async def get_state(request: EmptyRequest, context: Context, log: EventLog) -> model.WorkspaceState:  # noqa: ARG001
     """Return the newest tasks and events of the workspace and its instances, at most ten of each."""
     page = await context.call("task.list", limit=STATE_LIMIT)
     listed = await context.call("instance.list", limit=STATE_LIMIT)
@@ -60,7 +61,7 @@ async def get_state(request: model.EmptyRequest, context: Context, log: EventLog
 
 
 @handler("system.list_workspaces", consistency=Consistency.DERIVED, changes=False)
-async def list_workspaces(request: model.EmptyRequest, workspaces: Workspaces) -> model.WorkspaceNames:  # noqa: ARG001
+async def list_workspaces(request: EmptyRequest, workspaces: Workspaces) -> model.WorkspaceNames:  # noqa: ARG001
     """Return the 50 workspaces that were changed last."""
     return model.WorkspaceNames(await workspaces.recently_changed(WORKSPACES_SHOWN))
 
@@ -94,7 +95,7 @@ async def metrics(  # noqa: PLR0917 - the services
 
 
 @handler("system.discover", consistency=Consistency.DERIVED, changes=False)
-async def discover(request: model.EmptyRequest, collector: MetricsCollector) -> model.Commands:  # noqa: ARG001
+async def discover(request: EmptyRequest, collector: MetricsCollector) -> model.Commands:  # noqa: ARG001
     """List the commands of the server with their JSON Schemas, labels and transports."""
     return model.Commands(collector.command_infos())
 

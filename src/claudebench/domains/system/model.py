@@ -9,19 +9,10 @@ from msgspec import UNSET, Meta, UnsetType
 
 from claudebench.core.log.event import Position
 from claudebench.core.patterns.label import Pattern
+from claudebench.core.rpc.empty_request import EmptyRequest
 
 After = Annotated[Position, Meta(description="Start after this log position; default: at the oldest event")]
-IGNORED = Meta(description="Ignored; accepted for clients of the 2025 API")
 HealthStatus = Literal["healthy", "degraded", "unhealthy"]
-
-
-class EmptyRequest(msgspec.Struct, rename="camel", forbid_unknown_fields=True, kw_only=True):
-    """Fields that clients of the 2025 API send with every request."""
-
-    session_id: Annotated[str | None, IGNORED] = None
-    instance_id: Annotated[str | None, IGNORED] = None
-    timestamp: Annotated[int | float | str | None, IGNORED] = None
-    metadata: Annotated[dict[str, Any], IGNORED] = {}
 
 
 class Health(msgspec.Struct, omit_defaults=True):

@@ -17,8 +17,8 @@ from claudebench.core.patterns.label import Consistency
 from claudebench.core.resilience.policy import UNLIMITED
 from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
+from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.core.store.workspaces import Workspaces
-from claudebench.domains.system.model import EmptyRequest
 from claudebench.errors import Conflict
 
 if TYPE_CHECKING:

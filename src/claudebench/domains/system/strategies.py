@@ -20,6 +20,7 @@ from claudebench.core.resilience.policy import UNLIMITED
 from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context
+from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.core.rpc.openrpc import ApiDescription
 from claudebench.core.telemetry.timestamps import iso
 from claudebench.domains.system import model
@@ -155,7 +156,7 @@ def _step(event: Event) -> model.SwitchStep:
 
 
 @handler("pattern.shares", consistency=Consistency.DERIVED, changes=False)
-async def shares(request: model.EmptyRequest, api: ApiDescription) -> model.PatternShares:  # noqa: ARG001 - no parameters
+async def shares(request: EmptyRequest, api: ApiDescription) -> model.PatternShares:  # noqa: ARG001 - no parameters
     """Count the commands by pattern and by consistency, and compare the shares with the 2025 assessment."""
     commands = [bound.command for bound in api.registry.all()]
     return model.PatternShares(

@@ -23,6 +23,7 @@ from claudebench.domains.tasks import (
     output,
     projection,
     reports,
+    stalled_queues,
     store,
 )
 from claudebench.domains.tasks.projection import TaskProjection
@@ -53,6 +54,7 @@ def _services(server: Services) -> Iterable[object]:
         comments.CommentStore(server.connection),
         explanation.ExplanationStore(server.connection),
         output.OutputStore(server.connection, server[EventLog]),
+        stalled_queues.StalledQueues(server.connection, server.given_ms),
     )
 
 
@@ -70,6 +72,7 @@ DOMAIN = Domain(
         examples,
         projection,
         reservations,
+        stalled_queues,
         store,
     ),
     services=_services,

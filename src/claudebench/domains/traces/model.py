@@ -8,7 +8,7 @@ import msgspec
 from msgspec import Meta
 
 from claudebench.core.log.event import Event, Position
-from claudebench.domains.system.model import EmptyRequest
+from claudebench.core.rpc.empty_request import EmptyRequest
 
 TraceId = Annotated[
     str,

@@ -17,7 +17,7 @@ from claudebench.server.dashboard.page import PageContent
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from claudebench.domains.hooks.halt import HaltInfo
+    from claudebench.domains.halts.halts import HaltInfo
     from claudebench.domains.instances.model import Instance
     from claudebench.domains.leases.model import PathLease
     from claudebench.domains.tasks.model import Task

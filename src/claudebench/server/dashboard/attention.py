@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from claudebench.domains.approvals.model import Question
-    from claudebench.domains.hooks.halt import HaltInfo
+    from claudebench.domains.halts.halts import HaltInfo
     from claudebench.domains.sessions.model import SessionTask
     from claudebench.domains.system.problems import Problems
     from claudebench.server.dashboard.agent_rows import AgentRow

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from claudebench.domains.hooks.halt import HaltInfo
+from claudebench.domains.halts.halts import HaltInfo
 from claudebench.domains.sessions.model import SessionInfo
 from claudebench.domains.system.problems import FailedTask, Problems
 from claudebench.server.dashboard.agent_rows import AgentRow

@@ -15,8 +15,8 @@ if TYPE_CHECKING:
     from claudebench.core.store.connection import Connection
     from claudebench.domains.tasks.waiting_claims import WaitingClaims
 
-PLACE = LuaScript(__package__, "place")
-WITHDRAW = LuaScript(__package__, "withdraw")
+PLACE = LuaScript("claudebench.domains.tasks", "place")
+WITHDRAW = LuaScript("claudebench.domains.tasks", "withdraw")
 SCRIPTS = (PLACE, WITHDRAW)
 
 

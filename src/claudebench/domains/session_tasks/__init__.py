@@ -1,1 +1,0 @@
-"""The shared task list as agents use it: five tools, what a session remembers, and the offer of the next task."""

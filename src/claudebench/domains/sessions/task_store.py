@@ -1,0 +1,186 @@
+"""Calls the Lua scripts with which agent sessions take, add, finish and annotate tasks."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import msgspec
+
+from claudebench.core.rpc.context import Change
+from claudebench.core.store.script import LuaScript
+from claudebench.domains.tasks.model import QUEUE_MAX, Task, TaskCreateRequest
+from claudebench.domains.tasks.stored_task import StoredTask, read_task, task_to_create
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from claudebench.core.store.connection import Connection
+    from claudebench.core.store.origin import Origin
+    from claudebench.domains.sessions.tool_model import NewTask, Outcome
+
+NEXT = LuaScript(__package__, "next")
+ADD = LuaScript(__package__, "add")
+FINISH = LuaScript(__package__, "finish")
+NOTE = LuaScript(__package__, "note")
+SEND = LuaScript(__package__, "send")
+OVERVIEW = LuaScript(__package__, "overview")
+RECALL = LuaScript(__package__, "recall")
+OFFER = LuaScript(__package__, "offer")
+SCRIPTS = (NEXT, ADD, FINISH, NOTE, SEND, OVERVIEW, RECALL, OFFER)
+_encode = msgspec.json.Encoder().encode
+_pack = msgspec.msgpack.Encoder().encode
+
+
+class _Place(msgspec.Struct):
+    """The part of a session's details that has its directory."""
+
+    directory: str = ""
+
+
+_decode_place = msgspec.json.Decoder(_Place).decode
+
+
+class Handover(NamedTuple):
+    """A task that a session works on, its notes, and the memory of the session that had it before.
+
+    `began_ms` and `ended_ms` limit the time in which that session, `former`, worked on the task. `former_directory` is
+    empty if both sessions began in the same directory, or one of them below that of the other. It `is_repeated` if
+    the session had the task already.
+    """
+
+    task: Task
+    notes: list[bytes]
+    former: str
+    began_ms: int
+    ended_ms: int
+    memory: list[bytes]
+    description: str = ""
+    former_directory: str = ""
+    is_repeated: bool = False
+
+
+class WrittenNote(NamedTuple):
+    """The task that has a note, 0 for none, and the session that reads it soon, '' for none.
+
+    `reader_state` is `working` or `idle`, or '' if the session has sent no hook yet.
+    """
+
+    task: int
+    reader: str
+    reader_state: str
+
+
+class SessionWork(NamedTuple):
+    """What a session works on, each task with its notes, and its memory. `free` is the number of tasks to take.
+
+    Without a task in progress, `tasks` has the last one of the session, unless it is finished.
+    """
+
+    free: int
+    tasks: list[tuple[Task, list[bytes]]]
+    memory: list[bytes]
+
+
+class NoFreeTask(NamedTuple):
+    """The unfinished tasks, none of which can be taken now."""
+
+    pending: int
+    in_progress: int
+
+
+@dataclass(frozen=True, slots=True)
+class SessionTaskStore:
+    """The tasks of agent sessions. The actor of each `origin` is the session."""
+
+    connection: Connection
+    priority_aging: int = 0
+
+    async def take(self, origin: Origin, n: int | None, *, keep_going: bool | None) -> Change[Handover | NoFreeTask]:
+        """Start the task `n`, or the most urgent free one, unless the session works on one already."""
+        position, number, *fields = await self.connection.change(
+            NEXT, origin, "" if n is None else n, "" if keep_going is None else int(keep_going)
+        )
+        if not number:
+            return Change(position.decode(), NoFreeTask(*fields))
+        notes, former, began_ms, ended_ms, memory, description, *sessions, is_repeated = fields[6:]
+        former_directory, directory = (_decode_place(each or b"{}").directory for each in sessions)
+        handover = Handover(
+            read_task(number, StoredTask(*fields[:6])),
+            notes,
+            former.decode(),
+            began_ms,
+            ended_ms,
+            memory,
+            description=msgspec.json.decode(description) if description else "",
+            former_directory="" if _is_same_tree(former_directory, directory) else former_directory,
+            is_repeated=bool(is_repeated),
+        )
+        return Change(position.decode(), handover)
+
+    async def add(self, origin: Origin, tasks: Iterable[NewTask]) -> Change[int]:
+        """Create all tasks or none, and return the number of the first one."""
+        new_tasks, places = [], []
+        for each in tasks:
+            task = task_to_create(TaskCreateRequest(text=each.text))
+            task.depends_on, waits_for = _split_references(each.after)
+            new_tasks.append(task)
+            places.append(waits_for)
+        position, first = await self.connection.change(
+            ADD, origin, _pack(new_tasks), _pack(places), QUEUE_MAX, self.priority_aging
+        )
+        return Change(position.decode(), first)
+
+    async def finish(self, origin: Origin, n: int | None, outcome: Outcome, summary: str) -> Change[int]:
+        """End the task `n`, or the only one that the session works on, and return its number."""
+        reply = await self.connection.change(FINISH, origin, "" if n is None else n, outcome, _encode(summary))
+        return _numbered(reply)
+
+    async def note(self, origin: Origin, n: int | None, note: str, to: str = "") -> Change[WrittenNote]:
+        """Write a note on the task `n`, or on the one that the session works on, or send it to the session `to`."""
+        position, number, reader, state = await self.connection.change(
+            NOTE, origin, "" if n is None else n, to, _encode(note)
+        )
+        return Change(position.decode(), WrittenNote(number, reader.decode(), (state or b"").decode()))
+
+    async def send(self, origin: Origin, to: str, by: str, text: str) -> Change[WrittenNote]:
+        """Send a note of a person to the session `to`, and write it on its task."""
+        position, number, reader, state = await self.connection.change(SEND, origin, to, by, _encode(text))
+        return Change(position.decode(), WrittenNote(number, reader.decode(), state.decode()))
+
+    async def overview(self, workspace: str, statuses: str, limit: int) -> tuple[int, list[tuple[Task, str]]]:
+        """Return the number of tasks with these statuses, and the first `limit` of each with what its holder does."""
+        total, *fields = await self.connection.run(OVERVIEW, workspace, statuses, limit)
+        rows = (fields[start : start + 5] for start in range(0, len(fields), 5))
+        return total, [
+            (read_task(int(n), StoredTask(doc, row, text=text)), activity.decode(errors="replace"))
+            for n, doc, row, text, activity in rows
+        ]
+
+    async def recall(self, workspace: str, instance: str, given_ms: str, worker_task: int | None = None) -> SessionWork:
+        """Return what a session does and did. It gets the comments on `worker_task`, for which a worker started it."""
+        arguments = given_ms, instance, worker_task or ""
+        free, fields, memory = await self.connection.run(RECALL, workspace, *arguments)
+        rows = (fields[start : start + 8] for start in range(0, len(fields), 8))
+        return SessionWork(free, [(read_task(n, StoredTask(*stored)), notes) for n, *stored, notes in rows], memory)
+
+    async def offer(self, origin: Origin) -> Change[Task | None]:
+        """Return the next free task if the session works through the list and has begun the task of the last offer."""
+        position, n, *stored = await self.connection.change(OFFER, origin)
+        return Change(position.decode(), read_task(n, StoredTask(*stored)) if n else None)
+
+
+def _is_same_tree(one: str, other: str) -> bool:
+    return f"{one}/".startswith(f"{other}/") or f"{other}/".startswith(f"{one}/")
+
+
+def _numbered(reply: list[Any]) -> Change[int]:
+    position, number = reply
+    return Change(position.decode(), number)
+
+
+def _split_references(references: Iterable[str]) -> tuple[str, str]:
+    """Return the numbers of existing tasks, and the places of tasks of the same call."""
+    unique = dict.fromkeys(references)
+    existing = " ".join(each[2:] for each in unique if each.startswith("t-"))
+    return existing, " ".join(each[1:] for each in unique if each.startswith("#"))

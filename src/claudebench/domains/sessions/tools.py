@@ -1,0 +1,230 @@
+"""The tools with which agents work from one task list.
+
+An agent never sees an epoch, a worker id or a lease: its session is the instance of the request, and the scripts check
+that this session has the task. The docstrings are what the models read, and what clients search.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from claudebench.core.cluster.halts import Halts
+from claudebench.core.resilience.policy import UNLIMITED
+from claudebench.core.rpc.command import DEFAULT_TRANSPORTS, handler
+from claudebench.core.rpc.context import Context
+from claudebench.core.rpc.loop_detection import LoopDetector
+from claudebench.domains.sessions import tool_model
+from claudebench.domains.sessions.memory import earlier_work
+from claudebench.domains.sessions.messages import READS_WHEN
+from claudebench.domains.sessions.task_store import NoFreeTask, SessionTaskStore
+from claudebench.domains.tasks.model import task_number
+from claudebench.errors import Conflict, InvalidParams, NotFound
+from claudebench.guard.redaction import masked
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from claudebench.core.store.origin import Origin
+    from claudebench.domains.leases.model import PathLease
+    from claudebench.domains.sessions.task_store import WrittenNote
+    from claudebench.domains.tasks.model import Task
+
+_AGENT_NAME = re.compile(r"[a-z][a-z0-9-]*-\d+(\.\d+)?")
+TRANSPORTS = DEFAULT_TRANSPORTS | {"mcp"}
+SHOWN_MAX = 20  # tasks with one status, and agents that are changing files
+FILES_MAX = 5  # of an agent
+SHOWN_CHARACTERS = 120
+NO_SESSION = (
+    "the agent session of this call is unknown. Run `claudebench init`, then start the agent again. "
+    "A script can register an instance and send its id as `metadata.instanceId`"
+)
+FINISH_HINT = "Do the work, then call finish_task."
+REPEATED_HINT = (
+    "You had this task already. If you cannot go on with it, call finish_task with given_back, and then next_task."
+)
+NOTED_HINT = "Noted. Go on with your work."
+NEXT_HINTS: dict[tool_model.Outcome, str] = {
+    "done": "If the user wants more done, call next_task. Otherwise answer the user.",
+    "failed": "Explain the problem to the user, or call next_task for another task.",
+    "given_back": "Another agent can take it now. Call next_task for another task.",
+}
+
+
+@handler("session.next_task", transports=TRANSPORTS, title="Take the next task", idempotent=True, policy=UNLIMITED)
+async def next_task(
+    request: tool_model.NextTaskRequest, context: Context, tasks: SessionTaskStore, halts: Halts
+) -> tool_model.TakenTask:
+    """Claim the next task from the todo list that all agents on this repository share.
+
+    You get the most urgent free task, and no other agent gets it. Call this when the user asks for the next task, or
+    before you start work that may be on the list. If you have a task already, you get it again with all notes on it.
+    """
+    if halt := halts.find(context.workspace):
+        return tool_model.TakenTask(hint=f"No task can be taken: {halt.notice}. Answer the user now.")
+    n = task_number(request.id) if request.id else None
+    found = context.record_change(await tasks.take(_session(context), n, keep_going=request.keep_going))
+    if isinstance(found, NoFreeTask):
+        return tool_model.TakenTask(hint=_why_none(found))
+    return tool_model.TakenTask(
+        id=found.task.id,
+        text=found.task.text,
+        description=found.description,
+        earlier_work=earlier_work(found),
+        hint=REPEATED_HINT if found.is_repeated else FINISH_HINT,
+    )
+
+
+@handler("session.add_tasks", transports=TRANSPORTS, title="Add tasks to the shared list")
+async def add_tasks(
+    request: tool_model.AddTasksRequest, context: Context, tasks: SessionTaskStore, loops: LoopDetector
+) -> tool_model.AddedTasks:
+    """Add tasks to the shared todo list, for yourself or other agents.
+
+    Use it for the steps of a plan that several agents can work on, a bug that you noticed, or a follow-up. Either all
+    tasks are added or none.
+    """
+    for place, task in enumerate(request.tasks, 1):
+        if later := [each for each in task.after if each[0] == "#" and int(each[1:]) >= place]:
+            message = f"task #{place} can only wait for tasks before it in this call, not for {later[0]}"
+            raise InvalidParams(message, errors=[{"path": f"tasks[{place - 1}].after", "message": message}])
+    added = [msgspec.structs.replace(each, text=masked(each.text)) for each in request.tasks]
+    session = _session(context)
+    with loops.watch(context.caller, added):
+        first = context.record_change(await tasks.add(session, added))
+    ids = [f"t-{n}" for n in range(first, first + len(request.tasks))]
+    return tool_model.AddedTasks(
+        ids, f"Any agent can take them now. To start one yourself, call next_task with id {ids[0]}."
+    )
+
+
+@handler("session.finish_task", transports=TRANSPORTS, title="Finish a task", idempotent=True, policy=UNLIMITED)
+async def finish_task(
+    request: tool_model.FinishTaskRequest, context: Context, tasks: SessionTaskStore
+) -> tool_model.FinishedTask:
+    """Mark your task complete, report that it failed, or give it back to the other agents.
+
+    Call this as soon as the work is done and checked, before you answer the user. Repeating the call is safe.
+    """
+    n = task_number(request.id) if request.id else None
+    change = await tasks.finish(_session(context), n, request.outcome, masked(request.summary))
+    return tool_model.FinishedTask(f"t-{context.record_change(change)}", request.outcome, NEXT_HINTS[request.outcome])
+
+
+@handler("session.note_task", transports=TRANSPORTS, title="Write a note on a task")
+async def note_task(
+    request: tool_model.NoteTaskRequest, context: Context, tasks: SessionTaskStore
+) -> tool_model.NotedTask:
+    """Write down a decision, a finding or your progress on a task, or send a note to another agent.
+
+    You get your notes back when your context was compacted. People read them, and so does an agent that takes over.
+    With `to`, another agent reads it while it works: ask for a file that it is changing, or report what you found.
+    """
+    n = task_number(request.id) if request.id else None
+    session = _session(context)
+    to = await _find_agent(request.to, context) if request.to else ""
+    note = context.record_change(await tasks.note(session, n, masked(request.note), to))
+    return tool_model.NotedTask(id=f"t-{note.task}" if note.task else "", hint=_who_reads(note))
+
+
+@handler("session.list_tasks", changes=False, transports=TRANSPORTS, title="List the shared tasks")
+async def list_tasks(
+    request: tool_model.ListTasksRequest, context: Context, tasks: SessionTaskStore
+) -> tool_model.TaskOverview:
+    """Show the shared todo list: what other agents are doing now, which files they are changing, and free tasks.
+
+    Call this when the user asks about progress or other agents. To start work, call next_task instead.
+    """
+    total, found = await tasks.overview(context.workspace, request.status or "in_progress pending", SHOWN_MAX)
+    leases = (await context.call("lease.list")).leases
+    hint = "To take a free task, call next_task." if found else "There are none. Add work with add_tasks."
+    if context.metadata.instance_id:
+        hint = f"You are {context.metadata.instance_id}. {hint}"
+    return tool_model.TaskOverview(
+        tasks=[_in_short(*each) for each in found],
+        more=total - len(found),
+        files=_files_by_agent(leases)[:SHOWN_MAX],
+        hint=hint,
+    )
+
+
+COMMANDS = (next_task, add_tasks, finish_task, note_task, list_tasks)
+
+
+def _session(context: Context) -> Origin:
+    """Return the origin of a change by the session of the caller.
+
+    Raises:
+        InvalidParams: the request belongs to no session.
+    """
+    if not context.metadata.instance_id:
+        raise InvalidParams(NO_SESSION, reason="session")
+    return context.origin()
+
+
+async def _find_agent(recipient: str, context: Context) -> str:
+    """Return an agent that was named by its name or by a file that it is changing.
+
+    Raises:
+        NotFound: no other agent is changing the file.
+        Conflict: several others are changing it, each in its own checkout.
+    """
+    if _AGENT_NAME.fullmatch(recipient):
+        return recipient
+    leases: list[PathLease] = (await context.call("lease.list", path=recipient)).leases
+    sender = context.metadata.instance_id.partition(".")[0]  # a subagent has the files of its session
+    holders = sorted({lease.instance_id for lease in leases} - {sender})
+    if not holders:
+        raise NotFound(
+            f"no other agent is called {recipient} or is changing such a file; "
+            "`to` is the name of a running agent, such as claude-1, or a file that one is changing"
+        )
+    if len(holders) > 1:
+        raise Conflict(f"several other agents are changing {recipient}; name one of them in `to`: {', '.join(holders)}")
+    return holders[0]
+
+
+def _who_reads(note: WrittenNote) -> str:
+    if note.reader:
+        return f"{note.reader} {READS_WHEN[note.reader_state]}. You need not wait for an answer."
+    return NOTED_HINT if note.task else "Only this session keeps the note, because you work on no task. Go on."
+
+
+def _why_none(found: NoFreeTask) -> str:
+    if not found.pending and not found.in_progress:
+        return "The list is empty. Answer the user, or add work with add_tasks."
+    return (
+        f"No task is free now: {found.in_progress} in progress, {found.pending} waiting for other tasks or agents. "
+        "Answer the user, or call list_tasks to see them."
+    )
+
+
+def _files_by_agent(leases: Iterable[PathLease]) -> list[tool_model.AgentFiles]:
+    paths: dict[tuple[str, str], list[str]] = {}
+    for lease in leases:
+        paths.setdefault((lease.instance_id, lease.checkout), []).append(lease.path)
+    has_several = len({checkout for _, checkout in paths}) > 1
+    return [
+        tool_model.AgentFiles(
+            agent=agent,
+            paths=found[:FILES_MAX],
+            has_more=len(found) > FILES_MAX,
+            directory=checkout.partition(":")[2] if has_several else "",
+        )
+        for (agent, checkout), found in sorted(paths.items())
+    ]
+
+
+def _in_short(task: Task, activity: str) -> tool_model.ListedTask:
+    return tool_model.ListedTask(
+        id=task.id,
+        text=task.text if len(task.text) <= SHOWN_CHARACTERS else f"{task.text[: SHOWN_CHARACTERS - 1]}…",
+        status=task.status,
+        agent=task.assigned_to or "",
+        activity=activity,
+        waits_for=task.waits_for or 0,
+        type=task.type or "",
+        run_at=task.run_at or "",
+    )

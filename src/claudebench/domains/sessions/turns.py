@@ -1,0 +1,101 @@
+"""Commands for the hooks at the start of a session and at the end of a turn. Both return text for the model."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Annotated, Literal
+
+import msgspec
+from msgspec import Meta
+
+from claudebench.core.cluster.halts import Halts
+from claudebench.core.resilience.policy import UNLIMITED
+from claudebench.core.rpc.command import HOOK_TRANSPORTS, handler
+from claudebench.core.rpc.context import Context
+from claudebench.domains.hooks.model import HookRequest
+from claudebench.domains.sessions.memory import describe_tasks, describe_work, join_lines
+from claudebench.domains.sessions.task_store import SessionTaskStore
+from claudebench.domains.tasks.model import TaskComment, TaskId, task_number
+from claudebench.errors import ClaudeBenchError
+
+CONTINUED = ("compact", "resume", "fork")
+FOR_WORKER = (
+    "You were started for the shared task {0}. The worker that started you reports the result, so call neither "
+    "next_task nor finish_task. To write down a decision or a finding for other agents, call note_task with the id {0}."
+)
+
+
+class SessionStart(HookRequest):
+    source: Annotated[
+        Literal["startup", "resume", "clear", "compact", "fork"], Meta(description="Why the session starts")
+    ] = "startup"
+    worker_task: Annotated[
+        TaskId | None, Meta(description="Id of the task for which `claudebench worker` runs the agent")
+    ] = None
+
+
+class SessionContext(msgspec.Struct):
+    """Text for the model, '' for none."""
+
+    context: str
+
+
+class Stop(HookRequest):
+    continued: Annotated[
+        bool,
+        Meta(description="Whether a hook has continued this turn before; the server counts its own offers instead"),
+    ] = False
+
+
+class TaskOffer(msgspec.Struct):
+    """Text that makes the agent go on, '' to let it stop."""
+
+    offer: str
+
+
+@handler("hook.session_start", changes=False, transports=HOOK_TRANSPORTS, policy=UNLIMITED)
+async def session_start(
+    request: SessionStart, context: Context, tasks: SessionTaskStore, halts: Halts
+) -> SessionContext:
+    """Return what a session did before its context was compacted, or before it was resumed."""
+    instance = request.instance_id or context.metadata.instance_id
+    if not instance:
+        return SessionContext("")
+    worker_task = task_number(request.worker_task) if request.worker_task else None
+    work = await tasks.recall(context.workspace, instance, context.given_ms, worker_task)
+    if request.worker_task:
+        work = work._replace(free=0)  # other tasks go to other agents
+    is_continued = request.source in CONTINUED and work.memory
+    text = describe_work(instance, work) if is_continued else join_lines(describe_tasks(instance, work))
+    if halt := halts.find(context.workspace):
+        if worker_task:  # the agent makes no call that could be denied
+            await halts.note_call(context.workspace, worker_task, is_denied=True)
+        text = f"Every tool call is denied now: {halt.notice}. Tell the user, and call no tool.\n{text}".rstrip()
+    if request.worker_task:
+        text = f"{await _describe_worker_task(request.worker_task, context)}\n{text}".rstrip()
+    return SessionContext(text)
+
+
+async def _describe_worker_task(task_id: str, context: Context) -> str:
+    comments: list[TaskComment] = []
+    with suppress(ClaudeBenchError):  # a deleted task, or an open circuit
+        comments = (await context.call("task.get", id=task_id)).comments or []
+    noted = (f"- {each.by} noted: {each.text}" for each in reversed(comments))
+    return join_lines((FOR_WORKER.format(task_id), *noted))
+
+
+@handler("hook.stop", transports=HOOK_TRANSPORTS, policy=UNLIMITED)
+async def stop(request: Stop, context: Context, tasks: SessionTaskStore, halts: Halts) -> TaskOffer:
+    """Offer the next free task to a session that works through the list. An offer that it ignores is the last one."""
+    instance = request.instance_id or context.metadata.instance_id
+    may_go_on = instance and not halts.find(context.workspace)
+    task = context.record_change(await tasks.offer(context.origin(instance))) if may_go_on else None
+    if not task:
+        return TaskOffer("")
+    return TaskOffer(
+        f"The user wants you to work through the shared list. {task.id} is free: {' '.join(task.text.split())}. "
+        "Call next_task to take it."
+    )
+
+
+COMMANDS = (session_start, stop)
