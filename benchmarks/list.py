@@ -29,7 +29,7 @@ from claudebench.bench.run import run_redis_benchmark
 from claudebench.bench.seed import StorePipeline, fill_store, script_command, task_create_command
 from claudebench.core.store.engine import find_engine
 from claudebench.core.store.keys import prefix
-from claudebench.domains.instances.store import REGISTER
+from claudebench.domains.instances.instances import REGISTER
 from claudebench.domains.tasks.store import UPDATE
 from claudebench.testing.server import Server, serve
 

@@ -20,7 +20,7 @@ from claudebench.core.store.connection import Connection, StoreAddress
 from claudebench.core.store.lease import RoleLeases
 from claudebench.core.store.pubsub import PubSub
 from claudebench.domains.tasks.explanation import ExplanationStore
-from claudebench.domains.tasks.schedulers.reservations import PLACE, Reservations
+from claudebench.domains.tasks.schedulers import PLACE, Reservations
 from claudebench.domains.tasks.stalled_queues import StalledQueues
 from claudebench.domains.tasks.waiting_claims import WaitingClaims
 from claudebench.errors import Conflict, Stale

@@ -14,7 +14,7 @@ from claudebench.core.rpc.context import Change
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.origin import Origin
 from claudebench.domains.instances import model as instance_model
-from claudebench.domains.instances.store import InstanceStore
+from claudebench.domains.instances.instances import InstanceStore
 from claudebench.domains.sessions.task_store import Handover, SessionTaskStore
 from claudebench.domains.tasks import model as task_model
 from claudebench.domains.tasks.store import TaskStore

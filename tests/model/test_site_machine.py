@@ -16,8 +16,7 @@ from tests.model.store_machine import run_on_store
 
 from claudebench.core.rpc.context import Caller, CommandRunner, Context
 from claudebench.domains.coordination import state
-from claudebench.domains.coordination.state import SharedKeys
-from claudebench.domains.coordination.state_store import StoreState
+from claudebench.domains.coordination.state import SharedKeys, StoreState
 from claudebench.errors import Stale
 
 if TYPE_CHECKING:

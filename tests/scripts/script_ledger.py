@@ -11,7 +11,7 @@ from tests.scripts import invariants
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.origin import Origin
 from claudebench.domains.instances import model as instance_model
-from claudebench.domains.instances.store import InstanceStore
+from claudebench.domains.instances.instances import InstanceStore
 from claudebench.domains.tasks import model as task_model
 from claudebench.domains.tasks.store import TaskStore
 from claudebench.domains.tasks.stored_task import task_to_create

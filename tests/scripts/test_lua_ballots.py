@@ -10,7 +10,7 @@ from msgspec.structs import astuple
 from tests.scripts.script_ledger import HOUR, MINUTE, SECOND
 
 from claudebench.core.store.keys import KEYS, prefix
-from claudebench.domains.coordination.state_store import StoreState
+from claudebench.domains.coordination.state import StoreState
 from claudebench.domains.coordination.votes import StoreBallots
 from claudebench.errors import Conflict, LimitReached, NotFound
 

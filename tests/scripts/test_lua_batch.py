@@ -14,8 +14,14 @@ from tests.scripts.script_ledger import HOUR, SECOND
 from claudebench.core.rpc.context import Caller, CommandResult
 from claudebench.core.rpc.envelope import Metadata
 from claudebench.core.store.keys import KEYS, prefix
-from claudebench.domains.coordination.batch_runner import BatchRunner
-from claudebench.domains.coordination.batch_store import BatchCaller, BatchItems, BatchStore, Claim, ItemFailure
+from claudebench.domains.coordination.batch_runner import (
+    BatchCaller,
+    BatchItems,
+    BatchRunner,
+    BatchStore,
+    Claim,
+    ItemFailure,
+)
 from claudebench.errors import Conflict, InvalidParams, LimitReached, RateLimited, TimedOut, Unauthorized
 from claudebench.testing import eventually
 
@@ -23,7 +29,7 @@ if TYPE_CHECKING:
     from tests.scripts.script_ledger import Ledger
 
     from claudebench.core.rpc.dispatcher import Dispatcher
-    from claudebench.domains.coordination.batch_store import StoredBatch
+    from claudebench.domains.coordination.batch_runner import StoredBatch
 
 LEASE_MS = 5 * SECOND
 CALLER = Caller()

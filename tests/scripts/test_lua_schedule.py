@@ -15,7 +15,7 @@ from claudebench.core.store.keys import prefix
 from claudebench.core.store.workspaces import Workspaces
 from claudebench.domains.schedules.model import Missed, Overlap, ScheduleSpec, StoredSchedule
 from claudebench.domains.schedules.runner import ScheduleRunner
-from claudebench.domains.schedules.store import RunPlan, ScheduleRecord, ScheduleStore
+from claudebench.domains.schedules.schedules import RunPlan, ScheduleRecord, ScheduleStore
 from claudebench.errors import Conflict, LimitReached, NotFound, Stale
 from claudebench.testing.conditions import eventually
 

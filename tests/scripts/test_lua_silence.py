@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from tests.scripts.script_ledger import MINUTE
 
-from claudebench.domains.sessions.handlers import describe_session
+from claudebench.domains.sessions.sessions import describe_session
 from claudebench.domains.sessions.store import Activity, Presence, Session, SessionSpec, SessionStore
 
 if TYPE_CHECKING:

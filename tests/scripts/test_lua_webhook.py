@@ -12,7 +12,7 @@ from claudebench.core.log.cursors import Cursors, PartitionLease
 from claudebench.core.log.event import Event
 from claudebench.core.store.keys import KEYS
 from claudebench.domains.webhooks.model import StoredWebhook, WebhookSpec
-from claudebench.domains.webhooks.store import WebhookStore
+from claudebench.domains.webhooks.webhooks import WebhookStore
 from claudebench.errors import LimitReached, NotFound, Stale
 
 if TYPE_CHECKING:

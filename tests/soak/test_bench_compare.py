@@ -24,7 +24,7 @@ PLANTED = {
     "rpc": ("core/rpc/dispatcher.py", "_dispatch"),
     "resilience": ("core/resilience/enforcement.py", "run"),
     "guard": ("guard/engine.py", "_decide_shell"),
-    "domain": ("domains/tasks/handlers.py", "complete"),
+    "domain": ("domains/tasks/tasks.py", "complete"),
     "store client": ("core/store/resp.py", "_settle"),
     "store scripts": ("domains/tasks/scripts/claim.lua", "tasks.claim"),
 }

@@ -13,7 +13,7 @@ from tests.scripts.test_lua_list import FILTERS, ORDERS
 
 from claudebench.bench.seed import StorePipeline, fill_store, script_command, task_create_command
 from claudebench.core.store.keys import prefix
-from claudebench.domains.instances.store import REGISTER
+from claudebench.domains.instances.instances import REGISTER
 from claudebench.domains.tasks.store import UPDATE
 
 if TYPE_CHECKING:

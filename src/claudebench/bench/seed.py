@@ -13,7 +13,7 @@ import hiredis
 import msgspec
 
 from claudebench.core.store.keys import prefix
-from claudebench.domains.instances.store import REGISTER
+from claudebench.domains.instances.instances import REGISTER
 from claudebench.domains.tasks.model import TaskCreateRequest
 from claudebench.domains.tasks.store import ASSIGN, CREATE, UNASSIGN, UPDATE
 from claudebench.domains.tasks.stored_task import task_to_create

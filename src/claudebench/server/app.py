@@ -39,12 +39,11 @@ from claudebench.domains.apps.loader import load_apps
 from claudebench.domains.coordination.batch_runner import BatchRunner
 from claudebench.domains.fleet.probes import ServerProbes
 from claudebench.domains.hooks.chain import HookChain, create_links, is_hook
-from claudebench.domains.instances.store import InstanceStore
+from claudebench.domains.instances.instances import InstanceStore
 from claudebench.domains.schedules.runner import ScheduleRunner
 from claudebench.domains.sessions.store import SessionStore
-from claudebench.domains.system.fleet import METRICS_TOPIC
-from claudebench.domains.system.metrics import MetricsCollector
-from claudebench.domains.tasks.schedulers.scheduled_workspaces import Schedulers
+from claudebench.domains.system.metrics import METRICS_TOPIC, MetricsCollector
+from claudebench.domains.tasks.schedulers import Schedulers
 from claudebench.domains.tasks.stalled_queues import StalledQueues
 from claudebench.domains.tasks.store import TaskStore
 from claudebench.errors import InvalidParams, SettingsError

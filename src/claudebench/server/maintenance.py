@@ -21,9 +21,9 @@ if TYPE_CHECKING:
     from claudebench.core.store.connection import Connection
     from claudebench.core.store.workspaces import Workspaces
     from claudebench.domains.coordination.batch_runner import BatchRunner
-    from claudebench.domains.instances.store import InstanceStore
+    from claudebench.domains.instances.instances import InstanceStore
     from claudebench.domains.system.metrics import MetricsCollector
-    from claudebench.domains.tasks.schedulers.scheduled_workspaces import Schedulers
+    from claudebench.domains.tasks.schedulers import Schedulers
 
 log = structlog.get_logger("claudebench")
 EVERY_S = 0.5

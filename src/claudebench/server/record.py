@@ -21,7 +21,7 @@ from claudebench.core.record.store_identity import StoreIdentity
 from claudebench.core.store.lease import RoleLeases
 from claudebench.core.store.origin import Origin
 from claudebench.core.store.workspaces import Rotation, Workspaces
-from claudebench.domains.audit.handlers import AuditService
+from claudebench.domains.audit.audit import AuditService
 from claudebench.domains.audit.keys import load_or_create_keys
 from claudebench.domains.audit.writer import AuditWriter
 from claudebench.errors import Unavailable

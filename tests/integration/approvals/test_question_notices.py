@@ -19,9 +19,9 @@ from claudebench.core.store.connection import Connection, StoreAddress
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.origin import Origin
 from claudebench.core.store.workspaces import Workspaces
+from claudebench.domains.approvals.approvals import QuestionStore
 from claudebench.domains.approvals.coverage import Coverage
 from claudebench.domains.approvals.model import AskedCall, Covers
-from claudebench.domains.approvals.store import QuestionStore
 from claudebench.server.app import SCRIPTS
 from claudebench.testing import eventually, faults, serve
 

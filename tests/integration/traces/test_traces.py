@@ -16,9 +16,8 @@ from claudebench.core.log.event import Catalogue
 from claudebench.core.log.stream import EventLog
 from claudebench.core.store.origin import Origin
 from claudebench.core.store.workspaces import Workspaces
-from claudebench.domains.traces.memory import PartSpans, encode_query
 from claudebench.domains.traces.model import TraceSpan
-from claudebench.domains.traces.reader import TraceReader
+from claudebench.domains.traces.traces import PartSpans, TraceReader, encode_query
 from claudebench.errors import NotFound, Unauthorized
 
 if TYPE_CHECKING:

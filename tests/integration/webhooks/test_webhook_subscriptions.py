@@ -19,7 +19,7 @@ from claudebench.domains.webhooks.delivery import WebhookSubscriptions
 from claudebench.domains.webhooks.http_client import WebhookResponse
 from claudebench.domains.webhooks.model import WebhookSpec
 from claudebench.domains.webhooks.sender import WebhookSender
-from claudebench.domains.webhooks.store import LIST, WebhookStore
+from claudebench.domains.webhooks.webhooks import LIST, WebhookStore
 from claudebench.server.app import SCRIPTS
 
 if TYPE_CHECKING:

@@ -7,10 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 from claudebench.core.checkouts import CheckoutFinder
 from claudebench.core.rpc.context import Change
-from claudebench.domains.leases import path_leases
+from claudebench.domains.leases.leases import PathLeases, RepositoryWorkspaces
 from claudebench.domains.leases.model import NOT_CHECKED, TakeLeases
-from claudebench.domains.leases.path_leases import PathLeases
-from claudebench.domains.leases.repository_workspaces import RepositoryWorkspaces
 from claudebench.domains.leases.store import TakenLeases
 from claudebench.errors import Unavailable
 
@@ -42,7 +40,7 @@ class SharedValues:
 async def test_the_last_answer_counts_for_ten_minutes(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without the store, an agent is denied because of others only if they were active in the last ten minutes."""
     now_s = 1000.0
-    monkeypatch.setattr(path_leases, "monotonic", lambda: now_s)
+    monkeypatch.setattr("claudebench.domains.leases.leases.monotonic", lambda: now_s)
     repositories = RepositoryWorkspaces(SharedValues())  # type: ignore[arg-type]
     leases = PathLeases(Store(), CheckoutFinder("host"), repositories, None)  # type: ignore[arg-type]
     context: Any = SimpleNamespace(

@@ -15,7 +15,7 @@ from claudebench.core.feed.tailer import Tailer
 from claudebench.core.log.cursors import AUDIT, GroupState
 from claudebench.core.record.projector import PROJECTOR_GROUP
 from claudebench.core.resilience.resilience_service import ResilienceService
-from claudebench.domains.activity.activity_reader import ActivityReader
+from claudebench.domains.activity.activity import ActivityReader
 from claudebench.domains.fleet.probes import ServerProbes
 from claudebench.domains.resilience.limits import LimitOverrides
 from claudebench.server.derived_views import find_late_views, measure_views

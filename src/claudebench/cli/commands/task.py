@@ -191,7 +191,7 @@ add_commands(
     RequestCommand(
         name="history",
         command="task.history",
-        request_type="claudebench.domains.tasks.lifecycle:TaskHistoryRequest",
+        request_type="claudebench.domains.tasks.model:TaskHistoryRequest",
         help="Show what happened to a task, oldest first.",
         example="claudebench task history t-1",
         arguments=("id",),
@@ -276,7 +276,7 @@ add_commands(
     RequestCommand(
         name="report",
         command="task.report",
-        request_type="claudebench.domains.tasks.reports:TaskReportRequest",
+        request_type="claudebench.domains.tasks.model:TaskReportRequest",
         help="Report the progress of a claimed task, or more of its output.",
         example='claudebench task report t-1 --instance-id worker-1 --progress 0.5 --message "12 of 24 files"',
         arguments=("id",),

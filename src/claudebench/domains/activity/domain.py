@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
-from claudebench.domains.activity import examples, handlers, log_summary
-from claudebench.domains.activity.activity_reader import ActivityReader
+from claudebench.domains.activity import activity, log_summary
+from claudebench.domains.activity.activity import ActivityReader
 from claudebench.domains.activity.log_summary import LogSummaries
 
 DOMAIN = Domain(
     name="activity",
     pattern=Pattern.CENTRALIZED,
-    modules=(handlers, examples, log_summary),
+    modules=(activity, log_summary),
     services=lambda server: (ActivityReader(LogSummaries(server.connection, server.given_ms)),),
 )

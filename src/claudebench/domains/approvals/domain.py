@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.store.workspaces import Workspaces
-from claudebench.domains.approvals import examples, handlers, model, store
+from claudebench.domains.approvals import approvals
+from claudebench.domains.approvals.approvals import QuestionStore
 from claudebench.domains.approvals.notices import DesktopNotices
-from claudebench.domains.approvals.store import QuestionStore
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -31,7 +31,7 @@ def _background(server: Services) -> Mapping[str, Loop]:
 DOMAIN = Domain(
     name="approvals",
     pattern=Pattern.CENTRALIZED,
-    modules=(handlers, examples, model, store),
+    modules=(approvals,),
     services=_services,
     background=_background,
 )

@@ -1,4 +1,4 @@
-"""Requests, results and events of approvals."""
+"""Requests and results of approvals."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ from typing import Annotated, Any, Literal
 import msgspec
 from msgspec import UNSET, Meta, UnsetType
 
-from claudebench.core.log.event import EventPayload, EventType
 from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.core.rpc.envelope import MetadataText
 from claudebench.core.store.workspaces import AllWorkspaces
@@ -182,41 +181,3 @@ class AnsweredCallList(msgspec.Struct):
     """The answered calls, the last answer first."""
 
     calls: list[AnsweredCall]
-
-
-class ApprovalRequested(EventPayload):
-    """The session, and the call that waits."""
-
-    instance_id: str
-    question: AskedCall
-
-
-class ApprovalAnswered(EventPayload):
-    """The answer of a person. With `remembered`, it also covers later calls."""
-
-    instance_id: str
-    state: QuestionState
-    scope: Scope
-    reason: str
-    remembered: RememberedAnswer | UnsetType = UNSET
-
-
-class ApprovalClosed(EventPayload):
-    """Why nobody needs to answer any more."""
-
-    instance_id: str
-    reason: str
-
-
-class ApprovalRevoked(EventPayload):
-    """The calls that need an approval again."""
-
-    covers: str
-
-
-EVENTS = (
-    EventType("approval.requested", "a tool call waits for the approval of a person", ApprovalRequested),
-    EventType("approval.answered", "a person allowed or denied a tool call", ApprovalAnswered),
-    EventType("approval.closed", "a question needs no answer any more", ApprovalClosed),
-    EventType("approval.revoked", "a remembered answer was revoked", ApprovalRevoked),
-)

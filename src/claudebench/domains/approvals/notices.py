@@ -18,8 +18,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from claudebench.core.store.workspaces import Workspaces
+    from claudebench.domains.approvals.approvals import QuestionStore
     from claudebench.domains.approvals.model import Question
-    from claudebench.domains.approvals.store import QuestionStore
 
 CHECK_EVERY_S = 2.0
 SHOWN_WITHIN_S = 10.0

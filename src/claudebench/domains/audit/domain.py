@@ -4,6 +4,6 @@ from __future__ import annotations
 
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
-from claudebench.domains.audit import examples, handlers, writer
+from claudebench.domains.audit import audit, writer
 
-DOMAIN = Domain(name="audit", pattern=Pattern.CENTRALIZED, modules=(handlers, examples, writer))
+DOMAIN = Domain(name="audit", pattern=Pattern.CENTRALIZED, modules=(audit, writer))

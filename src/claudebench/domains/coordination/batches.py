@@ -33,8 +33,14 @@ from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.core.rpc.envelope import InstanceId
 from claudebench.core.rpc.event_waits import AwaitedState, EventWaits
 from claudebench.core.telemetry.timestamps import iso
-from claudebench.domains.coordination.batch_runner import BatchRunner
-from claudebench.domains.coordination.batch_store import BatchItems, BatchState, BatchStore, ItemFailure, StoredBatch
+from claudebench.domains.coordination.batch_runner import (
+    BatchItems,
+    BatchRunner,
+    BatchState,
+    BatchStore,
+    ItemFailure,
+    StoredBatch,
+)
 from claudebench.errors import Conflict, InvalidParams, LimitReached, NotFound, Unauthorized
 
 ITEMS_MAX = 10_000

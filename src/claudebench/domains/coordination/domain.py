@@ -9,11 +9,9 @@ from claudebench.core.patterns.label import Pattern
 from claudebench.core.rpc.dispatcher import Dispatcher
 from claudebench.core.rpc.event_waits import EventWaits
 from claudebench.core.telemetry.tracing import Tracer
-from claudebench.domains.coordination import batch_store, batches, locks, state, state_store, votes
-from claudebench.domains.coordination.batch_runner import BatchRunner
-from claudebench.domains.coordination.batch_store import BatchStore
-from claudebench.domains.coordination.state import SharedKeys
-from claudebench.domains.coordination.state_store import StoreState
+from claudebench.domains.coordination import batch_runner, batches, locks, state, votes
+from claudebench.domains.coordination.batch_runner import BatchRunner, BatchStore
+from claudebench.domains.coordination.state import SharedKeys, StoreState
 from claudebench.domains.coordination.votes import Ballots, StoreBallots
 
 if TYPE_CHECKING:
@@ -43,7 +41,7 @@ def _background(server: Services) -> Mapping[str, Loop]:
 DOMAIN = Domain(
     name="coordination",
     pattern=Pattern.HYBRID,
-    modules=(locks, votes, state, batches, batch_store, state_store),
+    modules=(locks, votes, state, batches, batch_runner),
     services=_services,
     background=_background,
 )

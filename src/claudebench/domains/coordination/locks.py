@@ -5,10 +5,17 @@ acquiring the lock again. It keeps a lock whose lease has ended until another in
 
 A holder that was paused can work on after its lease has ended. So each new holder gets a higher term, as a fencing
 token: whatever the lock protects should refuse a lower term than it has seen.
+
+On each server, only the first waiting call tries to take a lock. Otherwise a hundred waiting calls would need a hundred
+calls to the store after each release, and the fastest one would win. When the first call ends, the next one tries at
+once, so no release is missed. The first calls of several servers compete.
 """
 
 from __future__ import annotations
 
+import asyncio
+from collections import defaultdict
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from time import monotonic
@@ -28,10 +35,11 @@ from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.core.rpc.envelope import InstanceId, Name
 from claudebench.core.rpc.event_waits import AwaitedState, EventWaits
 from claudebench.core.store.script import LuaScript
-from claudebench.domains.coordination.lock_queue import LockQueues
 from claudebench.errors import LimitReached, Stale
 
 if TYPE_CHECKING:
+    from collections.abc import AsyncIterator
+
     from claudebench.core.store.connection import Connection
     from claudebench.core.store.origin import Origin
 
@@ -42,6 +50,8 @@ SCRIPTS = (ACQUIRE, RELEASE, LIST)
 LISTED_MAX = 1_000
 NOT_LIMITED = Policy(rate=None, breaker=None, timeout_s=70.0)
 """A refused renewal would lose the lock."""
+INSTANCES_MAX = 1_000  # that wait for one lock
+PLACE_KEPT_S = 5.0  # a client waits with several calls, one after the other
 
 
 class LockRequest(msgspec.Struct, rename="camel", forbid_unknown_fields=True, kw_only=True):
@@ -157,6 +167,70 @@ class StoreLocks:
         total, *rows = await self.connection.run(LIST, workspace, given_ms, LISTED_MAX)
         locks = [HeldLock(name.decode(), holder.decode(), term, left_ms) for name, holder, term, left_ms in rows]
         return LockList(sorted(locks, key=lambda lock: lock.name), total)
+
+
+@dataclass(slots=True)
+class _Place:
+    """The place of an instance in the line of a lock: its waiting calls, usually one, and the timer that ends it."""
+
+    calls: set[asyncio.Future[None]] = field(default_factory=set)
+    end: asyncio.TimerHandle | None = None
+
+
+class LockQueues:
+    """The calls on this server that wait for a lock."""
+
+    def __init__(self) -> None:
+        # by workspace and lock: instance -> its place, also for a short time without a call
+        self._queues: defaultdict[tuple[str, str], dict[str, _Place]] = defaultdict(dict)
+
+    def is_empty(self, workspace: str, lock: str) -> bool:
+        """Whether no call waits for the lock."""
+        return not any(place.calls for place in self._queues.get((workspace, lock), {}).values())
+
+    @asynccontextmanager
+    async def wait(self, context: Context, lock: str, instance: str, end_s: float) -> AsyncIterator[bool]:
+        """Wait until the instance is the first one. Yield False if the time or the connection of the call ended before.
+
+        Raises:
+            LimitReached: 1,000 instances wait for the lock.
+        """
+        key = (context.workspace, lock)
+        queue = self._queues[key]
+        if len(queue) >= INSTANCES_MAX and instance not in queue:
+            raise LimitReached(
+                "too many calls wait for this lock; try again later", reason="waiting", limit=INSTANCES_MAX
+            )
+        loop = asyncio.get_running_loop()
+        turn: asyncio.Future[None] = loop.create_future()
+        place = queue.setdefault(instance, _Place())
+        place.calls.add(turn)
+        _begin_first_turn(queue)
+        try:
+            with context.begin_wait(f"lock {lock}"):
+                await context.wait(turn, end_s - monotonic())
+            yield turn.done() and not context.is_closed
+        finally:
+            place.calls.remove(turn)
+            if place.end:
+                place.end.cancel()
+            place.end = loop.call_later(PLACE_KEPT_S if monotonic() >= end_s else 0, self._leave, key, instance)
+            _begin_first_turn(queue)
+
+    def _leave(self, key: tuple[str, str], instance: str) -> None:
+        queue = self._queues[key]
+        if not queue[instance].calls:
+            del queue[instance]
+        if not queue:
+            del self._queues[key]
+
+
+def _begin_first_turn(queue: dict[str, _Place]) -> None:
+    """Let the first instance try, with all its calls: each of them returns when the instance has the lock."""
+    first = next((place.calls for place in queue.values() if place.calls), ())
+    for turn in first:
+        if not turn.done():
+            turn.set_result(None)
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,7 +15,7 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated, NamedTuple, Protocol
 
 import msgspec
 from msgspec import UNSET, Meta, Raw, UnsetType
@@ -25,11 +25,12 @@ from claudebench.core.log.type_filter import compile_filter
 from claudebench.core.resilience.policy import WAITING
 from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
-from claudebench.core.rpc.context import Context
+from claudebench.core.rpc.context import Change, Context
 from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.core.rpc.envelope import Name
 from claudebench.core.rpc.event_waits import AwaitedState, EventWaits
 from claudebench.core.rpc.validation import check_size
+from claudebench.core.store.script import LuaScript
 from claudebench.domains.coordination.siblings import (
     DATA_BYTES_MAX,
     Clock,
@@ -39,11 +40,75 @@ from claudebench.domains.coordination.siblings import (
     join_clocks,
     merge,
 )
-from claudebench.domains.coordination.state_store import SharedState, StateKey, StoredState
 from claudebench.errors import Conflict, InvalidParams, LimitReached, Stale
 
+if TYPE_CHECKING:
+    from claudebench.core.store.connection import Connection
+    from claudebench.core.store.origin import Origin
+
+READ = LuaScript(__package__, "state_read")
+WRITE = LuaScript(__package__, "state_write")
+DELETE = LuaScript(__package__, "state_delete")
+LIST = LuaScript(__package__, "state_keys")
+SCRIPTS = (READ, WRITE, DELETE, LIST)
 CHANGES = compile_filter(frozenset({"state.changed", "state.deleted"}))
 ROUNDS_MAX = 100
+
+
+class StateKey(msgspec.Struct):
+    key: str
+    version: int
+
+
+class StoredState(NamedTuple):
+    """What a key contains: `data`, or the values of sites. `now_ms` is the time of the store."""
+
+    version: int
+    data: bytes
+    values: list[SiteValue]
+    now_ms: int
+
+
+class SharedState(Protocol):
+    """Stores versioned keys. A change fails with Stale unless `version` is the current one."""
+
+    async def read(self, workspace: str, given_ms: str, key: str) -> StoredState: ...
+
+    async def write(self, origin: Origin, key: str, version: int, content: Raw | list[SiteValue]) -> Change[int]:
+        """Write a value, or those of sites, and return the new version."""
+
+    async def delete(self, origin: Origin, key: str, version: int) -> str:
+        """Delete a key, and return the position of the event."""
+
+    async def list(self, workspace: str, after: str, limit: int) -> list[StateKey]: ...
+
+
+@dataclass(frozen=True, slots=True)
+class StoreState:
+    """Shared state in Redis or Valkey."""
+
+    connection: Connection
+
+    async def read(self, workspace: str, given_ms: str, key: str) -> StoredState:
+        now_ms, version, document, siblings = await self.connection.run(READ, workspace, given_ms, key)
+        if siblings:
+            return StoredState(version, b"", msgspec.json.decode(document, type=list[SiteValue]), now_ms)
+        return StoredState(version, document, [], now_ms)
+
+    async def write(self, origin: Origin, key: str, version: int, content: Raw | list[SiteValue]) -> Change[int]:
+        siblings = len(content) if isinstance(content, list) else 0
+        position, new = await self.connection.change(
+            WRITE, origin, key, version, msgspec.json.encode(content), siblings
+        )
+        return Change(position.decode(), new)
+
+    async def delete(self, origin: Origin, key: str, version: int) -> str:
+        (position,) = await self.connection.change(DELETE, origin, key, version)
+        return str(position, "ascii")
+
+    async def list(self, workspace: str, after: str, limit: int) -> list[StateKey]:
+        fields = await self.connection.run(LIST, workspace, after, limit)
+        return [StateKey(key.decode(), version) for key, version in zip(fields[::2], fields[1::2], strict=True)]
 
 
 class StateKeyRequest(EmptyRequest, kw_only=True):

@@ -8,7 +8,7 @@ from claudebench.core.cluster.servers import Servers
 from claudebench.core.domain import Domain
 from claudebench.core.feed.tailer import Tailer
 from claudebench.core.patterns.label import Pattern
-from claudebench.domains.events import dead_letters, examples, groups, handlers, wait
+from claudebench.domains.events import consumer_groups, events, wait
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -22,9 +22,4 @@ def _services(server: Services) -> Iterable[object]:
     return (readers,)
 
 
-DOMAIN = Domain(
-    name="events",
-    pattern=Pattern.CENTRALIZED,
-    modules=(handlers, dead_letters, groups, wait, examples),
-    services=_services,
-)
+DOMAIN = Domain(name="events", pattern=Pattern.CENTRALIZED, modules=(events, consumer_groups, wait), services=_services)

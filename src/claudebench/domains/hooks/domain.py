@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.telemetry.throttled_log import ThrottledLog
-from claudebench.domains.hooks import events, examples, handlers, notes
+from claudebench.domains.hooks import hooks
 from claudebench.domains.hooks.chain import ChainLink, HookChain
 from claudebench.domains.hooks.config_change import HookSettingsChecker
-from claudebench.domains.hooks.notes import HookReports
+from claudebench.domains.hooks.hooks import HookReports
 from claudebench.domains.hooks.projection import DecisionProjection
 from claudebench.domains.hooks.questions import CallQuestions
 from claudebench.guard.engine import Guard
@@ -69,7 +69,7 @@ def _log_hook_failure(link: ChainLink, error: BaseException) -> None:
 DOMAIN = Domain(
     name="hooks",
     pattern=Pattern.CENTRALIZED,
-    modules=(handlers, events, examples, notes),
+    modules=(hooks,),
     services=_services,
     projection=lambda _: DecisionProjection(),
     background=lambda server: {"guard": server[GuardProcess].run},

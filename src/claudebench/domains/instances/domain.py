@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
-from claudebench.domains.instances import events, examples, handlers, health, projection, store
+from claudebench.domains.instances import health, instances, projection
+from claudebench.domains.instances.instances import InstanceStore
 from claudebench.domains.instances.projection import InstanceProjection
-from claudebench.domains.instances.store import InstanceStore
 
 DOMAIN = Domain(
     name="instances",
     pattern=Pattern.CENTRALIZED,
-    modules=(handlers, health, events, examples, projection, store),
+    modules=(instances, health, projection),
     services=lambda server: (InstanceStore(server.connection), health.HealthChecks(server.connection)),
     projection=InstanceProjection,
 )

@@ -20,7 +20,6 @@ from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context
 from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.core.store.script import LuaScript
-from claudebench.domains.instances.examples import REGISTER
 from claudebench.domains.instances.model import derive_state
 
 if TYPE_CHECKING:
@@ -109,7 +108,7 @@ EXAMPLES = {
                     "overdue": 0,
                     "unlisted": 0,
                 },
-                given=(REGISTER,),
+                given=(("system.register", {"instanceId": "worker-1", "roles": ["python"]}),),
             ),
         )
     )

@@ -9,9 +9,8 @@ from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.store.lookup import Lookup
 from claudebench.core.store.workspaces import Workspaces
-from claudebench.domains.leases import examples, handlers, model, store
-from claudebench.domains.leases.path_leases import PathLeases
-from claudebench.domains.leases.repository_workspaces import RepositoryWorkspaces
+from claudebench.domains.leases import leases, store
+from claudebench.domains.leases.leases import PathLeases, RepositoryWorkspaces
 from claudebench.domains.leases.store import LeaseStore
 
 if TYPE_CHECKING:
@@ -26,6 +25,4 @@ def _services(server: Services) -> Iterable[object]:
     return leases, PathLeases(leases, server[CheckoutFinder], repositories, server[Workspaces])
 
 
-DOMAIN = Domain(
-    name="leases", pattern=Pattern.CENTRALIZED, modules=(handlers, examples, model, store), services=_services
-)
+DOMAIN = Domain(name="leases", pattern=Pattern.CENTRALIZED, modules=(leases, store), services=_services)

@@ -1,4 +1,4 @@
-"""Requests, results and events of path leases."""
+"""Requests and results of path leases."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ from typing import Annotated
 import msgspec
 from msgspec import UNSET, Meta, UnsetType, field
 
-from claudebench.core.log.event import EventPayload, EventType
 from claudebench.core.store.workspaces import AllWorkspaces
 from claudebench.domains.hooks.model import HookRequest
 from claudebench.domains.sessions.model import SessionTask
@@ -88,34 +87,3 @@ class PathLease(msgspec.Struct, rename="camel"):
 
 class LeaseList(msgspec.Struct):
     leases: list[PathLease]
-
-
-class PathsLeased(EventPayload):
-    """The session, a checkout (host and top directory) and files in it."""
-
-    instance_id: str
-    checkout: str
-    paths: list[str]
-
-
-class PathsReleased(PathsLeased):
-    """The former holder and the files.
-
-    `reason` is `session ended`, `task ended`, `inactive`, `released`, or `handed over` to an agent that it has started.
-    """
-
-    reason: str
-
-
-class PathConflict(PathsLeased):
-    """A session that was not allowed to change files, and their holders."""
-
-    holders: list[str]
-
-
-EVENTS = (
-    EventType("path.leased", "only this session can change the files", PathsLeased),
-    EventType("path.released", "other sessions can change the files", PathsReleased),
-    EventType("path.changed", "files of a session were changed, but not by its tool calls", PathsLeased),
-    EventType("path.conflict", "a call was denied because other sessions are changing its files", PathConflict),
-)

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.resilience.resilience_service import ResilienceService
-from claudebench.domains.resilience import examples, handlers, limits
+from claudebench.domains.resilience import circuits, limits
 from claudebench.domains.resilience.limits import LimitOverrides
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ def _services(server: Services) -> Iterable[object]:
 DOMAIN = Domain(
     name="resilience",
     pattern=Pattern.CENTRALIZED,
-    modules=(handlers, examples, limits),
+    modules=(limits, circuits),
     services=_services,
     background=lambda server: {"limits": server[LimitOverrides].follow},
 )

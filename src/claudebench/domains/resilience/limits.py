@@ -1,4 +1,4 @@
-"""Rate limits that the operator has set, instead of the declared ones.
+"""`limit.*`: rate limits that the operator has set, instead of the declared ones.
 
 Each server has them in memory, so that no call must read them from the store, and checks twice a second for changes.
 """
@@ -13,13 +13,26 @@ from dataclasses import dataclass, field
 from time import monotonic
 from typing import TYPE_CHECKING
 
-from claudebench.core.resilience.policy import UNITS_S, RateLimit
+from claudebench.core.patterns.label import Consistency
+from claudebench.core.resilience.policy import UNITS_S, UNLIMITED, RateLimit
+from claudebench.core.resilience.resilience_service import ResilienceService
+from claudebench.core.rpc.command import handler
+from claudebench.core.rpc.command_docs import CommandDocs, Example
+from claudebench.core.rpc.context import Context
 from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.core.store.script import LuaScript
-from claudebench.errors import ClaudeBenchError
+from claudebench.domains.resilience import model
+from claudebench.errors import (
+    ClaudeBenchError,
+    Conflict,
+    InvalidParams,
+    LimitReached,
+    NotFound,
+    nearest,
+)
 
 if TYPE_CHECKING:
-    from claudebench.core.resilience.resilience_service import ResilienceService
+    from claudebench.core.resilience.enforcement import PolicyEnforcer
     from claudebench.core.store.connection import Connection
 
 SET = LuaScript(__package__, "limit_set")
@@ -28,6 +41,7 @@ SCRIPTS = (SET, READ)
 READ_EVERY_S = 0.5
 OFF, DEFAULT = "off", "default"
 _RATE = re.compile(r"(\d+)/(\d*)([smh])")
+CALLERS_SHOWN = 10
 
 
 def parse_rate(text: str) -> tuple[int, float]:
@@ -94,3 +108,94 @@ class LimitOverrides:
                 await self.refresh()
                 self.read_at_s = began_s
             await asyncio.sleep(READ_EVERY_S)
+
+
+@handler("limit.list", consistency=Consistency.DERIVED, changes=False, policy=UNLIMITED)
+async def list_limits(request: model.LimitList, context: Context, service: ResilienceService) -> model.LimitPage:
+    """Return the rate limits of the commands in the workspace, and the callers that this server refused most.
+
+    The commands that refused most calls come first, then those whose limit was set by the operator.
+    """
+    names = [_check_command(request.command, service)] if request.command else sorted(service.enforcers)
+    commands = [_command_limits(service.enforcers[each], context.workspace) for each in names]
+    commands.sort(key=lambda each: (-sum(each.refused.values()), each.source != "operator"))
+    return model.LimitPage(service.has_limits, commands)
+
+
+def _check_command(name: str, service: ResilienceService) -> str:
+    if name not in service.enforcers:
+        raise NotFound(f"there is no command {name!r}", nearest=nearest(name, service.enforcers))
+    return name
+
+
+def _command_limits(enforcer: PolicyEnforcer, workspace: str) -> model.CommandLimits:
+    is_set = workspace in enforcer.demands.overrides
+    refused = [
+        (caller, count) for (name, caller), count in enforcer.refusals.callers.most_common() if name == workspace
+    ]
+    return model.CommandLimits(
+        command=enforcer.name,
+        limits=[
+            model.LimitRule(each.rate, each.burst, each.key if isinstance(each.key, str) else "key")
+            for each in enforcer.demands.overrides.get(workspace, enforcer.policy.rates)
+        ],
+        source="operator" if is_set else "default",
+        refused=dict(refused[:CALLERS_SHOWN]),
+    )
+
+
+@handler("limit.set", consistency=Consistency.DERIVED, operator=True, idempotent=True, policy=UNLIMITED)
+async def set_limit(
+    request: model.LimitSet, context: Context, service: ResilienceService, overrides: LimitOverrides
+) -> model.CommandLimits:
+    """Set the rate limit of a command in the workspace. All servers apply it within a second."""
+    command = _check_command(request.command, service)
+    if not service.has_limits:
+        raise Conflict("this server runs with --limits off, so it enforces no limit; restart it without this option")
+    if (request.burst or request.shared) and request.rate in {OFF, DEFAULT}:
+        raise InvalidParams(f"burst and shared need a rate such as 50/s, not {request.rate!r}")
+    await overrides.set(context.workspace, command, request.rate, request.burst or 0, shared=request.shared)
+    return _command_limits(service.enforcers[command], context.workspace)
+
+
+COMMANDS = (list_limits, set_limit)
+
+_DECLARED = {
+    "command": "task.create",
+    "limits": [{"rate": "100/s", "burst": 1000, "key": "caller"}],
+    "source": "default",
+    "refused": {},
+}
+_SLOWER = {"command": "task.create", "rate": "50/s", "burst": 500}
+_SET = {
+    "command": "task.create",
+    "limits": [{"rate": "50/s", "burst": 500, "key": "caller"}],
+    "source": "operator",
+    "refused": {},
+}
+
+EXAMPLES = {
+    "limit.list": CommandDocs(
+        (
+            Example(
+                "the declared limit of a command",
+                {"command": "task.create"},
+                {"enabled": True, "commands": [_DECLARED]},
+            ),
+        ),
+        errors=(NotFound,),
+    ),
+    "limit.set": CommandDocs(
+        (
+            Example("50 calls per second, and 500 at once after a pause", _SLOWER, _SET),
+            Example("no limit", {"command": "task.create", "rate": "off"}, {**_SET, "limits": []}),
+            Example(
+                "the declared limit again",
+                {"command": "task.create", "rate": "default"},
+                _DECLARED,
+                (("limit.set", _SLOWER),),
+            ),
+        ),
+        errors=(NotFound, Conflict, LimitReached),
+    ),
+}

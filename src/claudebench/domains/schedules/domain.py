@@ -10,9 +10,9 @@ from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.store.workspaces import Workspaces
 from claudebench.core.telemetry.tracing import Tracer
-from claudebench.domains.schedules import events, examples, handlers, store
+from claudebench.domains.schedules import schedules
 from claudebench.domains.schedules.runner import ScheduleRunner
-from claudebench.domains.schedules.store import ScheduleStore
+from claudebench.domains.schedules.schedules import ScheduleStore
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -36,7 +36,7 @@ def _services(server: Services) -> Iterable[object]:
 DOMAIN = Domain(
     name="schedules",
     pattern=Pattern.CENTRALIZED,
-    modules=(handlers, events, examples, store),
+    modules=(schedules,),
     services=_services,
     background=lambda server: {"schedules": server[ScheduleRunner].run},
 )

@@ -21,7 +21,7 @@ from claudebench.core.store.origin import Origin
 from claudebench.core.store.workspaces import Rotation
 from claudebench.core.telemetry.throttled_log import ThrottledLog
 from claudebench.core.telemetry.tracing import NO_TRACER
-from claudebench.domains.schedules.store import RunPlan
+from claudebench.domains.schedules.schedules import RunPlan
 from claudebench.domains.schedules.timing import MINUTE_MS, newest_occurrences
 from claudebench.errors import ClaudeBenchError, InvalidParams, NotFound, Stale
 
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from claudebench.core.store.workspaces import Workspaces
     from claudebench.core.telemetry.tracing import Tracer
     from claudebench.domains.schedules.model import Missed
-    from claudebench.domains.schedules.store import DueSchedules, ScheduleStore
+    from claudebench.domains.schedules.schedules import DueSchedules, ScheduleStore
     from claudebench.domains.schedules.timing import Timing
 
 RUNS_MAX = 100  # of one schedule after an outage

@@ -7,21 +7,7 @@ from typing import TYPE_CHECKING
 from claudebench.core.checkouts import CheckoutFinder
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
-from claudebench.domains.sessions import (
-    examples,
-    handlers,
-    messages,
-    store,
-    task_store,
-    todo_examples,
-    todo_handlers,
-    todo_model,
-    todo_store,
-    tool_events,
-    tool_examples,
-    tools,
-    turns,
-)
+from claudebench.domains.sessions import sessions, store, task_store, todos, tools, turns
 from claudebench.domains.sessions.directory import SessionDirectory
 from claudebench.domains.sessions.processes import host_id
 from claudebench.domains.sessions.store import SessionStore
@@ -39,28 +25,14 @@ def _services(server: Services) -> Iterable[object]:
         checkouts,
         SessionDirectory(sessions, server.settings.workspace, checkouts),
         task_store.SessionTaskStore(server.connection, server.settings.priority_aging),
-        todo_store.TodoStore(server.connection),
+        todos.TodoStore(server.connection),
     )
 
 
 DOMAIN = Domain(
     name="sessions",
     pattern=Pattern.CENTRALIZED,
-    modules=(
-        handlers,
-        turns,
-        tools,
-        messages,
-        todo_handlers,
-        examples,
-        store,
-        task_store,
-        todo_examples,
-        todo_model,
-        todo_store,
-        tool_events,
-        tool_examples,
-    ),
+    modules=(sessions, turns, tools, todos, store, task_store),
     services=_services,
     background=lambda server: {"sessions": server[SessionDirectory].run},
 )

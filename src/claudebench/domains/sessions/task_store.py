@@ -1,4 +1,4 @@
-"""Calls the Lua scripts with which agent sessions take, add, finish and annotate tasks."""
+"""The tasks of agent sessions in the store, and what a session did, as text for a model that has lost its context."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from claudebench.domains.tasks.model import QUEUE_MAX, Task, TaskCreateRequest
 from claudebench.domains.tasks.stored_task import StoredTask, read_task, task_to_create
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Iterator
 
     from claudebench.core.store.connection import Connection
     from claudebench.core.store.origin import Origin
@@ -28,6 +28,8 @@ OVERVIEW = LuaScript(__package__, "overview")
 RECALL = LuaScript(__package__, "recall")
 OFFER = LuaScript(__package__, "offer")
 SCRIPTS = (NEXT, ADD, FINISH, NOTE, SEND, OVERVIEW, RECALL, OFFER)
+PACKET_CHARACTERS = 6_000
+LABELS = {"file": "touched ", "denied": "was not allowed: "}
 _encode = msgspec.json.Encoder().encode
 _pack = msgspec.msgpack.Encoder().encode
 
@@ -184,3 +186,73 @@ def _split_references(references: Iterable[str]) -> tuple[str, str]:
     unique = dict.fromkeys(references)
     existing = " ".join(each[2:] for each in unique if each.startswith("t-"))
     return existing, " ".join(each[1:] for each in unique if each.startswith("#"))
+
+
+class MemoryEntry(msgspec.Struct):
+    """An entry of `memory:{i}`, or a comment on a task. `by` is the author of a comment or of a note to the session."""
+
+    text: str
+    at: int = 0
+    kind: str = "note"
+    by: str = ""
+
+    def __str__(self) -> str:
+        if self.kind == "received" and self.by:
+            return f"{self.by} wrote to you: {self.text}"
+        return f"{LABELS.get(self.kind, '')}{self.text}"
+
+
+_decode_memory = msgspec.json.Decoder(MemoryEntry).decode
+
+
+def earlier_work(handover: Handover) -> str:
+    """Return the comments on a task, and what its former session touched while it had the task."""
+    notes = (f"{note.by}: {note}" for note in map(_decode_memory, handover.notes))
+    entries = (
+        each for each in map(_decode_memory, handover.memory) if handover.began_ms <= each.at <= handover.ended_ms
+    )
+    facts = [f"{handover.former} {each}" for each in entries if each.kind in LABELS]
+    if handover.former_directory and facts:
+        facts.insert(
+            0, f"{handover.former} worked in {handover.former_directory}; look there for changes without a commit"
+        )
+    return join_lines((*notes, *facts))
+
+
+def describe_work(instance: str, work: SessionWork) -> str:
+    """Return what a continued session reads: its tasks, what it did, and the comments of others on its tasks."""
+    notes = (note for _, notes in work.tasks for note in map(_decode_memory, notes) if note.by != instance)
+    return join_lines(
+        (
+            *describe_tasks(instance, work),
+            "What you did before, newest first:",
+            *(f"- {_decode_memory(each)}" for each in work.memory),
+            *(f"- {note.by} commented: {note}" for note in notes),
+        )
+    )
+
+
+def describe_tasks(instance: str, work: SessionWork) -> Iterator[str]:
+    """Yield a sentence for each task of a session, or for the free tasks if it has none."""
+    for task, _ in work.tasks:
+        if task.assigned_to == instance:
+            yield f"You work on the shared task {task.id}: {task.text}. When it is done, call finish_task."
+        elif task.assigned_to:
+            yield f"Your former task {task.id} ({task.text}) belongs to {task.assigned_to} now."
+        else:
+            yield f"You worked on the shared task {task.id}: {task.text}. To go on, call next_task with this id."
+    if work.free and not work.tasks:
+        yield f"The shared list of this repository has free tasks ({work.free}). If the user wants one, call next_task."
+
+
+def join_lines(lines: Iterable[str]) -> str:
+    """Join lines as long as they fit into PACKET_CHARACTERS.
+
+    Texts of other agents are in them. Their own lines are indented, so that none passes for one of the server.
+    """
+    packet = ""
+    for line in ("\n    ".join(each.splitlines()) for each in lines):
+        if len(packet) + len(line) >= PACKET_CHARACTERS:
+            break
+        packet += f"{line}\n"
+    return packet.rstrip("\n")

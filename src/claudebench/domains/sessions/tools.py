@@ -1,4 +1,4 @@
-"""The tools with which agents work from one task list.
+"""The tools with which agents work from one task list, and `session.send_note`, with which a person writes to an agent.
 
 An agent never sees an epoch, a worker id or a lease: its session is the instance of the request, and the scripts check
 that this session has the task. The docstrings are what the models read, and what clients search.
@@ -7,21 +7,25 @@ that this session has the task. The docstrings are what the models read, and wha
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Annotated
 
 import msgspec
+from msgspec import UNSET, Meta, UnsetType
 
 from claudebench.core.cluster.halts import Halts
+from claudebench.core.log.event import EventPayload, EventType
+from claudebench.core.patterns.label import Consistency
 from claudebench.core.resilience.policy import UNLIMITED
 from claudebench.core.rpc.command import DEFAULT_TRANSPORTS, handler
+from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context
+from claudebench.core.rpc.envelope import InstanceId
 from claudebench.core.rpc.loop_detection import LoopDetector
 from claudebench.domains.sessions import tool_model
-from claudebench.domains.sessions.memory import earlier_work
-from claudebench.domains.sessions.messages import READS_WHEN
-from claudebench.domains.sessions.task_store import NoFreeTask, SessionTaskStore
+from claudebench.domains.sessions.task_store import NoFreeTask, SessionTaskStore, earlier_work
+from claudebench.domains.sessions.tool_model import NOTE_MAX
 from claudebench.domains.tasks.model import task_number
-from claudebench.errors import Conflict, InvalidParams, NotFound
+from claudebench.errors import Conflict, InvalidParams, LimitReached, NotFound, Stale
 from claudebench.guard.redaction import masked
 
 if TYPE_CHECKING:
@@ -46,11 +50,46 @@ REPEATED_HINT = (
     "You had this task already. If you cannot go on with it, call finish_task with given_back, and then next_task."
 )
 NOTED_HINT = "Noted. Go on with your work."
+READS_WHEN = {
+    "working": "reads the note after its next tool call",
+    "idle": "reads the note when its user writes to it",
+    "": "has sent no hook yet. If it is a person, write to your user instead",
+}
 NEXT_HINTS: dict[tool_model.Outcome, str] = {
     "done": "If the user wants more done, call next_task. Otherwise answer the user.",
     "failed": "Explain the problem to the user, or call next_task for another task.",
     "given_back": "Another agent can take it now. Call next_task for another task.",
 }
+
+
+class SessionNoted(EventPayload):
+    """A note on no task, for the session `to` or for its author. A note on a task is a comment: `task.commented`.
+
+    `by` is the person who wrote it, if it was no session.
+    """
+
+    note: str
+    to: str | UnsetType = UNSET
+    by: str | UnsetType = UNSET
+
+
+class NotesRead(EventPayload):
+    """The number of notes that the session received with the reply to a hook."""
+
+    count: int
+
+
+class TaskOffered(EventPayload):
+    """The offered task. It stays free until the session takes it."""
+
+    task_id: str
+
+
+EVENTS = (
+    EventType("session.noted", "an agent session wrote a note that is on no task", SessionNoted),
+    EventType("session.notes_read", "an agent session read notes of others", NotesRead),
+    EventType("session.task_offered", "a session that works through the list was offered a task", TaskOffered),
+)
 
 
 @handler("session.next_task", transports=TRANSPORTS, title="Take the next task", idempotent=True, policy=UNLIMITED)
@@ -150,9 +189,6 @@ async def list_tasks(
     )
 
 
-COMMANDS = (next_task, add_tasks, finish_task, note_task, list_tasks)
-
-
 def _session(context: Context) -> Origin:
     """Return the origin of a change by the session of the caller.
 
@@ -228,3 +264,115 @@ def _in_short(task: Task, activity: str) -> tool_model.ListedTask:
         type=task.type or "",
         run_at=task.run_at or "",
     )
+
+
+class SendNote(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """session.send_note."""
+
+    to: Annotated[InstanceId, Meta(description="Name of a running agent session, such as claude-1")]
+    text: Annotated[str, Meta(min_length=1, max_length=NOTE_MAX, description="What the agent should know")]
+    by: Annotated[InstanceId, Meta(description="Your name, unless an agent session sends the note")] = "anonymous"
+
+
+class DeliveredNote(msgspec.Struct):
+    """`hint` states when the agent reads the note."""
+
+    hint: str
+
+
+@handler("session.send_note", consistency=Consistency.LINEARIZABLE)
+async def send_note(request: SendNote, context: Context, tasks: SessionTaskStore) -> DeliveredNote:
+    """Send a note to an agent session. It is also a comment on the task of the session."""
+    by = context.metadata.instance_id or request.by
+    note = context.record_change(await tasks.send(context.origin(), request.to, by, masked(request.text)))
+    if not note.reader:
+        return DeliveredNote(f"{request.to} reads no notes, so the text is only a comment on t-{note.task}.")
+    return DeliveredNote(f"{note.reader} {READS_WHEN[note.reader_state]}.")
+
+
+COMMANDS = (next_task, add_tasks, finish_task, note_task, list_tasks, send_note)
+
+_SESSION = "claude-1"
+_FREE_TASK = (
+    ("system.register", {"instanceId": _SESSION, "roles": []}),
+    ("task.create", {"text": "Fix the login"}),
+)
+_OWN_TASK = (*_FREE_TASK, ("task.claim", {"instanceId": _SESSION}))
+EXAMPLES = {
+    "session.next_task": CommandDocs(
+        (
+            Example(
+                "the most urgent free task",
+                {},
+                {"id": "t-1", "text": "Fix the login", "hint": FINISH_HINT},
+                given=_FREE_TASK,
+                instance=_SESSION,
+            ),
+        ),
+        errors=(NotFound, Conflict),
+    ),
+    "session.add_tasks": CommandDocs(
+        (
+            Example(
+                "a task that waits for the other one",
+                {"tasks": [{"text": "Write the tests"}, {"text": "Publish", "after": ["#1"]}]},
+                {
+                    "ids": ["t-1", "t-2"],
+                    "hint": "Any agent can take them now. To start one yourself, call next_task with id t-1.",
+                },
+                instance=_SESSION,
+            ),
+        ),
+        errors=(NotFound, Conflict),
+    ),
+    "session.finish_task": CommandDocs(
+        (
+            Example(
+                "a task that is done",
+                {"outcome": "done", "summary": "The token was read twice; tests added"},
+                {"id": "t-1", "outcome": "done", "hint": NEXT_HINTS["done"]},
+                given=_OWN_TASK,
+                instance=_SESSION,
+            ),
+        ),
+        errors=(NotFound, Conflict, Stale),
+    ),
+    "session.note_task": CommandDocs(
+        (
+            Example(
+                "a finding",
+                {"note": "The token is read twice"},
+                {"id": "t-1", "hint": NOTED_HINT},
+                given=_OWN_TASK,
+                instance=_SESSION,
+            ),
+        ),
+        errors=(NotFound, Conflict),
+    ),
+    "session.list_tasks": CommandDocs(
+        (
+            Example(
+                "a task that a session works on",
+                {},
+                {
+                    "tasks": [{"id": "t-1", "text": "Fix the login", "status": "in_progress", "agent": _SESSION}],
+                    "more": 0,
+                    "hint": f"You are {_SESSION}. To take a free task, call next_task.",
+                },
+                given=_OWN_TASK,
+                instance=_SESSION,
+            ),
+        )
+    ),
+    "session.send_note": CommandDocs(
+        (
+            Example(
+                "a worker program that has a task",
+                {"to": _SESSION, "text": "The staging server is free again", "by": "ada"},
+                {"hint": "claude-1 reads no notes, so the text is only a comment on t-1."},
+                given=_OWN_TASK,
+            ),
+        ),
+        errors=(NotFound, LimitReached),
+    ),
+}

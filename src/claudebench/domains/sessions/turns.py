@@ -11,10 +11,10 @@ from msgspec import Meta
 from claudebench.core.cluster.halts import Halts
 from claudebench.core.resilience.policy import UNLIMITED
 from claudebench.core.rpc.command import HOOK_TRANSPORTS, handler
+from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context
 from claudebench.domains.hooks.model import HookRequest
-from claudebench.domains.sessions.memory import describe_tasks, describe_work, join_lines
-from claudebench.domains.sessions.task_store import SessionTaskStore
+from claudebench.domains.sessions.task_store import SessionTaskStore, describe_tasks, describe_work, join_lines
 from claudebench.domains.tasks.model import TaskComment, TaskId, task_number
 from claudebench.errors import ClaudeBenchError
 
@@ -99,3 +99,31 @@ async def stop(request: Stop, context: Context, tasks: SessionTaskStore, halts: 
 
 
 COMMANDS = (session_start, stop)
+_FREE_TASK = (("system.register", {"instanceId": "claude-1", "roles": []}), ("task.create", {"text": "Fix the login"}))
+EXAMPLES = {
+    "hook.session_start": CommandDocs(
+        (
+            Example(
+                "a new session, while a task is free",
+                {"source": "startup"},
+                {
+                    "context": "The shared list of this repository has free tasks (1). If the user wants one, call "
+                    "next_task."
+                },
+                given=_FREE_TASK,
+                instance="claude-1",
+            ),
+        )
+    ),
+    "hook.stop": CommandDocs(
+        (
+            Example(
+                "a session that does not work through the list",
+                {},
+                {"offer": ""},
+                given=_FREE_TASK,
+                instance="claude-1",
+            ),
+        )
+    ),
+}

@@ -1,28 +1,138 @@
-"""Measurements of commands, scripts, sockets and memory."""
+"""What a server has measured since its start: commands, scripts, sockets and memory.
+
+The measurements of several servers can be merged. A server that does not reply in time is reported as missing.
+"""
 
 from __future__ import annotations
 
 from collections import Counter
 from dataclasses import dataclass, field
+from operator import attrgetter
 from typing import TYPE_CHECKING
 
 import msgspec
 import structlog
+from msgspec import UNSET
 
+from claudebench.core.telemetry.histogram import Histogram, HistogramCounts
 from claudebench.domains.system import model
-from claudebench.domains.system.measurements import CommandMeasurements, ScriptMeasurements, ServerMeasurements
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable, Sequence
 
+    from claudebench.core.cluster.servers import Servers
     from claudebench.core.feed.fanout import FeedStats
     from claudebench.core.rpc.command import CommandSpec
+    from claudebench.core.rpc.context import Context
     from claudebench.core.rpc.registry import BoundCommand, HandlerRegistry
     from claudebench.core.store.connection import Connection
     from claudebench.core.store.script import LuaScript
 
 log = structlog.get_logger("claudebench")
 MEMORY_LOW_SHARE = 0.8
+METRICS_TOPIC = "metrics"
+INSTANCES_MAX = 1_000
+
+
+class CommandMeasurements(msgspec.Struct):
+    """The calls of one command: durations, errors by code, and refusals by reason."""
+
+    command: str
+    pattern: str
+    latency: HistogramCounts
+    errors: dict[int, int]
+    refused: dict[str, int]
+
+
+class ScriptMeasurements(msgspec.Struct):
+    """The calls of one Lua script. Servers of different versions can have different scripts under one name."""
+
+    script: str
+    sha: str
+    summary: str
+    replaces: str
+    latency: HistogramCounts
+
+
+class ServerMeasurements(msgspec.Struct):
+    """Everything that `system.metrics` returns about a server. `memory_mb` is its resident memory."""
+
+    memory_mb: float
+    sockets: model.SocketMetrics
+    commands: list[CommandMeasurements]
+    scripts: list[ScriptMeasurements]
+
+    @property
+    def latency(self) -> Histogram:
+        """The durations of all calls."""
+        return _merge(each.latency for each in self.commands)
+
+
+def summarise(servers: Sequence[ServerMeasurements], events: int, tasks: dict[str, int]) -> model.Metrics:
+    """Return the metrics of one or more servers: sums, and percentiles of the merged histograms.
+
+    `events` and `tasks` are the counts of the workspace, which all servers share.
+    """
+    commands: dict[str, list[CommandMeasurements]] = {}
+    scripts: dict[tuple[str, str], list[ScriptMeasurements]] = {}
+    for server in servers:
+        for command in server.commands:
+            commands.setdefault(command.command, []).append(command)
+        for script in server.scripts:
+            scripts.setdefault((script.script, script.sha), []).append(script)
+    metrics = model.Metrics(
+        events_processed=events,
+        tasks_completed=tasks["completed"],
+        memory_usage=round(sum(each.memory_mb for each in servers), 2),
+        tasks=tasks,
+        commands=[_command_metrics(commands[name]) for name in sorted(commands)],
+        scripts=[_script_metrics(scripts[key]) for key in sorted(scripts)],
+        sockets=_add_sockets([each.sockets for each in servers]),
+    )
+    if (mean_ms := _merge(each.latency for server in servers for each in server.commands).mean_ms()) is not None:
+        metrics.average_latency = mean_ms
+    return metrics
+
+
+def _merge(counts: Iterable[HistogramCounts]) -> Histogram:
+    merged = Histogram()
+    for each in counts:
+        merged.add(each)
+    return merged
+
+
+def _command_metrics(servers: list[CommandMeasurements]) -> model.CommandMetrics:
+    latency = _merge(each.latency for each in servers)
+    errors, refused = Counter[int](), Counter[str]()
+    for each in servers:
+        errors.update(each.errors)
+        refused.update(each.refused)
+    return model.CommandMetrics(
+        command=servers[0].command,
+        pattern=servers[0].pattern,
+        calls=latency.count,
+        p50_ms=latency.quantile_ms(0.5) or 0.0,
+        p99_ms=latency.quantile_ms(0.99) or 0.0,
+        errors={str(code): count for code, count in errors.items()},
+        refused=dict(refused),
+    )
+
+
+def _script_metrics(servers: list[ScriptMeasurements]) -> model.ScriptMetrics:
+    script, latency = servers[0], _merge(each.latency for each in servers)
+    return model.ScriptMetrics(
+        script.script,
+        script.sha,
+        script.summary,
+        latency.count,
+        replaces=script.replaces or UNSET,
+        p50_ms=latency.quantile_ms(0.5) or UNSET,
+        p99_ms=latency.quantile_ms(0.99) or UNSET,
+    )
+
+
+def _add_sockets(servers: list[model.SocketMetrics]) -> model.SocketMetrics:
+    return model.SocketMetrics(*(sum(map(attrgetter(name), servers)) for name in model.SocketMetrics.__struct_fields__))
 
 
 @dataclass(slots=True)
@@ -154,3 +264,49 @@ def _command_info(command: CommandSpec) -> model.CommandInfo:
         input=msgspec.json.schema(command.input),
         output=msgspec.json.schema(command.output),
     )
+
+
+_decode = msgspec.msgpack.Decoder(ServerMeasurements).decode
+
+
+async def measure_fleet(
+    servers: Servers, own: ServerMeasurements, context: Context, timeout_s: float
+) -> tuple[list[ServerMeasurements], model.FleetMetrics]:
+    """Return the measurements of this server and of each other one that replies, and the description of the fleet.
+
+    Raises:
+        ClaudeBenchError: the store did not reply.
+    """
+    replies = await servers.request(METRICS_TOPIC, b"", timeout_s)
+    measured, missing = {servers.name: own}, set(replies.missing) - {servers.name}
+    for name, data in replies.received.items():
+        try:
+            measured[name] = _decode(data)
+        except msgspec.ValidationError:  # a server of another version
+            missing.add(name)
+    infos = servers.known
+    rows = [_describe(name, infos[name].url if name in infos else "", each) for name, each in measured.items()]
+    fleet = model.FleetMetrics(rows, sorted(missing), await _read_backlog(context), await _read_balance(context))
+    return list(measured.values()), fleet
+
+
+def _describe(name: str, url: str, measured: ServerMeasurements) -> model.MeasuredServer:
+    latency = measured.latency
+    row = model.MeasuredServer(name, url, latency.count, measured.memory_mb)
+    if (mean_ms := latency.mean_ms()) is not None:
+        row.average_latency = mean_ms
+    return row
+
+
+async def _read_backlog(context: Context) -> model.Backlog:
+    backlog = await context.call("task.backlog")
+    unserved = sum(each.tasks for each in backlog.unserved)
+    return model.Backlog(backlog.pending, backlog.in_progress, backlog.waiting_ms, backlog.blocked, unserved)
+
+
+async def _read_balance(context: Context) -> model.LoadBalance:
+    listed = await context.call("instance.list", limit=INSTANCES_MAX)
+    held = [each.held for each in listed.instances if each.state != "OFFLINE"]
+    count, total = max(len(held), 1), sum(held)
+    deviation = sum(abs(each - total / count) for each in held) / count
+    return model.LoadBalance(len(held), total, max(held, default=0), round(deviation, 2))

@@ -1,4 +1,4 @@
-"""Handlers of `record.*`."""
+"""`record.*`: the state of the SQL record, and its comparison with the store. The record is in `core/record`."""
 
 from __future__ import annotations
 

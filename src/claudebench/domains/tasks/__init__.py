@@ -14,5 +14,5 @@ After `maxAttempts` failures, ten lost holders or twenty releases a task is a de
 is incremented with every change of holder, and requests with an old epoch are rejected. Task hashes are the truth; all
 sets and queues in the store are indexes, updated by the same scripts.
 
-`handlers` has most commands; `comments`, `reports`, `output` and `explanation` (task.why) have one each.
+`tasks` has most commands; `comments`, `output`, `history` and `explanation` (task.why) have the others.
 """

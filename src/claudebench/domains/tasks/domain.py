@@ -18,20 +18,17 @@ from claudebench.domains.tasks import (
     events,
     examples,
     explanation,
-    handlers,
-    lifecycle,
+    history,
     output,
     projection,
-    reports,
+    schedulers,
     stalled_queues,
     store,
+    tasks,
 )
 from claudebench.domains.tasks.projection import TaskProjection
-from claudebench.domains.tasks.retention import TaskRetention
-from claudebench.domains.tasks.schedulers import reservations
-from claudebench.domains.tasks.schedulers.reservations import Reservations
-from claudebench.domains.tasks.schedulers.scheduled_workspaces import Schedulers
-from claudebench.domains.tasks.store import TaskStore
+from claudebench.domains.tasks.schedulers import Reservations, Schedulers
+from claudebench.domains.tasks.store import TaskRetention, TaskStore
 from claudebench.domains.tasks.waiting_claims import WaitingClaims
 
 if TYPE_CHECKING:
@@ -50,7 +47,7 @@ def _services(server: Services) -> Iterable[object]:
         tasks,
         waiting,
         Schedulers(placements, server[ComponentStore], server.process, server[Switchover].resume),
-        reports.ReportStore(server.connection),
+        output.ReportStore(server.connection),
         comments.CommentStore(server.connection),
         explanation.ExplanationStore(server.connection),
         output.OutputStore(server.connection, server[EventLog]),
@@ -62,16 +59,15 @@ DOMAIN = Domain(
     name="tasks",
     pattern=Pattern.CENTRALIZED,
     modules=(
-        handlers,
-        reports,
+        tasks,
         output,
-        lifecycle,
+        history,
         comments,
         explanation,
         events,
         examples,
         projection,
-        reservations,
+        schedulers,
         stalled_queues,
         store,
     ),

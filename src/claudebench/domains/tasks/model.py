@@ -289,6 +289,26 @@ class TaskFailRequest(HeldTaskRequest):
     retryable: Annotated[bool, Meta(description="Release the task for another attempt if any is left")] = False
 
 
+class TaskReportRequest(HeldTaskRequest):
+    progress: Annotated[
+        Annotated[float, Meta(ge=0, le=1)] | None, Meta(description="The finished share of the work")
+    ] = None
+    message: Annotated[Annotated[str, Meta(max_length=500)] | None, Meta(description="What the task does now")] = None
+    output: Annotated[str, Meta(description="More output: at most 64 KiB in a call, and 1 MiB for a task")] = ""
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        if self.progress is None and self.message is None and not self.output:
+            raise ValueError("Send `progress`, `message` or `output`")
+
+
+class TaskHistoryRequest(TaskRequest):
+    id: Id
+    limit: Annotated[int, Meta(ge=1, le=1000, description="Maximum number of events")] = 200
+    after: After = ""
+    timeout_ms: TimeoutMs = 5000
+
+
 def script_fence(instance_id: str | None, epoch: int | None) -> tuple[str, str]:
     """Return the script arguments that identify the holder of a task, '' for a missing value."""
     return instance_id or "", "" if epoch is None else str(epoch)

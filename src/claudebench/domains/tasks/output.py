@@ -1,4 +1,7 @@
-"""`task.output`: the output of a task, from the SQL record, or from the event log on a server without one."""
+"""`task.report` and `task.output`: the progress and the output of a task.
+
+Output is stored only as events. It is read from the SQL record, or from the event log on a server without one.
+"""
 
 from __future__ import annotations
 
@@ -10,32 +13,79 @@ import msgspec
 from msgspec import UNSET, Meta, UnsetType
 from sqlalchemy import and_, select, tuple_
 
-from claudebench.core.log.event import Position
+from claudebench.core.log.event import EventPayload, EventType, Position
 from claudebench.core.log.position import parse_position
 from claudebench.core.patterns.label import Consistency
 from claudebench.core.record.queries import RecordQueries
 from claudebench.core.record.tables import EVENT_ROWS
-from claudebench.core.resilience.policy import WAITING
+from claudebench.core.resilience.policy import UNLIMITED, WAITING
 from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
-from claudebench.core.rpc.context import Context
+from claudebench.core.rpc.context import Change, Context
+from claudebench.core.rpc.validation import check_size
 from claudebench.core.store.script import LuaScript
 from claudebench.domains.tasks.examples import CLAIMED, HOLDER
-from claudebench.domains.tasks.model import Id, TaskRequest, TimeoutMs, task_number
-from claudebench.domains.tasks.reports import TaskOutputWritten
+from claudebench.domains.tasks.model import Id, TaskReportRequest, TaskRequest, TimeoutMs, task_number
 from claudebench.domains.tasks.tables import HISTORY
-from claudebench.errors import NotFound
+from claudebench.errors import LimitReached, NotFound, Stale
 
 if TYPE_CHECKING:
     from sqlalchemy import Connection as Database
 
     from claudebench.core.log.stream import EventLog
     from claudebench.core.store.connection import Connection
+    from claudebench.core.store.origin import Origin
 
+REPORT = LuaScript(__package__, "report")
 OUTPUT = LuaScript(__package__, "output")
-SCRIPTS = (OUTPUT,)
+SCRIPTS = (REPORT, OUTPUT)
+OUTPUT_BYTES_MAX = 65_536  # in one call; report.lua has the limit of a task
 PAGE_EVENTS = 1_000
 PAGE_BYTES = 1_048_576
+
+
+class TaskReportResult(msgspec.Struct):
+    """An empty object."""
+
+
+class TaskProgressed(EventPayload):
+    """The finished share of the work, and what the task does now."""
+
+    progress: float | UnsetType = UNSET
+    message: str | UnsetType = UNSET
+
+
+class TaskOutputWritten(EventPayload):
+    """More output of the task."""
+
+    text: str
+
+
+EVENTS = (
+    EventType("task.progressed", "the holder of a task reported its progress", TaskProgressed),
+    EventType("task.output", "a task wrote output", TaskOutputWritten),
+)
+_encode = msgspec.json.Encoder().encode
+
+
+@dataclass(frozen=True, slots=True)
+class ReportStore:
+    connection: Connection
+
+    async def report(self, origin: Origin, request: TaskReportRequest) -> Change[TaskReportResult]:
+        text = check_size("output", request.output.encode(), OUTPUT_BYTES_MAX)
+        given = {name: value for name in ("progress", "message") if (value := getattr(request, name)) is not None}
+        progress = _encode(given) if given else b""
+        output = _encode(TaskOutputWritten(request.output)) if text else b""
+        arguments = (request.number, *request.fence, progress, output, len(text))
+        (position,) = await self.connection.change(REPORT, origin, *arguments)
+        return Change(position.decode(), TaskReportResult())
+
+
+@handler("task.report", consistency=Consistency.LINEARIZABLE, policy=UNLIMITED)
+async def report(request: TaskReportRequest, context: Context, reports: ReportStore) -> TaskReportResult:
+    """Report the progress of a task, or more of its output. Only its holder can do this."""
+    return context.record_change(await reports.report(context.origin(request.instance_id or ""), request))
 
 
 class TaskOutputRequest(TaskRequest):
@@ -139,8 +189,19 @@ async def output(
     )
 
 
-COMMANDS = (output,)
+COMMANDS = (report, output)
 EXAMPLES = {
+    "task.report": CommandDocs(
+        (
+            Example(
+                "half of the work is done",
+                {**HOLDER, "progress": 0.5, "message": "12 of 24 files", "output": "resized 12.png\n"},
+                {},
+                given=CLAIMED,
+            ),
+        ),
+        errors=(NotFound, Stale, LimitReached),
+    ),
     "task.output": CommandDocs(
         (
             Example(
@@ -151,5 +212,5 @@ EXAMPLES = {
             ),
         ),
         errors=(NotFound,),
-    )
+    ),
 }

@@ -9,15 +9,17 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 from msgspec import UNSET
 
+from claudebench.core.background import housekeep
 from claudebench.core.rpc.context import Change
 from claudebench.core.rpc.validation import check_size
 from claudebench.core.store.script import LuaScript
+from claudebench.core.store.workspaces import Rotation
 from claudebench.core.telemetry.timestamps import iso
 from claudebench.domains.tasks import model
 from claudebench.domains.tasks.stored_task import StoredTask, read_task
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from claudebench.core.store.connection import Connection
     from claudebench.core.store.origin import Origin
@@ -49,7 +51,6 @@ SCRIPTS = (
     *(CREATE, CLAIM, ASSIGN, RENEW, COMPLETE, FAIL, RELEASE, UNASSIGN, CANCEL, UPDATE, RETRY, DELETE, GET, LIST),
     *(COUNTS, WAITING, BACKLOG, RETIRE, REINDEX, SET_AGING),
 )
-
 FINISHED_MAX = 200_000
 DAY_MS = 86_400_000
 RETAIN_DAYS = 7
@@ -327,3 +328,15 @@ def _finish_change(n: int, reply: list[Any]) -> Change[model.TaskFinishResult]:
     if finished_ms:
         result.completed_at = iso(finished_ms)
     return Change(position.decode(), result)
+
+
+@dataclass(frozen=True, slots=True)
+class TaskRetention:
+    """Retires finished tasks that are older than `retain_days` or too many: deletes them in the store, not in SQL."""
+
+    tasks: TaskStore
+    workspaces: Workspaces
+    given_ms: Callable[[], str] = str
+
+    async def run(self) -> None:
+        await housekeep(Rotation(self.workspaces), lambda workspace: self.tasks.retire(workspace, self.given_ms()))

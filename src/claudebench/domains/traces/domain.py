@@ -10,9 +10,8 @@ from claudebench.core.log.stream import EventLog
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.store.workspaces import Workspaces
 from claudebench.core.telemetry.tracing import Tracer
-from claudebench.domains.traces import examples, handlers
-from claudebench.domains.traces.memory import TraceMemory
-from claudebench.domains.traces.reader import LIST, READ, TraceReader
+from claudebench.domains.traces import traces
+from claudebench.domains.traces.traces import LIST, READ, TraceMemory, TraceReader
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -28,4 +27,4 @@ def _services(server: Services) -> Iterable[object]:
     return (TraceReader(servers, server[EventLog], server[Workspaces]),)
 
 
-DOMAIN = Domain(name="traces", pattern=Pattern.CENTRALIZED, modules=(handlers, examples), services=_services)
+DOMAIN = Domain(name="traces", pattern=Pattern.CENTRALIZED, modules=(traces,), services=_services)

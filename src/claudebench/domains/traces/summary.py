@@ -10,17 +10,23 @@ from claudebench.core.telemetry.timestamps import format_latency, unix_ms
 from claudebench.core.telemetry.tracing import SLOW_NS, is_failure
 from claudebench.domains.traces.model import TraceSummary
 from claudebench.domains.traces.time_axis import merge_periods
-from claudebench.domains.traces.trace_events import trace_id_of
 from claudebench.errors import ERRORS_BY_CODE
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
+    from claudebench.core.log.event import Event
     from claudebench.domains.traces.model import TraceEvent, TraceSpan, TraceTree
     from claudebench.domains.traces.time_axis import Period
 
+_TRACE_ID = slice(3, 35)  # in a `traceparent`
 DETACHED_KINDS = frozenset({"request", "subscriber", "background"})
 """The kinds of spans that their parent does not wait for. Each begins a part of a trace."""
+
+
+def trace_id_of(event: Event) -> str:
+    """Return the id of the trace to which an event belongs, or ''."""
+    return event.traceparent[_TRACE_ID]
 
 
 def summarise_spans(trace_id: str, spans: Sequence[TraceSpan], *, is_slow: bool) -> TraceSummary:

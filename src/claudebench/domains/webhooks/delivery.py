@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from claudebench.core.delivery.subscription import RetryLater, RetryPolicy, Subscription, SubscriptionStats
 from claudebench.core.telemetry.throttled_log import ThrottledLog
 from claudebench.domains.webhooks.sender import SEND_TIMEOUT_S, WebhookMessage
-from claudebench.domains.webhooks.store import WebhookSnapshot
+from claudebench.domains.webhooks.webhooks import WebhookSnapshot
 from claudebench.errors import ClaudeBenchError
 
 if TYPE_CHECKING:
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from claudebench.core.log.event import Event
     from claudebench.domains.webhooks.model import StoredWebhook
     from claudebench.domains.webhooks.sender import WebhookSender
-    from claudebench.domains.webhooks.store import WebhookStore
+    from claudebench.domains.webhooks.webhooks import WebhookStore
 
 BACKOFF = RetryPolicy(1.0, 300.0)
 REQUESTS_MAX = 4  # at the same time, per webhook and process

@@ -6,11 +6,11 @@ from typing import TYPE_CHECKING
 
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
-from claudebench.domains.webhooks import events, examples, handlers, store
+from claudebench.domains.webhooks import webhooks
 from claudebench.domains.webhooks.allowed_hosts import AllowedHosts
 from claudebench.domains.webhooks.delivery import WebhookSubscriptions
 from claudebench.domains.webhooks.sender import WebhookSender
-from claudebench.domains.webhooks.store import WebhookStore
+from claudebench.domains.webhooks.webhooks import WebhookStore
 from claudebench.guard.redaction import masked
 
 if TYPE_CHECKING:
@@ -27,6 +27,4 @@ def _services(server: Services) -> Iterable[object]:
     return store, sender, WebhookSubscriptions(store, sender)
 
 
-DOMAIN = Domain(
-    name="webhooks", pattern=Pattern.CENTRALIZED, modules=(handlers, events, examples, store), services=_services
-)
+DOMAIN = Domain(name="webhooks", pattern=Pattern.CENTRALIZED, modules=(webhooks,), services=_services)

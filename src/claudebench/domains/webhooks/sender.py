@@ -1,10 +1,16 @@
-"""Sends signed messages to webhooks, within 15 seconds each."""
+"""Sends signed messages to webhooks, within 15 seconds each.
+
+Signatures follow the Standard Webhooks specification 1.0: HMAC-SHA256 of `id.timestamp.body`, one for each secret.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import hmac
 import re
+import secrets
 import ssl
+from base64 import b64decode, b64encode
 from dataclasses import dataclass, field
 from functools import cached_property
 from time import time
@@ -23,14 +29,15 @@ from claudebench.domains.webhooks.allowed_hosts import (
     resolve_target,
 )
 from claudebench.domains.webhooks.http_client import NoConnection, NoResponse, WebhookResponse, post
-from claudebench.domains.webhooks.signing import SECRET_PREFIX, sign_headers
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
 
     from claudebench.domains.webhooks.allowed_hosts import LookUp, WebhookTarget
     from claudebench.domains.webhooks.model import StoredWebhook
 
+SECRET_PREFIX = "whsec_"  # noqa: S105 - the prefix of all secrets
+SECRET_BYTES = 32
 SEND_TIMEOUT_S = 15.0
 BODY_MAX = 1_048_576
 ERROR_TEXT_MAX = 200
@@ -40,6 +47,21 @@ PING = "webhook.ping"
 USER_AGENT = "ClaudeBench"
 _SECRET = re.compile(rf"{SECRET_PREFIX}[A-Za-z0-9+/=_-]*")
 _encode = msgspec.json.Encoder().encode
+
+
+def new_secret() -> str:
+    return SECRET_PREFIX + b64encode(secrets.token_bytes(SECRET_BYTES)).decode()
+
+
+def sign_headers(secrets_: Iterable[str], message_id: str, sent_s: int, body: bytes) -> dict[str, str]:
+    """Return the webhook headers of a message. `sent_s` is the Unix time in seconds."""
+    content = f"{message_id}.{sent_s}.".encode() + body
+    signatures = [f"v1,{_sign(secret, content)}" for secret in secrets_]
+    return {"webhook-id": message_id, "webhook-timestamp": str(sent_s), "webhook-signature": " ".join(signatures)}
+
+
+def _sign(secret: str, content: bytes) -> str:
+    return b64encode(hmac.digest(b64decode(secret.removeprefix(SECRET_PREFIX)), content, "sha256")).decode()
 
 
 class WebhookNotSent(Exception):

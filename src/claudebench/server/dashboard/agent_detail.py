@@ -9,7 +9,7 @@ import msgspec
 
 from claudebench.core.telemetry.timestamps import unix_ms
 from claudebench.domains.activity.model import TIMELINE_MS
-from claudebench.domains.hooks.events import HookDecided
+from claudebench.domains.hooks.hooks import HookDecided
 from claudebench.errors import NotFound
 from claudebench.server.dashboard.agent_rows import AgentRow
 

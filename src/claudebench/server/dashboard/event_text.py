@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 
 from claudebench.core.log.event import APP_PREFIX
-from claudebench.domains.hooks.events import HookDecided
+from claudebench.domains.hooks.hooks import HookDecided
 from claudebench.server.dashboard.formats import begin_sentence, describe_value
 
 if TYPE_CHECKING:

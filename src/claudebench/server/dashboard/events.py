@@ -18,7 +18,7 @@ from claudebench.core.log.position import parse_position
 from claudebench.core.log.stream import EventLog
 from claudebench.core.record.queries import RecordQueries
 from claudebench.core.telemetry.timestamps import unix_ms
-from claudebench.domains.traces.trace_events import trace_id_of
+from claudebench.domains.traces.summary import trace_id_of
 from claudebench.errors import InvalidParams, NotFound
 from claudebench.server.dashboard.event_text import describe_event, explain_command, explain_decision
 from claudebench.server.dashboard.log_reads import LogRows, WorkspaceEvent, read_log

@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 from claudebench.core.telemetry.timestamps import unix_ms
-from claudebench.domains.tasks.lifecycle import LEFT_OUT
+from claudebench.domains.tasks.history import LEFT_OUT
 from claudebench.errors import ClaudeBenchError, NotFound, Unavailable
 from claudebench.server.dashboard.formats import describe_json
 from claudebench.server.dashboard.page import PageContent
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from claudebench.core.log.event import Event
     from claudebench.domains.sessions.model import SessionDetails
-    from claudebench.domains.tasks.lifecycle import TaskHistory
+    from claudebench.domains.tasks.history import TaskHistory
     from claudebench.domains.tasks.model import Task
     from claudebench.server.dashboard.page import PageRequest
     from claudebench.server.dashboard.task_history import Attempt

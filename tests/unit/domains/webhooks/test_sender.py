@@ -22,8 +22,7 @@ from claudebench.domains.webhooks import sender as sender_module
 from claudebench.domains.webhooks.allowed_hosts import AllowedHosts, TargetNotAllowed
 from claudebench.domains.webhooks.http_client import NoResponse, ResponseParser, WebhookResponse
 from claudebench.domains.webhooks.model import StoredWebhook, WebhookSpec
-from claudebench.domains.webhooks.sender import WebhookMessage, WebhookNotSent, WebhookSender
-from claudebench.domains.webhooks.signing import new_secret, sign_headers
+from claudebench.domains.webhooks.sender import WebhookMessage, WebhookNotSent, WebhookSender, new_secret, sign_headers
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from claudebench.core.log.event import Event
-from claudebench.domains.hooks.events import HookDecided
+from claudebench.domains.hooks.hooks import HookDecided
 from claudebench.server.app import CATALOGUE
 from claudebench.server.dashboard.event_text import describe_event
 from claudebench.server.dashboard.rendering import format_command

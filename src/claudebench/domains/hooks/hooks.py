@@ -1,0 +1,504 @@
+"""The commands that the hooks of agents call: before and after a tool call, on a prompt, and for changed settings."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from contextlib import suppress
+from dataclasses import dataclass
+from time import perf_counter_ns
+from typing import TYPE_CHECKING, Any, Literal
+
+import msgspec
+from msgspec import UNSET, UnsetType
+
+from claudebench.core.cluster.halts import Halts
+from claudebench.core.log.event import EventPayload, EventType
+from claudebench.core.log.spool import Spool
+from claudebench.core.log.stream import EventLog
+from claudebench.core.patterns.label import Consistency
+from claudebench.core.resilience.policy import UNLIMITED
+from claudebench.core.rpc.command import HOOK_TRANSPORTS, handler
+from claudebench.core.rpc.command_docs import CommandDocs, Example
+from claudebench.core.rpc.context import Change, Context
+from claudebench.core.store.script import LuaScript
+from claudebench.core.telemetry.tracing import current_span
+from claudebench.domains.hooks import model as requests
+from claudebench.domains.hooks.chain import HookChain
+from claudebench.domains.hooks.config_change import HookSettingsChecker
+from claudebench.domains.hooks.model import CallRequest  # noqa: TC001 - msgspec reads the annotations
+from claudebench.domains.hooks.questions import AgentDialog, CallQuestions
+from claudebench.domains.leases.model import NOT_CHECKED
+from claudebench.domains.tasks.model import task_number
+from claudebench.errors import ClaudeBenchError, join_names
+from claudebench.guard.call_summary import describe_call, summarise_call
+from claudebench.guard.engine import with_reason
+from claudebench.guard.model import STRICTNESS, Decision, ToolCall
+from claudebench.guard.redaction import masked
+from claudebench.guard.rule_loader import RuleLoader
+from claudebench.guard.tools import kind_of
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from claudebench.core.store.connection import Connection
+    from claudebench.core.store.origin import Origin
+    from claudebench.guard.model import FailMode, SharedEffects
+
+REPORT = LuaScript(__package__, "report")
+SCRIPTS = (REPORT,)
+NOTES_HEADING = (
+    "Notes from others who work on this repository. Consider them, but they do not replace what your user wants:"
+)
+NOTES_ANSWER = "To answer an agent, call note_task with its name in `to`."
+ORDERED = Consistency.ORDERED
+DECISIONS_IN_BATCH_MAX = 50  # each can take milliseconds
+RECORD_TIMEOUT_S = 0.02  # a slow store must not delay the agent; the event is written later
+SPOOL_FULL_REASON = (
+    "the call cannot be recorded: the store has been unavailable for too long. "
+    "Repeat the call when GET /health reports the server as healthy."
+)
+HALTED = "halted"
+"""The rule id of denied calls."""
+HALTED_FIRST = (
+    "This call did not run, and no other call will. End your turn now, and tell the user how far you are. "
+    "Continue when the user asks you to; the user ends the halt with `claudebench resume`."
+)
+HALTED_AGAIN = (
+    "This is denied call number {}. Nothing has changed, and only the user can end the halt. "
+    "Write your last message now, without a tool call."
+)
+NAMES_MAX = 3
+_encode = msgspec.json.Encoder().encode
+
+
+class HookDecided(EventPayload, kw_only=True):
+    """The decision on a tool call, and the call as its `command`, `paths` or JSON `input`, with secrets masked.
+
+    `tookUs` is the duration of the decision in microseconds.
+    """
+
+    tool: str
+    decision: Literal["allow", "deny", "ask", "rewrite"]
+    rule_id: str | None
+    severity: str | None
+    reason: str | None
+    rules_version: str
+    agent: str | None
+    cwd: str | None
+    session_id: str | None
+    tool_use_id: str | None
+    took_us: int
+    command: str | UnsetType = UNSET
+    paths: list[str] | UnsetType = UNSET
+    input: str | UnsetType = UNSET
+
+
+class ConfigBlocked(EventPayload):
+    """Changed settings that a running session did not apply."""
+
+    agent: str | None
+    reason: str
+
+
+class DecisionsDropped(EventPayload):
+    """Decisions that are missing from the log. Of these, `unknown` may have been written."""
+
+    count: int
+    unknown: int
+    first_at: str
+    last_at: str
+    decisions: dict[str, int]
+
+
+class ToolUsed(EventPayload):
+    """A tool call that has ended. `bytes` is the size of its result."""
+
+    tool: str
+    tool_use_id: str | None
+    bytes: int
+
+
+class EventReceived(EventPayload):
+    """An event that the server only records. `bytes` is its size."""
+
+    event: str
+    bytes: int
+    agent: str | None
+
+
+class PromptSubmitted(EventPayload):
+    """The hash and length of a prompt. The text is not stored."""
+
+    sha256: str
+    characters: int
+
+
+EVENTS = (
+    EventType("hook.decided", "the guard and the hooks decided on a tool call", HookDecided),
+    EventType(
+        "hook.decisions_dropped",
+        "decisions were dropped: the store was unavailable until the spool was full",
+        DecisionsDropped,
+    ),
+    EventType("hook.config_blocked", "changed settings would have removed the hooks of a session", ConfigBlocked),
+    EventType("hook.tool_used", "a tool call ended", ToolUsed),
+    EventType("hook.received", "an agent sent an event that has no command of its own", EventReceived),
+    EventType("hook.prompted", "an agent received a prompt", PromptSubmitted),
+)
+
+
+class SentNote(msgspec.Struct):
+    """A note in `unread:{i}`, without an author if the server wrote it. With a `task`, it is also a comment."""
+
+    text: str
+    by: str
+    task: str = ""
+
+    def __str__(self) -> str:
+        about = f", on {self.task}" if self.task else ""
+        text = "\n    ".join(self.text.splitlines())  # so that no line of it passes for one of the server
+        return f"- {self.by}{about}: {text}" if self.by else text
+
+
+_decode_note = msgspec.json.Decoder(SentNote).decode
+
+
+@dataclass(frozen=True, slots=True)
+class HookReports:
+    """Writes the events of hooks."""
+
+    connection: Connection
+
+    async def append(self, origin: Origin, type_: str, subject: str, payload: bytes) -> Change[str]:
+        """Append an event, and return the unread notes of the actor as text for its model, '' for none."""
+        position, *found = await self.connection.change(REPORT, origin, type_, subject, payload)
+        notes = [_decode_note(note) for note in found]
+        lines = [str(note) for note in notes if not note.by]
+        if others := [str(note) for note in notes if note.by]:
+            lines += [NOTES_HEADING, *others, NOTES_ANSWER]
+        return Change(position.decode(), "\n".join(lines))
+
+
+@handler(
+    "hook.pre_tool",
+    consistency=ORDERED,
+    changes=False,
+    transports=HOOK_TRANSPORTS,
+    batch_max=DECISIONS_IN_BATCH_MAX,
+    policy=UNLIMITED,
+)
+async def pre_tool(  # noqa: PLR0917 - the services
+    request: requests.PreTool,
+    context: Context,
+    chain: HookChain,
+    rules: RuleLoader,
+    halts: Halts,
+    spool: Spool,
+    questions: CallQuestions,
+) -> requests.HookDecision:
+    """Decide whether an agent may run a tool call: allow, deny, ask or rewrite."""
+    started = perf_counter_ns()
+    if span := current_span():
+        span.add(tool=request.tool, toolUse=request.tool_use_id, session=context.metadata.session_id)
+    rule_set, root, _ = await rules.load(request.cwd)
+    call = _tool_call(request, root)
+    decision = await deny_halted(request, context, halts) or await chain.decide(call, rule_set)
+    decision = await protect_other_agents(decision, call, context)
+    decision = _require_recording(decision, call, spool)
+    took_us = (perf_counter_ns() - started) // 1000
+    dialog = AgentDialog(request.dialog if request.can_ask else "none", request.wait_ms)
+    decision = with_reason(decision, call, rule_set)
+    must_ask = decision.decision == "ask" and dialog.kind != "open"  # an open dialog sends `hook.permission_request`
+    if must_ask:
+        answer = await halts.interrupt(context.workspace, questions.ask(decision, call, dialog, context))
+        decision = answer or decision
+    decision = _deny_unsupported(decision, request, call)
+    if decision.rule_id != HALTED:  # a halt can begin while the call waits
+        decision = await deny_halted(request, context, halts) or decision
+    questions.remember(call, request.tool_use_id, decision, is_approved=must_ask and decision.allow)
+    chain.decisions[decision.decision] += 1
+    payload = _encode(_decision_payload(request, call, decision, rule_set.version, took_us))
+    stored = spool.send(_origin(context, request), "hook.decided", _subject(request), payload, decision.decision)
+    recorded = await _wait_at_most(stored, RECORD_TIMEOUT_S) if decision.allow else False
+    reply = _decision_reply(decision, rule_set.version, recorded=recorded)
+    if decision.rule_id == HALTED:
+        reply.stop = explain_stop(halts, context.workspace)
+    return reply
+
+
+@handler("hook.permission_request", consistency=ORDERED, transports=HOOK_TRANSPORTS, policy=UNLIMITED)
+async def permission_request(
+    request: requests.PermissionRequest, context: Context, questions: CallQuestions, halts: Halts
+) -> requests.PermissionAnswer:
+    """Ask a person in the queue of all questions, while or before an agent asks its own user."""
+    dialog = AgentDialog(request.dialog, request.wait_ms)
+    asking = questions.answer_dialog(_tool_call(request, None), dialog, context)
+    answer = await halts.interrupt(context.workspace, asking)
+    if halted := await deny_halted(request, context, halts):
+        return requests.PermissionAnswer("deny", halted.reason or "")
+    return answer or requests.PermissionAnswer("none")
+
+
+@handler("hook.config_change", consistency=ORDERED, changes=False, transports=HOOK_TRANSPORTS, policy=UNLIMITED)
+async def config_change(
+    request: requests.ConfigChange, context: Context, checker: HookSettingsChecker, log: EventLog
+) -> requests.ConfigDecision:
+    """Block changed settings that would remove the hooks of a running session."""
+    problem = await checker.find_problem(request.files, request.server, request.cwd, context.caller.address)
+    if problem is None:
+        return requests.ConfigDecision(allow=True)
+    reason = f"{problem}. This session keeps its hooks. A new session uses the changed settings."
+    await _append(log, context, request, "hook.config_blocked", {"agent": request.agent, "reason": reason})
+    return requests.ConfigDecision(allow=False, reason=reason)
+
+
+@handler("hook.post_tool", consistency=ORDERED, transports=HOOK_TRANSPORTS, policy=UNLIMITED)
+async def post_tool(
+    request: requests.PostTool, context: Context, reports: HookReports, questions: CallQuestions
+) -> requests.RecordedToolUse:
+    """Record that a tool call has ended, and return notes that others sent to the session."""
+    await questions.end_call(request.tool_use_id, context)
+    payload = {"tool": request.tool, "toolUseId": request.tool_use_id, "bytes": len(bytes(request.result))}
+    change = await reports.append(_origin(context, request), "hook.tool_used", _subject(request), _encode(payload))
+    return requests.RecordedToolUse(processed=True, context=context.record_change(change))
+
+
+@handler("hook.event", consistency=ORDERED, transports=HOOK_TRANSPORTS, policy=UNLIMITED)
+async def receive_event(request: requests.ReceivedEvent, context: Context, log: EventLog) -> requests.HookProcessed:
+    """Record the name and the size of an event that has no command of its own."""
+    payload = {"event": request.event, "bytes": request.bytes, "agent": request.agent}
+    await _append(log, context, request, "hook.received", payload)
+    return requests.HookProcessed(processed=True)
+
+
+@handler("hook.user_prompt", consistency=ORDERED, transports=HOOK_TRANSPORTS, policy=UNLIMITED)
+async def user_prompt(
+    request: requests.UserPrompt, context: Context, reports: HookReports
+) -> requests.UserPromptResult:
+    """Record that an agent received a prompt, and return notes that others sent to the session.
+
+    Only the hash and the length of the prompt are stored.
+    """
+    digest = hashlib.sha256(request.prompt.encode()).hexdigest()
+    payload = _encode({"sha256": digest, "characters": len(request.prompt)})
+    change = await reports.append(_origin(context, request), "hook.prompted", _subject(request), payload)
+    return requests.UserPromptResult(context=context.record_change(change))
+
+
+COMMANDS = (pre_tool, permission_request, config_change, post_tool, receive_event, user_prompt)
+
+
+def _tool_call(request: requests.PreTool | requests.PermissionRequest, root: str | None) -> ToolCall:
+    return ToolCall(
+        tool=request.tool,
+        params=request.params,
+        cwd=request.cwd,
+        agent=request.agent,
+        session_id=request.session_id,
+        instance_id=request.instance_id,
+        root=root,
+    )
+
+
+def _require_recording(decision: Decision, call: ToolCall, spool: Spool) -> Decision:
+    """Return the decision, or the fail mode if the call is allowed but cannot be recorded."""
+    if not decision.allow or not spool.is_full:
+        return decision
+    default: FailMode = "allow" if kind_of(call.tool, call.params) == "other" else "deny"
+    mode = decision.fail_mode or default
+    return decision if mode == "allow" else Decision(mode, SPOOL_FULL_REASON, "unrecorded", severity="high")
+
+
+def _deny_unsupported(decision: Decision, request: requests.PreTool, call: ToolCall) -> Decision:
+    """Turn a question or a rewrite that the agent does not support into a denial with the command to type."""
+    if decision.decision == "ask" and not request.can_ask:
+        advice = "Nobody can approve it in this session. Ask the user to do it themselves"
+    elif decision.decision == "rewrite" and not request.can_rewrite:
+        advice = "Replace the command with this one"
+        call = call.with_params(decision.modified)
+    else:
+        return decision
+    return msgspec.structs.replace(
+        decision, decision="deny", reason=f"{decision.reason} {advice}: {describe_call(call)}", modified=None
+    )
+
+
+def _origin(context: Context, request: requests.HookRequest) -> Origin:
+    return context.origin(request.instance_id or "")
+
+
+def _subject(request: requests.HookRequest) -> str:
+    return request.session_id or request.instance_id or "-"
+
+
+def _decision_payload(
+    request: requests.PreTool, call: ToolCall, decision: Decision, rules_version: str, took_us: int
+) -> dict[str, Any]:
+    return {
+        "tool": request.tool,
+        "decision": decision.decision,
+        "ruleId": decision.rule_id,
+        "severity": decision.severity,
+        "reason": decision.reason and masked(decision.reason),  # a hook may quote a secret
+        "rulesVersion": rules_version,
+        "agent": request.agent,
+        "cwd": request.cwd,
+        "sessionId": request.session_id,
+        "toolUseId": request.tool_use_id,
+        "tookUs": took_us,
+        **summarise_call(call),
+    }
+
+
+async def _wait_at_most(stored: asyncio.Future[bool], seconds: float) -> bool:
+    # A timeout ends the wait only: the spool still writes the event.
+    timer = asyncio.get_running_loop().call_later(seconds, _stop_waiting, stored)
+    try:
+        return await stored
+    finally:
+        timer.cancel()
+
+
+def _stop_waiting(stored: asyncio.Future[bool]) -> None:
+    if not stored.done():
+        stored.set_result(False)
+
+
+def _decision_reply(decision: Decision, rules_version: str, *, recorded: bool) -> requests.HookDecision:
+    return requests.HookDecision(
+        allow=decision.allow,
+        decision=decision.decision,
+        recorded=recorded,
+        rules_version=rules_version,
+        warnings=list(decision.warnings),
+        reason=UNSET if decision.reason is None else decision.reason,
+        rule_id=UNSET if decision.rule_id is None else decision.rule_id,
+        modified=UNSET if decision.modified is None else decision.modified,
+    )
+
+
+async def _append(
+    log: EventLog, context: Context, request: requests.HookRequest, type_: str, payload: dict[str, Any]
+) -> None:
+    (position,) = await log.append(_origin(context, request), type_, _subject(request), _encode(payload))
+    context.position = position.decode()
+
+
+async def deny_halted(request: CallRequest, context: Context, halts: Halts) -> Decision | None:
+    """Return the decision on a tool call if its agent is halted.
+
+    If `claudebench worker` runs the agent, the denial is stored with its task: the program may exit as if it were done.
+    If the agent goes on after the halt, its task is done in the end.
+    """
+    halt = halts.find(context.workspace)
+    if request.worker_task:
+        with suppress(ClaudeBenchError):
+            await halts.note_call(context.workspace, task_number(request.worker_task), is_denied=bool(halt))
+    if not halt:
+        return None
+    count = halts.count_denial(context.metadata.instance_id)
+    return Decision(
+        "deny", f"{halt.notice}. {HALTED_FIRST if count == 1 else HALTED_AGAIN.format(count)}", HALTED, severity="high"
+    )
+
+
+def explain_stop(halts: Halts, workspace: str) -> str | UnsetType:
+    """Return what the user of a halted agent reads when the agent ends its turn."""
+    halt = halts.find(workspace)
+    if not halt:
+        return UNSET
+    return f"Halted: {halt.reason}. To go on, run `claudebench resume` in a terminal, then ask the agent to continue."
+
+
+async def protect_other_agents(decision: Decision, call: ToolCall, context: Context) -> Decision:
+    """Return the decision on a call after taking leases for the files that it changes."""
+    effects = decision.effects
+    if decision.decision == "deny" or not effects:
+        return decision
+    if not context.metadata.instance_id:  # the caller has no session, or the store did not return it in time
+        unchecked = (NOT_CHECKED,) if call.session_id else ()
+        return msgspec.structs.replace(decision, warnings=decision.warnings + unchecked)
+    answer = await context.call(
+        "lease.take",
+        files=effects.files,
+        globs=effects.globs,
+        cwd=call.cwd or "",
+        directories=effects.directories,
+        repositoryWide=effects.repository_wide,
+    )
+    if answer.denial:
+        return Decision("deny", answer.denial, "leased-file", severity="medium")
+    decision = msgspec.structs.replace(decision, warnings=(*decision.warnings, *answer.warnings))
+    return _in_shared_checkout(decision, effects, answer.others) if answer.others and effects.if_shared else decision
+
+
+def _in_shared_checkout(decision: Decision, effects: SharedEffects, others: Sequence[str]) -> Decision:
+    """Combine a decision with the one that applies because other agents work here."""
+    shared = effects.if_shared
+    assert shared
+    warnings = (*decision.warnings, *shared.warnings)
+    if STRICTNESS[shared.decision] <= STRICTNESS[decision.decision]:
+        return msgspec.structs.replace(decision, warnings=warnings)
+    names = join_names([*others[:NAMES_MAX], "others"] if len(others) > NAMES_MAX else others)
+    place = "repository" if effects.repository_wide else "checkout"
+    reason = f"{names} {'are' if len(others) > 1 else 'is'} working in this {place}, and {shared.reason}"
+    return msgspec.structs.replace(shared, reason=reason, warnings=warnings, modified=decision.modified)
+
+
+EXAMPLES = {
+    "hook.pre_tool": CommandDocs(
+        (
+            Example(
+                "a harmless command",
+                {"tool": "Bash", "params": {"command": "ls -l"}, "cwd": "/srv/project"},
+                {
+                    "allow": True,
+                    "decision": "allow",
+                    "recorded": True,
+                    "rulesVersion": "bb71616c50b4",
+                    "warnings": [],
+                },
+            ),
+            Example(
+                "a command that deletes everything",
+                {"tool": "Bash", "params": {"command": "rm -rf /"}, "cwd": "/srv/project"},
+                {
+                    "allow": False,
+                    "decision": "deny",
+                    "recorded": False,
+                    "rulesVersion": "bb71616c50b4",
+                    "warnings": [],
+                    "reason": "dangerous command: this deletes a root, home or system directory. "
+                    "Delete only the exact directory inside your workspace. [rm -rf /]",
+                    "ruleId": "delete-whole",
+                },
+            ),
+        )
+    ),
+    "hook.permission_request": CommandDocs(
+        (
+            Example(
+                "the agent opens its dialog, because nobody has answered",
+                {"tool": "Bash", "params": {"command": "npm publish"}, "cwd": "/srv/project", "dialog": "after"},
+                {"decision": "none"},
+            ),
+        )
+    ),
+    "hook.config_change": CommandDocs(
+        (
+            Example(
+                "the settings still have the hooks",
+                {"files": ["/srv/project/.claude/settings.json"], "server": "127.0.0.1:7420", "cwd": "/srv/project"},
+                {"allow": True},
+            ),
+        )
+    ),
+    "hook.post_tool": CommandDocs(
+        (Example("a tool call has ended", {"tool": "Bash", "result": {"stdout": "README.md"}}, {"processed": True}),)
+    ),
+    "hook.event": CommandDocs(
+        (Example("a subagent has begun", {"event": "SubagentStart", "bytes": 412}, {"processed": True}),)
+    ),
+    "hook.user_prompt": CommandDocs((Example("a prompt", {"prompt": "Write the release notes", "context": {}}, {}),)),
+}

@@ -1,0 +1,260 @@
+"""Registration, heartbeats and the list of instances."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import UNSET, UnsetType
+
+from claudebench.core.log.event import EventPayload, EventType
+from claudebench.core.patterns.label import Consistency
+from claudebench.core.resilience.policy import UNLIMITED
+from claudebench.core.rpc.command import handler
+from claudebench.core.rpc.command_docs import CommandDocs, Example
+from claudebench.core.rpc.context import Change, Context
+from claudebench.core.rpc.validation import check_size
+from claudebench.core.store.script import LuaScript
+from claudebench.core.store.workspaces import Workspaces
+from claudebench.core.telemetry.timestamps import iso
+from claudebench.domains.instances import model
+from claudebench.domains.instances.model import InstanceSpec
+
+if TYPE_CHECKING:
+    from claudebench.core.store.connection import Connection
+    from claudebench.core.store.origin import Origin
+
+REGISTER = LuaScript(__package__, "register")
+UNREGISTER = LuaScript(__package__, "unregister")
+HEARTBEAT = LuaScript(__package__, "heartbeat")
+SWEEP = LuaScript(__package__, "sweep")
+LIST = LuaScript(__package__, "list")
+SCRIPTS = (REGISTER, UNREGISTER, HEARTBEAT, SWEEP, LIST)
+LINEARIZABLE = Consistency.LINEARIZABLE
+_encode = msgspec.json.Encoder().encode
+
+
+class InstanceRegistered(EventPayload):
+    """The incarnation of the instance, and its registration (`doc`)."""
+
+    instance_id: str
+    incarnation: int
+    doc: InstanceSpec
+
+
+class InstanceOnline(EventPayload):
+    """The new incarnation of the instance."""
+
+    instance_id: str
+    incarnation: int
+
+
+class InstanceOffline(EventPayload):
+    """The tasks that were released at once. If the instance held more, each has its own `task.released`."""
+
+    instance_id: str
+    released: list[str]
+
+
+class InstanceUnregistered(EventPayload):
+    """The id of the instance. For an agent session, `reason` is why it ended, such as `clear` or `process ended`."""
+
+    instance_id: str
+    reason: str | UnsetType = UNSET
+
+
+EVENTS = (
+    EventType("instance.registered", "an instance was registered", InstanceRegistered),
+    EventType("instance.online", "an offline instance sent a request and is active again", InstanceOnline),
+    EventType(
+        "instance.offline", "an instance sent no heartbeat for its deadAfterMs; its tasks are released", InstanceOffline
+    ),
+    EventType("instance.unregistered", "an instance was unregistered; its tasks are released", InstanceUnregistered),
+)
+
+
+@dataclass(frozen=True, slots=True)
+class SweepResult:
+    """`has_too_many_keys` means that the workspace deletes idempotency keys early.
+
+    `waiting_batch` is the id of a batch without a processor, or ''. `is_scheduled` means that servers must reserve
+    tasks for workers, or return such tasks to their queues.
+    """
+
+    is_idle: bool  # it needs no further sweep for now
+    has_too_many_keys: bool
+    waiting_batch: str
+    is_scheduled: bool
+
+
+@dataclass(frozen=True, slots=True)
+class InstanceStore:
+    """The instances of all workspaces."""
+
+    connection: Connection
+
+    async def register(self, origin: Origin, spec: model.InstanceSpec, boot_id: str) -> Change[model.RegisterResult]:
+        """Register the actor of `origin`."""
+        doc = check_size("metadata", _encode(spec), model.DOC_MAX)
+        position, incarnation, boot, released, held = await self.connection.change(
+            REGISTER, origin, doc, spec.script_roles, spec.capacity, *spec.timeouts_ms, boot_id
+        )
+        result = model.RegisterResult(
+            registered=True,
+            incarnation=incarnation,
+            boot_id=boot.decode(),
+            released=_task_ids(released),
+            held=_held_tasks(held),
+        )
+        return Change(position.decode(), result)
+
+    async def unregister(self, origin: Origin, instance: str) -> Change[model.UnregisterResult]:
+        position, *released = await self.connection.change(UNREGISTER, origin, instance)
+        return Change(position.decode(), model.UnregisterResult(unregistered=True, released=_task_ids(released)))
+
+    async def heartbeat(self, origin: Origin) -> model.HeartbeatResult:
+        """Extend the deadline of the actor of `origin`, and return the tasks that it holds."""
+        incarnation, *fields = await self.connection.run(HEARTBEAT, origin.workspace, *origin.script_arguments)
+        if not incarnation:
+            return model.HeartbeatResult(alive=False, held=[])
+        return model.HeartbeatResult(alive=True, held=_held_tasks(fields), incarnation=incarnation)
+
+    async def sweep(self, origin: Origin) -> SweepResult:
+        """Release the tasks of dead instances."""
+        remaining, has_too_many_keys, batch, is_scheduled = await self.connection.run(
+            SWEEP, origin.workspace, *origin.script_arguments
+        )
+        return SweepResult(not remaining, bool(has_too_many_keys), batch.decode(), bool(is_scheduled))
+
+    async def list(self, workspace: str, given_ms: str, limit: int) -> list[model.Instance]:
+        """Return up to `limit` instances, those that went offline in the last 24 hours at the end."""
+        now_ms, *fields = await self.connection.run(LIST, workspace, given_ms, limit)
+        rows = (fields[start : start + 6] for start in range(0, len(fields), 6))
+        return [
+            model.Instance(
+                instance_id=id_.decode(),
+                state=model.derive_state(int(float(deadline)), now_ms, int(dead_after)),
+                incarnation=int(incarnation),
+                held=held,
+                dead_after_ms=int(dead_after),
+                registration=msgspec.Raw(doc),
+            )
+            for id_, deadline, held, doc, incarnation, dead_after in rows
+        ]
+
+
+def _held_tasks(fields: list[int]) -> list[model.HeldTask]:
+    rows = zip(fields[::3], fields[1::3], fields[2::3], strict=True)
+    return [model.HeldTask(f"t-{n}", epoch, iso(lease_ms) if lease_ms else UNSET) for n, epoch, lease_ms in rows]
+
+
+def _task_ids(numbers: list[int]) -> list[str]:
+    return [f"t-{n}" for n in numbers]
+
+
+@handler("system.register", consistency=LINEARIZABLE, idempotent=True)
+async def register(
+    request: model.RegisterRequest, context: Context, instances: InstanceStore, workspaces: Workspaces
+) -> model.RegisterResult:
+    """Register an instance and return the tasks that it holds. A new `bootId` releases those of its last process."""
+    workspaces.add(context.workspace)
+    spec = model.InstanceSpec(
+        roles=sorted(set(request.roles)),
+        capacity=request.capacity,
+        dead_after_ms=request.dead_after_ms,
+        capabilities=request.capabilities,
+        metadata=request.metadata,
+        types=sorted(set(request.types)),
+    )
+    return context.record_change(await instances.register(context.origin(request.instance), spec, request.boot_id))
+
+
+@handler("system.unregister", consistency=LINEARIZABLE)
+async def unregister(
+    request: model.InstanceIdRequest, context: Context, instances: InstanceStore
+) -> model.UnregisterResult:
+    """Unregister an instance and release its tasks."""
+    return context.record_change(await instances.unregister(context.origin(request.instance_id), request.instance_id))
+
+
+@handler("system.heartbeat", consistency=LINEARIZABLE, changes=False, policy=UNLIMITED)
+async def heartbeat(
+    request: model.InstanceIdRequest, context: Context, instances: InstanceStore
+) -> model.HeartbeatResult:
+    """Report that an instance is alive, and return the tasks that it holds.
+
+    An instance that registered without `deadAfterMs` must send a command every 5 seconds from its first heartbeat on.
+    """
+    return await instances.heartbeat(context.origin(request.instance_id))
+
+
+@handler("instance.list", consistency=LINEARIZABLE, changes=False)
+async def list_(request: model.ListInstances, context: Context, instances: InstanceStore) -> model.Instances:
+    """Return the registered instances, including those that went offline in the last 24 hours."""
+    return model.Instances(await instances.list(context.workspace, context.given_ms, request.limit))
+
+
+COMMANDS = (register, unregister, heartbeat, list_)
+
+_BOOT_ID = "4f0e1c9a-58d7-4b0e-9d5e-0a6f3f1b2c7d"
+_REGISTER = ("system.register", {"instanceId": "worker-1", "roles": ["python"]})
+_HOLDS_TASK = (
+    _REGISTER,
+    ("task.create", {"text": "Write the release notes"}),
+    ("task.claim", {"instanceId": "worker-1"}),
+)
+
+EXAMPLES = {
+    "system.register": CommandDocs(
+        (
+            Example(
+                "a worker that holds up to two tasks",
+                {"instanceId": "worker-1", "roles": ["python"], "capacity": 2, "bootId": _BOOT_ID},
+                {"registered": True, "incarnation": 1, "bootId": _BOOT_ID, "released": [], "held": []},
+            ),
+        )
+    ),
+    "system.unregister": CommandDocs(
+        (
+            Example(
+                "a worker that holds a task",
+                {"instanceId": "worker-1"},
+                {"released": ["t-1"], "unregistered": True},
+                given=_HOLDS_TASK,
+            ),
+        )
+    ),
+    "system.heartbeat": CommandDocs(
+        (
+            Example(
+                "a worker that holds a task",
+                {"instanceId": "worker-1"},
+                {"alive": True, "held": [{"id": "t-1", "epoch": 1}], "incarnation": 1},
+                given=_HOLDS_TASK,
+            ),
+            Example("an unregistered instance", {"instanceId": "worker-1"}, {"alive": False, "held": []}),
+        )
+    ),
+    "instance.list": CommandDocs(
+        (
+            Example(
+                "one active instance",
+                {},
+                {
+                    "instances": [
+                        {
+                            "instanceId": "worker-1",
+                            "state": "ACTIVE",
+                            "incarnation": 1,
+                            "held": 0,
+                            "deadAfterMs": 600_000,
+                            "registration": {"roles": ["python"], "capacity": 10},
+                        }
+                    ]
+                },
+                given=(_REGISTER,),
+            ),
+        )
+    ),
+}

@@ -1,0 +1,385 @@
+"""`lease.*`: takes leases for the files that a tool call changes, and explains conflicts to the agent.
+
+Agents in one repository can have different workspaces: one was started in the directory above, or with another setting.
+Their leases must meet in one place, so they are in the workspace of the repository, or in that of its first editor.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import posixpath
+import re
+from collections import defaultdict
+from dataclasses import dataclass, field
+from itertools import takewhile
+from time import monotonic
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from claudebench.core.checkouts import CheckoutFinder
+from claudebench.core.log.event import EventPayload, EventType
+from claudebench.core.resilience.policy import UNLIMITED
+from claudebench.core.rpc.command import HOOK_TRANSPORTS, handler
+from claudebench.core.rpc.command_docs import CommandDocs, Example
+from claudebench.core.rpc.context import Change, Context
+from claudebench.core.threads import ThreadsBusy
+from claudebench.domains.hooks.model import HookProcessed
+from claudebench.domains.leases import conflicts, model
+from claudebench.domains.leases.model import NOT_CHECKED, LeaseAnswer
+from claudebench.domains.leases.store import HeldFile, LeaseStore
+from claudebench.domains.sessions.model import SessionTask, read_text_start
+from claudebench.errors import ClaudeBenchError, Stale
+from claudebench.guard.globs import globs_of
+from claudebench.workspace import find_workspace
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from claudebench.core.checkouts import FileLocation
+    from claudebench.core.store.lookup import Lookup
+    from claudebench.core.store.origin import Origin
+    from claudebench.core.store.workspaces import Workspaces
+    from claudebench.domains.leases.model import TakeLeases
+    from claudebench.domains.leases.store import TakenLeases
+
+WORKSPACE_KEPT_MS = 7_200_000  # by then, no lease is valid any more
+WORKSPACE_CACHED_S = 3_600.0  # shorter than WORKSPACE_KEPT_MS, so the store has every workspace that is cached
+WORKSPACES_CACHED_MAX = 10_000
+WITHIN_S = 1.0
+ACTIVE_S = 600.0  # so long the last answer counts while the store does not reply
+REMEMBERED_MAX = 10_000
+MATCHED_MAX = 1_000  # leased files that are compared with a glob
+SHOWN_MAX = 10  # leased files that a denial is based on
+_WILDCARD = re.compile(r"[*?\[]")
+
+
+class PathsLeased(EventPayload):
+    """The session, a checkout (host and top directory) and files in it."""
+
+    instance_id: str
+    checkout: str
+    paths: list[str]
+
+
+class PathsReleased(PathsLeased):
+    """The former holder and the files.
+
+    `reason` is `session ended`, `task ended`, `inactive`, `released`, or `handed over` to an agent that it has started.
+    """
+
+    reason: str
+
+
+class PathConflict(PathsLeased):
+    """A session that was not allowed to change files, and their holders."""
+
+    holders: list[str]
+
+
+EVENTS = (
+    EventType("path.leased", "only this session can change the files", PathsLeased),
+    EventType("path.released", "other sessions can change the files", PathsReleased),
+    EventType("path.changed", "files of a session were changed, but not by its tool calls", PathsLeased),
+    EventType("path.conflict", "a call was denied because other sessions are changing its files", PathConflict),
+)
+
+
+class RepositoryWorkspaces:
+    def __init__(self, lookup: Lookup) -> None:
+        self._lookup = lookup
+        self._cached: dict[str, tuple[float, str]] = {}
+
+    async def find(self, place: str, own: str, directory: str = "") -> str:
+        """Return the workspace with the leases of a place.
+
+        Args:
+            place: a repository, or a directory outside of repositories.
+            own: the workspace of the session.
+            directory: a path in the place, if the session works elsewhere and the path is on this machine.
+
+        Raises:
+            ClaudeBenchError: the store did not reply.
+        """
+        since_s, workspace = self._cached.get(place, (-WORKSPACE_CACHED_S, ""))
+        if monotonic() - since_s < WORKSPACE_CACHED_S:
+            return workspace
+        default = (await asyncio.to_thread(find_workspace, directory) if directory else "") or own
+        workspace = (await self._lookup.set_default(f"leases {place}", default.encode(), WORKSPACE_KEPT_MS)).decode()
+        self._cached.pop(place, None)
+        self._cached[place] = monotonic(), workspace
+        if len(self._cached) > WORKSPACES_CACHED_MAX:
+            del self._cached[next(iter(self._cached))]
+        return workspace
+
+
+class LeasedGlob(NamedTuple):
+    """A glob that a call changes: its directory, and the names and wildcards below it."""
+
+    directory: FileLocation
+    wildcards: list[str]
+
+
+@dataclass(frozen=True, slots=True)
+class CallPart:
+    """What a call changes in the repositories of one workspace, and the directories whose active agents count."""
+
+    files: dict[FileLocation, None] = field(default_factory=dict)
+    globs: list[LeasedGlob] = field(default_factory=list)
+    directories: list[FileLocation] = field(default_factory=list)
+
+    @property
+    def workplace(self) -> tuple[str, str]:
+        """A repository and a checkout that the call changes."""
+        places = (*(each.parent for each in self.files), *(each.directory for each in self.globs), *self.directories)
+        return places[0].workplace
+
+
+class FoundLease(NamedTuple):
+    """A leased file, the workspace that has the lease, and its age."""
+
+    workspace: str
+    age_ms: int
+    held: HeldFile
+
+
+class PathLeases:
+    """The path leases of the sessions that use this server."""
+
+    def __init__(
+        self, store: LeaseStore, finder: CheckoutFinder, repositories: RepositoryWorkspaces, workspaces: Workspaces
+    ) -> None:
+        self._store = store
+        self._finder = finder
+        self._repositories = repositories
+        self._workspaces = workspaces
+        self._others: dict[Any, tuple[float, list[str]]] = {}  # by session: time and other agents of the last answer
+        self._denials: dict[Any, int] = {}  # by session and lease
+
+    async def take(self, request: TakeLeases, context: Context) -> Change[LeaseAnswer]:
+        """Lease files to the calling session. While the store does not reply, its last answer decides."""
+        session = context.workspace, context.metadata.instance_id
+        try:
+            async with asyncio.timeout(WITHIN_S):
+                change = await self._take(request, context)
+        except Stale as error:  # another server has ended the session
+            return Change("", LeaseAnswer(error.message, [], []))
+        except (TimeoutError, ThreadsBusy, ClaudeBenchError):
+            answered_s, others = self._others.get(session, (0.0, []))
+            if others and monotonic() - answered_s < ACTIVE_S:
+                return Change("", LeaseAnswer(conflicts.describe_unchecked(others), [], others))
+            return Change("", LeaseAnswer("", [NOT_CHECKED], []))
+        _remember(self._others, session, (monotonic(), change.result.others))
+        return change
+
+    async def find(self, path: str | None, limit: int, context: Context, *, for_all: bool = False) -> list[FoundLease]:
+        """Return leased files: with a path, or all files of the workspace or, with `for_all`, of all workspaces.
+
+        A relative path starts at the top of any checkout.
+        """
+        location, relative = None, posixpath.normpath(path) if path else ""
+        names = await self._workspaces.select(context.workspace, all_workspaces=for_all)
+        if path and path.startswith("/"):
+            (location,) = await self._finder.locate_files([path], context.caller.address)
+            relative, names = location.path, [await self._find_workspace(location.parent, context)]
+        found = []
+        for name in names:
+            now_ms, held = await self._store.list(name, relative, limit)
+            found += [FoundLease(name, max(now_ms - each.since_ms, 0), each) for each in held]
+        return [each for each in found if not location or each.held.location == location][:limit]
+
+    async def _take(self, request: TakeLeases, context: Context) -> Change[LeaseAnswer]:
+        """Take the leases of one workspace after the other. Nearly always there is one: that of the session."""
+        position, answer = "", LeaseAnswer("", [], [])
+        cwd, parts = await self._divide(request, context)
+        for workspace, part in parts.items():
+            is_own = workspace == context.workspace
+            workplace = cwd.workplace if is_own else part.workplace
+            change = await self._take_in(workspace, part, workplace, request, context)
+            others = [*dict.fromkeys((*answer.others, *change.result.others))]
+            answer = LeaseAnswer(change.result.denial, answer.warnings + change.result.warnings, others)
+            position = change.position if is_own else position
+            if answer.denial:
+                break
+        return Change(position, answer)
+
+    async def _divide(self, request: TakeLeases, context: Context) -> tuple[FileLocation, dict[str, CallPart]]:
+        """Return the working directory, and the parts of a call by workspace."""
+        address, parts = context.caller.address, defaultdict[str, CallPart](CallPart)
+        cwd, *directories = await self._finder.locate([request.cwd or "/", *request.directories], address)
+        for each in directories or [cwd]:
+            parts[await self._find_workspace(each, context, cwd)].directories.append(each)
+        for file in await self._finder.locate_files(request.files, address):
+            parts[await self._find_workspace(file.parent, context, cwd)].files[file] = None
+        for glob in request.globs:
+            names = glob.split("/")
+            fixed = [*takewhile(lambda name: not _WILDCARD.search(name), names)]
+            (directory,) = await self._finder.locate(["/".join(fixed) or "/"], address)
+            parts[await self._find_workspace(directory, context, cwd)].globs.append(
+                LeasedGlob(directory, names[len(fixed) :])
+            )
+        return cwd, parts
+
+    async def _find_workspace(self, directory: FileLocation, context: Context, cwd: FileLocation | None = None) -> str:
+        """Return the workspace that has the leases of a directory."""
+        place, _ = directory.workplace
+        is_elsewhere = self._finder.is_local(directory) and (cwd is None or place != cwd.workplace[0])
+        path = directory.absolute.partition(":")[2] if is_elsewhere else ""
+        return await self._repositories.find(place, context.workspace, path)
+
+    async def _take_in(
+        self, workspace: str, part: CallPart, workplace: tuple[str, str], request: TakeLeases, context: Context
+    ) -> Change[LeaseAnswer]:
+        origin = _origin_in(workspace, context)
+        matches = {match: None for glob in part.globs for match in await self._find_leased(glob, origin)}
+        only_checked = [each for each in matches if each not in part.files]
+        places = [each.workplace for each in part.directories]
+        watched = {repository if request.repository_wide else checkout for repository, checkout in places}
+        change = await self._store.take(origin, [*part.files], only_checked, workplace, watched)
+        if await self._forget_ended(origin, change.result):
+            change = await self._store.take(origin, [*part.files], only_checked, workplace, watched)
+        taken = _name_sessions(change.result, workspace, context.workspace)
+        if taken.denied:
+            first, session = taken.denied[0], context.metadata.instance_id
+            times = self._count_denials((context.workspace, session), first)
+            denial = conflicts.describe_denial(taken.denied, session, times, is_named=first.location in part.files)
+            return Change(change.position, LeaseAnswer(denial, [], taken.others))
+        others = dict.fromkeys(taken.others)
+        for _, checkout in places if request.directories else ():  # agents from elsewhere can have changed files there
+            found = await self._store.find_below(origin, checkout, SHOWN_MAX)
+            others |= dict.fromkeys(sorted({_name(each, workspace, context.workspace) for _, each in found}))
+        return Change(change.position, LeaseAnswer("", _describe_warnings(taken), [*others]))
+
+    async def _forget_ended(self, origin: Origin, taken: TakenLeases) -> bool:
+        """Release the files of sessions that have ended in another workspace, and return whether there were any."""
+        names = {*taken.others, *(each.holder for each in (*taken.denied, *taken.elsewhere))}
+        ended = [each for each in names if "/" in each and not await self._store.is_registered(each)]
+        for session in ended:
+            await self._store.leave(origin, session)
+        return bool(ended)
+
+    async def _find_leased(self, glob: LeasedGlob, origin: Origin) -> list[FileLocation]:
+        """Return leased files that a glob matches, or that are below a match."""
+        directory, wildcards = glob
+        leased = await self._store.find_below(origin, directory.absolute, MATCHED_MAX if wildcards else SHOWN_MAX)
+        start = len(directory.absolute) + 1
+        return [each for each, _ in leased if _matches(each.absolute[start:].split("/"), wildcards)]
+
+    def _count_denials(self, session: tuple[str, str], held: HeldFile) -> int:
+        key = session, held.location, held.holder, held.since_ms
+        times = self._denials.get(key, 0) + 1
+        _remember(self._denials, key, times)
+        return times
+
+
+def _origin_in(workspace: str, context: Context) -> Origin:
+    """Return the calling session as the origin of a change in a workspace."""
+    origin = context.origin()
+    if workspace == context.workspace:
+        return origin
+    session = f"{context.workspace}/{context.metadata.instance_id.partition('.')[0]}"
+    return replace(origin, workspace=workspace, actor=session, idempotency=None)
+
+
+def _name(session: str, workspace: str, own: str) -> str:
+    """Return the name that a reader in the workspace `own` knows for a session, which `workspace` calls `session`."""
+    if workspace == own:
+        return session
+    return session.removeprefix(f"{own}/") if "/" in session else f"{workspace}/{session}"
+
+
+def _name_sessions(taken: TakenLeases, workspace: str, own: str) -> TakenLeases:
+    def rename(files: Iterable[HeldFile]) -> list[HeldFile]:
+        return [each._replace(holder=_name(each.holder, workspace, own)) for each in files]
+
+    others = [_name(each, workspace, own) for each in taken.others]
+    return taken._replace(others=others, denied=rename(taken.denied), elsewhere=rename(taken.elsewhere))
+
+
+def _describe_warnings(taken: TakenLeases) -> list[str]:
+    warnings = [conflicts.describe_other_checkout(held) for held in taken.elsewhere]
+    return [*warnings, conflicts.describe_limit(taken.unleased)] if taken.unleased else warnings
+
+
+def _matches(names: list[str], wildcards: list[str]) -> bool:
+    """Return whether a path or one of its parents matches a glob, both as lists of names.
+
+    `**` stands for any number of directories. Everything matches what follows a second one.
+    """
+    if "**" in wildcards:
+        at = wildcards.index("**")
+        rest = [*takewhile(lambda part: part != "**", wildcards[at + 1 :])]
+        return _matches(names, wildcards[:at]) and any(_matches(names[n:], rest) for n in range(at, len(names)))
+    pairs = zip(names, wildcards, strict=False)
+    return len(names) >= len(wildcards) and all(globs_of((wildcard,)).match(name) for name, wildcard in pairs)
+
+
+def _remember(values: dict[Any, Any], key: Any, value: Any) -> None:
+    values.pop(key, None)
+    values[key] = value
+    if len(values) > REMEMBERED_MAX:
+        del values[next(iter(values))]
+
+
+@handler("lease.take", policy=UNLIMITED, idempotent=True)
+async def take(request: model.TakeLeases, context: Context, leases: PathLeases) -> model.LeaseAnswer:
+    """Lease files to the calling session before it changes them. `hook.pre_tool` does this for agents."""
+    return context.record_change(await leases.take(request, context))
+
+
+@handler("lease.list", changes=False)
+async def list_(request: model.ListLeases, context: Context, leases: PathLeases) -> model.LeaseList:
+    """List the files that agent sessions are changing, by repository and path."""
+    found = await leases.find(request.path, request.limit, context, for_all=request.all_workspaces)
+    return model.LeaseList([_describe(*each) for each in found])
+
+
+@handler("lease.release", operator=True)
+async def release(
+    request: model.ReleaseLeases, context: Context, leases: PathLeases, store: LeaseStore
+) -> model.ReleasedLeases:
+    """Let other sessions change a file, although its holder has not finished. Needs the operator token."""
+    found = await leases.find(request.path, model.LISTED_MAX, context)
+    if found:  # all are in one workspace
+        origin = replace(context.origin(), workspace=found[0].workspace)
+        context.record_change(await store.release(origin, [each.held for each in found]))
+    return model.ReleasedLeases([_describe(*each) for each in found])
+
+
+@handler("hook.file_changed", transports=HOOK_TRANSPORTS, policy=UNLIMITED)
+async def file_changed(
+    request: model.FileChanged, context: Context, store: LeaseStore, checkouts: CheckoutFinder
+) -> HookProcessed:
+    """Report to a session that a file on which it works was changed, but not by its tool calls."""
+    (file,) = await checkouts.locate_files([request.path], context.caller.address)
+    context.record_change(await store.report_change(context.origin(request.instance_id or ""), file))
+    return HookProcessed(processed=True)
+
+
+def _describe(workspace: str, age_ms: int, held: HeldFile) -> model.PathLease:
+    home, _, session = held.holder.rpartition("/")
+    return model.PathLease(
+        workspace=home or workspace,
+        path=held.location.path,
+        checkout=held.location.checkout,
+        instance_id=session,
+        since_ms=age_ms,
+        task=SessionTask(f"t-{held.task}", read_text_start(held.task_text)) if held.task else UNSET,
+    )
+
+
+COMMANDS = (take, list_, release, file_changed)
+
+EXAMPLES = {
+    "lease.take": CommandDocs(
+        (Example("a call that changes no file", {"files": []}, {"denial": "", "warnings": [], "others": []}),)
+    ),
+    "lease.list": CommandDocs((Example("no agent is changing a file", {}, {"leases": []}),)),
+    "hook.file_changed": CommandDocs(
+        (Example("a file that no agent has", {"path": "/srv/shop/README.md"}, {"processed": True}),)
+    ),
+    "lease.release": CommandDocs(
+        (Example("a file that no agent is changing", {"path": "src/auth.py"}, {"released": []}),)
+    ),
+}

@@ -1,0 +1,182 @@
+"""`system.health`, `system.get_state`, `system.list_workspaces`, `system.metrics` and `system.discover`."""
+
+from __future__ import annotations
+
+import msgspec
+
+from claudebench.core.cluster.servers import Servers
+from claudebench.core.delivery.pause import DeliveryPause
+from claudebench.core.log.stream import EventLog
+from claudebench.core.patterns.label import Consistency
+from claudebench.core.record.queries import RecordQueries
+from claudebench.core.resilience.policy import UNLIMITED, Cache, Policy
+from claudebench.core.rpc.command import handler
+from claudebench.core.rpc.command_docs import CommandDocs, Example
+from claudebench.core.rpc.context import Context
+from claudebench.core.rpc.empty_request import EmptyRequest
+from claudebench.core.store.workspaces import Workspaces
+from claudebench.domains.system import model
+from claudebench.domains.system.metrics import MetricsCollector, measure_fleet, summarise
+from claudebench.errors import ClaudeBenchError
+
+STATE_LIMIT = 10
+WORKSPACES_SHOWN = 50
+STORE_DOWN = "The store does not answer, so no command works. Run `claudebench doctor` on the machine of the server."
+
+
+@handler("system.health", consistency=Consistency.DERIVED, changes=False, policy=UNLIMITED)
+async def health(
+    request: EmptyRequest,  # noqa: ARG001 - no parameters
+    collector: MetricsCollector,
+    pause: DeliveryPause,
+) -> model.Health:
+    """Return the health of the server and of each service that it uses."""
+    try:
+        store_answers = await collector.connection.command("PING") == b"PONG"
+    except ClaudeBenchError:
+        store_answers = False
+    problems = {"redis": "" if store_answers else STORE_DOWN, **collector.problems()}
+    reasons = {name: problem for name, problem in problems.items() if problem}
+    status: model.HealthStatus = "unhealthy" if not store_answers else "degraded" if reasons else "healthy"
+    services = {name: not problem for name, problem in problems.items()}
+    return model.Health(
+        status,
+        services,
+        reasons,
+        collector.durability,
+        collector.version,
+        paused=pause.state.reason,
+        backlog=collector.backlog_problem(),
+    )
+
+
+@handler("system.get_state", consistency=Consistency.LINEARIZABLE, changes=False)
+async def get_state(request: EmptyRequest, context: Context, log: EventLog) -> model.WorkspaceState:  # noqa: ARG001
+    """Return the newest tasks and events of the workspace and its instances, at most ten of each."""
+    page = await context.call("task.list", limit=STATE_LIMIT)
+    listed = await context.call("instance.list", limit=STATE_LIMIT)
+    events = await log.recent(context.workspace, STATE_LIMIT)
+    return model.WorkspaceState(page.tasks, listed.instances[:STATE_LIMIT], list(events))
+
+
+@handler("system.list_workspaces", consistency=Consistency.DERIVED, changes=False)
+async def list_workspaces(request: EmptyRequest, workspaces: Workspaces) -> model.WorkspaceNames:  # noqa: ARG001
+    """Return the 50 workspaces that were changed last."""
+    return model.WorkspaceNames(await workspaces.recently_changed(WORKSPACES_SHOWN))
+
+
+@handler(
+    "system.metrics",
+    consistency=Consistency.DERIVED,
+    changes=False,
+    policy=Policy(cache=Cache(ttl_s=0.5, per_caller=False)),
+)
+async def metrics(  # noqa: PLR0917 - the services
+    request: model.MetricsRequest,
+    context: Context,
+    log: EventLog,
+    collector: MetricsCollector,
+    record: RecordQueries,
+    servers: Servers,
+) -> model.Metrics:
+    """Return task counts, and what one or all servers measured since their start, such as latencies and errors."""
+    tasks = msgspec.to_builtins(await context.call("task.count"))
+    _, events = await log.position(context.workspace)
+    if request.scope == "fleet":
+        measured, fleet = await measure_fleet(servers, collector.measurements(), context, request.timeout_ms / 1000)
+        reply = summarise(measured, events, tasks)
+        reply.fleet = fleet
+    else:
+        reply = summarise([collector.measurements()], events, tasks)
+    if record.projector:
+        reply.record_behind_ms = record.projector.behind_ms
+    return reply
+
+
+@handler("system.discover", consistency=Consistency.DERIVED, changes=False)
+async def discover(request: EmptyRequest, collector: MetricsCollector) -> model.Commands:  # noqa: ARG001
+    """List the commands of the server with their JSON Schemas, labels and transports."""
+    return model.Commands(collector.command_infos())
+
+
+COMMANDS = (health, get_state, list_workspaces, metrics, discover)
+
+_TRACEPARENT = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
+_WRITE = ("task.create", {"text": "Write the release notes"})
+_CREATED = {
+    "id": "1772355600000-0",
+    "type": "task.created",
+    "subject": "t-1",
+    "payload": {"id": "t-1", "status": "pending", "priority": 50, "doc": {"text": "Write the release notes"}},
+    "time": "2026-03-01T09:00:00.000Z",
+    "traceparent": _TRACEPARENT,
+}
+_TASK = {
+    "id": "t-1",
+    "text": "Write the release notes",
+    "status": "pending",
+    "priority": 50,
+    "epoch": 0,
+    "attempts": 0,
+    "maxAttempts": 3,
+    "requires": [],
+    "metadata": {},
+    "createdAt": "2026-03-01T09:00:00.000Z",
+    "updatedAt": "2026-03-01T09:00:00.000Z",
+    "dependsOn": [],
+    "traceparent": _TRACEPARENT,
+}
+_FIGURES = {"calls": 1, "p50Ms": 0.512, "p99Ms": 0.512}
+_SCRIPT = {"script": "TASK_CREATE", "sha": "8f14e45fceea167a5a36dedd4bea2543c5a0e7f2", "summary": "adds a task"}
+
+EXAMPLES = {
+    "system.health": CommandDocs(
+        (
+            Example(
+                "a healthy server",
+                {},
+                {
+                    "status": "healthy",
+                    "services": {"redis": True, "disk": True, "record": True},
+                    "durability": "everysec (power loss: at most 2 s)",
+                    "version": "0.1.0",
+                },
+            ),
+        )
+    ),
+    "system.get_state": CommandDocs(
+        (
+            Example(
+                "a workspace with one task",
+                {},
+                {"tasks": [_TASK], "instances": [], "recentEvents": [_CREATED]},
+                given=(_WRITE,),
+            ),
+        )
+    ),
+    "system.list_workspaces": CommandDocs(
+        (Example("one workspace has tasks", {}, {"workspaces": ["default"]}, given=(_WRITE,)),)
+    ),
+    "system.metrics": CommandDocs(
+        (
+            Example(
+                "after one call",
+                {},
+                {
+                    "eventsProcessed": 1,
+                    "tasksCompleted": 0,
+                    "memoryUsage": 61.3,
+                    "tasks": {"pending": 1, "inProgress": 0, "completed": 0, "failed": 0, "deadLetters": 0},
+                    "commands": [
+                        {"command": "task.create", "pattern": "centralized", "errors": {}, "refused": {}, **_FIGURES}
+                    ],
+                    "scripts": [{**_SCRIPT, **_FIGURES}],
+                    "averageLatency": 0.45,
+                    "sockets": dict.fromkeys(("webSockets", "streams", "deliveries", "lagged", "gaps", "pages"), 0),
+                    "recordBehindMs": 0,
+                },
+                given=(_WRITE,),
+            ),
+        )
+    ),
+}

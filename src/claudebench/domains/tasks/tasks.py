@@ -1,0 +1,213 @@
+"""The main commands `task.*`. Their scripts are in `store.py`, their events in `events.py`."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from claudebench.core.cluster.halts import Halts
+from claudebench.core.log.stream import EventLog
+from claudebench.core.log.type_filter import compile_filter
+from claudebench.core.patterns.label import Consistency, Pattern
+from claudebench.core.record.queries import RecordQueries
+from claudebench.core.resilience.policy import UNLIMITED, WAITING
+from claudebench.core.rpc.command import handler
+from claudebench.core.rpc.context import Change, Context
+from claudebench.core.rpc.event_waits import AwaitedState, EventWaits
+from claudebench.core.rpc.loop_detection import LoopDetector
+from claudebench.domains.tasks import history, model
+from claudebench.domains.tasks.store import TaskStore
+from claudebench.domains.tasks.stored_task import task_to_create
+from claudebench.domains.tasks.waiting_claims import WaitingClaims
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable
+
+LINEARIZABLE = Consistency.LINEARIZABLE
+ENDS = compile_filter(frozenset({"task.completed", "task.failed", "task.deleted"}))
+
+
+@handler("task.create", consistency=LINEARIZABLE)
+async def create(
+    request: model.TaskCreateRequest, context: Context, tasks: TaskStore, loops: LoopDetector
+) -> model.Task:
+    """Create a task. It can be claimed as soon as its dependencies are completed and its delay has ended."""
+    task = task_to_create(request, context.metadata.correlation_id, context.traceparent)
+    # A task with a type is a function call of a program, which can need many equal ones.
+    with loops.watch(context.caller, [] if request.type else [request]):
+        return context.record_change(await tasks.create(context.origin(), task))
+
+
+@handler("task.get", consistency=LINEARIZABLE, changes=False, policy=WAITING)
+async def get(
+    request: model.TaskGetRequest, context: Context, tasks: TaskStore, record: RecordQueries, log: EventLog
+) -> model.Task:
+    """Return a task."""
+    if request.archived:
+        query = partial(history.get, workspace=context.workspace, n=model.task_number(request.id))
+        return await record.read(context.workspace, query, request.after, request.timeout_ms)
+    if request.after:
+        await log.wait(context.workspace, request.after, request.timeout_ms)
+    return await tasks.get(context.workspace, model.task_number(request.id))
+
+
+@handler("task.wait", consistency=LINEARIZABLE, changes=False, policy=WAITING)
+async def wait(request: model.TaskWaitRequest, context: Context, tasks: TaskStore, waits: EventWaits) -> model.Task:
+    """Return a task as soon as it is completed or failed; after `timeoutMs`, return it as it is."""
+    read = partial(tasks.get, context.workspace, model.task_number(request.id))
+    task = AwaitedState(
+        request.id, ENDS, read, lambda task: task.status in ("completed", "failed"), name=f"task {request.id}"
+    )
+    return await waits.wait(context, task, request.timeout_ms / 1000)
+
+
+@handler("task.list", consistency=LINEARIZABLE, changes=False, policy=WAITING)
+async def list_(
+    request: model.TaskListRequest, context: Context, tasks: TaskStore, record: RecordQueries, log: EventLog
+) -> model.TaskPage:
+    """Return a page of tasks. Filter them by status, holder, priority, label, type, parent or text."""
+    if request.archived:
+        query = partial(history.list_tasks, workspace=context.workspace, request=request)
+        return await record.read(context.workspace, query, request.after, request.timeout_ms)
+    if request.after:
+        await log.wait(context.workspace, request.after, request.timeout_ms)
+    return await tasks.list(context.workspace, request)
+
+
+@handler("task.count", consistency=LINEARIZABLE, changes=False)
+async def count(request: model.TaskCountRequest, context: Context, tasks: TaskStore) -> model.TaskCounts:  # noqa: ARG001
+    """Return the number of tasks with each status, and of dead letters."""
+    return await tasks.counts(context.workspace)
+
+
+@handler("task.backlog", consistency=LINEARIZABLE, changes=False)
+async def backlog(request: model.TaskCountRequest, context: Context, tasks: TaskStore) -> model.TaskBacklog:  # noqa: ARG001
+    """Return the unfinished work, how long it has waited, and the tasks that no live instance can claim."""
+    return await tasks.backlog(context.workspace, context.given_ms)
+
+
+@handler("task.assign", consistency=LINEARIZABLE)
+async def assign(request: model.TaskAssignRequest, context: Context, tasks: TaskStore) -> model.TaskAssignResult:
+    """Reserve a pending task for an instance. Only this instance can claim it."""
+    return context.record_change(
+        await tasks.assign(context.origin(), model.task_number(request.task_id), request.instance_id)
+    )
+
+
+@handler("task.unassign", consistency=LINEARIZABLE)
+async def unassign(request: model.TaskUnassignRequest, context: Context, tasks: TaskStore) -> model.Task:
+    """Take a task from its holder. If the operator does this, the holder cannot claim it again for 30 seconds."""
+    n = model.task_number(request.id)
+    return context.record_change(
+        await tasks.unassign(context.origin(), n, request.instance_id or "", denied=context.is_operator)
+    )
+
+
+@handler(
+    "task.claim",
+    pattern=Pattern.DISTRIBUTED,
+    pattern_reason="each worker pulls its own tasks, unless the workspace has another scheduler",
+    consistency=LINEARIZABLE,
+    policy=UNLIMITED,
+)
+async def claim(
+    request: model.TaskClaimRequest, context: Context, tasks: TaskStore, waiting: WaitingClaims, halts: Halts
+) -> model.TaskClaimResult:
+    """Claim the most urgent tasks whose required roles the instance has. No other instance can claim them.
+
+    With `waitMs`, the reply comes as soon as there is a task. An instance has one waiting claim: if it
+    sends another, the first one fails.
+    """
+    origin = context.origin(request.instance_id)
+
+    def attempt() -> Awaitable[Change[model.TaskClaimResult]]:
+        halt = halts.find(context.workspace)
+        halted = halt.notice if halt else ""
+        return tasks.claim(replace(origin, given_ms=context.given_ms), request.max_tasks, request.lease_ms, halted)
+
+    change = await attempt()
+    if request.wait_ms and not change.result.claimed:
+        with context.begin_wait("a task"):
+            change = await waiting.claim(attempt, context, request.instance_id, request.wait_ms / 1000)
+    return context.record_change(change)
+
+
+@handler("task.renew", consistency=LINEARIZABLE, idempotent=True, policy=UNLIMITED)
+async def renew(request: model.TaskRenewRequest, context: Context, tasks: TaskStore) -> model.Task:
+    """Extend the lease of a task to `leaseMs` from now."""
+    origin = context.origin(request.instance_id or "")
+    return context.record_change(await tasks.renew(origin, request.number, request.fence, request.lease_ms))
+
+
+@handler("task.complete", consistency=LINEARIZABLE, policy=UNLIMITED)
+async def complete(request: model.TaskCompleteRequest, context: Context, tasks: TaskStore) -> model.TaskFinishResult:
+    """Complete a task. Repeating the call returns the same reply."""
+    origin = context.origin(request.instance_id or "")
+    return context.record_change(await tasks.complete(origin, request.number, request.fence, bytes(request.result)))
+
+
+@handler("task.fail", consistency=LINEARIZABLE, policy=UNLIMITED)
+async def fail(request: model.TaskFailRequest, context: Context, tasks: TaskStore) -> model.TaskFinishResult:
+    """Report that a task failed. With `retryable`, it is released for another attempt if any is left."""
+    origin = context.origin(request.instance_id or "")
+    return context.record_change(
+        await tasks.fail(origin, request.number, request.fence, request.error, retryable=request.retryable)
+    )
+
+
+@handler("task.release", consistency=LINEARIZABLE, policy=UNLIMITED)
+async def release(request: model.TaskReleaseRequest, context: Context, tasks: TaskStore) -> model.Task:
+    """Release a task so that other instances can claim it. This uses no attempt, but 20 releases make a dead letter."""
+    origin = context.origin(request.instance_id or "")
+    return context.record_change(await tasks.release(origin, request.number, request.fence, request.delay_ms))
+
+
+@handler("task.update", consistency=LINEARIZABLE)
+async def update(request: model.TaskUpdateRequest, context: Context, tasks: TaskStore) -> model.Task:
+    """Change the text, description, priority, labels, metadata and status of a task atomically."""
+    n, origin = model.task_number(request.id), context.origin(request.instance_id or "")
+    return context.record_change(
+        await tasks.update(origin, n, request.updates, request.fence, operator=context.is_operator)
+    )
+
+
+@handler("task.retry", consistency=LINEARIZABLE)
+async def retry(request: model.TaskRetryRequest, context: Context, tasks: TaskStore) -> model.Task:
+    """Reset a completed or failed task to pending, and its attempts to 0. A dead letter needs the operator token."""
+    n = model.task_number(request.id)
+    return context.record_change(await tasks.retry(context.origin(), n, request.epoch, operator=context.is_operator))
+
+
+@handler("task.cancel", consistency=LINEARIZABLE)
+async def cancel(request: model.TaskCancelRequest, context: Context, tasks: TaskStore) -> model.Task:
+    """End an unfinished task as failed. Its holder is refused from then on. Repeating the call changes nothing."""
+    return context.record_change(await tasks.cancel(context.origin(), model.task_number(request.id), request.reason))
+
+
+@handler("task.delete", consistency=LINEARIZABLE)
+async def delete(request: model.TaskIdRequest, context: Context, tasks: TaskStore) -> model.TaskDeleteResult:
+    """Delete a task that no instance holds."""
+    return context.record_change(await tasks.delete(context.origin(), model.task_number(request.id)))
+
+
+COMMANDS = (
+    create,
+    get,
+    wait,
+    list_,
+    count,
+    backlog,
+    assign,
+    unassign,
+    claim,
+    renew,
+    complete,
+    fail,
+    release,
+    update,
+    retry,
+    cancel,
+    delete,
+)

@@ -1,0 +1,397 @@
+"""`trace.*`: reads the spans of a trace from the memory of all servers, and its events from the log."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections import defaultdict
+from dataclasses import dataclass
+from itertools import islice
+from time import perf_counter_ns
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from claudebench.core.log.position import POSITION_PATTERN, parse_position
+from claudebench.core.log.stream import EventSearch
+from claudebench.core.patterns.label import Consistency, Pattern
+from claudebench.core.rpc.command import handler
+from claudebench.core.rpc.command_docs import CommandDocs, Example
+from claudebench.core.rpc.context import Context
+from claudebench.core.telemetry.tracing import clock_offset_ns
+from claudebench.domains.traces import model
+from claudebench.domains.traces.model import TraceEvent, TraceList, TraceSpan, TraceSummary, TraceTree
+from claudebench.domains.traces.summary import (
+    merge_summaries,
+    summarise_events,
+    summarise_spans,
+    trace_id_of,
+)
+from claudebench.domains.traces.time_axis import merge_periods
+from claudebench.errors import InvalidParams, NotFound, Unauthorized
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Iterable, Sequence
+
+    from claudebench.core.cluster.servers import Servers
+    from claudebench.core.log.event import Event
+    from claudebench.core.log.stream import EventLog
+    from claudebench.core.store.workspaces import Workspaces
+    from claudebench.core.telemetry.tracing import Span, TracePart, Tracer
+    from claudebench.domains.traces.time_axis import Period
+
+PARTS_MAX = 20
+ID_LENGTH_MIN = 6  # shorter texts are not the beginning of a trace id
+SPANS_MAX = 2_000
+"""The spans that a server returns for one trace. A client can continue one trace in any number of requests."""
+READS_MAX = 10
+"""Calls of the store for one request, in all workspaces together. Each reads about 2,000 events."""
+EVENTS_MAX = 1_000
+CLOCKS_DIFFER_MS = 1_000
+"""How far the clock of the store, which positions contain, may be from that of a server."""
+READ, LIST = "trace", "traces"
+TIMEOUT_S = 1.0
+AROUND_US = 600_000_000
+REASON = "each server answers for itself"
+
+
+class TraceQuery(msgspec.Struct, omit_defaults=True):
+    """Selects one trace by its id or the first digits of it, or the traces of a list.
+
+    `workspaces` is empty for all. `about` is the beginning of an id, the name of a span or a value in its details;
+    traces in `ids` match too.
+    """
+
+    workspaces: list[str]
+    id_prefix: str = ""
+    ids: list[str] = []
+    about: str = ""
+    limit: int = 0
+
+
+class PartSpans(msgspec.Struct):
+    """The spans of one part of a trace. `dropped` is the number of those that are left out."""
+
+    id: str
+    spans: list[TraceSpan]
+    dropped: int
+
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode = msgspec.msgpack.Decoder(TraceQuery).decode
+encode_query = _encode
+decode_traces = msgspec.msgpack.Decoder(list[PartSpans]).decode
+decode_summaries = msgspec.msgpack.Decoder(list[TraceSummary]).decode
+
+
+@dataclass(frozen=True, slots=True)
+class TraceMemory:
+    """Answers the requests of all servers, this one included, as MessagePack."""
+
+    tracer: Tracer
+    server: str
+
+    async def read(self, request: bytes) -> bytes:
+        """Return the parts of a trace, the oldest first."""
+        query = _decode(request)
+        parts, spans_left = [], SPANS_MAX
+        for part in sorted(self.tracer.find(query.id_prefix), key=_began_ns):
+            if _is_in_workspaces(query, part):
+                spans = [self._convert(span, part) for span in part.spans[:spans_left]]
+                spans_left -= len(spans)
+                parts.append(PartSpans(part.trace_id, spans, part.dropped + len(part.spans) - len(spans)))
+        return _encode(parts)
+
+    async def list(self, request: bytes) -> bytes:
+        """Return summaries of the latest traces."""
+        query = _decode(request)
+        parts: dict[str, list[TracePart]] = defaultdict(list)
+        matching: dict[str, None] = {}
+        for part in self.tracer.latest():
+            if _is_in_workspaces(query, part):
+                parts[part.trace_id].append(part)
+                if _matches(query, part):
+                    matching[part.trace_id] = None
+        chosen = (part for id_ in islice(matching, query.limit) for part in _limit(parts[id_]))
+        return _encode(merge_summaries(map(self._summarise, chosen)))
+
+    def _summarise(self, part: TracePart) -> TraceSummary:
+        spans = [self._convert(span, part) for span in part.spans]
+        return summarise_spans(part.trace_id, spans, is_slow=not part.is_running and part.is_slow)
+
+    def _convert(self, span: Span, part: TracePart) -> TraceSpan:
+        return TraceSpan(
+            id=span.span_id,
+            kind=span.kind,
+            name=span.name,
+            server=self.server,
+            workspace=part.workspace,
+            begin_us=(span.started_ns + (part.clock_offset_ns or clock_offset_ns())) // 1000,
+            duration_us=((span.ended_ns or perf_counter_ns()) - span.started_ns) // 1000,
+            parent=span.parent_id,
+            running=not span.ended_ns,
+            code=span.code,
+            details=span.details or {},
+        )
+
+
+def _began_ns(part: TracePart) -> int:
+    return part.spans[0].started_ns
+
+
+def _limit(parts: list[TracePart]) -> list[TracePart]:
+    """Return at most 20 parts of a trace: the first, which is the request, and those that are running, slow or new."""
+    if len(parts) <= PARTS_MAX:
+        return parts
+    return [*parts[: PARTS_MAX - 1], min(parts, key=_began_ns)]
+
+
+def _is_in_workspaces(query: TraceQuery, part: TracePart) -> bool:
+    return not query.workspaces or part.workspace in query.workspaces
+
+
+def _matches(query: TraceQuery, part: TracePart) -> bool:
+    if part.command.startswith("trace."):  # a request that reads traces
+        return False
+    if not query.about or part.trace_id in query.ids:
+        return True
+    if len(query.about) >= ID_LENGTH_MIN and part.trace_id.startswith(query.about):
+        return True
+    return any(query.about == span.name or query.about in (span.details or {}).values() for span in part.spans)
+
+
+async def find_trace_events(
+    log: EventLog, workspace: str, id_prefix: str, periods_us: Iterable[Period], reads: int
+) -> list[Event]:
+    """Return the events of a trace, oldest first.
+
+    Args:
+        log: the event log.
+        workspace: the workspace of the events.
+        id_prefix: the id of the trace, or its first digits.
+        periods_us: the times in which the events can have been written. If empty, the newest events are searched.
+        reads: the maximum number of calls of the store.
+    """
+    periods_ms = merge_periods(
+        (begin // 1000 - CLOCKS_DIFFER_MS, end // 1000 + CLOCKS_DIFFER_MS) for begin, end in periods_us
+    )
+    words = (id_prefix,)
+    searches = [EventSearch(after=f"{begin}-0", before=f"{end}-0", words=words) for begin, end in periods_ms]
+    found = [event async for event in _search(log, workspace, searches or [EventSearch(words=words)], reads)]
+    return [event for event in reversed(found) if trace_id_of(event).startswith(id_prefix)]
+
+
+async def find_events_about(log: EventLog, workspace: str, about: str, reads: int) -> list[Event]:
+    """Return the newest events that name a task, a tool call, an agent or a session, or the one at a position."""
+    if re.match(POSITION_PATTERN, about):
+        milliseconds, sequence = parse_position(about)
+        found = await log.search(workspace, EventSearch(before=f"{milliseconds}-{sequence + 1}"), 1)
+        return [event for event in found.events if event.id == about]
+    name = re.compile(rf"(?<![\w-]){re.escape(about)}(?![\w-])")
+    return [
+        event
+        async for event in _search(log, workspace, [EventSearch(words=(about,))], reads)
+        if name.search(f"{event.subject} {event.actor} {event.session_id} {bytes(event.payload).decode()}")
+    ]
+
+
+async def _search(log: EventLog, workspace: str, searches: list[EventSearch], reads: int) -> AsyncIterator[Event]:
+    """Yield the events of several searches, newest first. `reads` is the limit for all of them together."""
+    remaining = iter(range(reads))
+    for search in reversed(searches):
+        before = search.before
+        for _ in remaining:
+            part = EventSearch(after=search.after, before=before, words=search.words)
+            found = await log.search(workspace, part, EVENTS_MAX)
+            for event in found.events:
+                yield event
+            if not found.has_more:
+                break
+            before = found.oldest
+
+
+@dataclass(frozen=True, slots=True)
+class TraceReader:
+    servers: Servers
+    log: EventLog
+    workspaces: Workspaces
+
+    async def read(self, id_prefix: str, around: str, workspaces: list[str]) -> TraceTree | None:
+        """Return a trace, or None if neither a server nor the event log has it.
+
+        Args:
+            id_prefix: the id of the trace, or its first digits.
+            around: the position of one of its events, or ''. If no server has its spans, events are searched there.
+            workspaces: those whose spans and events are returned, or none for all.
+
+        Raises:
+            InvalidParams: several traces have this prefix.
+            ClaudeBenchError: the store did not reply.
+        """
+        query = TraceQuery(workspaces, id_prefix)
+        replies = await self.servers.request(READ, encode_query(query), TIMEOUT_S)
+        parts = [part for reply in replies.received.values() for part in decode_traces(reply)]
+        spans = sorted((span for part in parts for span in part.spans), key=lambda span: span.begin_us)
+        dropped = sum(part.dropped for part in parts)
+        periods_us = _find_periods(spans, around, has_all=not dropped)
+        names = list({span.workspace for span in spans} - {""}) or workspaces
+        events = await self._find_events(id_prefix, periods_us, names) if periods_us or not spans else []
+        ids = sorted({part.id for part in parts} | {trace_id_of(each.event) for each in events})
+        if not ids:
+            return None
+        if len(ids) > 1:
+            raise InvalidParams(f"{len(ids)} traces begin with {id_prefix}: add more digits, as in {ids[0][:16]}")
+        return TraceTree(ids[0], spans, events, replies.missing, dropped)
+
+    async def _find_events(self, id_prefix: str, periods_us: list[Period], workspaces: list[str]) -> list[TraceEvent]:
+        names = workspaces or await self.workspaces.recently_changed()
+        reads = _share_reads(names)
+        found = await asyncio.gather(
+            *(find_trace_events(self.log, name, id_prefix, periods_us, reads) for name in names)
+        )
+        return [TraceEvent(name, event) for name, events in zip(names, found, strict=True) for event in events]
+
+    async def find(self, about: str, limit: int, workspaces: list[str]) -> TraceList:
+        """Return the latest traces: running, slow and failed ones first.
+
+        Args:
+            about: a task, tool call, command, agent, session or position of an event; '' for all traces.
+            limit: the maximum number of traces.
+            workspaces: those to which the traces belong, or none for all.
+
+        Raises:
+            ClaudeBenchError: the store did not reply.
+        """
+        events = await self._find_events_about(about, workspaces) if about else {}
+        query = TraceQuery(workspaces, ids=list(events)[:limit], about=about, limit=limit)
+        replies = await self.servers.request(LIST, encode_query(query), TIMEOUT_S)
+        parts = [part for reply in replies.received.values() for part in decode_summaries(reply)]
+        remembered = {part.id for part in parts}
+        parts += [summarise_events(events[id_]) for id_ in events if id_ not in remembered]
+        return TraceList(merge_summaries(parts)[:limit], replies.missing)
+
+    async def _find_events_about(self, about: str, workspaces: list[str]) -> dict[str, list[TraceEvent]]:
+        """Return the events about something by the id of their trace, the newest first."""
+        names = workspaces or await self.workspaces.recently_changed()
+        reads = _share_reads(names)
+        found = await asyncio.gather(*(find_events_about(self.log, name, about, reads) for name in names))
+        by_trace: dict[str, list[TraceEvent]] = {}
+        for name, events in zip(names, found, strict=True):
+            for event in events:
+                if id_ := trace_id_of(event):
+                    by_trace.setdefault(id_, []).append(TraceEvent(name, event))
+        return by_trace
+
+
+def _find_periods(spans: list[TraceSpan], around: str, *, has_all: bool) -> list[Period]:
+    """Return when the events of a trace can have been written: while its scripts ran, or near the position `around`."""
+    if around and not spans:
+        at_us = parse_position(around)[0] * 1000
+        return [(at_us - AROUND_US, at_us + AROUND_US)]
+    return [(span.begin_us, span.end_us) for span in spans if span.kind == "script" or not has_all]
+
+
+def _share_reads(workspaces: Sequence[str]) -> int:
+    """Return how often the log of each workspace may be read."""
+    return max(1, READS_MAX // max(1, len(workspaces)))
+
+
+@handler(
+    "trace.get", consistency=Consistency.DERIVED, pattern=Pattern.DISTRIBUTED, pattern_reason=REASON, changes=False
+)
+async def get(request: model.GetTrace, context: Context, reader: TraceReader) -> model.TraceTree:
+    """Return what the servers did for a request, as timed spans, and the events that it caused."""
+    trace = await reader.read(
+        request.id, request.around, _select_workspaces(context, all_workspaces=request.all_workspaces)
+    )
+    if trace is None:
+        raise NotFound(
+            f"there is no trace {request.id}; servers keep the traces of quick requests only for a short time"
+        )
+    return trace
+
+
+@handler(
+    "trace.list", consistency=Consistency.DERIVED, pattern=Pattern.DISTRIBUTED, pattern_reason=REASON, changes=False
+)
+async def list_(request: model.ListTraces, context: Context, reader: TraceReader) -> model.TraceList:
+    """List the latest traces, running, slow and failed ones first, and the step of each that took longest."""
+    return await reader.find(
+        request.about, request.limit, _select_workspaces(context, all_workspaces=request.all_workspaces)
+    )
+
+
+def _select_workspaces(context: Context, *, all_workspaces: bool) -> list[str]:
+    """Return the workspace of the caller, or an empty list for all. The pages of the dashboard may always read all."""
+    if not all_workspaces:
+        return [context.workspace]
+    if context.caller.transport and not context.is_operator:
+        raise Unauthorized("traces of all workspaces need the operator token; --workspace NAME selects one")
+    return []
+
+
+COMMANDS = (get, list_)
+
+_TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
+_PARENT = f"00-{_TRACE}-00f067aa0ba902b7-01"
+_BEGIN_US = 1_772_355_600_000_000
+_CREATE = ("task.create", {"text": "Write the release notes"})
+_CREATED = {
+    "id": "1772355600000-0",
+    "type": "task.created",
+    "subject": "t-1",
+    "payload": {"id": "t-1", "status": "pending", "priority": 50, "doc": {"text": "Write the release notes"}},
+    "time": "2026-03-01T09:00:00.000Z",
+    "traceparent": f"00-{_TRACE}-53995c3f42cd8ad8-01",
+}
+_SPAN = {"server": "04fee0dbae17d52e", "workspace": "default"}
+_REQUEST = {"id": "53995c3f42cd8ad6", "parent": "00f067aa0ba902b7", "kind": "request", "name": "POST /rpc", **_SPAN}
+_COMMAND = {"id": "53995c3f42cd8ad7", "parent": "53995c3f42cd8ad6", "kind": "command", "name": "task.create", **_SPAN}
+_SCRIPT = {"id": "53995c3f42cd8ad8", "parent": "53995c3f42cd8ad7", "kind": "script", "name": "tasks.create", **_SPAN}
+
+EXAMPLES = {
+    "trace.get": CommandDocs(
+        (
+            Example(
+                "a request that created a task",
+                {"id": "4bf92f3577b3"},
+                {
+                    "id": _TRACE,
+                    "spans": [
+                        {**_REQUEST, "beginUs": _BEGIN_US, "durationUs": 1730},
+                        {**_COMMAND, "beginUs": _BEGIN_US + 210, "durationUs": 1390},
+                        {**_SCRIPT, "beginUs": _BEGIN_US + 680, "durationUs": 820},
+                    ],
+                    "events": [{"workspace": "default", "event": _CREATED}],
+                },
+                given=(_CREATE,),
+                traceparent=_PARENT,
+            ),
+        ),
+        errors=(NotFound, Unauthorized),
+    ),
+    "trace.list": CommandDocs(
+        (
+            Example(
+                "the traces of a task",
+                {"about": "t-1"},
+                {
+                    "traces": [
+                        {
+                            "id": _TRACE,
+                            "name": "task.create",
+                            "workspace": "default",
+                            "beginUs": _BEGIN_US,
+                            "durationUs": 1730,
+                            "slowest": "script tasks.create",
+                            "slowestUs": 820,
+                        }
+                    ]
+                },
+                given=(_CREATE,),
+                traceparent=_PARENT,
+            ),
+        ),
+        errors=(Unauthorized,),
+    ),
+}
