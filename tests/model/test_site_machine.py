@@ -16,11 +16,10 @@ from tests.model.store_machine import run_on_store
 
 from claudebench.core.rpc.context import Caller, CommandRunner, Context
 from claudebench.domains.coordination import state
-from claudebench.domains.coordination.state import SharedKeys, StoreState
+from claudebench.domains.coordination.state import StoreState
 from claudebench.errors import Stale
 
 if TYPE_CHECKING:
-    from claudebench.core.rpc.event_waits import EventWaits
     from claudebench.core.store.connection import Connection
     from claudebench.domains.coordination.siblings import SiteValue
 
@@ -51,7 +50,7 @@ class SiteMachine(RuleBasedStateMachine):
     def begin(self) -> None:
         """Start without values."""
         self.run(self.connection.command("FLUSHDB"))
-        self.keys = SharedKeys(StoreState(self.connection), cast("EventWaits", None))
+        self.shared = StoreState(self.connection)
         runner = cast("CommandRunner", ProductionClock())
         self.contexts = {site: Context(runner, Caller(site)) for site in SITES}
         self.known: dict[str, set[int]] = {site: set() for site in SITES}
@@ -59,7 +58,7 @@ class SiteMachine(RuleBasedStateMachine):
 
     def read(self, site: str) -> tuple[int, list[SiteValue]]:
         """Return the version and the values of a site."""
-        stored = self.run(self.keys.state.read(site, "", KEY))
+        stored = self.run(self.shared.read(site, "", KEY))
         return stored.version, stored.values
 
     @rule(site=SITE)
@@ -69,7 +68,7 @@ class SiteMachine(RuleBasedStateMachine):
         self.known[site].add(self.writes)
         version, _ = self.read(site)
         data = Raw(json.encode(sorted(self.known[site])))
-        self.run(self.keys.replace(self.contexts[site], KEY, version, data, site))
+        self.run(state.replace_value(self.shared, self.contexts[site], KEY, version, data, site))
 
     @rule(sender=SITE, receiver=SITE, index=st.integers(0, 2))
     def copy(self, sender: str, receiver: str, index: int) -> None:
@@ -78,12 +77,12 @@ class SiteMachine(RuleBasedStateMachine):
         if index < len(values):
             self.known[receiver].update(json.decode(values[index].data))
             with suppress(Stale):  # the receiver has a value that contains this one
-                self.run(self.keys.combine(self.contexts[receiver], KEY, values[index], None))
+                self.run(state.combine_values(self.shared, self.contexts[receiver], KEY, values[index], None))
 
     @rule(site=SITE)
     def merge(self, site: str) -> None:
         """Make one value of the siblings of a site."""
-        self.run(self.keys.combine(self.contexts[site], KEY, None, "union"))
+        self.run(state.combine_values(self.shared, self.contexts[site], KEY, None, "union"))
 
     @invariant()
     def no_write_is_lost(self) -> None:

@@ -7,12 +7,9 @@ from typing import TYPE_CHECKING
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.rpc.dispatcher import Dispatcher
-from claudebench.core.rpc.event_waits import EventWaits
 from claudebench.core.telemetry.tracing import Tracer
 from claudebench.domains.coordination import batch_runner, batches, locks, state, votes
 from claudebench.domains.coordination.batch_runner import BatchRunner, BatchStore
-from claudebench.domains.coordination.state import SharedKeys, StoreState
-from claudebench.domains.coordination.votes import Ballots, StoreBallots
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -22,15 +19,13 @@ if TYPE_CHECKING:
 
 
 def _services(server: Services) -> Iterable[object]:
-    connection, waits = server.connection, server[EventWaits]
-    batch_table = BatchStore(connection)
-    return (
-        locks.Locks(locks.StoreLocks(connection), waits),
-        Ballots(StoreBallots(connection), waits),
-        SharedKeys(StoreState(connection), waits),
-        batch_table,
-        BatchRunner(batch_table, server.process, server.given_ms, server[Tracer]),
-    )
+    lock_table: locks.LockTable = locks.StoreLocks(server.connection)
+    ballot_box: votes.BallotBox = votes.StoreBallots(server.connection)
+    shared_state: state.SharedState = state.StoreState(server.connection)
+    # Handlers name the interfaces, so that another implementation needs no change in them.
+    server.by_type.update({locks.LockTable: lock_table, votes.BallotBox: ballot_box, state.SharedState: shared_state})
+    batch_store = BatchStore(server.connection)
+    return locks.LockQueues(), batch_store, BatchRunner(batch_store, server.process, server.given_ms, server[Tracer])
 
 
 def _background(server: Services) -> Mapping[str, Loop]:

@@ -233,24 +233,17 @@ def _begin_first_turn(queue: dict[str, _Place]) -> None:
             turn.set_result(None)
 
 
-@dataclass(frozen=True, slots=True)
-class Locks:
-    """The lock table, and the calls that wait for a lock."""
-
-    table: LockTable
-    waits: EventWaits
-    queues: LockQueues = field(default_factory=LockQueues)
-
-
 @handler("system.lock.acquire", consistency=Consistency.LINEARIZABLE, policy=NOT_LIMITED, idempotent=True)
-async def acquire(request: LockAcquire, context: Context, locks: Locks) -> LockState:
+async def acquire(
+    request: LockAcquire, context: Context, locks: LockTable, queues: LockQueues, waits: EventWaits
+) -> LockState:
     """Take a lock, or renew its lease. With `timeoutMs`, wait until it is free. The first call in line gets it."""
     end_s = monotonic() + request.timeout_ms / 1000
     origin, me = context.origin(request.instance_id), request.instance_id
-    acquire_lock = partial(locks.table.acquire, origin, request.name, request.term, request.lease_ms)
-    change = await acquire_lock(is_next=locks.queues.is_empty(context.workspace, request.name))
+    acquire_lock = partial(locks.acquire, origin, request.name, request.term, request.lease_ms)
+    change = await acquire_lock(is_next=queues.is_empty(context.workspace, request.name))
     if change.result.holder != me and request.timeout_ms:
-        async with locks.queues.wait(context, request.name, me, end_s) as is_next:
+        async with queues.wait(context, request.name, me, end_s) as is_next:
             lock = AwaitedState(
                 request.name,
                 RELEASES,
@@ -259,22 +252,22 @@ async def acquire(request: LockAcquire, context: Context, locks: Locks) -> LockS
                 changes_in_s=lambda change: max(change.result.left_ms, 1) / 1000,
                 name=f"lock {request.name}",
             )
-            change = await locks.waits.wait(context, lock, end_s - monotonic() if is_next else 0)
+            change = await waits.wait(context, lock, end_s - monotonic() if is_next else 0)
     holder, term, left_ms = context.record_change(change)
     return LockState(holder == me, term, left_ms, holder or UNSET)
 
 
 @handler("system.lock.release", consistency=Consistency.LINEARIZABLE, policy=NOT_LIMITED)
-async def release(request: LockRequest, context: Context, locks: Locks) -> LockState:
+async def release(request: LockRequest, context: Context, locks: LockTable) -> LockState:
     """Release a lock, so that another instance can take it."""
-    change = await locks.table.release(context.origin(request.instance_id), request.name, request.term)
+    change = await locks.release(context.origin(request.instance_id), request.name, request.term)
     return LockState(held=False, term=context.record_change(change), lease_ms=0)
 
 
 @handler("system.lock.list", consistency=Consistency.LINEARIZABLE, changes=False)
-async def list_(request: EmptyRequest, context: Context, locks: Locks) -> LockList:  # noqa: ARG001
+async def list_(request: EmptyRequest, context: Context, locks: LockTable) -> LockList:  # noqa: ARG001
     """List the locks that are held now."""
-    return await locks.table.list(context.workspace, context.given_ms)
+    return await locks.list(context.workspace, context.given_ms)
 
 
 COMMANDS = (acquire, release, list_)

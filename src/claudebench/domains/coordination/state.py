@@ -201,57 +201,41 @@ EVENTS = (
 )
 
 
-@dataclass(frozen=True, slots=True)
-class SharedKeys:
-    """The shared state of all workspaces."""
+async def replace_value(
+    state: SharedState, context: Context, key: str, version: int, data: Raw, site: str
+) -> StateWritten:
+    """Write a value that replaces `version` and all its siblings, with the next clock of the site."""
+    stored = await state.read(context.workspace, context.given_ms, key)
+    if version > stored.version:  # another call could make it valid, with writes that this clock does not include
+        raise Stale("the value does not have this version yet; read it, then retry", current=stored.version)
+    clock = join_clocks(stored.values)
+    # The time makes it later than former writes of the site, also after a deletion or the restore of a backup.
+    clock[site] = max(clock.get(site, 0) + 1, stored.now_ms)
+    value = SiteValue(data, site, clock, stored.now_ms)
+    return StateWritten(context.record_change(await state.write(context.origin(), key, version, [value])))
 
-    state: SharedState
-    waits: EventWaits
 
-    async def wait(self, context: Context, request: StateGet) -> StoredState:
-        """Return a key when its version differs from the one of the request, or as it is after the timeout."""
-        read = partial(self.state.read, context.workspace, context.given_ms, request.key)
-        changed = AwaitedState(
-            request.key,
-            CHANGES,
-            read,
-            is_final=lambda stored: stored.version != request.after_version,
-            name=f"key {request.key}",
-        )
-        return await self.waits.wait(context, changed, request.timeout_ms / 1000)
-
-    async def replace(self, context: Context, key: str, version: int, data: Raw, site: str) -> StateWritten:
-        """Write a value that replaces `version` and all its siblings, with the next clock of the site."""
-        stored = await self.state.read(context.workspace, context.given_ms, key)
-        if version > stored.version:  # another call could make it valid, with writes that this clock does not include
-            raise Stale("the value does not have this version yet; read it, then retry", current=stored.version)
-        clock = join_clocks(stored.values)
-        # The time makes it later than former writes of the site, also after a deletion or the restore of a backup.
-        clock[site] = max(clock.get(site, 0) + 1, stored.now_ms)
-        value = SiteValue(data, site, clock, stored.now_ms)
-        return StateWritten(context.record_change(await self.state.write(context.origin(), key, version, [value])))
-
-    async def combine(
-        self, context: Context, key: str, new: SiteValue | None, strategy: MergeStrategy | None
-    ) -> StateWritten:
-        """Add a value, merge the siblings, or both. If the key changes meanwhile, compute the result again."""
-        origin = context.origin()  # all rounds use the same idempotency key
-        for _ in range(ROUNDS_MAX):
-            stored = await self.state.read(context.workspace, context.given_ms, key)
-            if stored.data:
-                raise Conflict("the value has no clock; write it once with expectedVersion and site")
-            values = stored.values
-            if new:
-                written_ms = new.written_ms or stored.now_ms
-                values = add_value(values, SiteValue(new.data, new.site, new.clock, written_ms))
-            merged = merge(values, strategy) if strategy and len(values) > 1 else None
-            values = [merged] if merged else values
-            if values == stored.values:
-                return _describe_written(stored.version, values, merged)
-            with suppress(Stale):
-                change = await self.state.write(origin, key, stored.version, values)
-                return _describe_written(context.record_change(change), values, merged)
-        raise Conflict("other calls change this key all the time; retry later")
+async def combine_values(
+    state: SharedState, context: Context, key: str, new: SiteValue | None, strategy: MergeStrategy | None
+) -> StateWritten:
+    """Add a value, merge the siblings, or both. If the key changes meanwhile, compute the result again."""
+    origin = context.origin()  # all rounds use the same idempotency key
+    for _ in range(ROUNDS_MAX):
+        stored = await state.read(context.workspace, context.given_ms, key)
+        if stored.data:
+            raise Conflict("the value has no clock; write it once with expectedVersion and site")
+        values = stored.values
+        if new:
+            written_ms = new.written_ms or stored.now_ms
+            values = add_value(values, SiteValue(new.data, new.site, new.clock, written_ms))
+        merged = merge(values, strategy) if strategy and len(values) > 1 else None
+        values = [merged] if merged else values
+        if values == stored.values:
+            return _describe_written(stored.version, values, merged)
+        with suppress(Stale):
+            change = await state.write(origin, key, stored.version, values)
+            return _describe_written(context.record_change(change), values, merged)
+    raise Conflict("other calls change this key all the time; retry later")
 
 
 def _describe_written(version: int, values: list[SiteValue], merged: SiteValue | None) -> StateWritten:
@@ -266,20 +250,18 @@ def _describe(stored: StoredState) -> StateEntry:
 
 
 @handler("system.state.sync")
-async def sync(request: StateSync, context: Context, keys: SharedKeys) -> StateWritten:
+async def sync(request: StateSync, context: Context, state: SharedState) -> StateWritten:
     """Write a value that all instances share, if its version is still the expected one."""
     _check(request)
     if request.data is UNSET:
-        return await keys.combine(context, request.key, None, request.merge)
+        return await combine_values(state, context, request.key, None, request.merge)
     if request.site and request.clock:
         value = SiteValue(request.data, request.site, request.clock, request.written_ms)
-        return await keys.combine(context, request.key, value, request.merge)
+        return await combine_values(state, context, request.key, value, request.merge)
     version = request.expected_version or 0
     if request.site:
-        return await keys.replace(context, request.key, version, request.data, request.site)
-    return StateWritten(
-        context.record_change(await keys.state.write(context.origin(), request.key, version, request.data))
-    )
+        return await replace_value(state, context, request.key, version, request.data, request.site)
+    return StateWritten(context.record_change(await state.write(context.origin(), request.key, version, request.data)))
 
 
 def _check(request: StateSync) -> None:
@@ -302,24 +284,31 @@ def _invalid(path: str, message: str) -> InvalidParams:
 
 
 @handler("system.state.get", changes=False, policy=WAITING)
-async def get(request: StateGet, context: Context, keys: SharedKeys) -> StateEntry:
+async def get(request: StateGet, context: Context, state: SharedState, waits: EventWaits) -> StateEntry:
     """Return a shared value with its version. With `timeoutMs`, wait for a version other than `afterVersion`."""
-    return _describe(await keys.wait(context, request))
+    changed = AwaitedState(
+        request.key,
+        CHANGES,
+        partial(state.read, context.workspace, context.given_ms, request.key),
+        is_final=lambda stored: stored.version != request.after_version,
+        name=f"key {request.key}",
+    )
+    return _describe(await waits.wait(context, changed, request.timeout_ms / 1000))
 
 
 @handler("system.state.list", changes=False)
-async def list_(request: StateList, context: Context, keys: SharedKeys) -> StateKeys:
+async def list_(request: StateList, context: Context, state: SharedState) -> StateKeys:
     """List the keys of the shared values."""
-    found = await keys.state.list(context.workspace, request.after, request.limit + 1)
+    found = await state.list(context.workspace, request.after, request.limit + 1)
     page = found[: request.limit]
     has_more = len(found) > request.limit
     return StateKeys(page, has_more, page[-1].key if has_more else UNSET)
 
 
 @handler("system.state.delete")
-async def delete(request: StateDelete, context: Context, keys: SharedKeys) -> StateDeletion:
+async def delete(request: StateDelete, context: Context, state: SharedState) -> StateDeletion:
     """Delete a shared value, if its version is still the expected one."""
-    context.position = await keys.state.delete(context.origin(), request.key, request.expected_version)
+    context.position = await state.delete(context.origin(), request.key, request.expected_version)
     return StateDeletion(deleted=True)
 
 

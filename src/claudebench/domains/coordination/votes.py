@@ -208,37 +208,16 @@ def _state_fields(state: bytes, votes: int, voters: int, value: bytes) -> dict[s
     }
 
 
-@dataclass(frozen=True, slots=True)
-class Ballots:
-    """The ballots of all workspaces."""
-
-    box: BallotBox
-    waits: EventWaits
-
-    async def wait(self, context: Context, request: BallotRequest) -> Ballot:
-        """Return a ballot when it has ended, or as it is after the timeout of the request."""
-        read = partial(self.box.read, context.workspace, context.given_ms, request.decision)
-        ballot = AwaitedState(
-            request.decision,
-            ENDS,
-            read,
-            is_final=lambda ballot: ballot.state != "open",
-            changes_in_s=lambda ballot: ballot.deadline_s,
-            name=f"ballot {request.decision}",
-        )
-        return await self.waits.wait(context, ballot, request.timeout_ms / 1000)
-
-
 @handler("system.quorum.vote", consistency=Consistency.AGREED, policy=WAITING, idempotent=True)
-async def vote(request: VoteRequest, context: Context, ballots: Ballots) -> VoteResult:
+async def vote(request: VoteRequest, context: Context, ballots: BallotBox, waits: EventWaits) -> VoteResult:
     """Vote for a value. The value that more than half of all voters have voted for becomes the decision."""
-    change = await ballots.box.vote(
+    change = await ballots.vote(
         context.origin(request.instance_id), request.decision, request.value, request.electorate, request.deadline_ms
     )
     result = context.record_change(change)
     if result.state != "open" or not request.timeout_ms:
         return result
-    ballot = await ballots.wait(context, request)
+    ballot = await _wait(request, context, ballots, waits)
     return VoteResult(
         voted=result.voted,
         **{name: getattr(ballot, name) for name in BallotState.__struct_fields__},
@@ -246,15 +225,29 @@ async def vote(request: VoteRequest, context: Context, ballots: Ballots) -> Vote
 
 
 @handler("system.quorum.status", consistency=Consistency.AGREED, changes=False, policy=WAITING)
-async def status(request: BallotRequest, context: Context, ballots: Ballots) -> Ballot:
+async def status(request: BallotRequest, context: Context, ballots: BallotBox, waits: EventWaits) -> Ballot:
     """Return a ballot with its votes. With `timeoutMs`, wait for its end."""
-    return await ballots.wait(context, request)
+    return await _wait(request, context, ballots, waits)
 
 
 @handler("ballot.list", consistency=Consistency.AGREED, changes=False)
-async def list_(request: EmptyRequest, context: Context, ballots: Ballots) -> BallotList:  # noqa: ARG001
+async def list_(request: EmptyRequest, context: Context, ballots: BallotBox) -> BallotList:  # noqa: ARG001
     """List the open ballots, those that expire first at the beginning."""
-    return await ballots.box.list_open(context.workspace, context.given_ms)
+    return await ballots.list_open(context.workspace, context.given_ms)
+
+
+async def _wait(request: BallotRequest, context: Context, ballots: BallotBox, waits: EventWaits) -> Ballot:
+    """Return a ballot when it has ended, or as it is after the timeout of the request."""
+    read = partial(ballots.read, context.workspace, context.given_ms, request.decision)
+    ballot = AwaitedState(
+        request.decision,
+        ENDS,
+        read,
+        is_final=lambda ballot: ballot.state != "open",
+        changes_in_s=lambda ballot: ballot.deadline_s,
+        name=f"ballot {request.decision}",
+    )
+    return await waits.wait(context, ballot, request.timeout_ms / 1000)
 
 
 COMMANDS = (vote, status, list_)
