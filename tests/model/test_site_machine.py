@@ -68,7 +68,7 @@ class SiteMachine(RuleBasedStateMachine):
         self.known[site].add(self.writes)
         version, _ = self.read(site)
         data = Raw(json.encode(sorted(self.known[site])))
-        self.run(state.replace_value(self.shared, self.contexts[site], KEY, version, data, site))
+        self.run(state.replace_value(self.shared, self.contexts[site], KEY, version, data, site=site))
 
     @rule(sender=SITE, receiver=SITE, index=st.integers(0, 2))
     def copy(self, sender: str, receiver: str, index: int) -> None:

@@ -202,7 +202,7 @@ EVENTS = (
 
 
 async def replace_value(
-    state: SharedState, context: Context, key: str, version: int, data: Raw, site: str
+    state: SharedState, context: Context, key: str, version: int, data: Raw, *, site: str
 ) -> StateWritten:
     """Write a value that replaces `version` and all its siblings, with the next clock of the site."""
     stored = await state.read(context.workspace, context.given_ms, key)
@@ -260,7 +260,7 @@ async def sync(request: StateSync, context: Context, state: SharedState) -> Stat
         return await combine_values(state, context, request.key, value, request.merge)
     version = request.expected_version or 0
     if request.site:
-        return await replace_value(state, context, request.key, version, request.data, request.site)
+        return await replace_value(state, context, request.key, version, request.data, site=request.site)
     return StateWritten(context.record_change(await state.write(context.origin(), request.key, version, request.data)))
 
 
