@@ -32,14 +32,6 @@ NOTIFY_AFTER_MS = 20_000
 DEFAULT = "default"
 ENVIRONMENT = "env"
 LOOPBACK = frozenset({"127.0.0.1", "localhost", "::1"})
-RENAMED = {
-    "audit_key": "audit_key_file",
-    "hosts": "allowed_hosts",
-    "max_sockets": "max_streams",
-    "retain": "retain_days",
-    "rules": "rules_file",
-    "webhook_allow": "webhook_allowed_hosts",
-}
 ACCEPTED = {
     "advertise": "a URL such as http://node-1.example:7420",
     "host": "an address or a host name, such as 127.0.0.1",
@@ -299,8 +291,6 @@ def _check_names(names: Iterable[str], where: str, prefix: str = "") -> None:
         return f"{prefix}{name.upper()}" if prefix else name
 
     for name in names:
-        if name in RENAMED:
-            raise SettingsError(f"{shown(name)} in {where} is now called {shown(RENAMED[name])}")
         if name not in FIELDS:
             near = nearest(name, FIELDS)
             hint = f"; did you mean {shown(near)}?" if near else ""

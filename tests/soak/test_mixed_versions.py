@@ -13,7 +13,7 @@ from tests.integration.store.test_upgrade import is_outdated
 from tests.integration.tasks.test_tasks import REDIS, redis
 from tests.scripts.server_load import ServerLoad
 
-from claudebench.core.store.schema_version import SCHEMA_VERSION
+from claudebench.core.store.schema_version import OLDEST_VERSION, SCHEMA_VERSION
 from claudebench.testing import eventually, serve
 
 if TYPE_CHECKING:
@@ -65,6 +65,7 @@ async def test_a_former_version_with_the_same_schema(tmp_path: Path) -> None:
         await load.finish()
 
 
+@pytest.mark.skipif(OLDEST_VERSION == SCHEMA_VERSION, reason="no older schema version can be migrated")
 async def test_a_former_version_with_an_older_schema(tmp_path: Path) -> None:
     """A new server migrates the store of an older one, which refuses commands from then on; nothing is lost."""
     async with (

@@ -12,7 +12,7 @@ from typer.main import get_command
 
 from claudebench.cli.main import app
 from claudebench.errors import SettingsError
-from claudebench.settings import FIELDS, RENAMED, load, user_file
+from claudebench.settings import FIELDS, load, user_file
 
 
 @pytest.fixture(autouse=True)
@@ -175,18 +175,6 @@ def test_an_error_names_the_source(folder: Path, monkeypatch: pytest.MonkeyPatch
         load()
     monkeypatch.setenv("CLAUDEBENCH_PORT", "x")
     with pytest.raises(SettingsError, match=r"^CLAUDEBENCH_PORT cannot be 'x';"):
-        load()
-
-
-@pytest.mark.parametrize(("old", "new"), RENAMED.items())
-def test_a_former_name_names_the_new_one(folder: Path, monkeypatch: pytest.MonkeyPatch, old: str, new: str) -> None:
-    """The former name of a setting is an error that names the new one, in the file and in the environment."""
-    assert new in FIELDS
-    user_file().write_text(f"{old} = 1\n")
-    with pytest.raises(SettingsError, match=rf"^{old} in .*config\.toml is now called {new}$"):
-        load()
-    monkeypatch.setenv(f"CLAUDEBENCH_{old.upper()}", "1")
-    with pytest.raises(SettingsError, match=f"is now called CLAUDEBENCH_{new.upper()}$"):
         load()
 
 

@@ -26,9 +26,6 @@ if TYPE_CHECKING:
 # In JSON, in TOML and in the plugin of OpenCode: the Python interpreter and the program that it runs.
 MCP_SERVER = re.compile(r'"(/[^"]+)"[\s,]*(?:"?args"?\s*[:=]\s*\[\s*)?"-I",\s*"-S",\s*"(/[^"]+)"')
 
-WAITING = re.compile(r"claudebench-wait|wait_s|--wait ")
-"""In the settings of agents whose calls can wait until a person has approved them."""
-
 
 class AgentCheck(NamedTuple):
     """The result for one agent. `fix` is what to do about it."""
@@ -56,7 +53,6 @@ def _run_all(check: Callable[[Agent, Path], AgentCheck], agents: Iterable[Agent]
 
 
 def _check_settings(agent: Agent, home: Path) -> AgentCheck:
-    can_wait = False
     for file in agent.user_files(home, ServerLink()):
         try:
             text = file.path.read_text(encoding="utf-8")
@@ -71,12 +67,7 @@ def _check_settings(agent: Agent, home: Path) -> AgentCheck:
         if missing := _find_missing_program(text):
             message = f"its hooks and tools cannot start: {missing} was moved or deleted"
             return AgentCheck(agent.program, "error", message, "claudebench init")
-        can_wait = can_wait or bool(WAITING.search(text))
-    result = _check_client(agent, home)
-    if result.level == "ok" and not can_wait:
-        message = "guarded, but you cannot approve its calls elsewhere: an earlier version has written its settings"
-        return AgentCheck(agent.program, "warning", message, "claudebench init")
-    return result
+    return _check_client(agent, home)
 
 
 def _find_missing_program(text: str) -> str | None:

@@ -12,7 +12,6 @@ import structlog
 from claudebench.core.store.origin import Origin
 from claudebench.core.store.schema_version import find_newer_version, migrate_workspace
 from claudebench.core.store.workspaces import Rotation
-from claudebench.domains.tasks.store import reindex
 from claudebench.errors import ClaudeBenchError, Unavailable
 
 if TYPE_CHECKING:
@@ -78,7 +77,7 @@ class Maintenance:
         except Unavailable as error:
             if error.data.get("reason") != "format":
                 raise
-            await migrate_workspace(self.connection, workspace, reindex)
+            await migrate_workspace(self.connection, workspace)
 
     def _update_key_limit(self, workspace: str, *, is_reached: bool) -> None:
         workspaces = self.metrics.workspaces_with_too_many_keys

@@ -14,7 +14,6 @@ from claudebench.core.store.connection import Connection, StoreAddress
 from claudebench.core.store.disk_reserve import DiskReserve
 from claudebench.core.store.schema_version import check_schema_version
 from claudebench.core.store.server import EmbeddedStore
-from claudebench.domains.tasks.store import reindex
 from claudebench.errors import SettingsError
 from claudebench.server.transports.access import ServerTokens
 
@@ -56,7 +55,7 @@ class ServerStore:
             self.connection.on_full_disk = reserve.release
         await self.connection.open(EMBEDDED_WITHIN_S if self._embedded else EXTERNAL_WITHIN_S)
         closing.push_async_callback(self.connection.close)
-        await check_schema_version(self.connection, reindex)
+        await check_schema_version(self.connection)
         await self.blocking.open(EXTERNAL_WITHIN_S)
         closing.push_async_callback(self.blocking.close)
 

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
 STORES = Path("tests/fixtures/stores")
+TOO_NEW = f"schema version {SCHEMA_VERSION + 1}.*pip install --upgrade claudebench"
 NEWER = (
     ("core/store/schema_version.py", f"SCHEMA_VERSION = {SCHEMA_VERSION}", f"SCHEMA_VERSION = {SCHEMA_VERSION + 1}"),
     ("core/store/schema_version.py", f":meta{SCHEMA_VERSION - 1}", f":meta{SCHEMA_VERSION}"),
@@ -101,32 +102,43 @@ async def test_interrupted_migration_is_repeated(tmp_path: Path) -> None:
     async with serve(tmp_path / "data", env=install_newer_version(tmp_path / "newer")) as newer:
         async with store_of(newer) as connection:
             await connection.command("HSET", "cb:{_}:meta", "schema", SCHEMA_VERSION, "next", SCHEMA_VERSION + 1)
-            await connection.command("DEL", "cb:{default}:ls:pending:priority", "cb:{quiet}:ls:pending:updated")
             await connection.command(
                 "RENAME", f"cb:{{quiet}}:meta{SCHEMA_VERSION + 1}", f"cb:{{quiet}}:meta{SCHEMA_VERSION}"
             )
         await newer.stop()
         await newer.start()
+        async with store_of(newer) as connection:
+            assert await connection.command("HMGET", "cb:{_}:meta", "schema", "next") == [
+                b"%d" % (SCHEMA_VERSION + 1),
+                None,
+            ]
+            assert await connection.command("TYPE", f"cb:{{quiet}}:meta{SCHEMA_VERSION}") == b"string"
         for workspace in ("default", "quiet"):
             async with newer.client(workspace=workspace) as client:
-                for order in ("createdAt", "updatedAt", "priority"):
-                    assert len((await client.call("task.list", orderBy=order))["tasks"]) == 3
+                assert (await client.call("task.create", text="next"))["id"] == "t-4"
 
 
 @on_redis
-@pytest.mark.parametrize("field", ["schema", "next"])
-async def test_a_newer_store_is_refused(tmp_path: Path, field: str) -> None:
-    """A store with a newer schema version is refused with an upgrade command and not changed."""
+@pytest.mark.parametrize(
+    ("field", "version", "message"),
+    [
+        ("schema", SCHEMA_VERSION + 1, TOO_NEW),
+        ("next", SCHEMA_VERSION + 1, TOO_NEW),
+        ("schema", 5, "cannot be upgraded"),
+    ],
+    ids=["newer", "being migrated", "older"],
+)
+async def test_a_store_of_another_version_is_refused(tmp_path: Path, field: str, version: int, message: str) -> None:
+    """A store that is too new or too old is refused with what to do, and not changed."""
     async with redis(tmp_path) as url:
         async with serve(tmp_path / "data", "--redis-url", url) as server, server.client() as client:
             await client.call("task.create", text="theirs")
         async with connect(url) as connection:
-            await connection.command("HSET", "cb:{_}:meta", field, SCHEMA_VERSION + 1)
+            await connection.command("HSET", "cb:{_}:meta", field, version)
             before = await contents(connection)
             error = await refused(tmp_path, "--data-dir", str(tmp_path / "data"), "--redis-url", url)
             assert await contents(connection) == before
-    assert f"schema version {SCHEMA_VERSION + 1}" in error
-    assert "pip install --upgrade claudebench" in error
+    assert re.search(message, error)
 
 
 @on_redis
@@ -179,7 +191,6 @@ async def test_workspace_is_migrated_at_its_first_change(tmp_path: Path) -> None
         async with server.client(workspace="late") as late:
             await late.call("task.create", text="first")
         async with store_of(server) as connection:
-            await connection.command("DEL", "cb:{late}:ls:pending:updated")
             await connection.command(
                 "RENAME", f"cb:{{late}}:meta{SCHEMA_VERSION}", f"cb:{{late}}:meta{SCHEMA_VERSION - 1}"
             )

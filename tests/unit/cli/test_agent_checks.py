@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from claudebench.agents.checks import WAITING, check_installed, find_disabling_file
+from claudebench.agents.checks import check_installed, find_disabling_file
 from claudebench.agents.programs import mcp_stdio
 from claudebench.agents.setup.server_link import ServerLink
 from claudebench.agents.supported import AGENTS
@@ -33,23 +33,18 @@ def test_a_deleted_installation_is_reported(agent: Agent, tmp_path: Path, monkey
 
 
 @pytest.mark.parametrize("agent", AGENTS.values(), ids=list(AGENTS))
-def test_settings_of_an_earlier_version_are_reported(
-    agent: Agent, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """An agent whose hooks cannot wait for a person is guarded, and `claudebench init` adds what it lacks."""
+def test_complete_settings_are_in_order(agent: Agent, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The settings that `claudebench init` writes need no repair."""
     monkeypatch.setattr(type(agent), "find_program", lambda _: None)
     for name in ("CLAUDE_CONFIG_DIR", "CODEX_HOME", "XDG_CONFIG_HOME"):
         monkeypatch.delenv(name, raising=False)
+    for file in agent.user_files(tmp_path, ServerLink()):
+        file.path.parent.mkdir(parents=True, exist_ok=True)
+        file.path.write_text(file.add(""))
 
-    def check(word: str) -> tuple[str, str]:
-        for file in agent.user_files(tmp_path, ServerLink()):
-            file.path.parent.mkdir(parents=True, exist_ok=True)
-            file.path.write_text(WAITING.sub(word, file.add("")) if word else file.add(""))
-        (found,) = [each for each in check_installed(tmp_path) if each.agent == agent.program]
-        return found.level, found.fix
+    (check,) = [each for each in check_installed(tmp_path) if each.agent == agent.program]
 
-    assert check("") == ("ok", "")
-    assert check("earlier") == ("warning", "claudebench init")
+    assert (check.level, check.fix) == ("ok", "")
 
 
 @pytest.mark.parametrize(

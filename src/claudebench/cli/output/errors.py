@@ -101,8 +101,6 @@ def format_usage_error(error: typer.TyperException) -> str:
     message, context = error.format_message(), getattr(error, "ctx", None)
     if "\n" in message or context is None:
         return message
-    if renamed := _renamed_option(error):
-        return f"claudebench: {renamed}"
     if (unknown := _NO_COMMAND.match(message)) and (name := _find_other_name(context.command_path, unknown[1])):
         return f"claudebench: {unknown[0]}; did you mean: claudebench {name}"
     for pattern, text in PYDANTIC_MESSAGES.items():
@@ -112,16 +110,6 @@ def format_usage_error(error: typer.TyperException) -> str:
 
 def _find_other_name(command_path: str, word: str) -> str | None:
     return OTHER_NAMES.get(" ".join((*command_path.split()[1:], word)))
-
-
-def _renamed_option(error: typer.TyperException) -> str:
-    """Return a message if the option has been renamed, else ''."""
-    from claudebench.settings import RENAMED
-
-    options = {f"--{old}".replace("_", "-"): f"--{new}".replace("_", "-") for old, new in RENAMED.items()}
-    option = getattr(error, "option_name", "")
-    new = options.get(option)
-    return f"{option} is now called {new}" if new in (getattr(error, "possibilities", None) or ()) else ""
 
 
 def _join(parts: Iterable[str]) -> str:

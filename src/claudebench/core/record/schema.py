@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from sqlalchemy import Column, MetaData, String, Table, inspect, text
 
 from claudebench.core.record.tables import METADATA
+from claudebench.core.store.schema_version import TOO_OLD
 from claudebench.errors import IncompatibleStore
 
 if TYPE_CHECKING:
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
 MIGRATIONS_DIR = Path(__file__).parent / "migrations"
 ADVISORY_LOCK = 0x636C6175646562  # "claudeb" in ASCII; the same for every server
 VERSION_TABLE = "record_version"
+OLDEST_REVISION = "0005"
 
 
 def newest_revision() -> str:
@@ -31,7 +33,7 @@ def migrate(connection: Connection) -> None:
     """Create or migrate the tables in the transaction of `connection`.
 
     Raises:
-        IncompatibleStore: a newer version of ClaudeBench migrated them.
+        IncompatibleStore: a newer version of ClaudeBench migrated them, or they are too old.
     """
     if connection.dialect.name == "postgresql":
         connection.execute(text("SELECT pg_advisory_xact_lock(:lock)"), {"lock": ADVISORY_LOCK})
@@ -43,6 +45,8 @@ def migrate(connection: Connection) -> None:
         )
     if not revision:
         _create_tables(connection)
+    elif revision < OLDEST_REVISION:
+        raise IncompatibleStore(TOO_OLD.format("record", "--data-dir or --database-url"))
     elif revision != newest_revision():
         upgrade(connection)
 

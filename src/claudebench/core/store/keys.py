@@ -112,7 +112,7 @@ KEYS: dict[str, Key] = {
         ),
         Key("lookupage", "lookupage", "zset", "under `_`: field of lookup -> ms at which it expires; at most 100,000"),
         Key("processes", "processes:{host}", "hash", "under `_`: session -> its process on this host; at most 1,000"),
-        Key("ls", "ls:{status}:{order}", "zset", "n -> sort value; `all` is a string that fences off version 2"),
+        Key("ls", "ls:{status}:{order}", "zset", "n -> sort value"),
         Key("waits", "waits:{n}", "set", "tasks that wait for n to complete; at most 1,000 together with stuck:n"),
         Key("stuck", "stuck:{n}", "set", "tasks that are blocked because n failed or was deleted"),
         Key("freeing", "freeing", "set", "tasks whose dependents are not all updated yet"),

@@ -1,11 +1,10 @@
 """The schema version of the store.
 
-A store with a newer version is rejected, and so is one older than `OLDEST_VERSION`, whose log has other event names.
-Any other older store is migrated, one workspace at a time. The new version is saved last, so an interrupted migration
-starts again; every step can be repeated.
+A store with a newer version is rejected, and so is one older than `OLDEST_VERSION`. Any other older store is migrated,
+one workspace at a time. The new version is saved last, so an interrupted migration starts again.
 
 Older servers that are still running are fenced off: the key that their scripts read first gets another type, so these
-scripts fail before they write. Servers from version 3 on also check for a newer version, and stop.
+scripts fail before they write. Servers also check for a newer version, and stop.
 """
 
 from __future__ import annotations
@@ -17,14 +16,12 @@ from claudebench.core.store.script import LuaScript
 from claudebench.errors import IncompatibleStore
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable
+    from collections.abc import AsyncIterator
 
     from claudebench.core.store.connection import Connection
 
-    Migration = Callable[[Connection, str], Awaitable[None]]
-
 SCHEMA_VERSION = 6
-OLDEST_VERSION = 5
+OLDEST_VERSION = 6
 SCAN_COUNT = 1_000
 NO_WORKSPACE = "_"
 TOO_OLD = "this {} was written by an earlier development version and cannot be upgraded; start with an empty {}"
@@ -34,7 +31,7 @@ SCRIPTS = (CHECK, FENCE)
 _WORKSPACE_META = re.compile(rb"cb:{([a-z0-9-]{1,40})}:meta5")
 
 
-async def check_schema_version(connection: Connection, migration: Migration) -> None:
+async def check_schema_version(connection: Connection) -> None:
     """Save the schema version in an empty store; migrate an older one.
 
     Raises:
@@ -51,14 +48,13 @@ async def check_schema_version(connection: Connection, migration: Migration) -> 
     if current < SCHEMA_VERSION:
         await connection.run(CHECK, NO_WORKSPACE, SCHEMA_VERSION, "begin")
         async for workspace in _workspaces(connection):
-            await migrate_workspace(connection, workspace, migration)
+            await migrate_workspace(connection, workspace)
         await connection.run(CHECK, NO_WORKSPACE, SCHEMA_VERSION, "end")
 
 
-async def migrate_workspace(connection: Connection, workspace: str, migration: Migration) -> None:
-    """Fence off older servers and migrate a workspace. It can be repeated."""
+async def migrate_workspace(connection: Connection, workspace: str) -> None:
+    """Fence off older servers. A version that converts data adds its steps here; each must be safe to repeat."""
     await connection.run(FENCE, workspace, SCHEMA_VERSION)
-    await migration(connection, workspace)
 
 
 async def find_newer_version(connection: Connection) -> int:

@@ -45,11 +45,10 @@ BACKLOG = LuaScript(__package__, "backlog")
 UPDATE = LuaScript(__package__, "update")
 RETRY = LuaScript(__package__, "retry")
 RETIRE = LuaScript(__package__, "retire")
-REINDEX = LuaScript(__package__, "reindex")
 SET_AGING = LuaScript(__package__, "set_aging")
 SCRIPTS = (
     *(CREATE, CLAIM, ASSIGN, RENEW, COMPLETE, FAIL, RELEASE, UNASSIGN, CANCEL, UPDATE, RETRY, DELETE, GET, LIST),
-    *(COUNTS, WAITING, BACKLOG, RETIRE, REINDEX, SET_AGING),
+    *(COUNTS, WAITING, BACKLOG, RETIRE, SET_AGING),
 )
 FINISHED_MAX = 200_000
 DAY_MS = 86_400_000
@@ -106,9 +105,9 @@ class TaskStore:
 
     async def create(self, origin: Origin, task: TaskToCreate) -> Change[model.Task]:
         reply = await self.connection.change(CREATE, origin, *self.creation_arguments(task))
-        position, n, row, *traceparent = reply  # a reply that an older server has stored has none
+        position, n, row, traceparent = reply
         created = read_task(n, StoredTask(task.doc.encode(), row))
-        created.traceparent = b"".join(traceparent).decode() or UNSET  # of a repeated call, that of the first one
+        created.traceparent = traceparent.decode() or UNSET  # of a repeated call, that of the first one
         return Change(position.decode(), created)
 
     async def claim(
@@ -246,13 +245,6 @@ async def apply_aging(tasks: TaskStore, workspaces: Workspaces) -> None:
     await workspaces.refresh()
     for workspace in workspaces.known():
         await tasks.apply_aging(workspace)
-
-
-async def reindex(connection: Connection, workspace: str) -> None:
-    """Rebuild the indexes of all tasks, to migrate from an older schema version."""
-    first = 1
-    while first:
-        first = await connection.run(REINDEX, workspace, "", first)
 
 
 def _list_arguments(request: model.TaskListRequest) -> tuple[Argument, ...]:

@@ -180,7 +180,7 @@ class ProgramRunner:
                 found = await self.client.call("agent.was_halted", taskId=job.id, withinMs=round(seconds * 1000))
             except (RateLimited, TimedOut, Unavailable):  # the outcome could not be reported now, either
                 await asyncio.sleep(ASK_AGAIN_S)
-            except ClaudeBenchError:  # an older server, or the task was deleted
+            except ClaudeBenchError:  # the task was deleted
                 return False
             else:
                 return bool(found["halted"])

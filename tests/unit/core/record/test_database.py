@@ -101,11 +101,12 @@ async def test_migrations_match_the_declared_tables(
     await empty.close()
 
 
-async def test_a_newer_record(database: Database) -> None:
-    """A record of a newer version is rejected with the command to run."""
-    await database.write(lambda c: c.execute(text(f"UPDATE {VERSION_TABLE} SET version_num = '9999'")))
+@pytest.mark.parametrize(("revision", "advice"), [("9999", "pip install --upgrade"), ("0004", "start with an empty")])
+async def test_a_record_of_another_version(database: Database, revision: str, advice: str) -> None:
+    """A record that is too new or too old is rejected with what to do."""
+    await database.write(lambda c: c.execute(text(f"UPDATE {VERSION_TABLE} SET version_num = '{revision}'")))
     database.is_migrated = False
-    with pytest.raises(IncompatibleStore, match="pip install --upgrade"):
+    with pytest.raises(IncompatibleStore, match=advice):
         await database.prepare()
 
 

@@ -1,20 +1,20 @@
-"""Create events, position, tasks, task_history, instances and hook_decisions."""
+"""Create all tables. This is the oldest revision; those before it were never released."""
 
 from alembic import op
 from sqlalchemy import BigInteger, Boolean, Column, Integer, Text
 
-revision = "0001"
+revision = "0005"
 down_revision = None
 
 
 def upgrade() -> None:
-    _events()
+    _log()
     _tasks()
     _history()
     _instances_and_decisions()
 
 
-def _events() -> None:
+def _log() -> None:
     op.create_table(
         "events",
         Column("workspace", Text, primary_key=True),
@@ -34,6 +34,28 @@ def _events() -> None:
         Column("workspace", Text, primary_key=True),
         Column("id", Text, nullable=False),
         Column("gap", Text, nullable=False),
+        sqlite_with_rowid=False,
+    )
+    op.create_table(
+        "audit",
+        Column("workspace", Text, primary_key=True),
+        Column("seq", BigInteger, primary_key=True),
+        Column("id", Text, nullable=False, comment="the position of the event"),
+        Column("at", Text, nullable=False),
+        Column("actor", Text, nullable=False),
+        Column("role", Text, nullable=False),
+        Column("action", Text, nullable=False),
+        Column("subject", Text, nullable=False),
+        Column("outcome", Text, nullable=False),
+        Column("detail", Text, nullable=False, comment="JSON, masked and bounded"),
+        Column("key", Text, nullable=False, comment="the id of the key under mac"),
+        Column("mac", Text, nullable=False),
+        sqlite_with_rowid=False,
+    )
+    op.create_table(
+        "store",
+        Column("one", Integer, primary_key=True, autoincrement=False),
+        Column("id", Text, nullable=False),
         sqlite_with_rowid=False,
     )
 
@@ -66,6 +88,13 @@ def _tasks() -> None:
         Column("deleted", Boolean, nullable=False),
         Column("ms", BigInteger, nullable=False),
         Column("seq", BigInteger, nullable=False),
+        Column("run_at_ms", BigInteger),
+        Column("cancelled", Boolean),
+        Column("type", Text),
+        Column("parent", BigInteger),
+        Column("labels", Text),
+        Column("description", Text),
+        Column("arguments", Text),
         sqlite_with_rowid=False,
     )
 
