@@ -70,6 +70,8 @@ class LoadConnection(asyncio.Protocol):
 
 
 class HttpLoadConnection(LoadConnection):
+    """Skips the headers. `ResponseReader` would add 1.7 us to the 40 us of a request, on the cores of the server."""
+
     def __init__(self, scenario: Scenario[None]) -> None:
         super().__init__(scenario)
         self._parts: list[bytes] = []

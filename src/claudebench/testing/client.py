@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import json
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Self
 from urllib.parse import urlsplit
 
+from httptools import HttpParserUpgrade
+
+from claudebench.client.connection import CHUNK_BYTES, ResponseReader
 from claudebench.errors import from_wire
 
 CALL_WITHIN_S = 30.0
@@ -107,13 +111,15 @@ class AsyncClient:
     async def _open(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         if self._streams is None or self._streams[0].at_eof():  # the server closes an idle connection
             self.abort()
-            self._streams = await asyncio.open_connection(self.host, self.port, limit=2**26)
+            self._streams = await asyncio.open_connection(self.host, self.port)
         return self._streams
 
     async def _read_response(self, reader: asyncio.StreamReader) -> RawResponse:
-        status_line, *lines = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1").strip().split("\r\n")
-        headers = {name.lower(): value.strip() for name, _, value in (line.partition(":") for line in lines)}
-        body = await reader.readexactly(int(headers.get("content-length", "0")))
-        if headers.get("connection") == "close":
+        parser = ResponseReader()
+        while not (response := parser.response):
+            with suppress(HttpParserUpgrade):  # follows a complete response with the status 101
+                parser.feed(await reader.read(CHUNK_BYTES))
+        if not response.keeps_alive:
             self.abort()
-        return RawResponse(int(status_line.split()[1]), headers, body)
+        headers = {name.decode(): value.decode("latin-1") for name, value in response.headers.items()}
+        return RawResponse(response.status, headers, response.body)

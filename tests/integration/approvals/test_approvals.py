@@ -316,7 +316,7 @@ async def test_a_question_survives_a_killed_server(tmp_path: Path) -> None:
         async with person.asked(session="one") as call:
             await eventually(person.questions)
             await server.kill()
-            with pytest.raises(asyncio.IncompleteReadError):
+            with pytest.raises(ConnectionResetError):
                 await call
         await server.start()
 

@@ -24,11 +24,12 @@ from time import monotonic_ns
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
-import httptools
 import msgspec
 import uvloop
 
 from claudebench.bench.scenarios import SAFE_COMMANDS
+from claudebench.client.async_connection import AsyncConnection
+from claudebench.client.connection import encode_request
 from claudebench.errors import RateLimited, TimedOut, Unavailable, from_wire
 
 if TYPE_CHECKING:
@@ -44,37 +45,22 @@ _encode = msgspec.json.Encoder().encode
 _decode = msgspec.json.Decoder().decode
 
 
-class Connection(asyncio.Protocol):
+class Connection(AsyncConnection):
     """Sends one command at a time to a server. `transferred` counts the bytes in both directions."""
 
     def __init__(self, host: str) -> None:
+        super().__init__()
         self.transferred = 0
-        self._head = f"POST /rpc HTTP/1.1\r\nHost: {host}\r\nContent-Type: application/json\r\nContent-Length: "
-        self._transport: Any
-        self._is_lost = False
-        self._reply: asyncio.Future[Any] | None = None
-        self._parser = httptools.HttpResponseParser(self)
-        self._body = bytearray()
+        self.headers = f"Host: {host}\r\nContent-Type: application/json\r\n".encode()
 
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = transport
-
-    def connection_lost(self, exc: Exception | None) -> None:
-        self._is_lost = True
-        if self._reply and not self._reply.done():
-            self._reply.set_exception(ConnectionResetError(f"the server closed the connection: {exc}"))
+    def send(self, line: bytes, body: bytes) -> None:
+        request = encode_request(line, self.headers, body)
+        self.transferred += len(request)
+        self.transport.write(request)
 
     def data_received(self, data: bytes) -> None:
         self.transferred += len(data)
-        self._parser.feed_data(data)
-
-    def on_body(self, part: bytes) -> None:
-        self._body += part
-
-    def on_message_complete(self) -> None:
-        if self._reply and not self._reply.done():
-            self._reply.set_result(_decode(self._body))
-        self._body.clear()
+        super().data_received(data)
 
     async def call(self, method: str, caller: str, **params: Any) -> Any:
         """Run a command and return its result.
@@ -83,15 +69,11 @@ class Connection(asyncio.Protocol):
             ClaudeBenchError: the command failed.
             ConnectionError: the server ended.
         """
-        if self._is_lost:
+        if not self.is_usable:
             raise ConnectionResetError("the server has closed the connection")
         metadata = {"sessionId": caller}
         body = _encode({"jsonrpc": "2.0", "id": 1, "method": method, "params": params, "metadata": metadata})
-        request = f"{self._head}{len(body)}\r\n\r\n".encode() + body
-        self.transferred += len(request)
-        self._reply = asyncio.get_running_loop().create_future()
-        self._transport.write(request)
-        reply = await self._reply
+        reply = _decode((await self.exchange(b"POST /rpc", body)).body)
         if "error" in reply:
             raise from_wire(reply["error"])
         return reply["result"]
