@@ -3,11 +3,11 @@
 -- KEYS  session active workplace held task memory unread
 
 -- Which agent sessions are active, and in which checkouts.
--- A session is active until IDLE_MS after its last hook, and while a tool call of it runs, for at most CALL_MS. A session of another
--- workspace that changes files here is called `workspace/i`. Defines is_foreign(i); session_of(i), which returns the session of a
--- subagent, else i; set_active(i, is_calling, repository, checkout); is_active(i); is_other(i, j), whether j is an active session whose
--- work session i must respect, which is not the one that has started it; and active_in(place, i) -> up to LISTED_MAX such sessions
--- in a checkout, or in a whole repository.
+-- A session is active until IDLE_MS after its last hook, and while a tool call of it runs, for at most CALL_MS. A
+-- session of another workspace that changes files here is called `workspace/i`. Defines is_foreign(i); session_of(i),
+-- which returns the session of a subagent, else i; set_active(i, is_calling, repository, checkout); is_active(i);
+-- is_other(i, j), whether j is an active session whose work session i must respect, which is not the one that has
+-- started it; and active_in(place, i) -> up to LISTED_MAX such sessions in a checkout, or in a whole repository.
 local IDLE_MS, CALL_MS, READ_MAX, LISTED_MAX = 600000, 3600000, 100, 4
 local function is_foreign(i) return string.find(i, '/', 1, true) ~= nil end
 local function session_of(i)
@@ -29,7 +29,9 @@ local function set_active(i, is_calling, repository, checkout)
   redis.call('ZADD', k_active, until_ms, i)
   local former = redis.call('HMGET', k_session(i), 'checkout', 'repository')
   for at, place in ipairs({checkout, repository}) do
-    if former[at] and former[at] ~= place then redis.call('ZADD', k_workplace(former[at]), 'XX', 'LT', now_ms + IDLE_MS, i) end
+    if former[at] and former[at] ~= place then
+      redis.call('ZADD', k_workplace(former[at]), 'XX', 'LT', now_ms + IDLE_MS, i)
+    end
     redis.call('ZREMRANGEBYSCORE', k_workplace(place), '-inf', now_ms)
     redis.call('ZADD', k_workplace(place), until_ms, i)
     redis.call('PEXPIRE', k_workplace(place), CALL_MS)
@@ -69,10 +71,10 @@ local function add_to_memory(i, entry)
 end
 
 -- Notes for an agent session that it has not read yet. Its next hook that accepts text returns them.
--- Defines reader_of(t) -> the session that works on a task, or that a worker has started for it, or ''; has_unread_max(i); and
--- send_note(i, by, n, text) -> whether i reads it, where `by` is '' for a note of the server, `text` is a JSON string, and `n` is
--- the task that the note is about, or nil. A note is not sent to its author, to a worker that is no session, or to a session
--- that has UNREAD_MAX notes.
+-- Defines reader_of(t) -> the session that works on a task, or that a worker has started for it, or '';
+-- has_unread_max(i); and send_note(i, by, n, text) -> whether i reads it, where `by` is '' for a note of the server,
+-- `text` is a JSON string, and `n` is the task that the note is about, or nil. A note is not sent to its author, to a
+-- worker that is no session, or to a session that has UNREAD_MAX notes.
 local UNREAD_MAX, UNREAD_KEPT_MS = 20, 604800000
 local function reader_of(t)
   if t.status ~= 'in_progress' then return '' end
@@ -85,7 +87,8 @@ local function has_unread_max(i) return redis.call('LLEN', k_unread(i)) >= UNREA
 local function send_note(i, by, n, text)
   if i == by or redis.call('EXISTS', k_session(i)) == 0 or has_unread_max(i) then return false end
   local about = n and '"task":"t-' .. n .. '",' or ''
-  redis.call('RPUSH', k_unread(i), '{"at":' .. string.format('%d', now_ms) .. ',"kind":"received",' .. about .. '"by":"' .. by .. '","text":' .. text .. '}')
+  redis.call('RPUSH', k_unread(i), '{"at":' .. string.format('%d', now_ms) .. ',"kind":"received",'
+    .. about .. '"by":"' .. by .. '","text":' .. text .. '}')
   redis.call('PEXPIRE', k_unread(i), UNREAD_KEPT_MS)
   return true
 end

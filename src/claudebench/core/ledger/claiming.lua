@@ -3,9 +3,9 @@
 -- KEYS  ready denied reserved sigs
 
 -- Finds the first task of a queue that an instance can claim, in O(log n).
--- Defines first_claimable(sig, i) -> {n, rank}, or {}. A denied set is a subset of its ready set with equal scores, so the
--- first rank where the two differ has the first task that i can claim; a binary search finds it. Of the denied tasks, the
--- first DENIED_CHECKED_MAX are checked, because i can claim them again after a while.
+-- Defines first_claimable(sig, i) -> {n, rank}, or {}. A denied set is a subset of its ready set with equal scores, so
+-- the first rank where the two differ has the first task that i can claim; a binary search finds it. Of the denied
+-- tasks, the first DENIED_CHECKED_MAX are checked, because i can claim them again after a while.
 local DENIED_CHECKED_MAX = 10
 
 local function first_allowed(sig, i)
@@ -29,9 +29,10 @@ local function first_claimable(sig, i)
 end
 
 -- Finds the most urgent task that an instance can claim.
--- Defines pick(i, limits) -> t or nil; first_reserved(i) -> t or nil; and best(i, limits) -> number and rank of the most urgent
--- task that is not reserved, or nil. `heads` has the first task of each queue that `heads_of` can claim from, or for a queue that must
--- be read again only a lower bound of its rank. Between two calls for one instance, only the queue of the returned task can change.
+-- Defines pick(i, limits) -> t or nil; first_reserved(i) -> t or nil; and best(i, limits) -> number and rank of the
+-- most urgent task that is not reserved, or nil. `heads` has the first task of each queue that `heads_of` can claim
+-- from, or for a queue that must be read again only a lower bound of its rank. Between two calls for one instance, only
+-- the queue of the returned task can change.
 local function lower_bounds(limits)
   local found, count = {}, 0
   for _, sig in ipairs(redis.call('HKEYS', k_sigs)) do
@@ -85,7 +86,9 @@ local function may_begin(t, i)
   if limits.offline then return refuse(CONFLICT, 'the instance is offline', 'instanceId', i) end
   local refusal = not_covered(limits, t.sig)
   if refusal then return refusal end
-  if t.owner ~= i and is_denied(t, i) then return refuse(CONFLICT, 'the instance failed this task recently; other instances are preferred') end
+  if t.owner ~= i and is_denied(t, i) then
+    return refuse(CONFLICT, 'the instance failed this task recently; other instances are preferred')
+  end
   if t.owner ~= i and not has_room(i, limits) then
     return refuse(LIMIT, 'the instance has reached its capacity', 'reason', 'capacity', 'limit', limits.capacity)
   end

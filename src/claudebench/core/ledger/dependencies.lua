@@ -3,8 +3,9 @@
 -- KEYS  waits stuck freeing done
 
 -- Updates the tasks that wait for a task when it completes, fails or is deleted.
--- Defines settle(n), which updates at most SETTLED_MAX dependents of n; the sweep updates the others. A dependent is in waits:n,
--- or in stuck:n if n has failed or was deleted. `waiting` counts the dependencies in both sets, `blocked` those in stuck.
+-- Defines settle(n), which updates at most SETTLED_MAX dependents of n; the sweep updates the others. A dependent is in
+-- waits:n, or in stuck:n if n has failed or was deleted. `waiting` counts the dependencies in both sets, `blocked`
+-- those in stuck.
 local SETTLED_MAX = 100
 local function fate(n)
   local dependency = load_task(n)
@@ -20,7 +21,8 @@ local function change(t, n, waiting, blocked)
   end
   store_task(t)
   local payload = '{' .. task_members(t) .. ',"dependencyId":"t-' .. n .. '","dependencyStatus":"' .. fate(n) .. '"}'
-  emit(blocked > 0 and 'task.blocked' or is_ready(t) and 'task.unblocked' or 'task.dependency_updated', 't-' .. t.n, payload)
+  emit(blocked > 0 and 'task.blocked' or is_ready(t) and 'task.unblocked' or 'task.dependency_updated',
+    't-' .. t.n, payload)
 end
 
 local function move(n, from, to, waiting, blocked)
@@ -51,7 +53,9 @@ local function open_dependencies(text)
   local found = {}
   for n in string.gmatch(text, '%d+') do
     local status = tonumber(n) <= NUMBER_MAX and fate(n) or 'gone'
-    if status == 'gone' then return refuse(NOT_FOUND, 'the dependency t-' .. n .. ' does not exist', 'id', 't-' .. n) end
+    if status == 'gone' then
+      return refuse(NOT_FOUND, 'the dependency t-' .. n .. ' does not exist', 'id', 't-' .. n)
+    end
     if status ~= 'completed' then found[#found + 1] = {n, status} end
     if redis.call('SCARD', k_waits(n)) + redis.call('SCARD', k_stuck(n)) >= DEPENDENTS_MAX then
       return refuse(LIMIT, 'too many tasks depend on t-' .. n, 'reason', 'dependents', 'limit', DEPENDENTS_MAX)

@@ -3,12 +3,13 @@
 -- KEYS  meta ls
 --
 -- Defines refuse_tasks(tasks, queue_max) -> error or nil, which a script must call before it writes anything, and
--- new_task(new, aging) -> position, n, row. `new` is an unpacked `TaskToCreate` (domains/tasks/stored_task.py), `aging` the
--- setting for the first task of a workspace. refuse_tasks adds its open dependencies to `new`.
+-- new_task(new, aging) -> position, n, row. `new` is an unpacked `TaskToCreate` (domains/tasks/stored_task.py), `aging`
+-- the setting for the first task of a workspace. refuse_tasks adds its open dependencies to `new`.
 local AHEAD_MAX_MS = 31622400000
 local function refuse_tasks(tasks, queue_max)
   if redis.call('ZCARD', k_ls('pending', 'created')) + #tasks > tonumber(queue_max) then
-    return refuse(LIMIT, 'the queue is full; complete or delete pending tasks first', 'reason', 'queue', 'limit', tonumber(queue_max))
+    return refuse(LIMIT, 'the queue is full; complete or delete pending tasks first',
+      'reason', 'queue', 'limit', tonumber(queue_max))
   end
   for _, new in ipairs(tasks) do
     local refusal = refuse_kind(new.sig)

@@ -23,7 +23,8 @@ local function remove_hold(t)
 end
 
 local function free_task(t)
-  if not t.options.placed_ms then t.was_released, t.ready_ms = true, now_ms end -- else nobody had it, and it was ready all the time
+  -- A task that the scheduler only reserved had no holder, and was ready all the time.
+  if not t.options.placed_ms then t.was_released, t.ready_ms = true, now_ms end
   remove_hold(t)
   if t.owner ~= '' then redis.call('ZREM', k_own(t.owner), t.n) end
   t.status, t.owner, t.epoch = 'pending', '', t.epoch + 1
@@ -52,8 +53,9 @@ local function finish(t, status, field, value)
 end
 
 -- The time at which a task is taken from its holder.
--- Defines start_limit(t), which begins the time limit of an attempt, and save_lease(t). A task is taken back at the end of its
--- lease or of its time limit, whatever comes first. The worker ends an attempt in time, so the limit is LATE_MS longer here.
+-- Defines start_limit(t), which begins the time limit of an attempt, and save_lease(t). A task is taken back at the end
+-- of its lease or of its time limit, whatever comes first. The worker ends an attempt in time, so the limit is LATE_MS
+-- longer here.
 local LATE_MS = 10000
 local function save_lease(t)
   local until_ms = math.min(t.lease_ms > 0 and t.lease_ms or math.huge, t.options.limit_ms or math.huge)

@@ -3,8 +3,8 @@
 -- KEYS  reports reportage lost partition
 
 -- Deletes the expired reports of observers, and reads the others.
--- Defines REPORT_MS, the time for which a report is valid; expire_reports(); and load_reports() -> {observer, ...} in order,
--- and their views of the newest incarnation of each subject: {observer, subject, is_reached}.
+-- Defines REPORT_MS, the time for which a report is valid; expire_reports(); and load_reports() -> {observer, ...} in
+-- order, and their views of the newest incarnation of each subject: {observer, subject, is_reached}.
 local REPORT_MS = 2000
 local function expire_reports()
   local latest_ms = string.format('(%d', now_ms + REPORT_MS)  -- a report is later if the clock was set back
@@ -31,8 +31,9 @@ local function load_reports()
 end
 
 -- Finds the observers who do not reach each other.
--- An observer and a subject are connected if one reaches the other and neither reports the opposite. All that are connected,
--- also through others, are on one side. A side is cut off if somebody on it does not reach somebody on another side.
+-- An observer and a subject are connected if one reaches the other and neither reports the opposite. All that are
+-- connected, also through others, are on one side. A side is cut off if somebody on it does not reach somebody on
+-- another side.
 -- Defines find_sides() -> {{observer, ...}, ...}: the sides that are cut off.
 local function find_sides()
   if redis.call('EXISTS', k_lost) == 0 then return {} end
@@ -72,8 +73,8 @@ local function find_sides()
 end
 
 -- The state of the partition of a workspace, with an event for its begin and one for its end.
--- Sides are cut off -> after REPORT_MS, partition.detected -> all are connected -> after HEAL_AFTER_MS, partition.healed.
--- An observer that died is no partition: after REPORT_MS, its last report has expired.
+-- Sides are cut off -> after REPORT_MS, partition.detected -> all are connected -> after HEAL_AFTER_MS,
+-- partition.healed. An observer that died is no partition: after REPORT_MS, its last report has expired.
 -- Defines settle_partition() -> {has_event, since_ms, sides (JSON)}; since_ms is 0 unless a partition was detected.
 local CHECK_EVERY_MS, HEAL_AFTER_MS = 250, 1000
 local function settle_partition()

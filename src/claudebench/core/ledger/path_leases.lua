@@ -3,10 +3,11 @@
 -- KEYS  active leases leasepaths leased awaited
 
 -- The files that sessions have leased.
--- A file is a text: its repository, path and checkout, separated by null characters. A lease is the text of a file, another null
--- character and the session. Defines split_file(file) -> repository, path, checkout; split_lease(lease) -> file, session;
--- add_path(i, file); release_paths(i, files, reason); release_all_paths(i, reason); and emit_paths(type, i, files, payload), which
--- writes events: each has files of one checkout, at most PATHS_MAX. The last three return the position of the last event, or nil.
+-- A file is a text: its repository, path and checkout, separated by null characters. A lease is the text of a file,
+-- another null character and the session. Defines split_file(file) -> repository, path, checkout; split_lease(lease) ->
+-- file, session; add_path(i, file); release_paths(i, files, reason); release_all_paths(i, reason); and emit_paths(type,
+-- i, files, payload), which writes events: each has files of one checkout, at most PATHS_MAX. The last three return the
+-- position of the last event, or nil.
 local PATHS_MAX = 100
 local function split_file(file) return string.match(file, '^(%Z*)%z(%Z*)%z(%Z*)$') end
 local function split_lease(lease) return string.match(lease, '^(.*)%z(.*)$') end
@@ -57,9 +58,9 @@ local function release_all_paths(i, reason)
 end
 
 -- Files that an instance was denied. Its next hook after they are free returns a note about them.
--- Defines await_files(i, files); describe_free(i) -> a JSON string for the model, or nil; and awaited_path(i) -> the newest of these
--- files that another session still has, or ''. A file is free when its session has released it, and also when this session is not
--- active any more. The newest AWAITED_MAX denied files are kept for AWAITED_MS.
+-- Defines await_files(i, files); describe_free(i) -> a JSON string for the model, or nil; and awaited_path(i) -> the
+-- newest of these files that another session still has, or ''. A file is free when its session has released it, and
+-- also when this session is not active any more. The newest AWAITED_MAX denied files are kept for AWAITED_MS.
 local AWAITED_MAX, AWAITED_MS, NAMED_MAX = 20, 86400000, 3
 local function await_files(i, files)
   for _, file in ipairs(files) do redis.call('ZADD', k_awaited(i), now_ms, file) end
@@ -83,7 +84,8 @@ local function describe_free(i)
   end
   if not paths[1] then return end
   local more = #paths > NAMED_MAX and ' and ' .. #paths - NAMED_MAX .. ' more' or ''
-  return cjson.encode('You can change ' .. table.concat(paths, ', ', 1, math.min(#paths, NAMED_MAX)) .. more .. ' now. Read the latest version first.')
+  return cjson.encode('You can change ' .. table.concat(paths, ', ', 1, math.min(#paths, NAMED_MAX))
+    .. more .. ' now. Read the latest version first.')
 end
 
 local function awaited_path(i)

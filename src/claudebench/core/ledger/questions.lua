@@ -2,10 +2,11 @@
 -- uses  clock event agent_sessions
 -- KEYS  questions question asked answered answers remembered
 --
--- Defines end_question(id, state, reason), which removes a question from the queue; close_question(id, i, reason), for one that
--- needs no answer, with its event; use_answer(id, i, hash), after a call of session `i` has received an answer;
--- forget_questions(i), which also forgets the answers that cover a session; announce_answer(id, i), after an answer to a
--- call of instance `i`; and describe_answers(i) -> a JSON string about those that no call has received, once, or nil.
+-- Defines end_question(id, state, reason), which removes a question from the queue; close_question(id, i, reason), for
+-- one that needs no answer, with its event; use_answer(id, i, hash), after a call of session `i` has received an
+-- answer; forget_questions(i), which also forgets the answers that cover a session; announce_answer(id, i), after an
+-- answer to a call of instance `i`; and describe_answers(i) -> a JSON string about those that no call has received,
+-- once, or nil.
 local ENDED_KEPT_MS, ANNOUNCED_MAX, CALL_SHOWN = 86400000, 20, 200 -- bytes
 local function end_question(id, state, reason)
   redis.call('HSET', k_question(id), 'state', state, 'reason', reason)
@@ -45,11 +46,13 @@ local function describe_answers(i)
   if not ids[1] then return end
   redis.call('DEL', k_answered(i))
   for _, id in ipairs(ids) do
-    local state, reason, call, is_received = unpack(redis.call('HMGET', k_question(id), 'state', 'reason', 'call', 'isReceived'))
+    local state, reason, call, is_received =
+      unpack(redis.call('HMGET', k_question(id), 'state', 'reason', 'call', 'isReceived'))
     if call and not is_received and state ~= 'closed' then
       local text = cjson.decode(call).call
       local shown = #text <= CALL_SHOWN and text .. ' (question ' .. id .. ')' or 'the call of question ' .. id
-      lines[#lines + 1] = 'The user has ' .. state .. ' ' .. shown .. (state == 'allowed' and '. Repeat exactly this call now.' or '. ' .. reason)
+      lines[#lines + 1] = 'The user has ' .. state .. ' ' .. shown
+        .. (state == 'allowed' and '. Repeat exactly this call now.' or '. ' .. reason)
     end
   end
   return lines[1] and cjson.encode(table.concat(lines, '\n'))

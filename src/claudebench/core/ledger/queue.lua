@@ -3,9 +3,9 @@
 -- KEYS  ready sigs denied delayed wake inst held placed component
 
 -- The queues of tasks that can be claimed, by their roles, and the tasks in them that are denied to an instance.
--- Defines add_ready(t) and remove_ready(t). Both ignore tasks that have an owner or wait for another task. A delayed task
--- is in `delayed` instead.
--- add_ready wakes a claim that waits for a task. It uses pcall, since the user of the store may not have permission to publish.
+-- Defines add_ready(t) and remove_ready(t). Both ignore tasks that have an owner or wait for another task. A delayed
+-- task is in `delayed` instead. add_ready wakes a claim that waits for a task. It uses pcall, since the user of the
+-- store may not have permission to publish.
 local function add_ready(t)
   if t.options.run_at_ms then redis.call('ZADD', k_delayed, t.options.run_at_ms, t.n) end
   if not is_ready(t) then return end
@@ -24,8 +24,8 @@ local function remove_ready(t)
 end
 
 -- Prevents the last eight instances that failed a task from claiming it again at once.
--- Defines deny_for(t, i), which must run before add_ready(t), and is_denied(t, i), which is false after the task has been
--- ready for DENIED_WAIT_MS, or if the clock was set back by as much.
+-- Defines deny_for(t, i), which must run before add_ready(t), and is_denied(t, i), which is false after the task has
+-- been ready for DENIED_WAIT_MS, or if the clock was set back by as much.
 local DENIED_MAX, DENIED_WAIT_MS = 8, 30000
 local function is_denied(t, i)
   for _, denied in ipairs(t.deny) do
@@ -44,17 +44,18 @@ local function deny_for(t, i)
 end
 
 -- Checks the roles, the task types and the capacity of an instance.
--- Defines capabilities(i) -> {roles, has, has_types, capacity, offline} or nil, covers(limits, sig), not_covered(limits, sig) ->
--- error or nil, and has_room(i, limits). A task type is a role that begins with `@`, and the first one in `sig`. An
--- instance with types gets only tasks of these types, one without gets only tasks without a type.
+-- Defines capabilities(i) -> {roles, has, has_types, capacity, offline} or nil, covers(limits, sig),
+-- not_covered(limits, sig) -> error or nil, and has_room(i, limits). A task type is a role that begins with `@`, and
+-- the first one in `sig`. An instance with types gets only tasks of these types, one without gets only tasks without a
+-- type.
 local AT = 64
 local function capabilities(i)
   local record = redis.call('HMGET', k_inst(i), 'roles', 'capacity', 'offline')
   if not record[1] then return nil end
   local has = {}
   for role in string.gmatch(record[1], '[^,]+') do has[role] = true end
-  return {roles = record[1], has = has, has_types = string.find(record[1], ',@', 1, true) ~= nil, capacity = tonumber(record[2]),
-    offline = record[3]}
+  return {roles = record[1], has = has, has_types = string.find(record[1], ',@', 1, true) ~= nil,
+    capacity = tonumber(record[2]), offline = record[3]}
 end
 
 local function covers(limits, sig)
@@ -82,8 +83,8 @@ local function has_room(i, limits) return redis.call('ZCARD', k_held(i)) < limit
 -- a person or an agent session can still take, assign, finish or delete the task. Those by `task.assign` bind everyone.
 --
 -- Defines mark_placed(t), unmark_placed(t), is_taken(t, i), which is true if t is bound to another instance than i, and
--- first_ignored(i, limits) -> t or nil: a task that i can do, and that its worker has not started within IGNORED_MS. It checks
--- the PLACED_CHECKED oldest reservations.
+-- first_ignored(i, limits) -> t or nil: a task that i can do, and that its worker has not started within IGNORED_MS. It
+-- checks the PLACED_CHECKED oldest reservations.
 local IGNORED_MS, PLACED_CHECKED = 1000, 20
 local function mark_placed(t)
   t.options.placed_ms = now_ms
@@ -106,8 +107,8 @@ local function first_ignored(i, limits)
 end
 
 -- The strategy of the component `scheduler`.
--- Defines scheduler() -> 'distributed', 'centralized' or 'hybrid'. During a switchover it is 'distributed', so that workers
--- never wait for a leader that has stopped.
+-- Defines scheduler() -> 'distributed', 'centralized' or 'hybrid'. During a switchover it is 'distributed', so that
+-- workers never wait for a leader that has stopped.
 local function scheduler()
   local state = redis.call('HMGET', k_component('scheduler'), 'strategy', 'phase')
   local is_stopping = state[2] == 'draining' or state[2] == 'rolling_back'

@@ -3,11 +3,11 @@
 -- KEYS  held work session ready inst
 
 -- The tasks that an agent session works on.
--- Defines current_tasks(i) -> tasks in progress, most urgent first; choose(i, n) -> the task n, or for '' the one that i
--- works on or worked on last, or nil and an error; remember(i, kind, text), where `text` is a JSON string; and
--- set_work(i, field, value, ...), which changes fields of work:i.
--- acting_for(i, n) returns the session of a subagent if the subagent ends or annotates the task of its session, else i. Without
--- `n`, a subagent that had a task of its own means that one, so that a repeated call does not end another task.
+-- Defines current_tasks(i) -> tasks in progress, most urgent first; choose(i, n) -> the task n, or for '' the one that
+-- i works on or worked on last, or nil and an error; remember(i, kind, text), where `text` is a JSON string; and
+-- set_work(i, field, value, ...), which changes fields of work:i. acting_for(i, n) returns the session of a subagent if
+-- the subagent ends or annotates the task of its session, else i. Without `n`, a subagent that had a task of its own
+-- means that one, so that a repeated call does not end another task.
 local HELD_MAX, WORK_KEPT_MS = 1000, 604800000
 local function current_tasks(i)
   local found = {}
@@ -22,7 +22,8 @@ local function acting_for(i, n)
   local parent = string.match(i, '^(.+)%.%d+$')
   if not parent or redis.call('EXISTS', k_session(i), k_session(parent)) < 2 then return i end
   local t = n ~= '' and load_task(n)
-  local is_for_parent = t and t.owner == parent or n == '' and redis.call('HEXISTS', k_work(i), 'task') == 0 and current_tasks(parent)[1]
+  local is_for_parent = t and t.owner == parent
+    or n == '' and redis.call('HEXISTS', k_work(i), 'task') == 0 and current_tasks(parent)[1]
   return is_for_parent and parent or i
 end
 
@@ -30,7 +31,9 @@ local function choose(i, n)
   if n == '' then
     local tasks, names = current_tasks(i), {}
     for at, t in ipairs(tasks) do names[at] = 't-' .. t.n end
-    if tasks[2] then return nil, refuse(CONFLICT, 'you work on ' .. table.concat(names, ', ') .. '; pass the `id` of one of them') end
+    if tasks[2] then
+      return nil, refuse(CONFLICT, 'you work on ' .. table.concat(names, ', ') .. '; pass the `id` of one of them')
+    end
     if tasks[1] then return tasks[1] end
     n = redis.call('HGET', k_work(i), 'task')
     if not n then return nil, refuse(CONFLICT, 'you work on no task; call next_task to take one') end
@@ -51,7 +54,8 @@ end
 
 -- Prefers tasks that an instance has neither failed nor given back.
 -- Defines pick_untried(i, limits) -> t, was_tried. If i has tried the most urgent task, it finds another one among the
--- UNTRIED_CHECKED most urgent ones that need no role. Without this, an agent that works alone would get the same task for ever.
+-- UNTRIED_CHECKED most urgent ones that need no role. Without this, an agent that works alone would get the same task
+-- for ever.
 local UNTRIED_CHECKED = 50
 local function has_tried(t, i)
   for _, denied in ipairs(t.deny) do
@@ -71,12 +75,13 @@ local function pick_untried(i, limits)
 end
 
 -- What an agent session does now.
--- Defines session_row(i) -> {i, details, process, state, activity, since, seen, calling, ended, plan, awaited, n, text}. Missing values
--- are ''. `seen` is the ms of its last hook, `calling` is 1 if a tool call ran then, `awaited` is a file that another session has. The
--- text of its task n can be cut off.
+-- Defines session_row(i) -> {i, details, process, state, activity, since, seen, calling, ended, plan, awaited, n,
+-- text}. Missing values are ''. `seen` is the ms of its last hook, `calling` is 1 if a tool call ran then, `awaited` is
+-- a file that another session has. The text of its task n can be cut off.
 local function session_row(i)
   local instance = redis.call('HMGET', k_inst(i), 'incarnation', 'offline', 'plan')
-  local row = redis.call('HMGET', k_session(i), 'details', 'process', 'state', 'activity', 'since', 'seen', 'calling', 'ended')
+  local row = redis.call('HMGET', k_session(i), 'details', 'process', 'state', 'activity', 'since', 'seen', 'calling',
+    'ended')
   for at = 1, 7 do row[at] = row[at] or '' end
   row[8] = not instance[1] and (row[8] or '0') or instance[2] or ''
   table.insert(row, 1, i)

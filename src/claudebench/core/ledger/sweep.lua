@@ -5,11 +5,11 @@
 -- KEYS  alive inst lease sigs ready delayed meta held offline freeing placed
 
 -- Moves deadlines after a pause of the store or a step of the clock.
--- Defines shift_deadlines(gap_ms), shift_leases(gap_ms), shift_delays(gap_ms) and shift_queues(gap_ms), where `gap_ms` is the
--- time since the last sweep. A pause does not count as silence of an instance, since it may be silent while it works, nor
--- towards the time limit of an attempt. The others only move if the clock was set back, queues only by more than a minute:
--- tasks that began to wait in the future would come last. A task with `runAt` always starts by the clock. Each function moves
--- at most the SHIFTED_MAX latest entries.
+-- Defines shift_deadlines(gap_ms), shift_leases(gap_ms), shift_delays(gap_ms) and shift_queues(gap_ms), where `gap_ms`
+-- is the time since the last sweep. A pause does not count as silence of an instance, since it may be silent while it
+-- works, nor towards the time limit of an attempt. The others only move if the clock was set back, queues only by more
+-- than a minute: tasks that began to wait in the future would come last. A task with `runAt` always starts by the
+-- clock. Each function moves at most the SHIFTED_MAX latest entries.
 local SHIFTED_MAX, QUEUE_STEP_MS = 1000, 60000
 local function shift_deadlines(gap_ms)
   local latest = redis.call('ZREVRANGE', k_alive, 0, SHIFTED_MAX - 1, 'WITHSCORES')
@@ -71,10 +71,11 @@ local function end_delays()
   end
 end
 
--- Releases the tasks of dead instances and tasks with an expired lease, and ends delays. Idempotent, and limited per call.
--- An outage of the store must not expire instances: after an unusual gap of more than SWEEP_GAP_MS, or if the clock was
--- set back, each instance has the rest of its time, but at least min(GRACE_MS, its deadAfterMs), to send a heartbeat.
--- Leases are extended by GRACE_MS. A gap is usual if the last one was half as long: a busy server sweeps less often.
+-- Releases the tasks of dead instances and tasks with an expired lease, and ends delays. Idempotent, and limited per
+-- call. An outage of the store must not expire instances: after an unusual gap of more than SWEEP_GAP_MS, or if the
+-- clock was set back, each instance has the rest of its time, but at least min(GRACE_MS, its deadAfterMs), to send a
+-- heartbeat. Leases are extended by GRACE_MS. A gap is usual if the last one was half as long: a busy server sweeps
+-- less often.
 local SWEEP_GAP_MS, GRACE_MS, OFFLINE_KEPT_MS = 2000, 5000, 86400000
 local INSTANCES_MAX, TASKS_MAX, PLACED_MAX = 10, 100, 1000
 
@@ -86,7 +87,8 @@ local function declare_dead(i, budget)
     if is_free(t) then released[#released + 1] = '"t-' .. n .. '"' end
   end
   local is_news = redis.call('HSETNX', k_inst(i), 'offline', now_ms) == 1
-  redis.call('HSET', k_inst(i), 'released', (is_news and '' or redis.call('HGET', k_inst(i), 'released') or '') .. table.concat(released, ' ') .. ' ')
+  redis.call('HSET', k_inst(i), 'released',
+    (is_news and '' or redis.call('HGET', k_inst(i), 'released') or '') .. table.concat(released, ' ') .. ' ')
   if redis.call('EXISTS', k_held(i)) == 0 then redis.call('ZREM', k_alive, i) end
   if is_news then
     redis.call('ZADD', k_offline, now_ms, i)
@@ -105,7 +107,9 @@ end
 if gap_ms < 0 then
   shift_delays(gap_ms)
   shift_queues(gap_ms)
-  for _, n in ipairs(redis.call('ZRANGEBYSCORE', k_placed, '(' .. now_ms, '+inf', 'LIMIT', 0, PLACED_MAX)) do withdraw(load_task(n), '') end
+  for _, n in ipairs(redis.call('ZRANGEBYSCORE', k_placed, '(' .. now_ms, '+inf', 'LIMIT', 0, PLACED_MAX)) do
+    withdraw(load_task(n), '')
+  end
 end
 redis.call('HSET', k_meta, 'lastSweep', now_ms, 'lastGap', gap_ms)
 local expired = redis.call('ZRANGEBYSCORE', k_offline, '-inf', now_ms - OFFLINE_KEPT_MS, 'LIMIT', 0, INSTANCES_MAX)

@@ -2,8 +2,9 @@
 -- uses  clock
 -- KEYS  meta fence
 --
--- Defines sweep_is_due, gap_ms (the time since the last sweep), last_gap_ms (the one before) and grace_from. The first sweep of a workspace fences off
--- older servers. If an older server has used the workspace first, calls fail until it is migrated.
+-- Defines sweep_is_due, gap_ms (the time since the last sweep), last_gap_ms (the one before) and grace_from. The first
+-- sweep of a workspace fences off older servers. If an older server has used the workspace first, calls fail until it
+-- is migrated.
 local SWEEP_EVERY_MS = 50
 local swept = redis.call('HMGET', k_meta, 'lastSweep', 'graceFrom', 'lastGap')
 if not swept[1] and redis.call('SETNX', k_fence, 'fence') == 0 and redis.call('TYPE', k_fence).ok == 'hash' then

@@ -16,10 +16,10 @@ local function task_members(t)
 end
 
 -- The order of tasks.
--- Defines priority_rank(t), the score in lists, which orders tasks by priority, then by number. Also defines rank(t), the
--- score in queues, in which a waiting task gains `aging` points of priority per minute. The score does not change while the
--- task waits: it is the time in ms at which the task would reach the priority 100. Its last 11 bits order the tasks of one ms
--- by number. It stays below 2^53 until 2109.
+-- Defines priority_rank(t), the score in lists, which orders tasks by priority, then by number. Also defines rank(t),
+-- the score in queues, in which a waiting task gains `aging` points of priority per minute. The score does not change
+-- while the task waits: it is the time in ms at which the task would reach the priority 100. Its last 11 bits order the
+-- tasks of one ms by number. It stays below 2^53 until 2109.
 local function priority_rank(t) return (100 - t.priority) * 70368744177664 + t.n end
 local aging
 local function rank(t)
@@ -31,8 +31,8 @@ end
 -- Reads and writes the mutable fields of a task.
 -- Defines load_task(n) -> t or nil, store_task(t, field, value, ...) -> packed row, list_task(t), unlist(t, status),
 -- finished(t), is_free(t), is_ready(t) and stored(n) -> all fields. `was` is the status in the store, false for a
--- new task. `ready_ms` is the time at which the task became ready, or its attempt began. `options` has the fields that most
--- tasks do not need, see `OptionalTaskState`; the row of a task without any is shorter.
+-- new task. `ready_ms` is the time at which the task became ready, or its attempt began. `options` has the fields that
+-- most tasks do not need, see `OptionalTaskState`; the row of a task without any is shorter.
 local function load_task(n)
   local row = redis.call('HGET', k_task(n), 'row')
   if not row then return nil end
@@ -80,12 +80,13 @@ local function stored(n)
 end
 
 -- Counts the unfinished tasks with each type and set of required roles. Their number limits the work of a claim.
--- Defines refuse_kind(sig) -> error or nil, count_kind(t) and discount_kind(t). All unfinished tasks count, because delayed,
--- waiting and held ones return to the queues without a check. Tasks without a type and roles do not count.
+-- Defines refuse_kind(sig) -> error or nil, count_kind(t) and discount_kind(t). All unfinished tasks count, because
+-- delayed, waiting and held ones return to the queues without a check. Tasks without a type and roles do not count.
 local KINDS_MAX = 500
 local function refuse_kind(sig)
   if sig ~= '' and redis.call('HLEN', k_kinds) >= KINDS_MAX and redis.call('HEXISTS', k_kinds, sig) == 0 then
-    return refuse(LIMIT, 'unfinished tasks have too many different types and sets of required roles', 'reason', 'requires', 'limit', KINDS_MAX)
+    return refuse(LIMIT, 'unfinished tasks have too many different types and sets of required roles',
+      'reason', 'requires', 'limit', KINDS_MAX)
   end
 end
 
@@ -115,8 +116,8 @@ local function relabel(t, labels)
 end
 
 -- The comments of people and the notes of agents on a task. They are one list.
--- Defines add_comment(n, by, text) -> position, where `text` is a JSON string. Above COMMENTS_MAX the oldest comments are
--- deleted; their events remain.
+-- Defines add_comment(n, by, text) -> position, where `text` is a JSON string. Above COMMENTS_MAX the oldest comments
+-- are deleted; their events remain.
 local COMMENTS_MAX = 100
 local function add_comment(n, by, text)
   local comment = '"by":"' .. by .. '","text":' .. text .. '}'

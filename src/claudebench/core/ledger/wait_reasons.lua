@@ -3,14 +3,16 @@
 -- KEYS  waits stuck alive ready sigs session role
 
 -- The dependencies that a task still waits for.
--- Defines waits_for(n, row, dependencies) -> their numbers, separated by spaces, or false. `row` is packed, `dependencies`
--- is the field `deps` of the task.
+-- Defines waits_for(n, row, dependencies) -> their numbers, separated by spaces, or false. `row` is packed,
+-- `dependencies` is the field `deps` of the task.
 local WAITING = 16 -- position in the row, see store_task
 local function waits_for(n, row, dependencies)
   if not dependencies or cmsgpack.unpack(row)[WAITING] == 0 then return false end
   local found = {}
   for each in string.gmatch(dependencies, '%d+') do
-    if redis.call('SISMEMBER', k_waits(each), n) + redis.call('SISMEMBER', k_stuck(each), n) > 0 then found[#found + 1] = each end
+    if redis.call('SISMEMBER', k_waits(each), n) + redis.call('SISMEMBER', k_stuck(each), n) > 0 then
+      found[#found + 1] = each
+    end
   end
   return table.concat(found, ' ')
 end
@@ -31,7 +33,9 @@ end
 local function count_before(t, i)
   local limits, before = capabilities(i), 0
   for _, sig in ipairs(redis.call('HKEYS', k_sigs)) do
-    if covers(limits, sig) then before = before + redis.call('ZCOUNT', k_ready(sig), '-inf', '(' .. string.format('%d', rank(t))) end
+    if covers(limits, sig) then
+      before = before + redis.call('ZCOUNT', k_ready(sig), '-inf', '(' .. string.format('%d', rank(t)))
+    end
   end
   return before
 end
@@ -57,8 +61,11 @@ local function explain_ready(t)
     local instances = found[reason]
     if instances[1] then
       local before = count_before(t, instances[1])
-      if reason == 'able' then reason = scheduler() == 'centralized' and 'leader' or before > 0 and 'queue' or 'next' end
-      local until_ms = reason == 'leader' and (redis.call('HGET', k_role('leader'), 'untilMs') or 0) or t.ready_ms + DENIED_WAIT_MS
+      if reason == 'able' then
+        reason = scheduler() == 'centralized' and 'leader' or before > 0 and 'queue' or 'next'
+      end
+      local until_ms = reason == 'leader' and (redis.call('HGET', k_role('leader'), 'untilMs') or 0)
+        or t.ready_ms + DENIED_WAIT_MS
       return {reason = reason, instances = instances, before = before, until_ms = tonumber(until_ms)}
     end
   end

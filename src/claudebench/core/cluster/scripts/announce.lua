@@ -4,7 +4,8 @@
 -- uses  clock
 -- KEYS  servers serverage
 -- ARGV  given_ms server document lease_ms
--- Returns {document, ...}. If the clock was set back, the entries of other servers are shortened to their original duration.
+-- Returns {document, ...}. If the clock was set back, the entries of other servers are shortened to their original
+-- duration.
 local SERVERS_MAX = 1000
 local until_ms = now_ms + lease_ms
 local expired = redis.call('ZRANGEBYSCORE', k_serverage, '-inf', now_ms, 'LIMIT', 0, SERVERS_MAX)

@@ -4,14 +4,16 @@
 -- uses  clock refuse
 -- KEYS  halts haltevents
 -- ARGV  given_ms step workspace reason event
--- Returns {now_ms, {event, ...}, workspace, `since_ms reason`, ...}. `step` is 'read', 'halt', 'resume' or 'written'. The event of a
--- change is stored with it, until servers have written it to the logs. The workspace '*' stands for all of
--- them: its halt applies everywhere, and to resume it ends every halt. A repeated halt keeps its time and replaces the reason.
+-- Returns {now_ms, {event, ...}, workspace, `since_ms reason`, ...}. `step` is 'read', 'halt', 'resume' or 'written'.
+-- The event of a change is stored with it, until servers have written it to the logs. The workspace '*' stands for all
+-- of them: its halt applies everywhere, and to resume it ends every halt. A repeated halt keeps its time and replaces
+-- the reason.
 local HALTS_MAX, EVENTS_MAX = 1000, 1000
 if step == 'halt' then
   local former = redis.call('HGET', k_halts, workspace)
   if not former and redis.call('HLEN', k_halts) >= HALTS_MAX then
-    return refuse(LIMIT, 'too many workspaces are halted one by one; halt all of them instead', 'reason', 'halts', 'limit', HALTS_MAX)
+    return refuse(LIMIT, 'too many workspaces are halted one by one; halt all of them instead',
+      'reason', 'halts', 'limit', HALTS_MAX)
   end
   local since_ms = former and string.match(former, '^%d+') or string.format('%d', now_ms)
   redis.call('HSET', k_halts, workspace, since_ms .. ' ' .. reason)

@@ -4,10 +4,10 @@
 -- uses  clock
 -- KEYS  pause
 -- ARGV  given_ms step text
--- Returns {reason, time in ms, time of the last resume that skipped the backlog}; the reason is '' while deliveries run. `step`
--- is 'read', 'resume', 'pause' or 'start'. `text` is the reason for 'pause', and 'skip' for a 'resume' that skips the backlog.
--- For 'start' it identifies the data directory, '' if unknown: if another directory was stored before, the data is a copy, so
--- its deliveries are paused.
+-- Returns {reason, time in ms, time of the last resume that skipped the backlog}; the reason is '' while deliveries
+-- run. `step` is 'read', 'resume', 'pause' or 'start'. `text` is the reason for 'pause', and 'skip' for a 'resume' that
+-- skips the backlog. For 'start' it identifies the data directory, '' if unknown: if another directory was stored
+-- before, the data is a copy, so its deliveries are paused.
 local is_copy = false
 if step == 'start' and text ~= '' then
   local place = redis.call('HGET', k_pause, 'place')

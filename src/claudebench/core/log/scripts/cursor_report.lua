@@ -12,7 +12,9 @@
 -- partitions; the position is stored under partition 0. `term` is that of the role lease of the consumer.
 local function report_position(group, holder, term, position)
   local current = tonumber(redis.call('HGET', k_group(group, 0), 'fence') or 0)
-  if current > tonumber(term) then return refuse(STALE, 'another consumer has taken over this group', 'current', current) end
+  if current > tonumber(term) then
+    return refuse(STALE, 'another consumer has taken over this group', 'current', current)
+  end
   redis.call('HSETNX', k_groups, group, 0)
   redis.call('HSET', k_group(group, 0), 'pos', position, 'holder', holder, 'fence', term)
 end

@@ -5,16 +5,18 @@
 -- uses  clock refuse processed event
 -- KEYS  ev groups group holders suspended role
 -- ARGV  given_ms actor meta group holder lease_ms epoch live whole renews_all ...
--- Returns {share, partition, position, fence, ...} of all held partitions; fails with NOT_FOUND for an unknown group, with STALE for
--- an outdated epoch. Partitions that were taken under an outdated epoch are free. A holder keeps partitions beyond its share until it
--- releases them, because only it knows when no event is running. If the clock was set back, leases are shortened. After a `live` holder
--- that did not release a partition, the next one starts at the end of the log. `whole` takes all partitions or none, as the notifier. `...` are
--- partition and fence of each one that the holder knows. It lost its others, for example by a failed release: they are free, unless `renews_all`.
+-- Returns {share, partition, position, fence, ...} of all held partitions; fails with NOT_FOUND for an unknown group,
+-- with STALE for an outdated epoch. Partitions that were taken under an outdated epoch are free. A holder keeps
+-- partitions beyond its share until it releases them, because only it knows when no event is running. If the clock was
+-- set back, leases are shortened. After a `live` holder that did not release a partition, the next one starts at the
+-- end of the log. `whole` takes all partitions or none, as the notifier. `...` are partition and fence of each one that
+-- the holder knows. It lost its others, for example by a failed release: they are free, unless `renews_all`.
 
 -- Takes the partitions from a consumer that has stopped, although it renews its leases.
--- Needs the arguments `group` and `holder`. Defines is_suspended(partitions) -> whether the holder gets no partitions now. It is
--- suspended for SUSPENDED_MS if an event of one of its partitions has waited for SILENT_MS, in which it has ended no attempt. An attempt
--- takes ten minutes at most. The holder is a process, so a restart ends this. The only consumer of a group is never suspended.
+-- Needs the arguments `group` and `holder`. Defines is_suspended(partitions) -> whether the holder gets no partitions
+-- now. It is suspended for SUSPENDED_MS if an event of one of its partitions has waited for SILENT_MS, in which it has
+-- ended no attempt. An attempt takes ten minutes at most. The holder is a process, so a restart ends this. The only
+-- consumer of a group is never suspended.
 local SILENT_MS, SUSPENDED_MS = 900000, 86400000
 local function waits_since(position)
   local first = redis.call('XRANGE', k_ev, position == '' and '-' or '(' .. position, '+', 'COUNT', 1)[1]
@@ -50,8 +52,8 @@ local function is_suspended(partitions)
 end
 
 -- Decides which process reads a consumer group for all others.
--- Defines may_notify(group, process). The leader of the workspace is the notifier. If it does not serve the group, any process
--- that does can be the notifier.
+-- Defines may_notify(group, process). The leader of the workspace is the notifier. If it does not serve the group, any
+-- process that does can be the notifier.
 local function may_notify(group, process)
   local leader = redis.call('HMGET', k_role('leader'), 'owner', 'untilMs')
   local is_valid = leader[1] and leader[1] ~= '' and tonumber(leader[2]) > now_ms
@@ -63,7 +65,9 @@ local known = {}
 for at = 11, #ARGV, 2 do known[ARGV[at]] = ARGV[at + 1] end
 local partitions = tonumber(redis.call('HGET', k_groups, group) or 0)
 if partitions == 0 then return refuse(NOT_FOUND, 'there is no such consumer group', 'group', group) end
-if is_outdated('events', epoch) then return refuse(STALE, 'the delivery strategy was changed; this epoch is no longer valid') end
+if is_outdated('events', epoch) then
+  return refuse(STALE, 'the delivery strategy was changed; this epoch is no longer valid')
+end
 if whole ~= '1' and live ~= '1' and is_suspended(partitions) then return {0} end
 local until_ms, longest_ms = now_ms + lease_ms, now_ms + LEASE_MAX_MS
 redis.call('ZREMRANGEBYSCORE', k_holders(group), '-inf', now_ms)
@@ -73,8 +77,10 @@ redis.call('ZADD', k_holders(group), until_ms, holder)
 local share = math.ceil(partitions / redis.call('ZCARD', k_holders(group)))
 local mine, free = {}, {}
 for partition = 0, partitions - 1 do
-  local kept = redis.call('HMGET', k_group(group, partition), 'pos', 'holder', 'fence', 'untilMs', 'epoch', 'live', 'activeMs')
-  local cursor, is_old = {partition, kept[1], tonumber(kept[3]), kept[6] == '1', kept[7] or now_ms}, is_outdated('events', kept[5])
+  local kept = redis.call('HMGET', k_group(group, partition), 'pos', 'holder', 'fence', 'untilMs', 'epoch', 'live',
+    'activeMs')
+  local cursor, is_old =
+    {partition, kept[1], tonumber(kept[3]), kept[6] == '1', kept[7] or now_ms}, is_outdated('events', kept[5])
   if kept[2] == holder and renews_all ~= '1' and known[tostring(partition)] ~= kept[3] then
     redis.call('HSET', k_group(group, partition), 'holder', '', 'untilMs', 0)
     kept[2] = ''

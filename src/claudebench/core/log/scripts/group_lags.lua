@@ -3,8 +3,8 @@
 -- uses  clock position
 -- KEYS  ev groups group gaps letters audit
 -- ARGV  given_ms
--- Returns {group, age of the first event after its lowest position in ms or 0, dead letters, 1 if it has missed events, ...}.
--- The audit is called AUDIT, which is no valid name of a group.
+-- Returns {group, age of the first event after its lowest position in ms or 0, dead letters, 1 if it has missed events,
+-- ...}. The audit is called AUDIT, which is no valid name of a group.
 local AUDIT = '@audit'
 local reply, has_gap = {}, {}
 local function add(group, position)

@@ -4,8 +4,8 @@
 -- uses  component
 -- KEYS  component members statuses
 -- ARGV  given_ms component default process lease_ms epoch state fault
--- Returns {strategy, epoch, phase, target, former, reason, sinceMs}; fails with LIMIT if there are too many members. The
--- first member stores the default strategy, so that all members use the same one, even if their versions differ.
+-- Returns {strategy, epoch, phase, target, former, reason, sinceMs}; fails with LIMIT if there are too many members.
+-- The first member stores the default strategy, so that all members use the same one, even if their versions differ.
 expire_members()
 local count = redis.call('ZCARD', k_members(component))
 if count >= MEMBERS_MAX and not redis.call('ZSCORE', k_members(component), process) then

@@ -11,4 +11,5 @@ local refusal = not_at(desired, drains and 'draining' or 'verifying')
 if refusal then return refusal end
 desired.phase, desired.reason = drains and 'steady' or 'rolling_back', reason
 local payload = enter_phase(desired, 1)
-return {emit(drains and 'pattern.switch.rolled_back' or 'pattern.switch.rolling_back', component, payload), desired.epoch}
+return {emit(drains and 'pattern.switch.rolled_back' or 'pattern.switch.rolling_back', component, payload),
+  desired.epoch}

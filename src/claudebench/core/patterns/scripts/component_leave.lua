@@ -3,8 +3,8 @@
 -- flags  allow-oom
 -- KEYS  component members statuses
 -- ARGV  component process
--- Returns 1 if the process was a member, else 0. The last member of a component that was never switched deletes its state,
--- so that a workspace that was only read leaves no keys.
+-- Returns 1 if the process was a member, else 0. The last member of a component that was never switched deletes its
+-- state, so that a workspace that was only read leaves no keys.
 redis.call('HDEL', k_statuses(component), process)
 local was_member = redis.call('ZREM', k_members(component), process)
 local is_switched = redis.call('HEXISTS', k_component(component), 'epoch') == 1

@@ -3,10 +3,12 @@
 -- uses  clock limit
 -- KEYS  circuits circuitmeta
 -- ARGV  given_ms demand
--- Returns nothing if the call is admitted, else an error with `refused`, the name of the used-up limit or of the open circuit.
+-- Returns nothing if the call is admitted, else an error with `refused`, the name of the used-up limit or of the open
+-- circuit.
 --
--- `demand` is {{{limit, interval_ms, burst}, ...}, circuit, {circuits on which it depends}} (MessagePack). The circuit is ''
--- for a call that was admitted as a probe. This does not use the part `circuit`, which writes even if a circuit is only read.
+-- `demand` is {{{limit, interval_ms, burst}, ...}, circuit, {circuits on which it depends}} (MessagePack). The circuit
+-- is '' for a call that was admitted as a probe. This does not use the part `circuit`, which writes even if a circuit
+-- is only read.
 local RATE_LIMITED, UNAVAILABLE, PROBING_RETRY_MS = -32000, -32001, 1000
 local quotas, circuit, names = unpack(cmsgpack.unpack(demand))
 names[#names + 1] = circuit

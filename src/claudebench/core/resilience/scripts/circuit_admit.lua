@@ -3,9 +3,9 @@
 -- flags  allow-oom
 -- uses  circuit
 -- ARGV  given_ms actor meta name probes probe_ms ...
--- Returns {number of the last change, probe or 0, ms until a refused call can be repeated or 0, name of the circuit that refused
--- it}. `...` are the circuits on which it depends. An open circuit whose time is over becomes half-open. Then at most `probes`
--- calls are admitted. One that does not end within `probe_ms` no longer counts.
+-- Returns {number of the last change, probe or 0, ms until a refused call can be repeated or 0, name of the circuit
+-- that refused it}. `...` are the circuits on which it depends. An open circuit whose time is over becomes half-open.
+-- Then at most `probes` calls are admitted. One that does not end within `probe_ms` no longer counts.
 local RETRY_MS = 1000
 for index = 7, #ARGV do
   local wait_ms = left_ms(read_circuit(ARGV[index]))

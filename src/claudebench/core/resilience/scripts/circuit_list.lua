@@ -4,7 +4,8 @@
 -- uses  circuit
 -- KEYS  circuits
 -- ARGV  given_ms
--- Returns {number of the last change, name, state, failures, openings, ms until half-open, successful probes, reason, ...}.
+-- Returns {number of the last change, name, state, failures, openings, ms until half-open, successful probes, reason,
+-- ...}.
 local reply = {last_change()}
 for _, stored in ipairs(redis.call('HVALS', k_circuits)) do
   local c = cmsgpack.unpack(stored)

@@ -3,11 +3,11 @@
 -- flags  allow-oom
 -- uses  circuit
 -- ARGV  given_ms actor meta name generation probe result failures open_ms probes
--- Returns the number of the last change. `result` is 'success', 'failure' or 'ignored'. `generation` is the number of the last
--- change when the call was admitted. If the circuit has changed its state since, or the time of the probe is over, the report is
--- ignored. `failures` consecutive failures or one failed probe open the circuit: for `open_ms` the first time, then for twice as
--- long as before, up to ten times `open_ms`. `probes` successful probes close it. A circuit that opens again within STABLE_MS
--- flaps, so it also stays open for twice as long as before.
+-- Returns the number of the last change. `result` is 'success', 'failure' or 'ignored'. `generation` is the number of
+-- the last change when the call was admitted. If the circuit has changed its state since, or the time of the probe is
+-- over, the report is ignored. `failures` consecutive failures or one failed probe open the circuit: for `open_ms` the
+-- first time, then for twice as long as before, up to ten times `open_ms`. `probes` successful probes close it. A
+-- circuit that opens again within STABLE_MS flaps, so it also stays open for twice as long as before.
 local LONGEST_OPEN, STABLE_MS = 10, 60000
 local c = read_circuit(name)
 if tonumber(generation) < c.since or c.state == 'open' then return last_change() end

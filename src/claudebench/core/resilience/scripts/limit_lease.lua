@@ -4,9 +4,10 @@
 -- uses  limit
 -- KEYS  limitowner
 -- ARGV  given_ms name interval_ms burst wanted next_calls
--- Returns {calls, wait_ms}. If there are calls, up to `wanted` of them are taken, and wait_ms is 0. Else `next_calls` future calls
--- are taken, which can be made after wait_ms, so that servers take turns with a used-up quota. If `next_calls` is 0, or the wait
--- would be longer than an empty bucket needs to fill, nothing is taken, and wait_ms is the time until the next call.
+-- Returns {calls, wait_ms}. If there are calls, up to `wanted` of them are taken, and wait_ms is 0. Else `next_calls`
+-- future calls are taken, which can be made after wait_ms, so that servers take turns with a used-up quota. If
+-- `next_calls` is 0, or the wait would be longer than an empty bucket needs to fill, nothing is taken, and wait_ms is
+-- the time until the next call.
 redis.call('DEL', k_limitowner) -- its copy of the buckets becomes outdated
 local span_ms, turn_ms = burst * interval_ms, next_calls * interval_ms
 local full_ms = full_at(name, next_calls == '0' and span_ms or 2 * span_ms)

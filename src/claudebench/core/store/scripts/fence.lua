@@ -1,4 +1,4 @@
--- fence: stops servers of an older schema version from changing a workspace: their scripts fail on the first key they read.
+-- fence: stops servers of an older schema version from changing a workspace: their first read of a key fails.
 --
 -- flags  allow-oom
 -- KEYS  meta fence

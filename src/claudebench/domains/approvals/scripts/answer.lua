@@ -3,11 +3,14 @@
 -- uses  refuse event questions
 -- KEYS  meta questions question asked answers remembered
 -- ARGV  given_ms actor meta id state scope reason
--- `scope` is 'once', 'session' or 'always'. A remembered answer also ends the other open questions that it covers. Returns
--- {position, id and text of the remembered answer}; both are '' for an answer to one call.
+-- `scope` is 'once', 'session' or 'always'. A remembered answer also ends the other open questions that it covers.
+-- Returns {position, id and text of the remembered answer}; both are '' for an answer to one call.
 local SESSION_MAX, ALL_MAX, OPEN_MAX = 1000, 10000, 1000
-local former, closed_because, asker, session, call = unpack(redis.call('HMGET', k_question(id), 'state', 'reason', 'actor', 'session', 'call'))
-if not former then return refuse(NOT_FOUND, 'there is no question ' .. id .. '; list them with: claudebench approval list') end
+local former, closed_because, asker, session, call =
+  unpack(redis.call('HMGET', k_question(id), 'state', 'reason', 'actor', 'session', 'call'))
+if not former then
+  return refuse(NOT_FOUND, 'there is no question ' .. id .. '; list them with: claudebench approval list')
+end
 if former == 'closed' then return refuse(CONFLICT, id .. ' needs no answer any more: ' .. closed_because) end
 if former ~= 'open' then return refuse(CONFLICT, id .. ' was already ' .. former) end
 
@@ -24,20 +27,26 @@ if scope == 'once' then
   return {emit('approval.answered', id, cjson.encode(payload)), '', ''}
 end
 
-if scope == 'session' and session == '' then return refuse(CONFLICT, 'the call belongs to no session; answer it once or always') end
+if scope == 'session' and session == '' then
+  return refuse(CONFLICT, 'the call belongs to no session; answer it once or always')
+end
 if scope == 'always' then session = '' end -- stands for all sessions
-if redis.call('HLEN', k_remembered) >= ALL_MAX or session ~= '' and redis.call('HLEN', k_answers(session)) >= SESSION_MAX then
-  return refuse(LIMIT, 'too many answers are remembered; revoke some: claudebench guard rules list', 'reason', 'answers', 'limit', session ~= '' and SESSION_MAX or ALL_MAX)
+if redis.call('HLEN', k_remembered) >= ALL_MAX
+    or session ~= '' and redis.call('HLEN', k_answers(session)) >= SESSION_MAX then
+  return refuse(LIMIT, 'too many answers are remembered; revoke some: claudebench guard rules list',
+    'reason', 'answers', 'limit', session ~= '' and SESSION_MAX or ALL_MAX)
 end
 local answer, covers = 'a-' .. redis.call('HINCRBY', k_meta, 'answerSeq', 1), cjson.decode(call).covers[scope]
 local hash = redis.call('HGET', k_question(id), scope .. 'Hash')
 redis.call('HSET', k_answers(session), hash, answer)
-redis.call('HSET', k_remembered, answer, cjson.encode({state = state, reason = reason, covers = covers, session = session, hash = hash, atMs = now_ms}))
+redis.call('HSET', k_remembered, answer,
+  cjson.encode({state = state, reason = reason, covers = covers, session = session, hash = hash, atMs = now_ms}))
 payload.remembered = {id = answer, covers = covers}
 
 local position
 for _, open in ipairs(redis.call('ZRANGE', k_questions, 0, OPEN_MAX - 1)) do -- `id` is one of them
-  local its_asker, its_session, its_hash, call_hash = unpack(redis.call('HMGET', k_question(open), 'actor', 'session', scope .. 'Hash', 'callHash'))
+  local its_asker, its_session, its_hash, call_hash =
+    unpack(redis.call('HMGET', k_question(open), 'actor', 'session', scope .. 'Hash', 'callHash'))
   if its_hash == hash and (session == '' or its_session == session) then
     redis.call('HDEL', k_asked(its_session), call_hash) -- else it would still cover a call after `revoke`
     store_answer(open, answer)

@@ -3,13 +3,14 @@
 -- uses  clock
 -- KEYS  meta question remembered
 -- ARGV  given_ms
--- Returns {id, actor, call, answer, ms since then, remembered answer or ''}, for at most ANSWERED_MAX of the SCANNED_MAX newest
--- questions. A remembered answer that was revoked is ''.
+-- Returns {id, actor, call, answer, ms since then, remembered answer or ''}, for at most ANSWERED_MAX of the
+-- SCANNED_MAX newest questions. A remembered answer that was revoked is ''.
 local ANSWERED_MAX, SCANNED_MAX, HOUR_MS = 20, 100, 3600000
 local newest, reply = tonumber(redis.call('HGET', k_meta, 'questionSeq') or 0), {}
 for number = newest, math.max(newest - SCANNED_MAX, 0) + 1, -1 do
   local id = 'q-' .. number
-  local actor, call, answer, answered_ms, remembered = unpack(redis.call('HMGET', k_question(id), 'actor', 'call', 'answer', 'answeredMs', 'remembered'))
+  local actor, call, answer, answered_ms, remembered =
+    unpack(redis.call('HMGET', k_question(id), 'actor', 'call', 'answer', 'answeredMs', 'remembered'))
   if answer and now_ms - answered_ms < HOUR_MS and #reply < ANSWERED_MAX then
     if redis.call('HEXISTS', k_remembered, remembered) == 0 then remembered = '' end
     reply[#reply + 1] = {id, actor, call, answer, math.max(now_ms - answered_ms, 0), remembered}

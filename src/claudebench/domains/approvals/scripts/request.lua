@@ -1,18 +1,20 @@
--- request: returns the answer that covers a tool call of `actor`, or its question, which is added to the queue if it is new.
+-- request: returns the answer that covers a tool call of `actor`, or its question. A new question joins the queue.
 --
 -- uses  refuse event questions
 -- KEYS  meta questions question asked answers remembered
 -- ARGV  given_ms actor meta call call_hash session_hash always_hash salt
--- `call` is a JSON object. The hashes are of this call, and of all that an answer for its session and for always covers. `salt` is
--- random, for a workspace that has none. Returns {position, id, state, reason, age in ms}; the position is '' if nothing was
--- added. A question that nobody has answered for OPEN_MS is closed by a later one.
+-- `call` is a JSON object. The hashes are of this call, and of all that an answer for its session and for always
+-- covers. `salt` is random, for a workspace that has none. Returns {position, id, state, reason, age in ms}; the
+-- position is '' if nothing was added. A question that nobody has answered for OPEN_MS is closed by a later one.
 local OPEN_MAX, OPEN_MS, ASKED_KEPT_MS = 1000, 86400000, 604800000
 redis.call('HSETNX', k_meta, 'answerSalt', salt)
 salt = redis.call('HGET', k_meta, 'answerSalt')
-call_hash, session_hash, always_hash = redis.sha1hex(salt .. call_hash), redis.sha1hex(salt .. session_hash), redis.sha1hex(salt .. always_hash)
+call_hash, session_hash, always_hash =
+  redis.sha1hex(salt .. call_hash), redis.sha1hex(salt .. session_hash), redis.sha1hex(salt .. always_hash)
 local session = session_of(actor)
 
-local remembered = session ~= '' and redis.call('HGET', k_answers(session), session_hash) or redis.call('HGET', k_answers(''), always_hash)
+local remembered = session ~= '' and redis.call('HGET', k_answers(session), session_hash)
+  or redis.call('HGET', k_answers(''), always_hash)
 if remembered then
   local answer = cjson.decode(redis.call('HGET', k_remembered, remembered))
   return {'', remembered, answer.state, answer.reason, 0}
@@ -20,7 +22,9 @@ end
 
 local asked = redis.call('HGET', k_asked(session), call_hash)
 local state, reason = unpack(asked and redis.call('HMGET', k_question(asked), 'state', 'reason') or {})
-if state == 'open' then return {'', asked, 'open', '', math.max(now_ms - redis.call('ZSCORE', k_questions, asked), 0)} end
+if state == 'open' then
+  return {'', asked, 'open', '', math.max(now_ms - redis.call('ZSCORE', k_questions, asked), 0)}
+end
 if state == 'allowed' or state == 'denied' then -- after the call that asked had ended
   use_answer(asked, session, call_hash)
   return {'', asked, state, reason, 0}
@@ -30,7 +34,8 @@ for _, old in ipairs(redis.call('ZRANGEBYSCORE', k_questions, '-inf', now_ms - O
   close_question(old, redis.call('HGET', k_question(old), 'actor'), 'nobody has answered for a day')
 end
 if redis.call('ZCARD', k_questions) >= OPEN_MAX then
-  return refuse(LIMIT, OPEN_MAX .. ' calls wait for an approval; answer some with: claudebench approval list', 'reason', 'questions', 'limit', OPEN_MAX)
+  return refuse(LIMIT, OPEN_MAX .. ' calls wait for an approval; answer some with: claudebench approval list',
+    'reason', 'questions', 'limit', OPEN_MAX)
 end
 local id = 'q-' .. redis.call('HINCRBY', k_meta, 'questionSeq', 1)
 redis.call('HSET', k_question(id), 'call', call, 'actor', actor, 'session', session, 'state', 'open',

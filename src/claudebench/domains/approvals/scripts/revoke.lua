@@ -6,7 +6,9 @@
 -- ARGV  given_ms actor meta id
 -- Returns {position, the answer as JSON}.
 local kept = redis.call('HGET', k_remembered, id)
-if not kept then return refuse(NOT_FOUND, 'there is no remembered answer ' .. id .. '; list them with: claudebench guard rules list') end
+if not kept then
+  return refuse(NOT_FOUND, 'there is no remembered answer ' .. id .. '; list them with: claudebench guard rules list')
+end
 local answer = cjson.decode(kept)
 redis.call('HDEL', k_answers(answer.session), answer.hash)
 redis.call('HDEL', k_remembered, id)

@@ -5,8 +5,11 @@
 -- KEYS  questions question
 -- ARGV  given_ms actor id
 -- Returns {id, state, reason, age in ms}. The age of a question that has ended is 0.
-local state, reason, session, call_hash = unpack(redis.call('HMGET', k_question(id), 'state', 'reason', 'session', 'callHash'))
-if not state then return refuse(NOT_FOUND, 'there is no question ' .. id .. ' any more; repeat the call to ask again') end
+local state, reason, session, call_hash =
+  unpack(redis.call('HMGET', k_question(id), 'state', 'reason', 'session', 'callHash'))
+if not state then
+  return refuse(NOT_FOUND, 'there is no question ' .. id .. ' any more; repeat the call to ask again')
+end
 if state == 'open' then return {id, 'open', '', math.max(now_ms - redis.call('ZSCORE', k_questions, id), 0)} end
 if session == session_of(actor) then use_answer(id, session, call_hash) end
 return {id, state, reason, 0}

@@ -3,8 +3,9 @@
 -- uses  presence refuse batch event
 -- KEYS  batch batches batchitems batchwork meta
 -- ARGV  given_ms actor meta id method caller role total first digest items
--- `items` (MessagePack) are JSON texts. The first one has the number `first` in the batch. Without a `method` they count as
--- processed by `actor`. Returns the position of the last event, or '' without one. Items that were added before are ignored.
+-- `items` (MessagePack) are JSON texts. The first one has the number `first` in the batch. Without a `method` they
+-- count as processed by `actor`. Returns the position of the last event, or '' without one. Items that were added
+-- before are ignored.
 local BATCHES_MAX, BYTES_MAX, PART_BYTES, PART = 10000, 67108864, 100, 'part:' .. first
 delete_expired_batches() -- first, because their memory counts towards the limits
 total, first, items = tonumber(total), tonumber(first), cmsgpack.unpack(items)
@@ -15,24 +16,32 @@ if not is_new then
     return refuse(CONFLICT, 'a batch with this id has another method or other items; use another id', 'reason', 'batch')
   end
   if old[6] then return '' end
-  if old[2] ~= role then return refuse(UNAUTHORIZED, 'the batch belongs to a caller with other rights; use another id') end
-  if old[5] ~= 'receiving' then return refuse(CONFLICT, 'the batch is ' .. old[5] .. '; use another id', 'state', old[5]) end
+  if old[2] ~= role then
+    return refuse(UNAUTHORIZED, 'the batch belongs to a caller with other rights; use another id')
+  end
+  if old[5] ~= 'receiving' then
+    return refuse(CONFLICT, 'the batch is ' .. old[5] .. '; use another id', 'state', old[5])
+  end
 end
 if first > received then
-  return refuse(CONFLICT, 'the server has ' .. received .. ' items of the batch; send the next ones first', 'received', received)
+  return refuse(CONFLICT, 'the server has ' .. received .. ' items of the batch; send the next ones first',
+    'received', received)
 end
 local bytes = 0
 for _, item in ipairs(method == '' and {} or items) do bytes = bytes + #item end
 if (redis.call('HGET', k_meta, 'batchBytes') or 0) + bytes > BYTES_MAX then
-  return refuse(LIMIT, 'the batches of the workspace have more than 64 MiB; retry when one has ended', 'reason', 'bytes', 'limit', BYTES_MAX)
+  return refuse(LIMIT, 'the batches of the workspace have more than 64 MiB; retry when one has ended',
+    'reason', 'bytes', 'limit', BYTES_MAX)
 end
 if is_new and redis.call('ZCARD', k_batches) >= BATCHES_MAX then
-  return refuse(LIMIT, 'the workspace has too many batches; each is deleted a day after its end', 'reason', 'batches', 'limit', BATCHES_MAX)
+  return refuse(LIMIT, 'the workspace has too many batches; each is deleted a day after its end',
+    'reason', 'batches', 'limit', BATCHES_MAX)
 end
 
 local position = ''
 if is_new then
-  redis.call('HSET', k_batch(id), 'method', method, 'caller', caller, 'role', role, 'total', total, 'state', 'receiving', 'createdMs', now_ms)
+  redis.call('HSET', k_batch(id), 'method', method, 'caller', caller, 'role', role, 'total', total,
+    'state', 'receiving', 'createdMs', now_ms)
   position = emit('batch.created', id, '{"batchId":"' .. id .. '","method":"' .. method .. '","items":' .. total .. '}')
 end
 for i = 1, method == '' and 0 or #items, 1000 do
@@ -47,7 +56,8 @@ if method == '' then redis.call('HSET', k_batch(id), 'done', received, 'processo
 if received < total then return position end
 if method == '' then
   end_batch(id, 'completed')
-  return emit('batch.completed', id, '{"batchId":"' .. id .. '","processorId":"' .. actor .. '","itemsProcessed":' .. total .. ',"itemsFailed":0}')
+  return emit('batch.completed', id,
+    '{"batchId":"' .. id .. '","processorId":"' .. actor .. '","itemsProcessed":' .. total .. ',"itemsFailed":0}')
 end
 redis.call('HSET', k_batch(id), 'state', 'processing')
 redis.call('ZADD', k_batches, 'inf', id)

@@ -7,7 +7,11 @@
 -- Returns the position of the event.
 local old = redis.call('HMGET', k_batch(id), 'state', 'role', 'done')
 if not old[1] then return refuse(NOT_FOUND, 'there is no such batch', 'batchId', id) end
-if old[2] == 'operator' and role ~= old[2] then return refuse(UNAUTHORIZED, 'only the operator can cancel a batch of the operator') end
-if old[1] == 'completed' or old[1] == 'cancelled' then return refuse(CONFLICT, 'the batch is ' .. old[1], 'state', old[1]) end
+if old[2] == 'operator' and role ~= old[2] then
+  return refuse(UNAUTHORIZED, 'only the operator can cancel a batch of the operator')
+end
+if old[1] == 'completed' or old[1] == 'cancelled' then
+  return refuse(CONFLICT, 'the batch is ' .. old[1], 'state', old[1])
+end
 end_batch(id, 'cancelled')
 return emit('batch.cancelled', id, '{"batchId":"' .. id .. '","itemsProcessed":' .. (old[3] or 0) .. '}')

@@ -5,10 +5,11 @@
 -- uses  refuse once clock batch event
 -- KEYS  batch batchitems batchclaims batchwork batchfailures
 -- ARGV  given_ms actor meta id claim failures
--- `claim` is that of the processed items, '' for none. `failures` (MessagePack) is a list of {number of the item, failure as JSON}.
+-- `claim` is that of the processed items, '' for none. `failures` (MessagePack) is a list of {number of the item,
+-- failure as JSON}.
 -- Returns {claim, item, ...}; {''} if all items are claimed, and {} after the end of the batch.
--- A repeated item has no second effect as long as the store keeps its idempotency key. The items of a claim that expires later
--- are not repeated: they have failed with an unknown outcome.
+-- A repeated item has no second effect as long as the store keeps its idempotency key. The items of a claim that
+-- expires later are not repeated: they have failed with an unknown outcome.
 
 -- Claims on items of a batch, and the leases of their processors.
 -- Defines read_claim(claim) -> first item,
@@ -78,7 +79,11 @@ if expired then first, last, since_ms = read_claim(expired) end
 local items = read_items(first, last)
 if not items[1] then return {''} end
 last = first + #items - 1
-if expired then redis.call('ZREM', k_batchclaims(id), expired) else redis.call('HSET', k_batch(id), 'next', last + 1) end
+if expired then
+  redis.call('ZREM', k_batchclaims(id), expired)
+else
+  redis.call('HSET', k_batch(id), 'next', last + 1)
+end
 local new_claim = table.concat({redis.call('HINCRBY', k_batch(id), 'claims', 1), first, last, since_ms}, ' ')
 redis.call('ZADD', k_batchclaims(id), now_ms + LEASE_MS, new_claim)
 return {new_claim, unpack(items)}

@@ -3,8 +3,8 @@
 -- uses  presence sweep lock refuse event
 -- KEYS  locks lockage meta
 -- ARGV  given_ms actor meta name term lease_ms is_next
--- With `term`, it fails with STALE unless the actor holds the lock under this term. If `is_next` is 0, others wait for the lock, and
--- the actor can only renew it.
+-- With `term`, it fails with STALE unless the actor holds the lock under this term. If `is_next` is 0, others wait for
+-- the lock, and the actor can only renew it.
 -- Returns {position, holder, term, remaining ms}. The position is '' unless the lock has a new holder.
 -- Each new lock deletes up to two that ended a day ago, or just now if there are LOCKS_MAX.
 local LOCKS_MAX, KEPT_MS = 10000, 86400000

@@ -4,9 +4,9 @@
 -- uses  presence event refuse
 -- KEYS  state statekeys meta
 -- ARGV  given_ms actor meta key expected_version document siblings
--- `document` is a value (JSON), or a list of `siblings` values of sites; then `siblings` is at least 1. Such a list can only
--- be replaced by another one. Returns {position, version}. New keys continue the versions of deleted ones, so that a
--- version never belongs to two values of a key.
+-- `document` is a value (JSON), or a list of `siblings` values of sites; then `siblings` is at least 1. Such a list can
+-- only be replaced by another one. Returns {position, version}. New keys continue the versions of deleted ones, so that
+-- a version never belongs to two values of a key.
 local KEYS_MAX = 10000
 local former = redis.call('HMGET', k_state(key), 'version', 'siblings')
 local version = tonumber(former[1] or 0)
@@ -15,7 +15,8 @@ if version ~= tonumber(expected_version) then
 elseif siblings == '0' and (former[2] or '0') ~= '0' then
   return refuse(CONFLICT, 'several sites write this key; pass the name of yours as site')
 elseif version == 0 and redis.call('ZCARD', k_statekeys) >= KEYS_MAX then
-  return refuse(LIMIT, 'the workspace has too many keys of shared state; delete some first', 'reason', 'keys', 'limit', KEYS_MAX)
+  return refuse(LIMIT, 'the workspace has too many keys of shared state; delete some first',
+    'reason', 'keys', 'limit', KEYS_MAX)
 end
 if version == 0 then
   version = tonumber(redis.call('HGET', k_meta, 'deletedVersion') or 0)
@@ -23,4 +24,5 @@ if version == 0 then
 end
 version = version + 1
 redis.call('HSET', k_state(key), 'version', version, 'document', document, 'siblings', siblings)
-return {emit('state.changed', key, '{"key":"' .. key .. '","version":' .. version .. ',"siblings":' .. siblings .. '}'), version}
+return {emit('state.changed', key, '{"key":"' .. key .. '","version":' .. version .. ',"siblings":' .. siblings .. '}'),
+  version}

@@ -8,12 +8,13 @@
 -- MessagePack. Returns {position or '', 1 if the vote counts, state, votes, voters, value of the decision or ''}.
 
 -- Opens a ballot for a fixed set of voters.
--- Defines open_ballot(decision, voters, deadline_ms) -> error or nil. The actor must be one of the voters. If `voters` is
--- empty, all live workers can vote. Agent sessions cannot: most of them never would, and then nothing is decided.
+-- Defines open_ballot(decision, voters, deadline_ms) -> error or nil. The actor must be one of the voters. If `voters`
+-- is empty, all live workers can vote. Agent sessions cannot: most of them never would, and then nothing is decided.
 -- Refusals come before the loop over all instances, so that repeated ones do not delay other calls.
 local BALLOTS_MAX, VOTERS_MAX = 10000, 1000
 local function is_worker(i)
-  return redis.call('ZSCORE', k_alive, i) and not redis.call('ZSCORE', k_offline, i) and redis.call('EXISTS', k_session(i)) == 0
+  return redis.call('ZSCORE', k_alive, i) and not redis.call('ZSCORE', k_offline, i)
+    and redis.call('EXISTS', k_session(i)) == 0
 end
 
 local function open_ballot(decision, voters, deadline_ms)
@@ -22,11 +23,13 @@ local function open_ballot(decision, voters, deadline_ms)
   local can_vote = is_open_to_all and is_worker(actor)
   for _, i in ipairs(voters) do can_vote = can_vote or i == actor end
   if is_open_to_all and redis.call('ZCARD', k_alive) > VOTERS_MAX then
-    return refuse(LIMIT, 'too many instances are alive; pass the voters as electorate', 'reason', 'voters', 'limit', VOTERS_MAX)
+    return refuse(LIMIT, 'too many instances are alive; pass the voters as electorate',
+      'reason', 'voters', 'limit', VOTERS_MAX)
   elseif not can_vote then
     return refuse(CONFLICT, actor .. ' is not a voter; register it first, or add it to the `electorate`')
   elseif redis.call('ZCARD', k_ballots) >= BALLOTS_MAX then
-    return refuse(LIMIT, 'the workspace has too many ballots; each is deleted a day after its end', 'reason', 'ballots', 'limit', BALLOTS_MAX)
+    return refuse(LIMIT, 'the workspace has too many ballots; each is deleted a day after its end',
+      'reason', 'ballots', 'limit', BALLOTS_MAX)
   end
   for _, i in ipairs(is_open_to_all and redis.call('ZRANGE', k_alive, 0, -1) or {}) do
     if is_worker(i) then voters[#voters + 1] = i end
@@ -73,6 +76,8 @@ if vote ~= '' and vote ~= value then
   return refuse(CONFLICT, actor .. ' has voted for another value, and a vote is final', 'vote', cjson.decode(vote))
 end
 local position = ''
-if vote == '' and redis.call('HGET', k_ballot(decision), 'state') == 'open' then position, vote = count_vote(), value end
+if vote == '' and redis.call('HGET', k_ballot(decision), 'state') == 'open' then
+  position, vote = count_vote(), value
+end
 local ballot = redis.call('HMGET', k_ballot(decision), 'state', 'votes', 'voters', 'value')
 return {position, vote ~= '' and 1 or 0, ballot[1], tonumber(ballot[2]), tonumber(ballot[3]), ballot[4] or ''}

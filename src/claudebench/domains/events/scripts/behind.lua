@@ -3,9 +3,10 @@
 -- uses  position
 -- KEYS  ev evmeta groups group audit
 -- ARGV  position has_record
--- Returns {newest position of the log or '', kind, name, ...}. `position` is '' for the newest one. The kind is `record`,
--- `audit` or `consumer`, and the name that of the consumer group. The record also writes the audit. It reports its position
--- for the first time after it has written events of the workspace, so with `has_record` ('1') a missing report counts as behind.
+-- Returns {newest position of the log or '', kind, name, ...}. `position` is '' for the newest one. The kind is
+-- `record`, `audit` or `consumer`, and the name that of the consumer group. The record also writes the audit. It
+-- reports its position for the first time after it has written events of the workspace, so with `has_record` ('1') a
+-- missing report counts as behind.
 local RECORD = 'record'
 local newest = redis.call('XREVRANGE', k_ev, '+', '-', 'COUNT', 1)[1]
 local log_end = newest and newest[1] or redis.call('HGET', k_evmeta, 'trimmed') or ''

@@ -4,9 +4,9 @@
 -- uses  sweep
 -- KEYS  alive offline inst
 -- ARGV  given_ms actor meta
--- Returns {now_ms, overdue instances, unlisted ones, {i, deadline_ms, deadAfterMs, ...}, {i, released tasks, ...}}: up to
--- LISTED_MAX live instances, those that expire first, and as many offline ones, the newest first. An overdue instance is dead,
--- but one sweep cannot release all tasks, or the store was down and gives the instance some time.
+-- Returns {now_ms, overdue instances, unlisted ones, {i, deadline_ms, deadAfterMs, ...}, {i, released tasks, ...}}: up
+-- to LISTED_MAX live instances, those that expire first, and as many offline ones, the newest first. An overdue
+-- instance is dead, but one sweep cannot release all tasks, or the store was down and gives the instance some time.
 local LISTED_MAX = 1000
 local live, failed = {}, {}
 local alive = redis.call('ZRANGE', k_alive, 0, LISTED_MAX - 1, 'WITHSCORES')

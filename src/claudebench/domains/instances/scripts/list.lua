@@ -3,8 +3,8 @@
 -- uses  clock
 -- KEYS  alive offline inst held
 -- ARGV  given_ms limit
--- Returns {now_ms, i, deadline_ms, held, doc, incarnation, deadAfterMs, ...}; the deadline of an offline instance is 0. It
--- returns at most `limit` instances, and stops after PAGE_BYTES.
+-- Returns {now_ms, i, deadline_ms, held, doc, incarnation, deadAfterMs, ...}; the deadline of an offline instance is 0.
+-- It returns at most `limit` instances, and stops after PAGE_BYTES.
 local PAGE_BYTES = 1048576
 local reply, bytes = {now_ms}, 0
 local function is_full() return (#reply - 1) / 6 >= tonumber(limit) or bytes >= PAGE_BYTES end

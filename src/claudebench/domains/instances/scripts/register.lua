@@ -14,7 +14,8 @@ local excess = redis.call('ZCARD', k_alive) + redis.call('ZCARD', k_offline) - I
 if not record[1] and excess >= 0 then
   local oldest = redis.call('ZRANGE', k_offline, 0, 0)[1]
   if not oldest or redis.call('EXISTS', k_held(oldest)) == 1 then
-    return refuse(LIMIT, 'the workspace has too many instances; unregister some first', 'reason', 'instances', 'limit', INSTANCES_MAX)
+    return refuse(LIMIT, 'the workspace has too many instances; unregister some first',
+      'reason', 'instances', 'limit', INSTANCES_MAX)
   end
   redis.call('DEL', k_inst(oldest))
   redis.call('ZREM', k_offline, oldest)
@@ -43,4 +44,5 @@ redis.call('HDEL', k_inst(actor), 'offline')
 redis.call('ZREM', k_offline, actor)
 redis.call('ZADD', k_alive, now_ms + dead_after_ms, actor)
 return {emit('instance.registered', actor,
-  '{"instanceId":"' .. actor .. '","incarnation":' .. incarnation .. ',"doc":' .. doc .. '}'), incarnation, boot, released, held}
+  '{"instanceId":"' .. actor .. '","incarnation":' .. incarnation .. ',"doc":' .. doc .. '}'),
+  incarnation, boot, released, held}

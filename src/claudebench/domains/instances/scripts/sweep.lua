@@ -4,12 +4,14 @@
 -- uses  sweep once overdue clock batch
 -- KEYS  alive lease freeing delayed ballots batchwork placed component
 -- ARGV  given_ms actor meta
--- Returns the number of instances, leases, tasks, ballots and batches that a later sweep may have to handle soon; 1 if the workspace
--- uses so many idempotency keys that they are deleted early, else 0; the id of a batch without a processor, or ''; and 1 if servers
--- must schedule its tasks, else 0. Servers visit each idle workspace at least every SOON_MS.
+-- Returns the number of instances, leases, tasks, ballots and batches that a later sweep may have to handle soon; 1 if
+-- the workspace
+-- uses so many idempotency keys that they are deleted early, else 0; the id of a batch without a processor, or ''; and
+-- 1 if servers must schedule its tasks, else 0. Servers visit each idle workspace at least every SOON_MS.
 local SOON_MS = 1200000
 end_overdue_ballots()
-local soon = redis.call('ZCOUNT', k_delayed, '-inf', now_ms + SOON_MS) + redis.call('ZCOUNT', k_ballots, '-inf', now_ms + SOON_MS)
+local soon = redis.call('ZCOUNT', k_delayed, '-inf', now_ms + SOON_MS)
+  + redis.call('ZCOUNT', k_ballots, '-inf', now_ms + SOON_MS)
 local alive = redis.call('ZCARD', k_alive)
 local waiting = alive + redis.call('ZCARD', k_lease) + redis.call('SCARD', k_freeing) + redis.call('ZCARD', k_batchwork)
 local strategy = redis.call('HGET', k_component('scheduler'), 'strategy') or 'distributed'

@@ -3,7 +3,8 @@
 -- uses  clock agent_sessions path_leases
 -- KEYS  active leased
 -- ARGV  given_ms path limit
--- An empty `path` stands for all files. Returns {now_ms, {file, session, ms of the lease, n, text}, ...}, where n is its task.
+-- An empty `path` stands for all files. Returns {now_ms, {file, session, ms of the lease, n, text}, ...}, where n is
+-- its task.
 local reply = {now_ms}
 for _, i in ipairs(redis.call('ZRANGEBYSCORE', k_active, '(' .. now_ms, '+inf')) do
   local files, task = is_active(i) and redis.call('ZRANGE', k_leased(i), 0, -1, 'WITHSCORES') or {}, nil

@@ -4,19 +4,21 @@
 -- uses  agent_sessions path_leases clock event refuse
 -- KEYS  inst session leases leased active
 -- ARGV  given_ms actor meta files leased_max repository checkout watched
--- `files` is a JSON list. All are checked, and the first `leased_max` are leased. The actor works in `checkout`. `watched` is a
--- JSON list of checkouts and repositories. Returns {position, unleased, others, denied, elsewhere}: how many files are not leased
--- because of a limit; the other sessions that are active in the watched places; the leases of others for these files, and for
--- the same files in other checkouts, both as in `list`. Only the position is returned if the actor is no agent session.
+-- `files` is a JSON list. All are checked, and the first `leased_max` are leased. The actor works in `checkout`.
+-- `watched` is a JSON list of checkouts and repositories. Returns {position, unleased, others, denied, elsewhere}: how
+-- many files are not leased because of a limit; the other sessions that are active in the watched places; the leases of
+-- others for these files, and for the same files in other checkouts, both as in `list`. Only the position is returned
+-- if the actor is no agent session.
 
 -- The leases that other sessions have for a file.
--- Defines add_conflicts(session, file, found), which adds the leases for a file to the lists of `found`: `denied`, of other active
--- sessions; `elsewhere`, of such sessions for the same file in other checkouts; and `former`, which end when `session` leases the
--- file. Also describe_leases(leases) -> rows as `list` returns them, at most SHOWN_MAX.
+-- Defines add_conflicts(session, file, found), which adds the leases for a file to the lists of `found`: `denied`, of
+-- other active sessions; `elsewhere`, of such sessions for the same file in other checkouts; and `former`, which end
+-- when `session` leases the file. Also describe_leases(leases) -> rows as `list` returns them, at most SHOWN_MAX.
 local SHOWN_MAX = 20
 local function add_conflicts(session, file, found)
   local in_all_checkouts = string.match(file, '^%Z*%z%Z*%z')
-  for _, lease in ipairs(redis.call('ZRANGEBYLEX', k_leases, '[' .. in_all_checkouts, '(' .. in_all_checkouts .. '\255')) do
+  for _, lease in ipairs(redis.call('ZRANGEBYLEX', k_leases,
+      '[' .. in_all_checkouts, '(' .. in_all_checkouts .. '\255')) do
     local leased, holder = split_lease(lease)
     local is_same = leased == file
     if is_other(session, holder) then table.insert(is_same and found.denied or found.elsewhere, lease)
@@ -34,8 +36,8 @@ local function describe_leases(leases)
 end
 
 -- Sessions of other workspaces that changed files here.
--- Defines forget_inactive(), which releases the files of up to FORGOTTEN_MAX of them that are inactive. Their own workspace does not
--- do this at their end.
+-- Defines forget_inactive(), which releases the files of up to FORGOTTEN_MAX of them that are inactive. Their own
+-- workspace does not do this at their end.
 local FORGOTTEN_MAX = 2
 local function forget_inactive()
   for _, i in ipairs(redis.call('ZRANGEBYSCORE', k_active, '-inf', now_ms, 'LIMIT', 0, FORGOTTEN_MAX)) do
@@ -47,7 +49,9 @@ local SESSION_MAX, LEASES_MAX = 1000, 20000
 local session = session_of(actor)
 if not is_foreign(session) then
   if redis.call('EXISTS', k_session(session)) == 0 then return {''} end
-  if redis.call('EXISTS', k_inst(session)) == 0 then return refuse(STALE, 'ClaudeBench has ended this session meanwhile; repeat the call to start it again') end
+  if redis.call('EXISTS', k_inst(session)) == 0 then
+    return refuse(STALE, 'ClaudeBench has ended this session meanwhile; repeat the call to start it again')
+  end
 end
 forget_inactive()
 set_active(session, not is_foreign(session), repository, checkout)
@@ -67,7 +71,8 @@ if found.denied[1] then
   local awaited, holders = {}, {}
   for at, lease in ipairs(found.denied) do awaited[at], holders[at] = split_lease(lease) end
   await_files(actor, awaited)
-  return {emit_paths('path.conflict', session, awaited, {holders = holders}), 0, others, describe_leases(found.denied), {}}
+  return {emit_paths('path.conflict', session, awaited, {holders = holders}), 0, others,
+    describe_leases(found.denied), {}}
 end
 
 local free = math.min(SESSION_MAX - redis.call('ZCARD', k_leased(session)), LEASES_MAX - redis.call('ZCARD', k_leases))

@@ -9,7 +9,8 @@ if limit == '' then
   redis.call('HDEL', k_setlimits, field)
 else
   if redis.call('HEXISTS', k_setlimits, field) == 0 and redis.call('HLEN', k_setlimits) > LIMITS_MAX then
-    return refuse(LIMIT, "too many rate limits are set; give some commands the rate 'default'", 'reason', 'limits', 'limit', LIMITS_MAX)
+    return refuse(LIMIT, "too many rate limits are set; give some commands the rate 'default'",
+      'reason', 'limits', 'limit', LIMITS_MAX)
   end
   redis.call('HSET', k_setlimits, field, limit)
 end

@@ -11,11 +11,13 @@ if exists and replace ~= '1' then
   return refuse(CONFLICT, 'the schedule ' .. name .. ' exists; set `replace`, or use another name', 'name', name)
 end
 if not exists and redis.call('ZCARD', k_schedules) >= SCHEDULES_MAX then
-  return refuse(LIMIT, 'the workspace has too many schedules; delete one first', 'reason', 'schedules', 'limit', SCHEDULES_MAX)
+  return refuse(LIMIT, 'the workspace has too many schedules; delete one first',
+    'reason', 'schedules', 'limit', SCHEDULES_MAX)
 end
 miss_due(name)
 plan_run(name, next_ms, read_ms)
 local position = emit('schedule.created', name, payload)
 redis.call('HDEL', k_schedule(name), 'problem')
-redis.call('HSET', k_schedule(name), 'spec', spec, 'task', task, 'createdMs', read_ms, 'createdBy', actor, 'version', position)
+redis.call('HSET', k_schedule(name), 'spec', spec, 'task', task, 'createdMs', read_ms, 'createdBy', actor,
+  'version', position)
 return {position}

@@ -5,6 +5,8 @@
 -- KEYS  schedules schedule schedulehistory
 -- ARGV  given_ms actor meta name
 -- Returns {position}.
-if redis.call('ZREM', k_schedules, name) == 0 then return refuse(NOT_FOUND, 'there is no schedule ' .. name, 'name', name) end
+if redis.call('ZREM', k_schedules, name) == 0 then
+  return refuse(NOT_FOUND, 'there is no schedule ' .. name, 'name', name)
+end
 redis.call('UNLINK', k_schedule(name), k_schedulehistory(name))
 return {emit('schedule.deleted', name, '{"name":"' .. name .. '"}')}

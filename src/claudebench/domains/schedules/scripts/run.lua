@@ -2,14 +2,17 @@
 --
 -- uses  term schedule new_task refuse
 -- KEYS  schedules schedule
--- ARGV  given_ms actor meta owner term name version due_ms run_ms next_ms missed_ms overlap task queue_max aging_setting
--- The occurrence of `run_ms` creates `task`, a `TaskToCreate` (MessagePack); those from `due_ms` to `missed_ms` are left out.
--- Either can be empty. Returns {position, 1}, or {position, 0} if the task cannot be created, for example because the queue is
--- full: the schedule stays due, with one event. Fails with STALE if the occurrence was handled or the schedule was changed.
+-- ARGV  given_ms actor meta owner term name version due_ms run_ms next_ms missed_ms overlap task queue_max
+-- ARGV  aging_setting
+-- The occurrence of `run_ms` creates `task`, a `TaskToCreate` (MessagePack); those from `due_ms` to `missed_ms` are
+-- left out. Either can be empty. Returns {position, 1}, or {position, 0} if the task cannot be created, for example
+-- because the queue is full: the schedule stays due, with one event. Fails with STALE if the occurrence was handled or
+-- the schedule was changed.
 local holds, refusal = holds_term('leader', owner, term)
 if not holds then return refusal end
 local next_due = redis.call('ZSCORE', k_schedules, name)
-if not next_due or tonumber(next_due) ~= tonumber(due_ms) or redis.call('HGET', k_schedule(name), 'version') ~= version then
+if not next_due or tonumber(next_due) ~= tonumber(due_ms)
+    or redis.call('HGET', k_schedule(name), 'version') ~= version then
   return refuse(STALE, 'the occurrence was handled, or the schedule was changed')
 end
 if now_ms < tonumber(run_ms ~= '' and run_ms or due_ms) then return refuse(CONFLICT, 'the schedule is not due') end

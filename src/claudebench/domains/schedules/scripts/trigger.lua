@@ -3,8 +3,8 @@
 -- uses  presence sweep schedule new_task refuse
 -- KEYS  schedule
 -- ARGV  given_ms actor meta name version overlap task queue_max aging_setting
--- `task` is a `TaskToCreate` (MessagePack). Returns {position, number of the task}; fails with LIMIT if the queue is full, and
--- with CONFLICT if the last task has not finished and `overlap` is 'skip'.
+-- `task` is a `TaskToCreate` (MessagePack). Returns {position, number of the task}; fails with LIMIT if the queue is
+-- full, and with CONFLICT if the last task has not finished and `overlap` is 'skip'.
 local found = redis.call('HGET', k_schedule(name), 'version')
 if not found then return refuse(NOT_FOUND, 'there is no schedule ' .. name, 'name', name) end
 if found ~= version then

@@ -3,8 +3,8 @@
 -- uses  presence sweep new_task refuse
 -- KEYS  meta
 -- ARGV  given_ms actor meta tasks places queue_max aging_setting
--- `tasks` is a list of `TaskToCreate`, `places` has for each of them the places in this list of those that it waits for (both
--- MessagePack). A place must be before that of the task. Returns {position, number of the first task}.
+-- `tasks` is a list of `TaskToCreate`, `places` has for each of them the places in this list of those that it waits for
+-- (both MessagePack). A place must be before that of the task. Returns {position, number of the first task}.
 local new_tasks, waits_for = cmsgpack.unpack(tasks), cmsgpack.unpack(places)
 local refusal = refuse_tasks(new_tasks, queue_max)
 if refusal then return refusal end

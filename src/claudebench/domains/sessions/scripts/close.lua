@@ -4,8 +4,9 @@
 -- uses  sweep attempts path_leases event questions
 -- KEYS  inst held alive offline session subagents work
 -- ARGV  given_ms actor meta instance process is_lost reason
--- With `process`, the session only ends if this is its current process. If `is_lost` is 1, tasks that were in progress count
--- as lost by their worker. Returns {position, n, ...} with the released tasks; the position is '' if nothing ended.
+-- With `process`, the session only ends if this is its current process. If `is_lost` is 1, tasks that were in progress
+-- count as lost by their worker. Returns {position, n, ...} with the released tasks; the position is '' if nothing
+-- ended.
 local HELD_MAX = 1000
 local reply = {''}
 if process ~= '' and redis.call('HGET', k_session(instance), 'process') ~= process then return reply end

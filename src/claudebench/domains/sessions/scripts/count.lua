@@ -3,9 +3,10 @@
 -- uses  clock
 -- KEYS  alive session questions question leases
 -- ARGV  given_ms silent_ms silent_call_ms
--- Returns {working, idle, silent, waiting, open questions, age of the oldest in ms, leased files}. A session with an open question is
--- waiting; a working one is silent after `silent_ms` without a hook, and during a tool call after `silent_call_ms`. Subagents, and
--- sessions that have sent no hook, are left out. Of more than SCANNED_MAX live instances or questions, the others are not counted.
+-- Returns {working, idle, silent, waiting, open questions, age of the oldest in ms, leased files}. A session with an
+-- open question is waiting; a working one is silent after `silent_ms` without a hook, and during a tool call after
+-- `silent_call_ms`. Subagents, and sessions that have sent no hook, are left out. Of more than SCANNED_MAX live
+-- instances or questions, the others are not counted.
 local SCANNED_MAX = 1000
 local counts, asking = {working = 0, idle = 0, silent = 0, waiting = 0}, {}
 local questions = redis.call('ZRANGE', k_questions, 0, SCANNED_MAX - 1, 'WITHSCORES')

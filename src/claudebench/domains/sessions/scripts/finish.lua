@@ -23,9 +23,11 @@ if not is_mine or t.status ~= 'in_progress' then
   elseif is_mine or gave_back or latest ~= tostring(t.n) then
     return refuse(CONFLICT, 'you do not work on ' .. id .. '; call next_task with this `id` to take it')
   elseif t.owner == '' then
-    return refuse(STALE, 'the task ' .. id .. ' was taken from this session and is free again; call next_task with this `id` to go on')
+    return refuse(STALE,
+      'the task ' .. id .. ' was taken from this session and is free again; call next_task with this `id` to go on')
   end
-  return refuse(STALE, 'the task ' .. id .. ' went to ' .. t.owner .. ' while this session was silent; leave it to them, and call list_tasks')
+  return refuse(STALE, 'the task ' .. id .. ' went to ' .. t.owner
+    .. ' while this session was silent; leave it to them, and call list_tasks')
 end
 
 if session ~= actor then set_work(actor, 'ended', t.n) end

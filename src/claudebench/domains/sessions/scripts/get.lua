@@ -3,7 +3,8 @@
 -- uses  session refuse
 -- KEYS  inst session subagents memory
 -- ARGV  given_ms instance
--- Returns {now_ms, id or '', ms of its start or '', {row, ...}, {entry, ...}}: first its own row, see session_row, and the memory newest first.
+-- Returns {now_ms, id or '', ms of its start or '', {row, ...}, {entry, ...}}: first its own row, see session_row, and
+-- the memory newest first.
 local SUBAGENTS_MAX = 20
 local fields = redis.call('HMGET', k_session(instance), 'id', 'started')
 if redis.call('EXISTS', k_inst(instance), k_session(instance)) == 0 then

@@ -1,12 +1,13 @@
--- next: starts the most urgent free task, or the task n, for the session `actor`. A session that works on a task gets it again.
+-- next: starts the most urgent free task, or the task n, for the session `actor`.
 --
 -- flags  allow-oom
 -- uses  presence sweep session claiming refuse event
 -- KEYS  task ls notes memory work session
 -- ARGV  given_ms actor meta n keep_going
--- Returns {position, 0, pending tasks, tasks in progress} if no task is free, else {position, n, doc, row, result, error,
--- text, metadata, notes, former holder, ms of its start, ms of its end, its memory, description, its details, own details, 1 if the
--- session had the task already}.
+-- A session that works on a task gets it again.
+-- Returns {position, 0, pending tasks, tasks in progress} if no task is free, else {position, n, doc, row, result,
+-- error, text, metadata, notes, former holder, ms of its start, ms of its end, its memory, description, its details,
+-- own details, 1 if the session had the task already}.
 local limits = capabilities(actor)
 if not limits then return refuse(NOT_FOUND, 'this session is not registered; start a new one', 'instanceId', actor) end
 local t, holder = nil, actor
@@ -18,14 +19,18 @@ end
 local is_new = t and not (t.status == 'in_progress' and t.owner == holder)
 if n ~= '' and is_new then
   local is_busy = is_taken(t, actor) and not finished(t)
-  local refusal = is_busy and refuse(CONFLICT, 'the task t-' .. n .. ' belongs to ' .. t.owner, 'assignedTo', t.owner) or may_begin(t, actor)
-  if refusal then return refuse(refusal[1], refusal[2] .. '; call next_task without `id` for another one', unpack(refusal, 3)) end
+  local refusal = is_busy and refuse(CONFLICT, 'the task t-' .. n .. ' belongs to ' .. t.owner, 'assignedTo', t.owner)
+    or may_begin(t, actor)
+  if refusal then
+    return refuse(refusal[1], refusal[2] .. '; call next_task without `id` for another one', unpack(refusal, 3))
+  end
 end
 
 redis.call('HDEL', k_work(actor), 'offered')
 if keep_going ~= '' then set_work(actor, 'keepGoing', keep_going) end
 if not t then
-  return {last_position(), 0, redis.call('ZCARD', k_ls('pending', 'created')), redis.call('ZCARD', k_ls('in_progress', 'created'))}
+  return {last_position(), 0, redis.call('ZCARD', k_ls('pending', 'created')),
+    redis.call('ZCARD', k_ls('in_progress', 'created'))}
 end
 local position
 if is_new then

@@ -3,16 +3,20 @@
 -- uses  presence sweep session task agent_sessions refuse event
 -- KEYS  inst session
 -- ARGV  given_ms actor meta n to note
--- `note` is a JSON string. Without `n`, a note to a session is also a comment on its task, so that the next agent gets it.
--- Another session that works on the task reads the note, too.
+-- `note` is a JSON string. Without `n`, a note to a session is also a comment on its task, so that the next agent gets
+-- it. Another session that works on the task reads the note, too.
 -- Returns {position, n, reader, state of the reader}; n is 0 if the note is on no task, the reader '' if there is none.
 local session = acting_for(actor, n)
-if to == session then return refuse(CONFLICT, 'you are ' .. to .. ' yourself; leave out `to` to write a note on your task') end
+if to == session then
+  return refuse(CONFLICT, 'you are ' .. to .. ' yourself; leave out `to` to write a note on your task')
+end
 if to ~= '' and redis.call('EXISTS', k_inst(to), k_session(to)) < 2 then
-  return refuse(NOT_FOUND, 'no agent ' .. to .. ' is running here, so nobody would read the note; to leave it for the next agent, write it on a task with `id`')
+  return refuse(NOT_FOUND, 'no agent ' .. to
+    .. ' is running here, so nobody would read the note; to leave it for the next agent, write it on a task with `id`')
 end
 if to ~= '' and has_unread_max(to) then
-  return refuse(LIMIT, to .. ' has not read its last ' .. UNREAD_MAX .. ' notes; write this one on a task with `id`', 'reason', 'notes', 'limit', UNREAD_MAX)
+  return refuse(LIMIT, to .. ' has not read its last ' .. UNREAD_MAX .. ' notes; write this one on a task with `id`',
+    'reason', 'notes', 'limit', UNREAD_MAX)
 end
 local t, refusal
 if n == '' and to ~= '' then t = current_tasks(to)[1]

@@ -4,9 +4,9 @@
 -- uses  sweep event refuse clock expiry
 -- KEYS  sessions subagents agents session recent inst alive held memory
 -- ARGV  given_ms actor meta id former parent agent doc details process started_by timeout_ms is_late
--- `id` is the one that the agent gave, `parent` the instance of a subagent's session. If there is a session `former`, it gets
--- the new id. A late request, which is a remainder of earlier work, registers nothing.
--- `started_by` is the session that has started the process, or ''.
+-- `id` is the one that the agent gave, `parent` the instance of a subagent's session. If there is a session `former`,
+-- it gets the new id. A late request, which is a remainder of earlier work, registers nothing. `started_by` is the
+-- session that has started the process, or ''.
 -- Returns {position, instance}; the position is '' if nothing was registered, the instance '' if there is none.
 
 -- Deletes what is stored about agent sessions that ended long ago.
@@ -38,7 +38,8 @@ local known = instance or renamed or ''
 local is_registered = redis.call('EXISTS', k_inst(known)) == 1
 if is_late == '1' and not is_registered then return {'', instance or ''} end
 if not is_registered and redis.call('ZCARD', k_alive) >= INSTANCES_MAX then
-  return refuse(LIMIT, 'the workspace has too many instances; unregister some first', 'reason', 'instances', 'limit', INSTANCES_MAX)
+  return refuse(LIMIT, 'the workspace has too many instances; unregister some first',
+    'reason', 'instances', 'limit', INSTANCES_MAX)
 end
 if not instance and parent ~= '' and redis.call('HLEN', index) >= SUBAGENTS_MAX then return {'', parent} end
 
@@ -57,7 +58,9 @@ if not instance then
   redis.call('HSET', index, id, instance)
 end
 if renamed or not is_registered then redis.call('HSET', k_session(instance), 'id', id, 'details', details) end
-if process ~= '' or not is_registered then redis.call('HSET', k_session(instance), 'process', process, 'startedBy', started_by) end
+if process ~= '' or not is_registered then
+  redis.call('HSET', k_session(instance), 'process', process, 'startedBy', started_by)
+end
 if parent == '' then
   redis.call('ZADD', k_recent, now_ms, instance)
   delete_old_sessions()
@@ -69,4 +72,5 @@ redis.call('HSET', k_session(instance), 'since', now_ms, 'started', now_ms)
 redis.call('HSET', k_inst(instance), 'doc', doc, 'roles', ',,', 'capacity', 10, 'deadAfterMs', timeout_ms,
   'beatingMs', timeout_ms, 'incarnation', runs, 'bootId', runs)
 redis.call('ZADD', k_alive, now_ms + timeout_ms, instance)
-return {emit('instance.registered', instance, '{"instanceId":"' .. instance .. '","incarnation":' .. runs .. ',"doc":' .. doc .. '}'), instance}
+return {emit('instance.registered', instance,
+  '{"instanceId":"' .. instance .. '","incarnation":' .. runs .. ',"doc":' .. doc .. '}'), instance}

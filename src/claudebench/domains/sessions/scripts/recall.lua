@@ -1,11 +1,11 @@
--- recall: returns what a session works on, what it worked on last, and its memory. With `n`, a worker has started the session
--- for this task, and the session gets the comments on it.
+-- recall: returns what a session works on, what it worked on last, and its memory.
+-- With `n`, a worker has started the session for this task, and the session gets the comments on it.
 --
 -- uses  clock session
 -- KEYS  sigs notes memory work task
 -- ARGV  given_ms instance n
--- Returns {free tasks, {n, doc, row, result, error, text, metadata, notes, ...}, memory}. Without a task in progress, the
--- list has the task that the session worked on last, if it is not finished.
+-- Returns {free tasks, {n, doc, row, result, error, text, metadata, notes, ...}, memory}. Without a task in progress,
+-- the list has the task that the session worked on last, if it is not finished.
 local given = n ~= '' and load_task(n)
 if given then redis.call('HSET', k_task(n), 'agent', given.epoch .. ' ' .. instance) end
 local tasks, held = current_tasks(instance), {}

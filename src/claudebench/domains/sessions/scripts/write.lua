@@ -3,8 +3,8 @@
 -- uses  presence event
 -- KEYS  todos todolists inst
 -- ARGV  given_ms actor meta subject items is_change payload
--- `items` is a list of {id, is removed, content, status, active form} (MessagePack); an empty text is unchanged. Without an
--- actor, nothing is stored, and only the event is appended. Returns {position}.
+-- `items` is a list of {id, is removed, content, status, active form} (MessagePack); an empty text is unchanged.
+-- Without an actor, nothing is stored, and only the event is appended. Returns {position}.
 local TODOS_MAX, LISTS_MAX, KEPT_MS, PLAN_BYTES = 1000, 1000, 604800000, 200
 local former, todos, count, keeps_others = {}, {}, 0, is_change == '1'
 local fields = actor ~= '' and redis.call('HGETALL', k_todos(actor)) or {}
@@ -37,7 +37,8 @@ if actor ~= '' then
     redis.call('PEXPIRE', k_todos(actor), KEPT_MS)
   end
   if redis.call('EXISTS', k_inst(actor)) == 1 then
-    redis.call('HSET', k_inst(actor), 'plan', values[1] and done .. ' of ' .. #values / 2 .. ' todos done' .. current or '')
+    redis.call('HSET', k_inst(actor), 'plan',
+      values[1] and done .. ' of ' .. #values / 2 .. ' todos done' .. current or '')
   end
   redis.call('ZADD', k_todolists, now_ms, actor)
   redis.call('ZREMRANGEBYRANK', k_todolists, 0, -LISTS_MAX - 1)

@@ -10,7 +10,9 @@ local t, limits = load_task(n), capabilities(instance)
 if not t then return refuse(NOT_FOUND, 'there is no such task') end
 if not limits then return refuse(NOT_FOUND, 'there is no such instance', 'instanceId', instance) end
 if limits.offline then return refuse(CONFLICT, 'the instance is offline', 'instanceId', instance) end
-if is_taken(t, '') then return refuse(CONFLICT, 'the task is already assigned to ' .. t.owner, 'assignedTo', t.owner) end
+if is_taken(t, '') then
+  return refuse(CONFLICT, 'the task is already assigned to ' .. t.owner, 'assignedTo', t.owner)
+end
 if t.status ~= 'pending' then return refuse(CONFLICT, 'the task is ' .. t.status, 'status', t.status) end
 if t.waiting > 0 then return refuse(CONFLICT, 'the task waits for other tasks', 'waitsFor', t.waiting) end
 if t.options.run_at_ms then return refuse(CONFLICT, 'the task is delayed', 'runAtMs', t.options.run_at_ms) end

@@ -1,16 +1,21 @@
--- claim: claims the most urgent tasks that the actor can work on. If a leader spreads the tasks, a worker gets those that are
--- reserved for it, and with the hybrid scheduler one other.
+-- claim: claims the most urgent tasks that the actor can work on.
+-- If a leader spreads the tasks, a worker gets those that are reserved for it, and with the hybrid scheduler one other.
 --
 -- flags  allow-oom
 -- uses  presence sweep claiming queue refuse
 -- KEYS  task alive session sigs placed wake inst
 -- ARGV  given_ms actor meta claims_max lease_ms halted
--- Returns {position, deadline_ms, n, row, doc, text, metadata, description, arguments, n, ...}; the position is '' if there was no task.
--- It claims no further task when the reply has BYTES_MAX bytes. If agents are halted, `halted` is the reason.
+-- Returns {position, deadline_ms, n, row, doc, text, metadata, description, arguments, n, ...}; the position is '' if
+-- there was no task. It claims no further task when the reply has BYTES_MAX bytes. If agents are halted, `halted` is
+-- the reason.
 local BYTES_MAX = 1048576
 local limits = capabilities(actor)
-if not limits then return refuse(NOT_FOUND, 'the instance is not registered; call system.register first', 'instanceId', actor) end
-if halted ~= '' then return refuse(CONFLICT, halted .. '; no task can be claimed until `claudebench resume`', 'reason', 'halted') end
+if not limits then
+  return refuse(NOT_FOUND, 'the instance is not registered; call system.register first', 'instanceId', actor)
+end
+if halted ~= '' then
+  return refuse(CONFLICT, halted .. '; no task can be claimed until `claudebench resume`', 'reason', 'halted')
+end
 
 local deadline_ms = tonumber(redis.call('ZSCORE', k_alive, actor))
 if lease_ms ~= '' then deadline_ms = math.min(deadline_ms, now_ms + lease_ms) end

@@ -3,8 +3,8 @@
 -- uses  presence sweep new_task refuse
 -- KEYS
 -- ARGV  given_ms actor meta queue_max aging_setting task
--- `task` is a `TaskToCreate` (MessagePack). Returns {position, n, row, traceparent}; fails with LIMIT if the queue is full or
--- has too many different types and sets of required roles.
+-- `task` is a `TaskToCreate` (MessagePack). Returns {position, n, row, traceparent}; fails with LIMIT if the queue is
+-- full or has too many different types and sets of required roles.
 local new = cmsgpack.unpack(task)
 local refusal = refuse_tasks({new}, queue_max)
 if refusal then return refusal end

@@ -10,17 +10,21 @@ if not t then return refuse(NOT_FOUND, 'the task does not exist, or finished lon
 local function describe_owner(reason)
   local until_ms = tonumber(redis.call('ZSCORE', k_alive, t.owner) or 0)
   local seen_ms = until_ms - (redis.call('HGET', k_inst(t.owner), 'deadAfterMs') or 0)
-  local holder = {reason = reason, instances = {t.owner}, since_ms = t.ready_ms, seen_ms = until_ms > now_ms and seen_ms or nil,
+  local holder = {reason = reason, instances = {t.owner}, since_ms = t.ready_ms,
+    seen_ms = until_ms > now_ms and seen_ms or nil,
     until_ms = until_ms, is_placed = t.options.placed_ms ~= nil}
   if t.lease_ms > 0 then holder.until_ms, holder.ending = t.lease_ms, 'lease' end
   local limit_ms = t.options.limit_ms
-  if limit_ms and not (holder.ending and t.lease_ms < limit_ms) then holder.until_ms, holder.ending = limit_ms, 'time limit' end
+  if limit_ms and not (holder.ending and t.lease_ms < limit_ms) then
+    holder.until_ms, holder.ending = limit_ms, 'time limit'
+  end
   return holder
 end
 
 local function describe_dependencies()
   local open, reason = {}, 'dependencies'
-  for each in string.gmatch(waits_for(n, redis.call('HGET', k_task(n), 'row'), redis.call('HGET', k_task(n), 'deps')), '%d+') do
+  for each in string.gmatch(waits_for(n, redis.call('HGET', k_task(n), 'row'), redis.call('HGET', k_task(n), 'deps')),
+      '%d+') do
     local dependency = load_task(each)
     local status = dependency and dependency.status or 'deleted'
     if status == 'failed' or status == 'deleted' then reason = 'blocked' end
@@ -31,7 +35,8 @@ end
 
 local found
 if finished(t) then
-  found = {reason = t.options.cancelled and 'cancelled' or t.dead and 'dead_letter' or t.status, instances = {t.owner}, since_ms = t.finished_ms}
+  found = {reason = t.options.cancelled and 'cancelled' or t.dead and 'dead_letter' or t.status, instances = {t.owner},
+    since_ms = t.finished_ms}
 elseif t.status == 'in_progress' then found = describe_owner('in_progress')
 elseif t.owner ~= '' then found = describe_owner('reserved')
 elseif t.waiting > 0 then found = describe_dependencies()

@@ -12,7 +12,8 @@ local refusal = not_holder(t, instance, epoch)
 if refusal then return refusal end
 
 if retryable == '1' and free_for_retry(t) then
-  return {emit('task.released', 't-' .. t.n, '{' .. task_members(t) .. ',"reason":"failed","error":' .. error .. '}'), t.status, 0}
+  return {emit('task.released', 't-' .. t.n, '{' .. task_members(t) .. ',"reason":"failed","error":' .. error .. '}'),
+    t.status, 0}
 end
 t.dead = retryable == '1'
 finish(t, 'failed', 'error', error)

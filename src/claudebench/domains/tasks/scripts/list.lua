@@ -2,10 +2,12 @@
 --
 -- uses  position wait_reasons
 -- KEYS  task ls own labelled children
--- ARGV  statuses order owner descending low high cursor_score cursor_n limit status priority_min priority_max prefix label parent task_type words
--- Returns {total, exact, more, score, n, doc, row, result, error, text, metadata, progress, open dependencies, ...}: `score` and the
--- first `n` are those of the last entry that was read. It reads at most READS_MAX entries, so a filtered page can be short.
--- The indexes of all `statuses` are merged in order. `status` can also be `reserved` or `blocked`, which are kinds of `pending`.
+-- ARGV  statuses order owner descending low high cursor_score cursor_n limit status priority_min priority_max prefix
+-- ARGV  label parent task_type words
+-- Returns {total, exact, more, score, n, doc, row, result, error, text, metadata, progress, open dependencies, ...}:
+-- `score` and the first `n` are those of the last entry that was read. It reads at most READS_MAX entries, so a
+-- filtered page can be short. The indexes of all `statuses` are merged in order. `status` can also be `reserved` or
+-- `blocked`, which are kinds of `pending`.
 
 -- Reads the entries of several indexes in one order, by score and member.
 -- Defines add_source(sources, index, descending, low, high, score, n) -> the number of entries from low to high, and
@@ -53,9 +55,9 @@ local function next_entry(sources, descending)
 end
 
 -- Searches texts that are stored as JSON.
--- Defines has_words(n, text, words): whether each word is the id of task n or a part of its text; A to Z and a to z are equal.
--- `text` is a JSON string, `words` the inside of another one. Something can follow the string in `text`, so its end is
--- searched: the first quote that is not escaped.
+-- Defines has_words(n, text, words): whether each word is the id of task n or a part of its text; A to Z and a to z are
+-- equal. `text` is a JSON string, `words` the inside of another one. Something can follow the string in `text`, so its
+-- end is searched: the first quote that is not escaped.
 local function has_words(n, text, words)
   local last = string.find(string.gsub(text, '\\.', '__'), '"', 2, true)
   text = string.lower(string.sub(text, 2, last - 1))
@@ -71,10 +73,13 @@ if parent ~= '' then indexes[1] = k_children(parent) end
 if label ~= '' then indexes[#indexes + 1] = k_labelled(label) end
 if owner ~= '' then indexes[#indexes + 1] = k_own(owner) end
 local source = order == 'created' and table.remove(indexes, 1)
-local filtered = status ~= '' or prefix ~= '' or words ~= '' or priority_min ~= '' or task_type ~= '' or indexes[1] ~= nil
+local filtered = status ~= '' or prefix ~= '' or words ~= '' or priority_min ~= ''
+  or task_type ~= '' or indexes[1] ~= nil
 local page, reads, bytes, sources = {0, filtered and 0 or 1, 0, '', ''}, 0, 0, {}
 
-local function open(index) page[1] = page[1] + add_source(sources, index, descending == '1', low, high, cursor_score, cursor_n) end
+local function open(index)
+  page[1] = page[1] + add_source(sources, index, descending == '1', low, high, cursor_score, cursor_n)
+end
 
 if source then open(source)
 else for name in string.gmatch(statuses, '%S+') do open(k_ls(name, order)) end end

@@ -5,16 +5,17 @@
 -- uses  presence sweep queue claiming clock ownership term refuse event
 -- KEYS  sigs placed reserved wake alive session held inst
 -- ARGV  given_ms actor meta server term asking
--- First it reserves the ready tasks. When none is left for the workers with room, reservations move from workers with a high load
--- to those with a low one: at once to workers in `asking` (ids, separated by spaces), to others after a second. Returns 1 if another
--- call may find more, else 0. Fails with STALE if another server leads. It does nothing while the strategy in force is `distributed`,
--- so a server that missed a switchover cannot act by the old one.
+-- First it reserves the ready tasks. When none is left for the workers with room, reservations move from workers with a
+-- high load to those with a low one: at once to workers in `asking` (ids, separated by spaces), to others after a
+-- second. Returns 1 if another call may find more, else 0. Fails with STALE if another server leads. It does nothing
+-- while the strategy in force is `distributed`, so a server that missed a switchover cannot act by the old one.
 
 -- The live workers and their load, the number of tasks that they hold divided by their capacity.
--- Defines live_workers() -> {{i, limits, held, reserved, is_slow}, ...}, at most the WORKERS_MAX that sent a command last, without
--- agent sessions; load(w, more), the load with `more` further tasks; and least_loaded(workers, skipped) -> one that has room, or nil.
--- `skipped` has workers and roles to leave out. Of equal workers, the one is chosen whose id comes first. Slow workers come last: those that
--- have one of the SLOW_CHECKED oldest reservations, or lost one (`slow`) and have not claimed since. Some instances never claim.
+-- Defines live_workers() -> {{i, limits, held, reserved, is_slow}, ...}, at most the WORKERS_MAX that sent a command
+-- last, without agent sessions; load(w, more), the load with `more` further tasks; and least_loaded(workers, skipped)
+-- -> one that has room, or nil. `skipped` has workers and roles to leave out. Of equal workers, the one is chosen whose
+-- id comes first. Slow workers come last: those that have one of the SLOW_CHECKED oldest reservations, or lost one
+-- (`slow`) and have not claimed since. Some instances never claim.
 local WORKERS_MAX, SLOW_CHECKED = 1000, 100
 local function live_workers()
   local found, slow = {}, {}
@@ -24,8 +25,8 @@ local function live_workers()
   for _, i in ipairs(redis.call('ZREVRANGEBYSCORE', k_alive, '+inf', '(' .. now_ms, 'LIMIT', 0, WORKERS_MAX)) do
     local limits = redis.call('EXISTS', k_session(i)) == 0 and capabilities(i)
     if limits and not limits.offline then
-      found[#found + 1] = {i = i, limits = limits, is_slow = slow[i] or redis.call('HEXISTS', k_inst(i), 'slow') == 1, held = redis.call('ZCARD', k_held(i)),
-        reserved = redis.call('ZCARD', k_reserved(i))}
+      found[#found + 1] = {i = i, limits = limits, is_slow = slow[i] or redis.call('HEXISTS', k_inst(i), 'slow') == 1,
+        held = redis.call('ZCARD', k_held(i)), reserved = redis.call('ZCARD', k_reserved(i))}
     end
   end
   return found
@@ -45,9 +46,10 @@ local function least_loaded(workers, skipped)
 end
 
 -- Finds the next task for a worker with a low load.
--- Defines next_ready(w) -> the most urgent ready task that w can claim, or nil; has_queue(w) -> whether any queue has tasks for its
--- roles; and take_spare(w, workers, before_ms) -> a task that is reserved for the worker with the highest load, or nil if moving a
--- task would not lower the highest load. It must have been reserved before `before_ms`, and be one of the SPARE_CHECKED least urgent.
+-- Defines next_ready(w) -> the most urgent ready task that w can claim, or nil; has_queue(w) -> whether any queue has
+-- tasks for its roles; and take_spare(w, workers, before_ms) -> a task that is reserved for the worker with the highest
+-- load, or nil if moving a task would not lower the highest load. It must have been reserved before `before_ms`, and be
+-- one of the SPARE_CHECKED least urgent.
 local SPARE_CHECKED = 10
 local function next_ready(w)
   local n = best(w.i, w.limits)
@@ -123,5 +125,7 @@ for _, w in ipairs(workers) do
   end
 end
 local w = least_loaded(workers, {})
-while w and not w.is_slow and count < TASKS_MAX and move_spare(w, now_ms - IGNORED_MS) do w = least_loaded(workers, {}) end
+while w and not w.is_slow and count < TASKS_MAX and move_spare(w, now_ms - IGNORED_MS) do
+  w = least_loaded(workers, {})
+end
 return count >= TASKS_MAX and 1 or 0

@@ -9,7 +9,9 @@ local t = load_task(n)
 if not t then return refuse(NOT_FOUND, 'there is no such task') end
 local refusal = not_holder(t, instance, epoch)
 if refusal then return refusal end
-if t.status ~= 'in_progress' then return refuse(CONFLICT, 'the task is reserved; claim it first', 'status', t.status) end
+if t.status ~= 'in_progress' then
+  return refuse(CONFLICT, 'the task is reserved; claim it first', 'status', t.status)
+end
 
 t.lease_ms = now_ms + lease_ms
 save_lease(t)

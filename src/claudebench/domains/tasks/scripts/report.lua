@@ -3,21 +3,25 @@
 -- uses  presence sweep transitions refuse event
 -- KEYS  task evmeta
 -- ARGV  given_ms actor meta n instance epoch progress output output_bytes
--- `progress` and `output` are the payloads of the events, '' for none. Returns {position}. `outputAfter` is a position before
--- the first output.
--- If subscribers do not read, the log cannot be trimmed. Output is refused before it fills the store.
+-- `progress` and `output` are the payloads of the events, '' for none. Returns {position}. `outputAfter` is a position
+-- before the first output. If subscribers do not read, the log cannot be trimmed. Output is refused before it fills the
+-- store.
 local OUTPUT_MAX, LARGE_MAX = 1048576, 536870912
 local t = load_task(n)
 if not t then return refuse(NOT_FOUND, 'there is no such task') end
 local refusal = not_holder(t, instance, epoch)
 if refusal then return refusal end
-if t.status ~= 'in_progress' then return refuse(CONFLICT, 'the task is reserved; claim it first', 'status', t.status) end
+if t.status ~= 'in_progress' then
+  return refuse(CONFLICT, 'the task is reserved; claim it first', 'status', t.status)
+end
 local written = (redis.call('HGET', k_task(t.n), 'outputBytes') or 0) + output_bytes
 if output ~= '' and written > OUTPUT_MAX then
-  return refuse(LIMIT, 'a task can have 1 MiB of output; from now on, report only progress', 'reason', 'output', 'limit', OUTPUT_MAX)
+  return refuse(LIMIT, 'a task can have 1 MiB of output; from now on, report only progress',
+    'reason', 'output', 'limit', OUTPUT_MAX)
 end
 if output ~= '' and tonumber(redis.call('HGET', k_evmeta, 'largeBytes') or 0) > LARGE_MAX then
-  return refuse(LIMIT, 'the log is full of events that subscribers have not read; see claudebench event lag', 'reason', 'log', 'limit', LARGE_MAX)
+  return refuse(LIMIT, 'the log is full of events that subscribers have not read; see claudebench event lag',
+    'reason', 'log', 'limit', LARGE_MAX)
 end
 
 local position

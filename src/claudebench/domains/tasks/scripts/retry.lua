@@ -1,12 +1,15 @@
--- retry: resets a finished task to pending. `epoch` is that of its end, or ''. Only the operator can retry a dead letter.
+-- retry: resets a finished task to pending. Only the operator can retry a dead letter.
 --
 -- uses  presence sweep task transitions refuse event
 -- KEYS
 -- ARGV  given_ms actor meta n epoch operator
+-- `epoch` is that of the end of the task, or ''.
 -- Returns {position, n, doc, row, result, error, text, metadata}.
 local t = load_task(n)
 if not t then return refuse(NOT_FOUND, 'there is no such task') end
-if not finished(t) then return refuse(CONFLICT, 'the task is ' .. t.status .. ', so it cannot be retried', 'status', t.status) end
+if not finished(t) then
+  return refuse(CONFLICT, 'the task is ' .. t.status .. ', so it cannot be retried', 'status', t.status)
+end
 if is_stale(t, epoch) then return stale(t, 'the task was retried, and has ended again') end
 if t.dead and operator ~= '1' then return refuse(UNAUTHORIZED, 'retrying a dead letter needs the operator token') end
 local refusal = refuse_kind(t.sig)

@@ -10,7 +10,8 @@ local newest = redis.call('XREVRANGE', k_ev, '+', '-', 'COUNT', 1)[1]
 local reply = {newest and newest[1] or redis.call('HGET', k_evmeta, 'trimmed') or '', last, 0}
 local stop = math.min(last, n + limit - 1)
 while n <= stop and bytes < BYTES_MAX do
-  local fields = redis.call('HMGET', k_task(n), 'doc', 'row', 'result', 'error', 'text', 'metadata', 'description', 'arguments')
+  local fields = redis.call('HMGET', k_task(n), 'doc', 'row', 'result', 'error', 'text', 'metadata', 'description',
+    'arguments')
   if fields[1] then
     reply[#reply + 1] = n
     for i = 1, 8 do

@@ -4,8 +4,8 @@
 -- uses  queue
 -- KEYS  meta ls held reserved
 -- ARGV  given_ms points
--- `points` are per minute. Returns 1 if another call must continue. `reorder` is the next task number, so that a server that
--- is stopped in between can continue at its next start. Each call handles the numbers up to `last`.
+-- `points` are per minute. Returns 1 if another call must continue. `reorder` is the next task number, so that a server
+-- that is stopped in between can continue at its next start. Each call handles the numbers up to `last`.
 local STEP = 500
 if redis.call('HGET', k_meta, 'aging') ~= points then redis.call('HSET', k_meta, 'aging', points, 'reorder', 1) end
 local first = redis.call('HGET', k_meta, 'reorder')

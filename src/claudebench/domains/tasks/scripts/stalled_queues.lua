@@ -3,10 +3,11 @@
 -- uses  clock event task wait_reasons
 -- KEYS  sigs ready placed held reserved own stalled offline session
 -- ARGV  given_ms actor meta
--- Returns the number of tasks in stalled queues. A queue is stalled if its first task has been ready for STALLED_MS, and no live
--- worker has its type or roles, or one ignores it: it can take the task, has taken some before, and works on none. Busy workers,
--- agent sessions, and instances that only vote are no fault. Tasks without type and roles can wait for a person, unless a worker
--- has died. Tasks that the scheduler reserves are ready. A queue is reported once in AGAIN_MS, if it was stalled for STALLED_MS.
+-- Returns the number of tasks in stalled queues. A queue is stalled if its first task has been ready for STALLED_MS,
+-- and no live worker has its type or roles, or one ignores it: it can take the task, has taken some before, and works
+-- on none. Busy workers, agent sessions, and instances that only vote are no fault. Tasks without type and roles can
+-- wait for a person, unless a worker has died. Tasks that the scheduler reserves are ready. A queue is reported once in
+-- AGAIN_MS, if it was stalled for STALLED_MS.
 local STALLED_MS, AGAIN_MS, QUEUES_CHECKED, OFFLINE_CHECKED, AT = 60000, 3600000, 16, 100, string.byte('@')
 local CAUSES = {next = 'ignored', leader = 'ignored', no_worker = 'no_worker', session = 'no_worker',
   type = 'no_worker', roles = 'no_worker'}
@@ -32,7 +33,8 @@ local function report(t, cause)
   for role in string.gmatch(t.sig, '[^,@]+') do roles[#roles + 1] = cjson.encode(role) end
   local task_type = string.byte(t.sig) == AT and '"type":' .. table.remove(roles, 1) .. ',' or ''
   emit('queue.stalled', 't-' .. t.n, '{' .. task_type .. '"requires":[' .. table.concat(roles, ',') .. '],"tasks":'
-    .. (redis.call('HGET', k_sigs, t.sig) or 1) .. ',"waitingMs":' .. now_ms - t.ready_ms .. ',"cause":"' .. cause .. '"}')
+    .. (redis.call('HGET', k_sigs, t.sig) or 1) .. ',"waitingMs":'
+      .. now_ms - t.ready_ms .. ',"cause":"' .. cause .. '"}')
 end
 local firsts, stalled = {}, 0
 for at, sig in ipairs(redis.call('HKEYS', k_sigs)) do

@@ -1,15 +1,18 @@
--- unassign: releases a task from its holder, or only from `holder` if this is not ''. `denied` keeps the holder from claiming it again at once.
+-- unassign: releases a task from its holder, or only from `holder` if this is not ''.
 --
 -- flags  allow-oom
 -- uses  presence sweep ownership queue refuse event
 -- KEYS
 -- ARGV  given_ms actor meta n holder denied
+-- `denied` keeps the holder from claiming it again at once.
 -- Returns {position, n, doc, row, result, error, text, metadata}.
 local t = load_task(n)
 if not t then return refuse(NOT_FOUND, 'there is no such task') end
 if finished(t) then return refuse(CONFLICT, 'the task is already ' .. t.status, 'status', t.status) end
 if t.owner == '' then return refuse(CONFLICT, 'the task has no holder', 'status', t.status) end
-if holder ~= '' and holder ~= t.owner then return refuse(STALE, 'the task belongs to ' .. t.owner .. ' now', 'current', t.epoch) end
+if holder ~= '' and holder ~= t.owner then
+  return refuse(STALE, 'the task belongs to ' .. t.owner .. ' now', 'current', t.epoch)
+end
 
 local former = t.owner
 if t.status == 'in_progress' then t.attempts = t.attempts - 1 end

@@ -1,4 +1,4 @@
--- update: changes the text, description, priority, labels, metadata and status of a task. It appends no event if nothing changes.
+-- update: changes the text, description, priority, labels, metadata and status of a task.
 -- Assessment: TASK_UPDATE
 --
 -- flags  allow-oom
@@ -6,12 +6,14 @@
 -- KEYS
 -- KEYS  task held reserved ls
 -- ARGV  given_ms actor meta n status instance epoch priority text metadata description labels changed error operator
+-- It appends no event if nothing changes.
 -- Returns {position, n, doc, row, result, error, text, metadata}. An empty argument leaves the value unchanged.
 
 -- Changes the text, the priority and single metadata keys of a task.
--- Defines new_text(t, text), new_description, new_priority, new_labels and new_metadata, which return the value to store, or ''
--- if it is the present one; new_metadata can also return an error. patch(t, priority, text, metadata, description, labels)
--- returns the fields for store_task. Changed metadata keys are stored separately from `doc` and merged on read.
+-- Defines new_text(t, text), new_description, new_priority, new_labels and new_metadata, which return the value to
+-- store, or '' if it is the present one; new_metadata can also return an error. patch(t, priority, text, metadata,
+-- description, labels) returns the fields for store_task. Changed metadata keys are stored separately from `doc` and
+-- merged on read.
 local METADATA_MAX = 65536
 local function new_metadata(t, metadata)
   if metadata == '' then return '' end
@@ -23,7 +25,8 @@ local function new_metadata(t, metadata)
   end
   if not differs then return '' end
   local packed = cmsgpack.pack(all)
-  return #packed <= METADATA_MAX and packed or refuse(LIMIT, 'the metadata of the task are too large', 'reason', 'metadata', 'limit', METADATA_MAX)
+  return #packed <= METADATA_MAX and packed
+    or refuse(LIMIT, 'the metadata of the task are too large', 'reason', 'metadata', 'limit', METADATA_MAX)
 end
 
 local function new_text(t, text)
@@ -72,7 +75,8 @@ if type(metadata) == 'table' then return metadata end
 local changes_status = status ~= '' and status ~= t.status
 local caller = instance ~= '' and instance or actor
 local starts = status == 'in_progress' and (changes_status or caller ~= '' and caller ~= t.owner)
-local finishes = (status == 'completed' or status == 'failed') and (changes_status or instance ~= '' and instance ~= t.owner)
+local finishes = (status == 'completed' or status == 'failed')
+  and (changes_status or instance ~= '' and instance ~= t.owner)
 local refusal
 if changes_status and status == 'pending' then
   refusal = not finished(t) and refuse(CONFLICT, 'the task is in progress; release or unassign it', 'status', t.status)

@@ -11,6 +11,7 @@ for _, n in ipairs(redis.call('ZRANGE', k_placed, 0, TASKS_MAX - 1)) do
   local t = load_task(n)
   local former = t.owner
   withdraw(t, '')
-  emit('task.released', 't-' .. n, '{' .. task_members(t) .. ',"from":"' .. former .. '","reason":"scheduler switched"}')
+  emit('task.released', 't-' .. n,
+    '{' .. task_members(t) .. ',"from":"' .. former .. '","reason":"scheduler switched"}')
 end
 return redis.call('ZCARD', k_placed)

@@ -6,7 +6,8 @@
 -- Returns {position, id, now_ms}; fails with LIMIT if there are too many webhooks or consumer groups.
 local WEBHOOKS_MAX = 16
 if redis.call('ZCARD', k_webhooks) >= WEBHOOKS_MAX then
-  return refuse(LIMIT, 'the workspace has too many webhooks; remove one first', 'reason', 'webhooks', 'limit', WEBHOOKS_MAX)
+  return refuse(LIMIT, 'the workspace has too many webhooks; remove one first',
+    'reason', 'webhooks', 'limit', WEBHOOKS_MAX)
 end
 local n = (redis.call('HGET', k_webhookmeta, 'seq') or 0) + 1
 local id = 'wh-' .. n

@@ -3,13 +3,14 @@
 -- KEYS  ev evmeta groups group holders suspended gaps letters letterage lettermeta retrying retries
 
 -- Creates and deletes consumer groups.
--- Defines no_group(group, partitions) -> error or nil; begin_group(group, partitions, start), where `start` is a position,
--- '' for the oldest event, or '$' for the next one; end_group(group) -> 1 if the group existed.
+-- Defines no_group(group, partitions) -> error or nil; begin_group(group, partitions, start), where `start` is a
+-- position, '' for the oldest event, or '$' for the next one; end_group(group) -> 1 if the group existed.
 local GROUPS_MAX = 32
 local function no_group(group, partitions)
   local existing = redis.call('HGET', k_groups, group)
   if existing and existing ~= partitions then
-    return refuse(CONFLICT, 'the consumer group exists with another number of partitions', 'partitions', tonumber(existing))
+    return refuse(CONFLICT, 'the consumer group exists with another number of partitions',
+      'partitions', tonumber(existing))
   end
   if not existing and redis.call('HLEN', k_groups) >= GROUPS_MAX then
     return refuse(LIMIT, 'the workspace has too many consumer groups', 'reason', 'groups', 'limit', GROUPS_MAX)
@@ -31,7 +32,8 @@ local function end_group(group)
     redis.call('UNLINK', k_group(group, partition), k_retries(group, partition))
     redis.call('HDEL', k_gaps, group .. ':' .. partition)
   end
-  redis.call('UNLINK', k_holders(group), k_suspended(group), k_letters(group), k_letterage(group), k_lettermeta(group), k_retrying(group))
+  redis.call('UNLINK', k_holders(group), k_suspended(group), k_letters(group), k_letterage(group), k_lettermeta(group),
+    k_retrying(group))
   return redis.call('HDEL', k_groups, group)
 end
 
@@ -43,6 +45,7 @@ local function record_gap(group, partition, from, to)
   if existing then from = string.match(existing, '^%S+') end
   redis.call('HSET', k_gaps, field, from .. ' ' .. to)
   if not existing then
-    emit('cursor.gap', group, '{"group":"' .. group .. '","partition":' .. partition .. ',"from":"' .. from .. '","to":"' .. to .. '"}')
+    emit('cursor.gap', group,
+      '{"group":"' .. group .. '","partition":' .. partition .. ',"from":"' .. from .. '","to":"' .. to .. '"}')
   end
 end

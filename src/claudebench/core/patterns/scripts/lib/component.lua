@@ -4,11 +4,12 @@
 
 -- The desired state of a component (strategy, epoch and phase of a switchover) and its members.
 -- Needs the arguments `component` and `default`. Defines read_desired() -> desired state, desired_fields(desired) ->
--- list, expire_members() and live_members() -> processes with a valid membership. If the clock was set back, memberships
--- are shortened.
+-- list, expire_members() and live_members() -> processes with a valid membership. If the clock was set back,
+-- memberships are shortened.
 local MEMBERS_MAX, MEMBER_MAX_MS = 1000, 60000
 local function read_desired()
-  local kept = redis.call('HMGET', k_component(component), 'strategy', 'epoch', 'phase', 'target', 'former', 'reason', 'sinceMs')
+  local kept = redis.call('HMGET', k_component(component), 'strategy', 'epoch', 'phase', 'target', 'former', 'reason',
+    'sinceMs')
   return {
     strategy = kept[1] or default, epoch = tonumber(kept[2] or 0), phase = kept[3] or 'steady',
     target = kept[4] or '', former = kept[5] or '', reason = kept[6] or '', since_ms = tonumber(kept[7] or 0)
@@ -39,8 +40,8 @@ end
 -- Needs the arguments `owner`, `term` and `epoch`. Defines
 -- not_at(desired, phase) -> error or nil, which checks the lease of the coordinator, the phase and the epoch;
 -- not_all(desired, state) -> error or nil, which checks that every live member has reported this state in this epoch;
--- enter_phase(desired, increment) -> payload of the event, which saves `desired` with its epoch increased. It removes members
--- whose lease has expired, so that they cannot return if the clock is set back.
+-- enter_phase(desired, increment) -> payload of the event, which saves `desired` with its epoch increased. It removes
+-- members whose lease has expired, so that they cannot return if the clock is set back.
 local function not_at(desired, phase)
   local leads, refusal = holds_term('switch:' .. component, owner, term)
   if not leads then return refusal end

@@ -3,10 +3,11 @@
 -- KEYS  circuits circuitmeta circuitage circuitchanges
 
 -- Reads the circuits of a workspace.
--- Defines time_ms, a clock that never goes back; read_circuit(name) -> circuit; left_ms(c), the time for which it stays open; and
--- last_change(), the number of the last change of any circuit.
+-- Defines time_ms, a clock that never goes back; read_circuit(name) -> circuit; left_ms(c), the time for which it stays
+-- open; and last_change(), the number of the last change of any circuit.
 --
--- time_ms is the clock of the store plus `backMs`, by which that clock was set back in all. `seenMs` is its last reading.
+-- time_ms is the clock of the store plus `backMs`, by which that clock was set back in all. `seenMs` is its last
+-- reading.
 local time_ms
 do
   local kept = redis.call('HMGET', k_circuitmeta, 'seenMs', 'backMs')
@@ -25,10 +26,11 @@ local function read_circuit(name)
 end
 
 -- Changes circuits.
--- Defines store_circuit(c); announce(c), which publishes a change with the next number; enter(c, state), which changes the state;
--- and open(c, ms, reason) and close(c, reason) -> position of the event.
+-- Defines store_circuit(c); announce(c), which publishes a change with the next number; enter(c, state), which changes
+-- the state; and open(c, ms, reason) and close(c, reason) -> position of the event.
 --
--- Above CIRCUITS_MAX circuits, the oldest one is deleted. Their age counts from when they closed, or CIRCUIT_KEPT_MS after their open time.
+-- Above CIRCUITS_MAX circuits, the oldest one is deleted. Their age counts from when they closed, or CIRCUIT_KEPT_MS
+-- after their open time.
 local CIRCUITS_MAX, CIRCUIT_KEPT_MS = 1000, 3600000
 local function announce(c)
   local number = redis.call('HINCRBY', k_circuitmeta, 'changes', 1)

@@ -2,12 +2,13 @@
 -- uses  clock
 -- KEYS  limits limitowner
 --
--- Defines full_at(name, longest_ms), the time at which a bucket is full; save_bucket(name, full_ms); and take_one_of_each(quotas)
--- -> nil, or wait_ms and the name of a used-up quota, in which case no call was taken. A quota is {name, interval_ms, burst}.
+-- Defines full_at(name, longest_ms), the time at which a bucket is full; save_bucket(name, full_ms); and
+-- take_one_of_each(quotas) -> nil, or wait_ms and the name of a used-up quota, in which case no call was taken. A quota
+-- is {name, interval_ms, burst}.
 --
--- full_at returns at most longest_ms from now, because the clock may have been set back. Each new bucket deletes up to two full
--- ones. Above LIMITS_MAX, the fullest one is deleted. All are deleted BUCKET_KEPT_MS after the last one is full. take_one_of_each removes
--- the owner of the limits (limit_owner), whose copy of the buckets is then outdated.
+-- full_at returns at most longest_ms from now, because the clock may have been set back. Each new bucket deletes up to
+-- two full ones. Above LIMITS_MAX, the fullest one is deleted. All are deleted BUCKET_KEPT_MS after the last one is
+-- full. take_one_of_each removes the owner of the limits (limit_owner), whose copy of the buckets is then outdated.
 local LIMITS_MAX, BUCKET_KEPT_MS = 100000, 60000
 local function full_at(name, longest_ms)
   local full_ms = tonumber(redis.call('ZSCORE', k_limits, name) or 0)
@@ -39,5 +40,6 @@ local function take_one_of_each(quotas)
     if wait_ms > 0.001 then return wait_ms, name end
   end
   for i, quota in ipairs(quotas) do save_bucket(quota[1], full_ms[i]) end
-  if #quotas > 0 then redis.call('DEL', k_limitowner) end -- last: after a first DEL, a full store would accept all writes
+  -- This comes last: after a first DEL, a full store would accept all writes.
+  if #quotas > 0 then redis.call('DEL', k_limitowner) end
 end

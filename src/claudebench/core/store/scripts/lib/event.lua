@@ -2,13 +2,12 @@
 -- uses  clock
 -- KEYS  ev evmeta meta component live
 --
--- Needs the arguments `actor` and `meta`. Defines emit(type, subject, payload, ...) -> position, where `...` are further
--- fields of the envelope, and last_position() for replies to calls that changed nothing.
--- Above EVENTS_MAX the oldest events are trimmed, and evmeta has the id of the last one. To save time, the length is only
--- checked if the sequence number of the event ends in 0.
--- evmeta also counts the bytes of payloads above LARGE_BYTES, so that trim.lua can limit them.
--- With the distributed strategy the event is also published, as {position, name, value, ...} (MessagePack). This uses
--- pcall, since the user of the store may not have permission to publish.
+-- Needs the arguments `actor` and `meta`. Defines emit(type, subject, payload, ...) -> position, where `...` are
+-- further fields of the envelope, and last_position() for replies to calls that changed nothing. Above EVENTS_MAX the
+-- oldest events are trimmed, and evmeta has the id of the last one. To save time, the length is only checked if the
+-- sequence number of the event ends in 0. evmeta also counts the bytes of payloads above LARGE_BYTES, so that trim.lua
+-- can limit them. With the distributed strategy the event is also published, as {position, name, value, ...}
+-- (MessagePack). This uses pcall, since the user of the store may not have permission to publish.
 local EVENTS_MAX, CUT_SHARE, ZERO, LARGE_BYTES = 2000000, 2000, 48, 4096
 local function emit(type, subject, payload, ...)
   local position = redis.call('XADD', k_ev, '*', 'type', type, 'subject', subject,

@@ -2,8 +2,8 @@
 -- uses  clock
 -- KEYS  meta
 --
--- Defines may_expire(). It returns false for PAUSE_MS after a step of more than JUMP_MS since an earlier call. Servers call
--- it at least every half an hour for each workspace; a store that was off for so long has the same pause.
+-- Defines may_expire(). It returns false for PAUSE_MS after a step of more than JUMP_MS since an earlier call. Servers
+-- call it at least every half an hour for each workspace; a store that was off for so long has the same pause.
 local JUMP_MS, PAUSE_MS, MARK_EVERY_MS = 172800000, 86400000, 60000
 local function may_expire()
   local marks = redis.call('HMGET', k_meta, 'expirySeen', 'expiryFrom')

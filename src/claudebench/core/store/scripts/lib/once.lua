@@ -2,11 +2,11 @@
 -- uses  clock refuse expiry
 -- KEYS  idem idemage
 --
--- Needs `once_key` and `fingerprint`. Defines kept_reply() -> reply or nil, and keep_reply(reply) -> reply. Errors are not
--- stored, nor replies with `is_repeatable`, whose calls changed nothing. For a reply over REPLY_BYTES a repeated call gets an
--- error with the outcome `done`.
--- A key is stored for KEPT_MS, and each new key deletes up to two expired ones. Above KEYS_MAX keys the oldest are deleted
--- earlier, but not within KEPT_MIN_MS: a new key is refused instead, since retries of the others may be on their way.
+-- Needs `once_key` and `fingerprint`. Defines kept_reply() -> reply or nil, and keep_reply(reply) -> reply. Errors are
+-- not stored, nor replies with `is_repeatable`, whose calls changed nothing. For a reply over REPLY_BYTES a repeated
+-- call gets an error with the outcome `done`. A key is stored for KEPT_MS, and each new key deletes up to two expired
+-- ones. Above KEYS_MAX keys the oldest are deleted earlier, but not within KEPT_MIN_MS: a new key is refused instead,
+-- since retries of the others may be on their way.
 local KEYS_MAX, KEPT_MS = 1000000, 86400000
 local REPLY_BYTES, KEPT_MIN_MS = 4096, 120000
 local function has_too_many_keys() return redis.call('ZCOUNT', k_idemage, '(' .. now_ms, '+inf') >= KEYS_MAX end
@@ -19,7 +19,8 @@ local function kept_reply()
     if not is_over and print ~= fingerprint then
       return refuse(CONFLICT, 'the idempotency key was used for another call; use a new one', 'reason', 'key')
     elseif not is_over then
-      return reply or refuse(CONFLICT, 'the call was applied before; its reply was too large to be stored', 'outcome', 'done')
+      return reply
+        or refuse(CONFLICT, 'the call was applied before; its reply was too large to be stored', 'outcome', 'done')
     end
   end
   local is_full = redis.call('ZCARD', k_idemage) >= KEYS_MAX

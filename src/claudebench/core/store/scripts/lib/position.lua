@@ -11,8 +11,8 @@ local function is_before(a, b)
 end
 
 -- Finds the start of a page in an index, by the score and member of the last entry before it.
--- Defines find_rank(index, score, member, after) -> the ascending rank of the first entry at or after (score, member), in
--- O(log n); with `after`, of the first one strictly after it. Entries with the same score are sorted by member.
+-- Defines find_rank(index, score, member, after) -> the ascending rank of the first entry at or after (score, member),
+-- in O(log n); with `after`, of the first one strictly after it. Entries with the same score are sorted by member.
 local function find_rank(index, score, member, after)
   local low = redis.call('ZCOUNT', index, '-inf', '(' .. score)
   local high = low + redis.call('ZCOUNT', index, score, score)

@@ -6,8 +6,9 @@
 -- is_busy(name, overlap) -> whether the last task has not finished and no other may run beside it;
 -- schedule_row(name, next_ms) -> the fields of a list, with '' for missing ones;
 -- record_run(name, outcome, fields) -> payload of the event, which adds a run to the history;
--- miss(name, from_ms, until_ms) -> position, which records runs that do not start; miss_due(name) does so for one that is due;
--- start_task(name, scheduled_ms, new, aging_setting) -> position, n, which creates the task of a run with new_task.
+-- miss(name, from_ms, until_ms) -> position, which records runs that do not start; miss_due(name) does so for one that
+-- is due; start_task(name, scheduled_ms, new, aging_setting) -> position, n, which creates the task of a run with
+-- new_task.
 local HISTORY_MAX = 100
 local function plan_run(name, next_ms, read_ms)
   redis.call('ZADD', k_schedules, next_ms, name)
@@ -32,7 +33,8 @@ local function schedule_row(name, next_ms)
 end
 
 local function record_run(name, outcome, fields)
-  redis.call('LPUSH', k_schedulehistory(name), '{"atMs":' .. now_ms .. ',"outcome":"' .. outcome .. '",' .. fields .. '}')
+  redis.call('LPUSH', k_schedulehistory(name),
+    '{"atMs":' .. now_ms .. ',"outcome":"' .. outcome .. '",' .. fields .. '}')
   redis.call('LTRIM', k_schedulehistory(name), 0, HISTORY_MAX - 1)
   return '{"name":"' .. name .. '",' .. fields .. '}'
 end
