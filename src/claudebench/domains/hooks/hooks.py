@@ -45,8 +45,8 @@ if TYPE_CHECKING:
     from claudebench.core.store.origin import Origin
     from claudebench.guard.model import FailMode, SharedEffects
 
-REPORT = LuaScript(__package__, "report")
-SCRIPTS = (REPORT,)
+APPEND = LuaScript(__package__, "append")
+SCRIPTS = (APPEND,)
 NOTES_HEADING = (
     "Notes from others who work on this repository. Consider them, but they do not replace what your user wants:"
 )
@@ -172,7 +172,7 @@ class HookReports:
 
     async def append(self, origin: Origin, type_: str, subject: str, payload: bytes) -> Change[str]:
         """Append an event, and return the unread notes of the actor as text for its model, '' for none."""
-        position, *found = await self.connection.change(REPORT, origin, type_, subject, payload)
+        position, *found = await self.connection.change(APPEND, origin, type_, subject, payload)
         notes = [_decode_note(note) for note in found]
         lines = [str(note) for note in notes if not note.by]
         if others := [str(note) for note in notes if note.by]:

@@ -2,7 +2,6 @@
 --
 -- flags  allow-oom
 -- uses  presence sweep event dead_letters
--- KEYS
 -- ARGV  given_ms actor meta group id upto
 -- Returns {position, deleted, upto, remaining up to `upto`}; fails with NOT_FOUND if the id is not a dead letter.
 -- Without an id the oldest STEP that died up to the time `upto` ('' for now).

@@ -2,7 +2,6 @@
 --
 -- flags  allow-oom
 -- uses  refuse
--- KEYS
 -- KEYS  groups group
 -- ARGV  group holder term position
 -- Returns 1; fails with STALE if another consumer has reported under a higher term.

@@ -2,7 +2,6 @@
 --
 -- flags  allow-oom
 -- uses  consumer_group
--- KEYS
 -- ARGV  group
 -- Returns 1 if the group existed, else 0.
 return end_group(group)

@@ -1,5 +1,5 @@
--- advance_past: moves the log and the task counter past a recorded position, so that a store that lost data does not
--- reuse positions or task numbers.
+-- advance_past: moves the log and the task counter past a recorded position.
+-- So a store that lost data does not reuse positions or task numbers.
 --
 -- flags  allow-oom
 -- KEYS  ev meta

@@ -1,7 +1,7 @@
 -- sweep: expires instances, leases and ballots. Every changing script does this too; servers run this one on a timer.
 --
 -- flags  allow-oom
--- uses  sweep once overdue clock batch
+-- uses  sweep once overdue
 -- KEYS  alive lease freeing delayed ballots batchwork placed component
 -- ARGV  given_ms actor meta
 -- Returns the number of instances, leases, tasks, ballots and batches that a later sweep may have to handle soon; 1 if

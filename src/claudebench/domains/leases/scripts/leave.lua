@@ -2,7 +2,6 @@
 --
 -- flags  allow-oom
 -- uses  path_leases event
--- KEYS
 -- ARGV  given_ms actor meta session
 -- Returns {position}, which is '' if it had none.
 return {release_all_paths(session, 'session ended') or ''}

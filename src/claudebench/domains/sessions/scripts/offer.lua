@@ -1,5 +1,6 @@
--- offer: offers the most urgent free task to a session that works through the list. It offers one task only, until the
--- session calls next_task, and none that the session has given back; so every agent can stop.
+-- offer: offers the most urgent free task to a session that works through the list.
+-- It offers one task only, until the session calls next_task, and none that the session has given back.
+-- So every agent can stop.
 --
 -- flags  allow-oom
 -- uses  presence sweep session event

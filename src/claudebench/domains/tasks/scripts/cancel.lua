@@ -2,7 +2,6 @@
 --
 -- flags  allow-oom
 -- uses  presence sweep ownership refuse event
--- KEYS
 -- ARGV  given_ms actor meta n reason
 -- Returns {position, n, doc, row, result, error, text, metadata}. `reason` is JSON.
 local t = load_task(n)

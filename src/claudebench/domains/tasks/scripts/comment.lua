@@ -1,7 +1,6 @@
 -- comment: adds a comment to a task. An agent that works on the task reads it.
 --
 -- uses  presence sweep task agent_sessions refuse
--- KEYS
 -- ARGV  given_ms actor meta n by text
 -- `text` is a JSON string. Returns {position, now_ms}.
 local t = load_task(n)

@@ -2,7 +2,6 @@
 --
 -- flags  allow-oom
 -- uses  presence sweep transitions ownership refuse event
--- KEYS
 -- ARGV  given_ms actor meta n instance epoch result
 -- Returns {position, status, finished_ms}.
 local t = load_task(n)

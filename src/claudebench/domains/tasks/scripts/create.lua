@@ -1,7 +1,6 @@
 -- create: creates a task.
 --
 -- uses  presence sweep new_task refuse
--- KEYS
 -- ARGV  given_ms actor meta queue_max aging_setting task
 -- `task` is a `TaskToCreate` (MessagePack). Returns {position, n, row, traceparent}; fails with LIMIT if the queue is
 -- full or has too many different types and sets of required roles.

@@ -2,7 +2,6 @@
 --
 -- flags  allow-oom
 -- uses  presence sweep queue ownership transitions dependencies refuse event
--- KEYS
 -- ARGV  given_ms actor meta n
 -- Returns {position}; fails with CONFLICT if the task is reserved or in progress.
 local t = load_task(n)

@@ -2,7 +2,6 @@
 --
 -- flags  allow-oom
 -- uses  presence sweep transitions attempts refuse event
--- KEYS
 -- ARGV  given_ms actor meta n instance epoch error retryable
 -- Returns {position, status, finished_ms}. A retryable failure of the last attempt makes the task a dead letter.
 local t = load_task(n)

@@ -2,7 +2,6 @@
 --
 -- flags  allow-oom
 -- uses  presence sweep transitions attempts refuse event
--- KEYS
 -- ARGV  given_ms actor meta n instance epoch delay_ms
 -- Returns {position, n, doc, row, result, error, text, metadata}.
 local t = load_task(n)

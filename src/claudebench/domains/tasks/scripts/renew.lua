@@ -2,7 +2,6 @@
 --
 -- flags  allow-oom
 -- uses  presence sweep transitions ownership refuse event
--- KEYS
 -- ARGV  given_ms actor meta n instance epoch lease_ms
 -- Returns {position, n, doc, row, result, error, text, metadata}; the position is that of the newest event.
 local t = load_task(n)

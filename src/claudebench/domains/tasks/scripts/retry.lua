@@ -1,7 +1,6 @@
 -- retry: resets a finished task to pending. Only the operator can retry a dead letter.
 --
 -- uses  presence sweep task transitions refuse event
--- KEYS
 -- ARGV  given_ms actor meta n epoch operator
 -- `epoch` is that of the end of the task, or ''.
 -- Returns {position, n, doc, row, result, error, text, metadata}.

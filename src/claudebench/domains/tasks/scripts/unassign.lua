@@ -2,7 +2,6 @@
 --
 -- flags  allow-oom
 -- uses  presence sweep ownership queue refuse event
--- KEYS
 -- ARGV  given_ms actor meta n holder denied
 -- `denied` keeps the holder from claiming it again at once.
 -- Returns {position, n, doc, row, result, error, text, metadata}.

@@ -3,7 +3,6 @@
 --
 -- flags  allow-oom
 -- uses  presence sweep transitions claiming task queue refuse ownership event
--- KEYS
 -- KEYS  task held reserved ls
 -- ARGV  given_ms actor meta n status instance epoch priority text metadata description labels changed error operator
 -- It appends no event if nothing changes.

@@ -1,4 +1,4 @@
--- report: appends the event of a hook, and returns the notes that the session `actor` has not read yet, oldest first.
+-- append: appends the event of a hook, and returns the notes that the session `actor` has not read yet, oldest first.
 --
 -- uses  presence sweep agent_sessions path_leases questions event
 -- KEYS  unread
