@@ -14,9 +14,9 @@ import pytest
 import pytest_asyncio
 from hypothesis import HealthCheck, settings
 from tests.scripts.private_store import private_store
+from tests.support import leftovers, time_limit
 from tests.support.fork_launcher import ForkLauncher
 from tests.support.postgres import Postgres, postgres
-from tests.support.time_limit import pytest_runtest_protocol  # noqa: F401 (a hook of pytest)
 
 import claudebench
 from claudebench.testing import AsyncClient, Server, serve
@@ -28,16 +28,18 @@ FAILURE_CHARS_MAX = 2000  # the summary has the whole traceback
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Configure Hypothesis, give all processes a directory for the user's files, and compile everything once.
+    """Limit tests and their processes, give them a directory for the user's files, and compile everything once.
 
     Where PYTHONDONTWRITEBYTECODE is set, some 500 processes would repeat the compilation.
     """
+    config.pluginmanager.register(time_limit)
     _configure_hypothesis(is_soak=not config.option.markexpr.startswith("not soak"))
     sys.dont_write_bytecode = False  # for the tests, which pytest compiles
     if not hasattr(config, "workerinput"):
         folder = TemporaryDirectory(prefix="claudebench-config-")
         config.add_cleanup(folder.cleanup)
         os.environ["XDG_CONFIG_HOME"] = folder.name
+        config.add_cleanup(leftovers.mark_run())
         compile_dir(Path(claudebench.__file__).parent, quiet=2)
 
 
