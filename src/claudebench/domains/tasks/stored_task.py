@@ -163,7 +163,7 @@ def read_task(n: int, stored: StoredTask) -> Task:
 
 def make_task(n: int, spec: TaskSpec, state: TaskState) -> Task:
     """Return a task as it was created, in its present state. Later changes to the spec are not in it."""
-    task = Task(
+    return Task(
         id=f"t-{n}",
         text=spec.text,
         status=state.status,
@@ -187,21 +187,15 @@ def make_task(n: int, spec: TaskSpec, state: TaskState) -> Task:
         releases=state.releases or UNSET,
         correlation_id=spec.correlation_id or UNSET,
         traceparent=spec.traceparent or UNSET,
+        type=spec.type or UNSET,
+        parent_id=spec.parent_id or UNSET,
+        timeout_ms=spec.timeout_ms or UNSET,
+        retry_delay_ms=spec.retry_delay_ms or UNSET,
+        retry_delay_max_ms=spec.retry_delay_max_ms if spec.retry_delay_ms else UNSET,
+        run_at=iso(state.options.run_at_ms) if state.options.run_at_ms else UNSET,
+        labels=state.options.labels or UNSET,
+        cancelled=state.options.cancelled or UNSET,
     )
-    if spec.type or state.options is not NO_OPTIONS:
-        _set_rare_fields(task, spec, state.options)
-    return task
-
-
-def _set_rare_fields(task: Task, spec: TaskSpec, options: OptionalTaskState) -> None:
-    task.type = spec.type or UNSET
-    task.run_at = iso(options.run_at_ms) if options.run_at_ms else UNSET
-    task.labels = options.labels or UNSET
-    task.cancelled = options.cancelled or UNSET
-    task.parent_id = spec.parent_id or UNSET
-    task.timeout_ms = spec.timeout_ms or UNSET
-    if spec.retry_delay_ms:
-        task.retry_delay_ms, task.retry_delay_max_ms = spec.retry_delay_ms, spec.retry_delay_max_ms
 
 
 def _read_comments(newest_first: Sequence[bytes]) -> list[TaskComment]:
