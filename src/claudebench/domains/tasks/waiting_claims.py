@@ -7,7 +7,7 @@ Messages can get lost, and an instance that failed a task cannot claim it again 
 script for each workspace returns the queues of ready tasks, which wake claims like messages do. The same script keeps
 the waiting instances alive, and returns their roles, which can change while they wait.
 
-While the leader assigns all tasks (`schedulers/centralized.py`), a claim is woken when a task is reserved for its
+While the leader assigns all tasks (`schedulers.py`), a claim is woken when a task is reserved for its
 instance.
 """
 
