@@ -26,7 +26,6 @@ from claudebench.core.telemetry.tracing import current_span
 from claudebench.domains.hooks import model as requests
 from claudebench.domains.hooks.chain import HookChain
 from claudebench.domains.hooks.config_change import HookSettingsChecker
-from claudebench.domains.hooks.model import CallRequest  # noqa: TC001 - msgspec reads the annotations
 from claudebench.domains.hooks.questions import AgentDialog, CallQuestions
 from claudebench.domains.leases.model import NOT_CHECKED
 from claudebench.domains.tasks.model import task_number
@@ -59,7 +58,7 @@ SPOOL_FULL_REASON = (
     "Repeat the call when GET /health reports the server as healthy."
 )
 HALTED = "halted"
-"""The rule id of denied calls."""
+"""The rule id of calls that a halt denies."""
 HALTED_FIRST = (
     "This call did not run, and no other call will. End your turn now, and tell the user how far you are. "
     "Continue when the user asks you to; the user ends the halt with `claudebench resume`."
@@ -385,7 +384,7 @@ async def _append(
     context.position = position.decode()
 
 
-async def deny_halted(request: CallRequest, context: Context, halts: Halts) -> Decision | None:
+async def deny_halted(request: requests.CallRequest, context: Context, halts: Halts) -> Decision | None:
     """Return the decision on a tool call if its agent is halted.
 
     If `claudebench worker` runs the agent, the denial is stored with its task: the program may exit as if it were done.

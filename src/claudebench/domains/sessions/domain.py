@@ -19,11 +19,11 @@ if TYPE_CHECKING:
 
 
 def _services(server: Services) -> Iterable[object]:
-    sessions, checkouts = SessionStore(server.connection, server.given_ms), CheckoutFinder(host_id())
+    session_store, checkouts = SessionStore(server.connection, server.given_ms), CheckoutFinder(host_id())
     return (
-        sessions,
+        session_store,
         checkouts,
-        SessionDirectory(sessions, server.settings.workspace, checkouts),
+        SessionDirectory(session_store, server.settings.workspace, checkouts),
         task_store.SessionTaskStore(server.connection, server.settings.priority_aging),
         todos.TodoStore(server.connection),
     )
