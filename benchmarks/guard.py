@@ -28,9 +28,9 @@ from typing import TYPE_CHECKING, Any
 
 from claudebench.guard.engine import Guard
 from claudebench.guard.model import ToolCall
-from claudebench.guard.rule_file import parse_rule_file
-from claudebench.guard.rule_layers import builtin_file, builtin_rules
-from claudebench.guard.rule_set import RuleSet
+from claudebench.guard.rules.rule_file import parse_rule_file
+from claudebench.guard.rules.rule_layers import builtin_file, builtin_rules
+from claudebench.guard.rules.rule_set import RuleSet
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -229,7 +229,7 @@ def commands_module(client: str) -> str:
         f'"""The typed methods of `{client}`.\n{NOTE}', "from __future__ import annotations", "",
         "from typing import TYPE_CHECKING, Any, Literal, Unpack", "",
         f"from claudebench.client.command_group import {base}, given",
-        *_wrap("from claudebench.client.types import (", sorted(names), ")", ""), "", "if TYPE_CHECKING:",
+        *_wrap("from claudebench.client.generated.types import (", sorted(names), ")", ""), "", "if TYPE_CHECKING:",
         "    from collections.abc import Mapping, Sequence", "",
         "    from claudebench.client.command_group import CallOptions",
     ]  # fmt: skip
@@ -257,4 +257,4 @@ FILES = {
     "async_commands": lambda: commands_module("AsyncClient"),
     "repeatable": repeatable_module,
 }
-"""The modules of `claudebench.client` with the functions that return their text."""
+"""The modules of `claudebench.client.generated` with the functions that return their text."""

@@ -37,13 +37,13 @@ from claudebench.core.store.script import LuaSource
 from claudebench.domains.apps.lua_check import KEY_COUNTS, LIBRARY_PARTS
 from claudebench.domains.apps.store import SCRIPTS_MAX
 from claudebench.domains.system.strategies import CLAIMED_SHARES
-from claudebench.guard.exceptions import RuleException
-from claudebench.guard.rule_file import FileSettings, HookSwitch, Override, read_shipped_rules
-from claudebench.guard.rule_layers import pack_description, pack_names, shipped_examples
-from claudebench.guard.rule_tables import CallMatch, Classes, CommandMatch, FileMatch
-from claudebench.guard.rules import Rule
+from claudebench.guard.conditions.rule_tables import CallMatch, Classes, CommandMatch, FileMatch
+from claudebench.guard.rules.exceptions import RuleException
+from claudebench.guard.rules.rule import Rule
+from claudebench.guard.rules.rule_file import FileSettings, HookSwitch, Override, read_shipped_rules
+from claudebench.guard.rules.rule_layers import pack_description, pack_names, shipped_examples
 from claudebench.server.app import CATALOGUE, COMMANDS, SCRIPTS
-from claudebench.server.derived_views import RECORD_VIEWS, VIEWS
+from claudebench.server.health.derived_views import RECORD_VIEWS, VIEWS
 from claudebench.server.metrics.alerts import ALERTS, rule_file
 from claudebench.server.metrics.catalogue import CATALOGUE as METRICS
 from claudebench.server.metrics.grafana import dashboard
@@ -836,7 +836,7 @@ PAGES = {
 def main(arguments: list[str]) -> int:
     """Write the outdated files; with `--check`, print their names and return 1 if there are any."""
     client_files = runpy.run_path(str(ROOT / "scripts" / "client_code.py"))["FILES"]
-    files = {SOURCE / "client" / f"{name}.py": render for name, render in client_files.items()}
+    files = {SOURCE / "client" / "generated" / f"{name}.py": render for name, render in client_files.items()}
     files |= {TARGET / f"{name}.md": render for name, render in PAGES.items()}
     files |= runpy.run_path(str(ROOT / "scripts" / "measurements.py"))["FILES"]
     files |= {MONITORING / "claudebench.rules.yml": rule_file, MONITORING / "claudebench.dashboard.json": dashboard}

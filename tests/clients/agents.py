@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from tests.clients.scripted_apis import SUBAGENT, ScriptedApi
 from tests.support.terminal import open_terminal
 
-from claudebench.workspace import find_workspace
+from claudebench.machine.workspace import find_workspace
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterable

@@ -11,8 +11,8 @@ from tests.integration.webhook_receiver import receiver
 from tests.support.collector import Collector
 from tests.support.git import create_repository
 
+from claudebench.machine.workspace import find_workspace
 from claudebench.testing import eventually, serve
-from claudebench.workspace import find_workspace
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator

@@ -8,7 +8,7 @@ import pytest
 from tests.clients.agents import shell, tool
 from tests.support.git import create_repository
 
-from claudebench.workspace import find_workspace
+from claudebench.machine.workspace import find_workspace
 
 if TYPE_CHECKING:
     from tests.clients.agents import User

@@ -12,8 +12,8 @@ from claudebench.guard.corpus import parse_corpus
 from claudebench.guard.engine import Guard
 from claudebench.guard.learned_rules import CoveredCommands, Proposal
 from claudebench.guard.model import ToolCall
-from claudebench.guard.rule_file import parse_rule_file
-from claudebench.guard.rule_layers import RuleLayer, builtin_rules, compose
+from claudebench.guard.rules.rule_file import parse_rule_file
+from claudebench.guard.rules.rule_layers import RuleLayer, builtin_rules, compose
 
 if TYPE_CHECKING:
     import pytest

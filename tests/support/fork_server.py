@@ -166,7 +166,7 @@ def preload() -> None:
     gc.disable()
     for name in PRELOADED:
         import_module(name)
-    import_module("claudebench.guard.rule_layers").builtin_rules()
+    import_module("claudebench.guard.rules.rule_layers").builtin_rules()
     server = import_module("claudebench.server.app")
     for command in server.COMMANDS:
         msgspec.json.Decoder(command.input)  # msgspec keeps what it finds out about the type

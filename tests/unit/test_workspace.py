@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING
 import pytest
 
 from claudebench.errors import SettingsError
-from claudebench.repository import find_root
+from claudebench.machine.repository import find_root
+from claudebench.machine.workspace import find_workspace, find_workspace_and_notes, is_workspace, join_workspace
 from claudebench.settings import user_file
-from claudebench.workspace import find_workspace, find_workspace_and_notes, is_workspace, join_workspace
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -22,7 +22,7 @@ from claudebench.core.store.server import EmbeddedStore
 from claudebench.core.telemetry.timestamps import now
 from claudebench.domains.audit.keys import AUDIT_KEY_FILE as AUDIT_KEY
 from claudebench.errors import SettingsError
-from claudebench.guard.signature import SIGNATURES_FILE as SIGNATURES
+from claudebench.guard.rules.signature import SIGNATURES_FILE as SIGNATURES
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterator

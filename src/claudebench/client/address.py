@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote, urlsplit
 
 from claudebench.errors import SettingsError
-from claudebench.peer_user import UNKNOWN_USER, find_peer_user, find_server_user
+from claudebench.machine.peer_user import UNKNOWN_USER, find_peer_user, find_server_user
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from claudebench.peer_user import ConnectedSocket
+    from claudebench.machine.peer_user import ConnectedSocket
 
 TOKEN_CHARS_MAX = 4096
 TOKEN_VARIABLE = "CLAUDEBENCH_TOKEN"  # noqa: S105 - the name of a variable
@@ -73,7 +73,7 @@ def check_environment() -> None:
 
 def find_own_server() -> str:
     """Return the URL of the running server of this user, or the one that the settings describe."""
-    from claudebench.lock_file import read_server_url  # noqa: PLC0415 - not needed with a URL
+    from claudebench.machine.lock_file import read_server_url  # noqa: PLC0415 - not needed with a URL
     from claudebench.settings import load  # noqa: PLC0415 - slow to import
 
     settings = load()
@@ -86,7 +86,7 @@ def find_current_workspace() -> tuple[str, tuple[str, ...]]:
 
     The notes contain text of the repository, which can hold control characters.
     """
-    from claudebench.workspace import find_workspace_and_notes  # noqa: PLC0415 - not needed with a workspace
+    from claudebench.machine.workspace import find_workspace_and_notes  # noqa: PLC0415 - not needed with a workspace
 
     try:
         return find_workspace_and_notes(Path.cwd())
@@ -100,7 +100,7 @@ def check_workspace(name: str) -> str:
     Raises:
         SettingsError: it is not valid.
     """
-    from claudebench.workspace import WORKSPACE_RULE, is_workspace  # noqa: PLC0415 - see above
+    from claudebench.machine.workspace import WORKSPACE_RULE, is_workspace  # noqa: PLC0415 - see above
 
     if name and not is_workspace(name):
         raise SettingsError(f"the workspace {name[:60]!r} is not valid; {WORKSPACE_RULE}")

@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from claudebench.client import calls
 from claudebench.client.address import read_server_token
-from claudebench.client.async_commands import AsyncClientCommands
 from claudebench.client.async_connection import ConnectionPool, open_connection
 from claudebench.client.base_client import OK, BaseClient
 from claudebench.client.connection import CHUNK_BYTES, ResponseReader
 from claudebench.client.events import SILENT_MAX_S, EventStream
+from claudebench.client.generated.async_commands import AsyncClientCommands
 from claudebench.errors import ClaudeBenchError, Unauthorized
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from claudebench.client.async_connection import AsyncConnection
     from claudebench.client.connection import Response
     from claudebench.client.events import EventsLost
-    from claudebench.client.types import Event
+    from claudebench.client.generated.types import Event
 
 T = TypeVar("T")
 

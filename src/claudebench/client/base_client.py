@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from claudebench.client.connection import Response
-    from claudebench.peer_user import ConnectedSocket
+    from claudebench.machine.peer_user import ConnectedSocket
 
 T = TypeVar("T")
 TIMEOUT_S = 30.0

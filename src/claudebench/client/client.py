@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 from claudebench.client import calls
 from claudebench.client.address import read_server_token
 from claudebench.client.base_client import OK, BaseClient
-from claudebench.client.commands import ClientCommands
 from claudebench.client.connection import Connection
 from claudebench.client.events import SILENT_MAX_S, EventStream
+from claudebench.client.generated.commands import ClientCommands
 from claudebench.errors import ClaudeBenchError, Unauthorized
 
 if TYPE_CHECKING:
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
     from claudebench.client.connection import Response
     from claudebench.client.events import EventsLost
-    from claudebench.client.types import Event
+    from claudebench.client.generated.types import Event
 
 T = TypeVar("T")
 

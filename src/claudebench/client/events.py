@@ -7,7 +7,7 @@ from urllib.parse import urlencode
 
 import msgspec
 
-from claudebench.client.types import Event
+from claudebench.client.generated.types import Event
 from claudebench.errors import ClaudeBenchError
 
 if TYPE_CHECKING:

@@ -15,7 +15,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.core.threads import ThreadedFunction
-from claudebench.repository import find_repository
+from claudebench.machine.repository import find_repository
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

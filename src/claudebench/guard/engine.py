@@ -11,16 +11,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
-from claudebench.guard.changed_files import FILES_MAX, ChangedFiles, runs_here
-from claudebench.guard.match_reason import describe_call_match, describe_command_match, describe_file_match
-from claudebench.guard.missing_directory import find_missing_directory
-from claudebench.guard.model import ALLOW, SEVERITIES, STRICTNESS, Decision, FailMode, SharedEffects, ToolCall, Verdict
-from claudebench.guard.paths import PATH_CHARS_MAX, PathClassifier
-from claudebench.guard.redaction import hide_secrets, masked, masked_words
-from claudebench.guard.rule_set import Hit
-from claudebench.guard.secret_arguments import find_argument_secrets
-from claudebench.guard.tool_commands import equivalent_lines
-from claudebench.guard.tools import (
+from claudebench.guard.facts.changed_files import FILES_MAX, ChangedFiles, runs_here
+from claudebench.guard.facts.tool_commands import equivalent_lines
+from claudebench.guard.facts.tools import (
     INPUT_FIELD,
     content_of,
     folder_of,
@@ -35,13 +28,20 @@ from claudebench.guard.tools import (
     listed_lines,
     paths_of,
 )
+from claudebench.guard.model import ALLOW, SEVERITIES, STRICTNESS, Decision, FailMode, SharedEffects, ToolCall, Verdict
+from claudebench.guard.paths.call_paths import PATH_CHARS_MAX, PathClassifier
+from claudebench.guard.paths.missing_directory import find_missing_directory
+from claudebench.guard.rules.match_reason import describe_call_match, describe_command_match, describe_file_match
+from claudebench.guard.rules.rule_set import Hit
+from claudebench.guard.secrets.redaction import hide_secrets, masked, masked_words
+from claudebench.guard.secrets.secret_arguments import find_argument_secrets
 from claudebench.shell import ShellScript, parse
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
 
-    from claudebench.guard.rule_set import RuleSet
-    from claudebench.guard.tools import Kind
+    from claudebench.guard.facts.tools import Kind
+    from claudebench.guard.rules.rule_set import RuleSet
     from claudebench.shell import Language, ShellCommand
 
 CACHED_DECISIONS_MAX = 10_000

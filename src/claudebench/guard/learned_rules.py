@@ -9,19 +9,19 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import TYPE_CHECKING, NamedTuple
 
-from claudebench.guard.action_words import chooses_target
-from claudebench.guard.command_patterns import exact_patterns
+from claudebench.guard.conditions.command_patterns import exact_patterns
 from claudebench.guard.engine import Guard
-from claudebench.guard.exceptions import reads_input
-from claudebench.guard.match_reason import find_verb
+from claudebench.guard.facts.action_words import chooses_target
 from claudebench.guard.model import ToolCall
-from claudebench.guard.paths import PathClassifier
-from claudebench.repository import find_repository
+from claudebench.guard.paths.call_paths import PathClassifier
+from claudebench.guard.rules.exceptions import reads_input
+from claudebench.guard.rules.match_reason import find_verb
+from claudebench.machine.repository import find_repository
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-    from claudebench.guard.rule_set import RuleSet
+    from claudebench.guard.rules.rule_set import RuleSet
 
 ANSWERS_MIN = 3
 PATTERNS_MAX = 100  # of one repository

@@ -25,13 +25,13 @@ import msgspec
 
 from claudebench.errors import SettingsError
 from claudebench.guard.engine import Guard
+from claudebench.guard.facts.tools import is_quick
 from claudebench.guard.model import Decision, Mode, ToolCall
-from claudebench.guard.rule_file import RuleFile, parse_rule_file
-from claudebench.guard.rule_layers import builtin_rules
-from claudebench.guard.rule_loader import CACHED_SETS_MAX
-from claudebench.guard.rule_set import RuleSet
-from claudebench.guard.rules import Rule
-from claudebench.guard.tools import is_quick
+from claudebench.guard.rules.rule import Rule
+from claudebench.guard.rules.rule_file import RuleFile, parse_rule_file
+from claudebench.guard.rules.rule_layers import builtin_rules
+from claudebench.guard.rules.rule_loader import CACHED_SETS_MAX
+from claudebench.guard.rules.rule_set import RuleSet
 
 DECISION_CPU_S = 2.0
 ANSWER_WITHIN_S = 4.0

@@ -47,14 +47,14 @@ from claudebench.domains.tasks.schedulers import Schedulers
 from claudebench.domains.tasks.stalled_queues import StalledQueues
 from claudebench.domains.tasks.store import TaskStore
 from claudebench.errors import InvalidParams, SettingsError
-from claudebench.server.backlog import BacklogMonitor
-from claudebench.server.derived_views import find_late_views
-from claudebench.server.installation import InstallationChecks
-from claudebench.server.maintenance import Maintenance
+from claudebench.machine.workspace import is_workspace
+from claudebench.server.health.backlog import BacklogMonitor
+from claudebench.server.health.derived_views import find_late_views
+from claudebench.server.health.installation import InstallationChecks
+from claudebench.server.health.maintenance import Maintenance
 from claudebench.server.record import ServerRecord
 from claudebench.server.store import ServerStore, durability, open_data_dir
 from claudebench.server.subscribers import make_subscribers
-from claudebench.workspace import is_workspace
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -63,7 +63,7 @@ if TYPE_CHECKING:
     from claudebench.core.telemetry.span_export import SpanExport
     from claudebench.domains.apps.loader import LoadedApps
     from claudebench.domains.system.model import Health
-    from claudebench.server.transports.access import ServerTokens
+    from claudebench.server.access.tokens import ServerTokens
     from claudebench.settings import Settings
 
 DOMAINS: tuple[Domain, ...] = tuple(

@@ -15,11 +15,11 @@ from claudebench.core.rpc.event_waits import EventWaits
 from claudebench.domains.sessions.directory import SessionDirectory
 from claudebench.domains.tasks.waiting_claims import WaitingClaims
 from claudebench.errors import ClaudeBenchError, NotFound, Unauthorized, Unavailable, UnknownCommand
+from claudebench.server.access.access_control import READ_METHODS, SESSION_PATH, AccessControl, client_address
+from claudebench.server.access.tokens import HOOKS_PREFIX, MCP_PATH, CallerAccess
 from claudebench.server.dashboard import assets, updates
 from claudebench.server.dashboard.page import PageRequest
 from claudebench.server.transports import hooks, http, jsonrpc, mcp, pages, rest, sse, websocket
-from claudebench.server.transports.access import HOOKS_PREFIX, MCP_PATH, CallerAccess
-from claudebench.server.transports.access_control import READ_METHODS, SESSION_PATH, AccessControl, client_address
 from claudebench.server.transports.connections import CONNECTION, HttpLimits, StreamConnections
 from claudebench.server.transports.file_watches import FileWatches
 from claudebench.server.transports.http import HttpResponse, Refused, encode_json
@@ -28,8 +28,8 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from claudebench.core.rpc.context import Role
+    from claudebench.server.access.tokens import GrantAccess
     from claudebench.server.app import App
-    from claudebench.server.transports.access import GrantAccess
     from claudebench.server.transports.http import Receive, Scope, Send
 
 STARTING_RETRY_MS = 250

@@ -28,7 +28,7 @@ from claudebench import __version__
 from claudebench.core.store.datadir import DataDir
 from claudebench.core.telemetry.throttled_log import ThrottledLog
 from claudebench.errors import SettingsError
-from claudebench.guard.redaction import masked
+from claudebench.guard.secrets.redaction import masked
 from claudebench.server.app import App
 from claudebench.server.asgi import AsgiApp
 from claudebench.server.transports.connections import HOOK_RESERVE

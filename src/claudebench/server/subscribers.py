@@ -19,7 +19,7 @@ from claudebench.core.store.workspaces import Rotation, Workspaces
 from claudebench.core.telemetry.tracing import Tracer
 from claudebench.domains.apps.loader import LoadedApps
 from claudebench.domains.webhooks.delivery import WebhookSubscriptions
-from claudebench.guard.redaction import masked
+from claudebench.guard.secrets.redaction import masked
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -6,19 +6,19 @@ reason why they may be incomplete or wrong.
 
     parser        entry point; everyday lines take the fast_path, all others a syntax tree
     visitor       visits the tree and calls the handler that grammar lists for a node or a program
-    statements, pipelines, functions, builtins, commands          handlers of statements
-    words, expansions, arrays, assignments, redirects             handlers of the parts of a command
-    unwrap, runners, xargs, find, git, nested_shells, interpreters    handlers of programs that run others
-    written_files, task_files, traps, alternatives    what an earlier command of the line has prepared
+    programs/     handlers of programs that run others, such as `find` and `python`
+    languages/    what code in Python, awk, PowerShell and others runs
+    bash/         handlers of statements, of the parts of a command, and of wrappers such as `sudo`
+    translators/  cmd, fish and nushell, as bash
 
 tree-sitter accepts some text that bash reads differently, so `unparsed` searches the text itself for signs of that.
 Work is bounded by `limits`. Exceeding a limit is a reason for uncertainty, and so is a program name that depends on a
 variable whose value is not certain.
 """
 
+from claudebench.shell.bash.nested_shells import SHELLS
 from claudebench.shell.limits import LINE_BYTES_MAX
 from claudebench.shell.model import Language, Redirect, ShellCommand, ShellScript
-from claudebench.shell.nested_shells import SHELLS
 from claudebench.shell.parser import parse, parse_words
 from claudebench.shell.quoting import decode_ansi
 

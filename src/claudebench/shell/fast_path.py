@@ -15,22 +15,22 @@ from typing import TYPE_CHECKING, cast
 
 import msgspec
 
-from claudebench.shell.alternatives import each_alternative
-from claudebench.shell.assignments import assign_text
-from claudebench.shell.builtins import follow_assignments
+from claudebench.shell.bash.alternatives import each_alternative
+from claudebench.shell.bash.assignments import assign_text
+from claudebench.shell.bash.builtins import follow_assignments
+from claudebench.shell.bash.commands import RESERVED, expand_and_follow, follow_command
+from claudebench.shell.bash.expansions import expand_value, substitute
+from claudebench.shell.bash.pipelines import visit_list_member, visit_piped
+from claudebench.shell.bash.words import expand_and_split, unescape_quoted
 from claudebench.shell.command_builder import CommandBuilder, ExpandedWord, Stdin
-from claudebench.shell.commands import RESERVED, expand_and_follow, follow_command
-from claudebench.shell.expansions import expand_value, substitute
 from claudebench.shell.limits import NODES_MAX
 from claudebench.shell.model import Redirect
-from claudebench.shell.pipelines import visit_list_member, visit_piped
 from claudebench.shell.quoting import mark_quoted, remove_marks
-from claudebench.shell.words import expand_and_split, unescape_quoted
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from claudebench.shell.assignments import PendingAssignment
+    from claudebench.shell.bash.assignments import PendingAssignment
     from claudebench.shell.visitor import Visitor
 
     Part = str | Callable[[Visitor], str]  # text with quoted special characters marked, or an expansion

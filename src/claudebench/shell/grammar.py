@@ -4,31 +4,30 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from claudebench.shell import (
+from claudebench.shell import written_files
+from claudebench.shell.bash import (
     assignments,
     builtins,
     commands,
     expansions,
     functions,
     nested_shells,
-    other_shells,
     pipelines,
-    runners,
     statements,
     traps,
     words,
-    written_files,
 )
-from claudebench.shell.data_arguments import DATA_PROGRAMS
+from claudebench.shell.bash.unwrap import follow_subcommand, follow_wrapper
+from claudebench.shell.bash.wrappers import SUBCOMMAND_PROGRAMS, WRAPPERS
 from claudebench.shell.fast_path import visit_simple_line
-from claudebench.shell.find import find
-from claudebench.shell.git import git
-from claudebench.shell.interpreters import INTERPRETERS, interpret
-from claudebench.shell.powershell import POWERSHELLS, launch
-from claudebench.shell.unwrap import follow_subcommand, follow_wrapper
+from claudebench.shell.languages.powershell import POWERSHELLS, launch
+from claudebench.shell.programs import other_shells, runners
+from claudebench.shell.programs.data_arguments import DATA_PROGRAMS
+from claudebench.shell.programs.find import find
+from claudebench.shell.programs.git import git
+from claudebench.shell.programs.interpreters import INTERPRETERS, interpret
+from claudebench.shell.programs.xargs import xargs
 from claudebench.shell.visitor import Grammar, Visitor, WordPartExpander
-from claudebench.shell.wrappers import SUBCOMMAND_PROGRAMS, WRAPPERS
-from claudebench.shell.xargs import xargs
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from claudebench.shell.bash.commands import follow_command
+from claudebench.shell.bash.functions import visit_uncalled_functions
 from claudebench.shell.command_builder import CommandBuilder, ExpandedWord, Stdin
-from claudebench.shell.commands import follow_command
-from claudebench.shell.functions import visit_uncalled_functions
 from claudebench.shell.grammar import GRAMMAR
+from claudebench.shell.languages.powershell import is_cmdlet, visit_powershell
 from claudebench.shell.limits import JOINS_MAX, LINE_BYTES_MAX
 from claudebench.shell.model import Language, ShellCommand, ShellScript, has_unknown
-from claudebench.shell.other_shells import visit_other_shell
-from claudebench.shell.powershell import is_cmdlet, visit_powershell
+from claudebench.shell.programs.other_shells import visit_other_shell
 from claudebench.shell.scope import Scope
 from claudebench.shell.unparsed import has_control, has_split_word, join_lines
 from claudebench.shell.visitor import ParseState, Visitor

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from claudebench.shell.bash.stdout import printed_text
 from claudebench.shell.limits import LINE_BYTES_MAX, WRITTEN_FILES_MAX, WRITTEN_TEXTS_MAX
 from claudebench.shell.model import UNKNOWN
-from claudebench.shell.stdout import printed_text
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence

@@ -11,7 +11,7 @@ from tests.integration.command_line import run_command
 
 from claudebench.guard.engine import Guard
 from claudebench.guard.model import Decision, ToolCall
-from claudebench.guard.rule_loader import RuleLoader
+from claudebench.guard.rules.rule_loader import RuleLoader
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:

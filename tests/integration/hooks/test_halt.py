@@ -20,8 +20,8 @@ from claudebench.core.cluster.halts import HALTS
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.errors import Conflict, NotFound, Unauthorized
+from claudebench.machine.workspace import find_workspace
 from claudebench.testing import Server, eventually, faults, serve
-from claudebench.workspace import find_workspace
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator

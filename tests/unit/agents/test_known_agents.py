@@ -16,7 +16,7 @@ from claudebench.agents.setup.server_link import ServerLink
 from claudebench.agents.supported import AGENTS
 from claudebench.guard.engine import Guard
 from claudebench.guard.model import ToolCall
-from claudebench.guard.rule_layers import builtin_rules
+from claudebench.guard.rules.rule_layers import builtin_rules
 from claudebench.known_agents import KNOWN_AGENTS
 
 ROOT = Path(__file__).parents[3]

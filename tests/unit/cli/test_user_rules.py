@@ -10,7 +10,7 @@ import pytest
 
 from claudebench.cli.guard.user_rules import change_user_rules, with_packs, with_value
 from claudebench.errors import SettingsError
-from claudebench.guard.rule_loader import RuleLoader
+from claudebench.guard.rules.rule_loader import RuleLoader
 
 if TYPE_CHECKING:
     from pathlib import Path

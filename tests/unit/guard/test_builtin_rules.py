@@ -10,18 +10,18 @@ import pytest
 from tests.support.tables import for_each_row
 
 import claudebench.guard
-from claudebench.guard import redaction
-from claudebench.guard.conditions import conditions_of, matches_command
+from claudebench.guard.conditions.command_conditions import conditions_of, matches_command
+from claudebench.guard.conditions.script_context import ScriptContext
 from claudebench.guard.engine import Guard
 from claudebench.guard.model import ToolCall
-from claudebench.guard.paths import PathClassifier
-from claudebench.guard.rule_file import parse_rule_file, read_shipped_rules
-from claudebench.guard.rule_layers import builtin_rules, pack_file, pack_names, shipped_examples
-from claudebench.guard.script_context import ScriptContext
+from claudebench.guard.paths.call_paths import PathClassifier
+from claudebench.guard.rules.rule_file import parse_rule_file, read_shipped_rules
+from claudebench.guard.rules.rule_layers import builtin_rules, pack_file, pack_names, shipped_examples
+from claudebench.guard.secrets import redaction
 from claudebench.shell import parse
 
 if TYPE_CHECKING:
-    from claudebench.guard.rule_tables import CommandMatch
+    from claudebench.guard.conditions.rule_tables import CommandMatch
 
 RULES = builtin_rules()
 GITHUB = "ghp_" + 36 * "a"

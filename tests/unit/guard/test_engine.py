@@ -12,14 +12,14 @@ from tests.support.tables import for_each_row
 
 from claudebench.guard import engine
 from claudebench.guard.engine import Guard
+from claudebench.guard.facts.tools import kind_of
 from claudebench.guard.model import Decision, ToolCall
-from claudebench.guard.rule_file import parse_rule_file
-from claudebench.guard.rule_layers import builtin_rules
-from claudebench.guard.rule_set import RuleSet
-from claudebench.guard.tools import kind_of
+from claudebench.guard.rules.rule_file import parse_rule_file
+from claudebench.guard.rules.rule_layers import builtin_rules
+from claudebench.guard.rules.rule_set import RuleSet
 
 if TYPE_CHECKING:
-    from claudebench.guard.rule_set import Hit
+    from claudebench.guard.rules.rule_set import Hit
 
 CORPUS: dict[str, list[dict[str, str]]] = tomllib.loads((Path(__file__).parent / "corpus.toml").read_text())
 

@@ -9,8 +9,8 @@ from tests.support.tables import for_each_row
 
 from claudebench.guard.engine import Guard
 from claudebench.guard.model import ToolCall, Verdict
-from claudebench.guard.rule_layers import builtin_rules
-from claudebench.guard.rule_set import RuleSet
+from claudebench.guard.rules.rule_layers import builtin_rules
+from claudebench.guard.rules.rule_set import RuleSet
 
 GUARD = Guard(builtin_rules())
 # Each runs the words that follow it.

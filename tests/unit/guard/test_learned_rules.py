@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from claudebench.guard.learned_rules import AnsweredCall, Proposal, propose_rules
-from claudebench.guard.rule_layers import builtin_rules
+from claudebench.guard.rules.rule_layers import builtin_rules
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -9,8 +9,8 @@ import pytest
 from claudebench.guard import engine
 from claudebench.guard.engine import Guard
 from claudebench.guard.model import ToolCall
-from claudebench.guard.rule_file import parse_rule_file
-from claudebench.guard.rule_layers import RuleLayer, builtin_rules, compose
+from claudebench.guard.rules.rule_file import parse_rule_file
+from claudebench.guard.rules.rule_layers import RuleLayer, builtin_rules, compose
 from claudebench.shell import ShellScript, parse
 
 if TYPE_CHECKING:

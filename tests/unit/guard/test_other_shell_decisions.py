@@ -7,7 +7,7 @@ import pytest
 
 from claudebench.guard.engine import Guard
 from claudebench.guard.model import ToolCall
-from claudebench.guard.rule_layers import builtin_rules
+from claudebench.guard.rules.rule_layers import builtin_rules
 
 GUARD = Guard(builtin_rules())
 EVERYDAY = {

@@ -12,7 +12,7 @@ from typer.main import get_command
 from claudebench.cli.main import app
 from claudebench.guard.engine import Guard
 from claudebench.guard.model import ToolCall
-from claudebench.guard.rule_layers import builtin_rules
+from claudebench.guard.rules.rule_layers import builtin_rules
 from claudebench.server.app import COMMANDS
 
 if TYPE_CHECKING:

@@ -7,7 +7,7 @@ from tests.support.tables import for_each_row
 
 from claudebench.guard.engine import Guard
 from claudebench.guard.model import Decision, ToolCall
-from claudebench.guard.rule_layers import builtin_rules
+from claudebench.guard.rules.rule_layers import builtin_rules
 
 GUARD = Guard(builtin_rules())
 WINDOWS, LINUX = "C:\\src\\shop", "/home/dev/shop"

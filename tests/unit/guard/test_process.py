@@ -14,9 +14,9 @@ from claudebench.errors import SettingsError
 from claudebench.guard.engine import Guard
 from claudebench.guard.model import ToolCall
 from claudebench.guard.process import WAITING_PER_SESSION_MAX, GuardProcess
-from claudebench.guard.rule_file import parse_rule_file
-from claudebench.guard.rule_layers import builtin_rules
-from claudebench.guard.rule_set import RuleSet
+from claudebench.guard.rules.rule_file import parse_rule_file
+from claudebench.guard.rules.rule_layers import builtin_rules
+from claudebench.guard.rules.rule_set import RuleSet
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable

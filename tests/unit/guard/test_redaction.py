@@ -6,11 +6,13 @@ import pytest
 from tests.support.tables import for_each_row
 
 from claudebench.cli.guard.explain import explanation_to_json
-from claudebench.guard.call_summary import call_from_summary, summarise_call
+from claudebench.guard.secrets.call_summary import call_from_summary, summarise_call
+from claudebench.cli.guard.explain import explanation_to_json
 from claudebench.guard.engine import Guard
 from claudebench.guard.model import ToolCall
-from claudebench.guard.redaction import mask_json, masked, masked_words
-from claudebench.guard.rule_layers import builtin_rules
+from claudebench.guard.rules.rule_layers import builtin_rules
+from claudebench.guard.secrets.call_summary import call_from_summary, summarise_call
+from claudebench.guard.secrets.redaction import mask_json, masked, masked_words
 
 # In the forms, {S} is a secret, {J} a JSON web token, {K} the key of a Slack webhook and \\n a line break.
 SECRET = "s3cr3t-v4lue"

@@ -9,14 +9,14 @@ import pytest
 from tests.support.tables import for_each_row
 
 from claudebench.errors import SettingsError
-from claudebench.guard.bounded_toml import MARKS_MAX
 from claudebench.guard.engine import Guard
-from claudebench.guard.globs import Globs
 from claudebench.guard.model import ToolCall
-from claudebench.guard.paths import PathClassifier
-from claudebench.guard.rule_file import EXPRESSIONS_MAX, LIST_MAX, parse_rule_file
-from claudebench.guard.rule_layers import builtin_file
-from claudebench.guard.rule_set import RuleSet
+from claudebench.guard.paths.call_paths import PathClassifier
+from claudebench.guard.paths.globs import Globs
+from claudebench.guard.rules.bounded_toml import MARKS_MAX
+from claudebench.guard.rules.rule_file import EXPRESSIONS_MAX, LIST_MAX, parse_rule_file
+from claudebench.guard.rules.rule_layers import builtin_file
+from claudebench.guard.rules.rule_set import RuleSet
 from claudebench.shell import parse
 
 PIPES = " | ".join(["echo " + "a" * 70] * 200)

@@ -10,11 +10,11 @@ from typing import cast
 
 import pytest
 
-from claudebench.guard.conditions import conditions_of, matches_command, split_conditions
-from claudebench.guard.paths import PathClassifier
-from claudebench.guard.rule_index import CommandIndex
-from claudebench.guard.rule_layers import builtin_file
-from claudebench.guard.script_context import ScriptContext
+from claudebench.guard.conditions.command_conditions import conditions_of, matches_command, split_conditions
+from claudebench.guard.conditions.script_context import ScriptContext
+from claudebench.guard.paths.call_paths import PathClassifier
+from claudebench.guard.rules.rule_index import CommandIndex
+from claudebench.guard.rules.rule_layers import builtin_file
 from claudebench.shell import ShellCommand, ShellScript, parse
 
 CORPUS = tomllib.loads(Path(__file__).with_name("corpus.toml").read_text(encoding="utf-8"))

@@ -11,10 +11,10 @@ import pytest
 from claudebench.errors import NotFound, SettingsError
 from claudebench.guard.engine import Guard
 from claudebench.guard.model import Decision, ToolCall
-from claudebench.guard.rule_file import RuleFile, parse_rule_file
-from claudebench.guard.rule_layers import builtin_rules
-from claudebench.guard.rule_loader import REPOSITORY_BYTES_MAX, RuleLoader
-from claudebench.guard.signature import RuleSigner
+from claudebench.guard.rules.rule_file import RuleFile, parse_rule_file
+from claudebench.guard.rules.rule_layers import builtin_rules
+from claudebench.guard.rules.rule_loader import REPOSITORY_BYTES_MAX, RuleLoader
+from claudebench.guard.rules.signature import RuleSigner
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -71,7 +71,7 @@ class Repository:
 
 @pytest.fixture
 def repository(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Repository:
-    monkeypatch.setattr("claudebench.guard.rule_loader.LOAD_WITHIN_S", 60)  # for a busy machine
+    monkeypatch.setattr("claudebench.guard.rules.rule_loader.LOAD_WITHIN_S", 60)  # for a busy machine
     return Repository(tmp_path)
 
 
@@ -314,10 +314,10 @@ async def test_a_folder_that_does_not_answer_asks(repository: Repository, monkey
         return path
 
     repository.now += 10
-    monkeypatch.setattr("claudebench.guard.rule_loader.os.path.realpath", realpath)
+    monkeypatch.setattr("claudebench.guard.rules.rule_loader.os.path.realpath", realpath)
     try:
         with monkeypatch.context() as patch:
-            patch.setattr("claudebench.guard.rule_loader.LOAD_WITHIN_S", 0.05)
+            patch.setattr("claudebench.guard.rules.rule_loader.LOAD_WITHIN_S", 0.05)
             effective = await repository.loader.load(dead)
         elsewhere = await repository.loader.load(str(repository.root))
     finally:
@@ -367,7 +367,7 @@ async def test_expressions_take_linear_time(repository: Repository) -> None:
 
 async def test_the_cache_is_limited(repository: Repository, monkeypatch: pytest.MonkeyPatch) -> None:
     """The loader caches the rules of a limited number of folders."""
-    monkeypatch.setattr("claudebench.guard.rule_loader.CACHED_FOLDERS_MAX", 10)
+    monkeypatch.setattr("claudebench.guard.rules.rule_loader.CACHED_FOLDERS_MAX", 10)
     for number in range(50):
         await repository.loader.load(f"/nowhere/{number}")
 
@@ -475,7 +475,7 @@ async def test_an_unchanged_file_is_parsed_once(repository: Repository, monkeypa
         parsed.append(path)
         return parse_rule_file(text, path)
 
-    monkeypatch.setattr("claudebench.guard.rule_loader.parse_rule_file", parse)
+    monkeypatch.setattr("claudebench.guard.rules.rule_loader.parse_rule_file", parse)
     for text in (rule("no-make", "make"), "[[rule"):
         for _ in range(3):
             repository.write(repository.rules_file, text)

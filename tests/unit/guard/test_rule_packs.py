@@ -7,9 +7,9 @@ import pytest
 from tests.support.tables import for_each_row
 
 from claudebench.guard.model import ToolCall
-from claudebench.guard.paths import PathClassifier
-from claudebench.guard.rule_layers import pack_file, pack_names
-from claudebench.guard.rule_set import RuleSet
+from claudebench.guard.paths.call_paths import PathClassifier
+from claudebench.guard.rules.rule_layers import pack_file, pack_names
+from claudebench.guard.rules.rule_set import RuleSet
 from claudebench.shell import parse
 
 PACKS = {name: RuleSet(pack_file(name).rules) for name in pack_names()}

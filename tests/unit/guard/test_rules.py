@@ -6,13 +6,13 @@ import pytest
 from tests.support.tables import for_each_row
 
 from claudebench.errors import SettingsError
-from claudebench.guard.conditions import OTHER_CONDITIONS
-from claudebench.guard.paths import PathClassifier
-from claudebench.guard.rule_file import parse_rule_file
-from claudebench.guard.rule_layers import builtin_rules
-from claudebench.guard.rule_set import RuleSet
-from claudebench.guard.rule_tables import CommandMatch
-from claudebench.guard.word_conditions import WORD_CONDITIONS
+from claudebench.guard.conditions.command_conditions import OTHER_CONDITIONS
+from claudebench.guard.conditions.rule_tables import CommandMatch
+from claudebench.guard.conditions.word_conditions import WORD_CONDITIONS
+from claudebench.guard.paths.call_paths import PathClassifier
+from claudebench.guard.rules.rule_file import parse_rule_file
+from claudebench.guard.rules.rule_layers import builtin_rules
+from claudebench.guard.rules.rule_set import RuleSet
 from claudebench.shell import parse
 
 HEAD = '[[rule]]\nid = "r"\nseverity = "low"\naction = "deny"\nreason = "no"\n'

@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING
 import pytest
 from tests.support.git import create_repository
 
-from claudebench.guard.changed_files import FILES_MAX, GLOBS_MAX
 from claudebench.guard.engine import Guard
+from claudebench.guard.facts.changed_files import FILES_MAX, GLOBS_MAX
 from claudebench.guard.model import SharedEffects, ToolCall
-from claudebench.guard.rule_file import parse_rule_file
-from claudebench.guard.rule_layers import builtin_rules
-from claudebench.guard.rule_set import RuleSet
+from claudebench.guard.rules.rule_file import parse_rule_file
+from claudebench.guard.rules.rule_layers import builtin_rules
+from claudebench.guard.rules.rule_set import RuleSet
 
 if TYPE_CHECKING:
     from pathlib import Path

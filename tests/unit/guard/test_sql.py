@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.support.tables import for_each_row
 
-from claudebench.guard.sql import sql_effects
+from claudebench.guard.facts.sql import sql_effects
 from claudebench.shell import parse
 
 CONNECT = "import psycopg2; c = psycopg2.connect('dbname=shop').cursor(); "

@@ -8,7 +8,13 @@ from typing import TYPE_CHECKING, Any
 from claudebench.domains.sessions.store import SessionCounts
 from claudebench.domains.tasks.model import TaskBacklog, UnservedTasks
 from claudebench.domains.tasks.store import TaskQueue
-from claudebench.server.backlog import OTHER_QUEUES, QUEUES_SHOWN, UNSERVED_MAX_MS, BacklogMonitor, WorkspaceBacklog
+from claudebench.server.health.backlog import (
+    OTHER_QUEUES,
+    QUEUES_SHOWN,
+    UNSERVED_MAX_MS,
+    BacklogMonitor,
+    WorkspaceBacklog,
+)
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:

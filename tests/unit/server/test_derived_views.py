@@ -18,7 +18,7 @@ from claudebench.core.resilience.resilience_service import ResilienceService
 from claudebench.domains.activity.activity import ActivityReader
 from claudebench.domains.fleet.probes import ServerProbes
 from claudebench.domains.resilience.limits import LimitOverrides
-from claudebench.server.derived_views import find_late_views, measure_views
+from claudebench.server.health.derived_views import find_late_views, measure_views
 
 
 class StandInServices(dict[type, Any]):

@@ -8,7 +8,7 @@ import pytest
 from tests.support.tables import for_each_row
 
 from claudebench.shell import parse
-from claudebench.shell.expansions import strip_pattern
+from claudebench.shell.bash.expansions import strip_pattern
 from claudebench.shell.model import UNKNOWN
 
 

@@ -16,13 +16,13 @@ from urllib.parse import parse_qsl, urlsplit
 import msgspec
 from msgspec import Meta
 
-from claudebench.guard.globs import globs_of
+from claudebench.guard.paths.globs import globs_of
 from claudebench.settings import LOOPBACK
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-    from claudebench.guard.globs import Globs
+    from claudebench.guard.paths.globs import Globs
 
 HOOK_PATH = "/hooks/claude-code"
 PLUGIN = "claudebench@"

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from claudebench.agents.hook_events import name_of, read_clues, read_event, read_permission_request, read_tool_call
-from claudebench.guard.tools import WRITE_TOOLS
+from claudebench.guard.facts.tools import WRITE_TOOLS
 
 if TYPE_CHECKING:
     from claudebench.agents.adapter import HookCall, HookSender, Json, SessionClues

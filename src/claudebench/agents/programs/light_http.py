@@ -143,7 +143,7 @@ def _check_server_user(connection: socket, host: str, until_s: float, *, has_tok
     # Another program can have taken the port since, so a token needs the slower check.
     if not has_token and (_listening_user(address, port) in own or sys.platform != "linux"):
         return
-    from claudebench.peer_user import find_server_user  # noqa: PLC0415 - takes 20 ms
+    from claudebench.machine.peer_user import find_server_user  # noqa: PLC0415 - takes 20 ms
 
     # Only a response proves that a process has accepted the connection. Before, its user is not known.
     connection.sendall(f"GET /health?live HTTP/1.1\r\nHost: {host}\r\n\r\n".encode("latin-1"))
@@ -244,7 +244,7 @@ def workspace_header(url: str) -> dict[str, str]:
     """Return the workspace of the working directory, for a server that cannot find it itself."""
     if is_local(url):
         return {}
-    from claudebench.workspace import find_workspace  # noqa: PLC0415 - takes 30 ms
+    from claudebench.machine.workspace import find_workspace  # noqa: PLC0415 - takes 30 ms
 
     try:
         return {"claudebench-workspace": quote(find_workspace(os.getcwd()))}  # noqa: PTH109 - see above

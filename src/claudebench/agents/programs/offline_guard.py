@@ -14,9 +14,11 @@ import msgspec
 from claudebench.agents.adapter import HookSender
 from claudebench.guard.engine import Guard
 from claudebench.guard.model import ToolCall
-from claudebench.guard.rule_loader import RuleLoader
-from claudebench.guard.signature import RuleSigner
+from claudebench.guard.rules.rule_loader import RuleLoader
+from claudebench.guard.rules.signature import RuleSigner
 from claudebench.known_agents import KNOWN_AGENTS
+from claudebench.guard.rules.rule_loader import RuleLoader
+from claudebench.guard.rules.signature import RuleSigner
 from claudebench.settings import load
 
 if TYPE_CHECKING:

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from rich.table import Table
 
-from claudebench.server.dashboard.pattern_facts import COMPONENTS, NAMES, PUBLISHED_MS
+from claudebench.server.dashboard.pages.pattern_facts import COMPONENTS, NAMES, PUBLISHED_MS
 from claudebench.server.dashboard.pattern_figures import PATTERNS
 
 if TYPE_CHECKING:

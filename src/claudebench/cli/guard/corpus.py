@@ -12,8 +12,8 @@ from claudebench.cli.guard.rules import load_rules
 from claudebench.guard.corpus import parse_corpus
 from claudebench.guard.engine import Guard
 from claudebench.guard.model import ToolCall
-from claudebench.guard.redaction import masked
-from claudebench.guard.rule_loader import read_rule_text
+from claudebench.guard.rules.rule_loader import read_rule_text
+from claudebench.guard.secrets.redaction import masked
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

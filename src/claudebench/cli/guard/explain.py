@@ -14,11 +14,11 @@ from claudebench.cli import output
 from claudebench.cli.guard.rules import load_rules
 from claudebench.errors import nearest
 from claudebench.guard.engine import UNCERTAIN, UNCHECKED, Guard
-from claudebench.guard.match_reason import find_outer_command
+from claudebench.guard.facts.tools import SHELL_TOOLS, WRITE_TOOLS, kind_of
 from claudebench.guard.model import SEVERITIES, STRICTNESS, ToolCall
-from claudebench.guard.redaction import hide_secrets, mask_json, masked, masked_words
-from claudebench.guard.secret_arguments import find_argument_secrets
-from claudebench.guard.tools import SHELL_TOOLS, WRITE_TOOLS, kind_of
+from claudebench.guard.rules.match_reason import find_outer_command
+from claudebench.guard.secrets.redaction import hide_secrets, mask_json, masked, masked_words
+from claudebench.guard.secrets.secret_arguments import find_argument_secrets
 from claudebench.settings import load
 
 if TYPE_CHECKING:
@@ -26,9 +26,9 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from claudebench.guard.engine import CheckedText, Explanation
+    from claudebench.guard.facts.tools import Kind
     from claudebench.guard.model import Action
-    from claudebench.guard.rule_file import RuleFile
-    from claudebench.guard.tools import Kind
+    from claudebench.guard.rules.rule_file import RuleFile
     from claudebench.shell import ShellCommand
 
 UNKNOWN_CHAR = "?"  # for text that is only known when the command runs

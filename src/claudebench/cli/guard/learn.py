@@ -10,9 +10,12 @@ import tomlkit
 from claudebench.cli import output
 from claudebench.cli.guard.replay import recorded_events, start_position
 from claudebench.cli.guard.user_rules import change_user_rules, load_user_rules
-from claudebench.guard.command_patterns import wider_patterns
+from claudebench.guard.conditions.command_patterns import wider_patterns
+from claudebench.cli.guard.replay import recorded_events, start_position
+from claudebench.cli.guard.user_rules import change_user_rules, load_user_rules
+from claudebench.guard.conditions.command_patterns import wider_patterns
 from claudebench.guard.learned_rules import ANSWERS_MIN, AnsweredCall, propose_rules
-from claudebench.guard.rule_file import printable
+from claudebench.guard.rules.rule_file import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -14,12 +14,16 @@ from claudebench.cli import output
 from claudebench.cli.guard.explain import show_params
 from claudebench.cli.guard.user_rules import load_user_rules
 from claudebench.cli.parsing.values import parse_duration
-from claudebench.guard.call_summary import call_from_summary
+from claudebench.guard.secrets.call_summary import call_from_summary
+from claudebench.cli.guard.explain import show_params
+from claudebench.cli.guard.user_rules import load_user_rules
+from claudebench.cli.parsing.values import parse_duration
 from claudebench.guard.engine import Guard
-from claudebench.guard.redaction import mask_json
-from claudebench.guard.rule_file import parse_rule_file
-from claudebench.guard.rule_layers import RuleLayer, compose
-from claudebench.guard.rule_loader import read_rule_text
+from claudebench.guard.rules.rule_file import parse_rule_file
+from claudebench.guard.rules.rule_layers import RuleLayer, compose
+from claudebench.guard.rules.rule_loader import read_rule_text
+from claudebench.guard.secrets.call_summary import call_from_summary
+from claudebench.guard.secrets.redaction import mask_json
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -9,16 +9,23 @@ import msgspec
 
 from claudebench.cli import output
 from claudebench.errors import NotFound, nearest
-from claudebench.guard.rule_file import parse_rule_file
-from claudebench.guard.rule_layers import RuleLayer, builtin_file, compose, pack_file, pack_names, shipped_examples
-from claudebench.guard.rule_loader import EffectiveRules, RuleLoader, read_rule_text
-from claudebench.guard.signature import RuleSigner
+from claudebench.guard.rules.rule_file import parse_rule_file
+from claudebench.guard.rules.rule_layers import (
+    RuleLayer,
+    builtin_file,
+    compose,
+    pack_file,
+    pack_names,
+    shipped_examples,
+)
+from claudebench.guard.rules.rule_loader import EffectiveRules, RuleLoader, read_rule_text
+from claudebench.guard.rules.signature import RuleSigner
 from claudebench.settings import load
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from claudebench.guard.rules import Rule
+    from claudebench.guard.rules.rule import Rule
 
 RULE_TABLES = ("command", "file", "call")
 

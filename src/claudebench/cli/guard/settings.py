@@ -9,7 +9,7 @@ from claudebench.cli.guard.rules import load_rules, print_load_error
 from claudebench.cli.guard.user_rules import change_user_rules, read_user_rules, with_packs, with_value
 from claudebench.errors import NotFound, SettingsError, nearest
 from claudebench.guard.model import Mode
-from claudebench.guard.rule_layers import pack_description, pack_file, pack_names
+from claudebench.guard.rules.rule_layers import pack_description, pack_file, pack_names
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -12,17 +12,17 @@ import tomlkit
 
 from claudebench.agents.setup.settings_files import replace_file
 from claudebench.errors import SettingsError
-from claudebench.guard.rule_file import FILE_BYTES_MAX, parse_rule_file
-from claudebench.guard.rule_layers import RuleLayer, compose
-from claudebench.guard.rule_loader import RuleLoader, read_rule_text
+from claudebench.guard.rules.rule_file import FILE_BYTES_MAX, parse_rule_file
+from claudebench.guard.rules.rule_layers import RuleLayer, compose
+from claudebench.guard.rules.rule_loader import RuleLoader, read_rule_text
 from claudebench.settings import load
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
     from pathlib import Path
 
-    from claudebench.guard.rule_file import RuleFile
-    from claudebench.guard.rule_set import RuleSet
+    from claudebench.guard.rules.rule_file import RuleFile
+    from claudebench.guard.rules.rule_set import RuleSet
 
 NEW_FILE_MODE = 0o600
 

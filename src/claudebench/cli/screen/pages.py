@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from claudebench.cli.session_headers import person_name
 from claudebench.core.telemetry.timestamps import format_duration
-from claudebench.workspace import without_hash
+from claudebench.machine.workspace import without_hash
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence

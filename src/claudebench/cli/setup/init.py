@@ -23,9 +23,9 @@ from claudebench.cli.setup import background, user_service
 from claudebench.client.address import read_token_file
 from claudebench.core.store.datadir import DataDir
 from claudebench.errors import SettingsError
-from claudebench.repository import find_root
+from claudebench.machine.repository import find_root
+from claudebench.machine.workspace import find_workspace, join_workspace
 from claudebench.settings import load
-from claudebench.workspace import find_workspace, join_workspace
 
 if TYPE_CHECKING:
     from claudebench.agents.checks import AgentCheck

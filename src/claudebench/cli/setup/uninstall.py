@@ -13,7 +13,7 @@ from claudebench.cli.setup import user_service
 from claudebench.cli.setup.init import show_changes
 from claudebench.core.store.datadir import DataDir
 from claudebench.domains.hooks.config_change import permit_hook_removal
-from claudebench.repository import find_root
+from claudebench.machine.repository import find_root
 from claudebench.settings import load
 
 if TYPE_CHECKING:

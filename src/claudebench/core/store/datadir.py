@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, Self
 
 from claudebench.core.store.aof import cut_incomplete_end, find_damage
 from claudebench.errors import DataDirInUse, IncompatibleStore, SettingsError
-from claudebench.lock_file import LOCK_FILE_BYTES_MAX, read_lock_file
+from claudebench.machine.lock_file import LOCK_FILE_BYTES_MAX, read_lock_file
 
 if TYPE_CHECKING:
     from types import TracebackType

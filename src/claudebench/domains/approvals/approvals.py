@@ -28,9 +28,9 @@ from claudebench.domains.approvals import model
 from claudebench.domains.approvals.coverage import describe_call, describe_options, find_coverage
 from claudebench.domains.approvals.model import AskedCall, QuestionState, RememberedAnswer, Scope
 from claudebench.errors import Conflict, LimitReached, NotFound, Unavailable
+from claudebench.guard.facts.tools import folder_of, paths_of
 from claudebench.guard.model import ToolCall
-from claudebench.guard.redaction import masked
-from claudebench.guard.tools import folder_of, paths_of
+from claudebench.guard.secrets.redaction import masked
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 
 from claudebench.domains.approvals.model import Covers
-from claudebench.guard.call_summary import NOTE_FIELDS, TEXT_MAX, identify_call, mask_start, summarise_call
-from claudebench.guard.redaction import mask_json
-from claudebench.guard.tools import ARGUMENT_FIELDS, FOLDER_FIELDS, LINE_FIELDS, kind_of, lines_of
+from claudebench.guard.facts.tools import ARGUMENT_FIELDS, FOLDER_FIELDS, LINE_FIELDS, kind_of, lines_of
+from claudebench.guard.secrets.call_summary import NOTE_FIELDS, TEXT_MAX, identify_call, mask_start, summarise_call
+from claudebench.guard.secrets.redaction import mask_json
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

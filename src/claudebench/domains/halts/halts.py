@@ -20,7 +20,7 @@ from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.core.store.workspaces import Workspaces
 from claudebench.domains.tasks.model import TaskId, task_number
 from claudebench.errors import Conflict, LimitReached, NotFound, nearest
-from claudebench.workspace import without_hash
+from claudebench.machine.workspace import without_hash
 
 NO_REASON = "the user wants to look at something first"
 RECORDED_IN_MAX = 50  # workspaces whose logs get the event of a halt of all workspaces

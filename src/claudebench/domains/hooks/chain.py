@@ -23,7 +23,7 @@ from claudebench.guard.model import ALLOW, Decision, FailMode, SharedEffects, To
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from claudebench.guard.rule_set import RuleSet  # noqa: TC004 - this state is never decoded
+    from claudebench.guard.rules.rule_set import RuleSet  # noqa: TC004 - this state is never decoded
 
 HookKind = Literal[
     "pre_tool",

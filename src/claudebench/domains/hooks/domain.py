@@ -15,9 +15,9 @@ from claudebench.domains.hooks.projection import DecisionProjection
 from claudebench.domains.hooks.questions import CallQuestions
 from claudebench.guard.engine import Guard
 from claudebench.guard.process import GuardProcess
-from claudebench.guard.rule_layers import GUARD_HOOK, builtin_rules
-from claudebench.guard.rule_loader import RuleLoader
-from claudebench.guard.signature import RuleSigner
+from claudebench.guard.rules.rule_layers import GUARD_HOOK, builtin_rules
+from claudebench.guard.rules.rule_loader import RuleLoader
+from claudebench.guard.rules.signature import RuleSigner
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

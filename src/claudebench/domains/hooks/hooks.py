@@ -30,12 +30,12 @@ from claudebench.domains.hooks.questions import AgentDialog, CallQuestions
 from claudebench.domains.leases.model import NOT_CHECKED
 from claudebench.domains.tasks.model import task_number
 from claudebench.errors import ClaudeBenchError, join_names
-from claudebench.guard.call_summary import describe_call, summarise_call
 from claudebench.guard.engine import with_reason
+from claudebench.guard.facts.tools import kind_of
 from claudebench.guard.model import STRICTNESS, Decision, ToolCall
-from claudebench.guard.redaction import masked
-from claudebench.guard.rule_loader import RuleLoader
-from claudebench.guard.tools import kind_of
+from claudebench.guard.rules.rule_loader import RuleLoader
+from claudebench.guard.secrets.call_summary import describe_call, summarise_call
+from claudebench.guard.secrets.redaction import masked
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

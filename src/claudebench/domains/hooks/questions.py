@@ -18,8 +18,8 @@ import msgspec
 
 from claudebench.domains.hooks.model import PermissionAnswer
 from claudebench.errors import ClaudeBenchError
-from claudebench.guard.call_summary import NOTE_FIELDS
 from claudebench.guard.model import Decision
+from claudebench.guard.secrets.call_summary import NOTE_FIELDS
 from claudebench.retry import format_wait
 
 if TYPE_CHECKING:

@@ -31,8 +31,8 @@ from claudebench.domains.leases.model import NOT_CHECKED, LeaseAnswer
 from claudebench.domains.leases.store import HeldFile, LeaseStore
 from claudebench.domains.sessions.model import SessionTask, read_text_start
 from claudebench.errors import ClaudeBenchError, Stale
-from claudebench.guard.globs import globs_of
-from claudebench.workspace import find_workspace
+from claudebench.guard.paths.globs import globs_of
+from claudebench.machine.workspace import find_workspace
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

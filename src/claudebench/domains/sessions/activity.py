@@ -14,9 +14,9 @@ from claudebench.core.telemetry.tracing import defer_span
 from claudebench.core.threads import ThreadsBusy
 from claudebench.domains.sessions.store import Activity, Presence
 from claudebench.errors import ClaudeBenchError
-from claudebench.guard.call_summary import mask_start, summarise_call
+from claudebench.guard.facts.tools import PATH_FIELDS, kind_of
 from claudebench.guard.model import ToolCall
-from claudebench.guard.tools import PATH_FIELDS, kind_of
+from claudebench.guard.secrets.call_summary import mask_start, summarise_call
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

@@ -21,7 +21,7 @@ from claudebench.domains.sessions.liveness import KnownSessions, SessionLiveness
 from claudebench.domains.sessions.processes import Process, find_agent, find_parents, is_running, read_ancestors
 from claudebench.domains.sessions.store import Session, SessionSpec, SessionStore
 from claudebench.errors import ClaudeBenchError, TimedOut
-from claudebench.workspace import find_workspace, is_workspace
+from claudebench.machine.workspace import find_workspace, is_workspace
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

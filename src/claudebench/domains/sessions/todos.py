@@ -21,7 +21,7 @@ from claudebench.core.rpc.context import Change, Context
 from claudebench.core.rpc.validation import check_size
 from claudebench.core.store.script import LuaScript
 from claudebench.domains.hooks.model import HookProcessed, HookRequest
-from claudebench.guard.redaction import mask_json
+from claudebench.guard.secrets.redaction import mask_json
 
 if TYPE_CHECKING:
     from claudebench.core.store.connection import Connection

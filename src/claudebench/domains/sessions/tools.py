@@ -26,7 +26,7 @@ from claudebench.domains.sessions.task_store import NoFreeTask, SessionTaskStore
 from claudebench.domains.sessions.tool_model import NOTE_MAX
 from claudebench.domains.tasks.model import task_number
 from claudebench.errors import Conflict, InvalidParams, LimitReached, NotFound, Stale
-from claudebench.guard.redaction import masked
+from claudebench.guard.secrets.redaction import masked
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

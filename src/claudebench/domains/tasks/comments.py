@@ -20,7 +20,7 @@ from claudebench.core.telemetry.timestamps import iso
 from claudebench.domains.tasks.examples import CREATE, LATER
 from claudebench.domains.tasks.model import Id, TaskComment, TaskRequest, task_number
 from claudebench.errors import NotFound
-from claudebench.guard.redaction import masked
+from claudebench.guard.secrets.redaction import masked
 
 if TYPE_CHECKING:
     from claudebench.core.store.connection import Connection

@@ -11,7 +11,7 @@ from claudebench.domains.webhooks.allowed_hosts import AllowedHosts
 from claudebench.domains.webhooks.delivery import WebhookSubscriptions
 from claudebench.domains.webhooks.sender import WebhookSender
 from claudebench.domains.webhooks.webhooks import WebhookStore
-from claudebench.guard.redaction import masked
+from claudebench.guard.secrets.redaction import masked
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

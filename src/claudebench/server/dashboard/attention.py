@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from claudebench.machine.workspace import without_hash
 from claudebench.server.dashboard.agent_rows import read_agents_and_questions
-from claudebench.workspace import without_hash
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -14,13 +14,13 @@ from markupsafe import Markup, escape
 
 from claudebench.core.telemetry.timestamps import format_duration, format_latency, iso
 from claudebench.errors import ClaudeBenchError
+from claudebench.machine.workspace import without_hash
 from claudebench.server.dashboard.assets import asset_url
 from claudebench.server.dashboard.attention import read_attention
 from claudebench.server.dashboard.charts import bars, lane, legend, sparkline
 from claudebench.server.dashboard.formats import begin_sentence
 from claudebench.server.dashboard.page import SECTIONS, PageContent
 from claudebench.server.transports.http import HttpResponse
-from claudebench.workspace import without_hash
 
 if TYPE_CHECKING:
     from claudebench.server.dashboard.attention import Attention

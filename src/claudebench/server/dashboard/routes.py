@@ -5,17 +5,17 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from claudebench.errors import ClaudeBenchError, TimedOut, Unavailable
-from claudebench.server.dashboard.agents import read_agents
-from claudebench.server.dashboard.commands import read_commands
-from claudebench.server.dashboard.events import read_events
-from claudebench.server.dashboard.go_to import read_go_to
-from claudebench.server.dashboard.health import read_health
-from claudebench.server.dashboard.now import read_now
 from claudebench.server.dashboard.page import PageContent
-from claudebench.server.dashboard.patterns import read_patterns
+from claudebench.server.dashboard.pages.agents import read_agents
+from claudebench.server.dashboard.pages.commands import read_commands
+from claudebench.server.dashboard.pages.events import read_events
+from claudebench.server.dashboard.pages.go_to import read_go_to
+from claudebench.server.dashboard.pages.health import read_health
+from claudebench.server.dashboard.pages.now import read_now
+from claudebench.server.dashboard.pages.patterns import read_patterns
+from claudebench.server.dashboard.pages.tasks import read_tasks
+from claudebench.server.dashboard.pages.traces import read_traces
 from claudebench.server.dashboard.rendering import error_page, render
-from claudebench.server.dashboard.tasks import read_tasks
-from claudebench.server.dashboard.traces import read_traces
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

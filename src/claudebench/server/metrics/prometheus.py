@@ -23,7 +23,7 @@ from claudebench.domains.system.metrics import MetricsCollector
 from claudebench.domains.tasks.waiting_claims import WaitingClaims
 from claudebench.domains.webhooks.delivery import WebhookSubscriptions
 from claudebench.errors import Internal, TimedOut, Unavailable
-from claudebench.server.derived_views import measure_views
+from claudebench.server.health.derived_views import measure_views
 from claudebench.server.metrics import catalogue
 from claudebench.server.metrics.text_format import CONTENT_TYPE, MetricSamples
 from claudebench.server.transports.http import HttpResponse

@@ -19,8 +19,9 @@ from claudebench.core.rpc.context import Caller
 from claudebench.core.telemetry.throttled_log import ThrottledLog
 from claudebench.domains.sessions.activity import is_own_tool
 from claudebench.errors import ClaudeBenchError, InvalidParams, NotFound, ParseError, nearest
-from claudebench.guard.tools import kind_of
+from claudebench.guard.facts.tools import kind_of
 from claudebench.known_agents import KNOWN_AGENTS
+from claudebench.guard.facts.tools import kind_of
 from claudebench.server.transports import client_headers
 from claudebench.server.transports.http import CLOSE_HEADER, JSON_HEADER, HttpResponse, Refused, encode_json
 
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Mapping
 
     from claudebench.agents.adapter import Adapter, Json, SessionClues
-    from claudebench.server.transports.access import CallerAccess, GrantAccess
+    from claudebench.server.access.tokens import CallerAccess, GrantAccess
     from claudebench.server.transports.file_watches import FileWatches
 
 _warn = ThrottledLog.to_log("warning")

@@ -22,7 +22,7 @@ from claudebench.server.transports.metadata_headers import IDEMPOTENCY_KEY, read
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from claudebench.server.transports.access import CallerAccess, GrantAccess
+    from claudebench.server.access.tokens import CallerAccess, GrantAccess
 
 NO_CONTENT = HttpResponse(204, b"", ())
 NO_HEADERS: Mapping[bytes, bytes] = MappingProxyType({})

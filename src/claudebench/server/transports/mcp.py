@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from claudebench.agents.adapter import SessionClues
-    from claudebench.server.transports.access import CallerAccess, GrantAccess
+    from claudebench.server.access.tokens import CallerAccess, GrantAccess
 
 Json = dict[str, Any]
 REVISION = "2026-07-28"

@@ -5,14 +5,14 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from claudebench.errors import TimedOut, Unavailable
+from claudebench.server.access.browser_sessions import COOKIE_ATTRIBUTES
+from claudebench.server.access.tokens import host_name
 from claudebench.server.dashboard.formats import begin_sentence
-from claudebench.server.transports.access import host_name
-from claudebench.server.transports.browser_sessions import COOKIE_ATTRIBUTES
 from claudebench.server.transports.http import PROBLEM_HEADER, HttpResponse
 from claudebench.settings import LOOPBACK
 
 if TYPE_CHECKING:
-    from claudebench.server.transports.browser_sessions import BrowserSession
+    from claudebench.server.access.browser_sessions import BrowserSession
 
 RELOAD_AFTER_S = 2
 

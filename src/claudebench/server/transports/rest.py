@@ -18,7 +18,7 @@ from claudebench.server.transports.metadata_headers import read_metadata
 if TYPE_CHECKING:
     from claudebench.core.rpc.openrpc import ApiDescription
     from claudebench.core.rpc.registry import HandlerRegistry
-    from claudebench.server.transports.access import GrantAccess
+    from claudebench.server.access.tokens import GrantAccess
 
 TRANSPORT = "http"
 REVALIDATE = (b"cache-control", b"no-cache")

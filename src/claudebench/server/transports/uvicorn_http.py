@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from uvicorn.protocols.http.httptools_impl import STATUS_LINE, HttpToolsProtocol
 
 from claudebench.core.rpc.context import ClientConnection
-from claudebench.peer_user import PEER_USER, find_peer_user
+from claudebench.machine.peer_user import PEER_USER, find_peer_user
 from claudebench.server.transports.connections import CONNECTION
 from claudebench.server.transports.uvicorn_websocket import CLOSE_WITHIN_S, limit_send_buffer
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, cast
 from uvicorn.protocols.websockets.websockets_sansio_impl import WebSocketsSansIOProtocol
 
 from claudebench.core.rpc.context import ClientConnection
-from claudebench.peer_user import PEER_USER, find_peer_user
+from claudebench.machine.peer_user import PEER_USER, find_peer_user
 from claudebench.server.transports.connections import CONNECTION
 
 if TYPE_CHECKING:

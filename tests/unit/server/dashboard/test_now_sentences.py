@@ -7,7 +7,7 @@ from claudebench.domains.sessions.model import SessionInfo
 from claudebench.domains.system.problems import FailedTask, Problems
 from claudebench.server.dashboard.agent_rows import AgentRow
 from claudebench.server.dashboard.attention import Attention
-from claudebench.server.dashboard.now import describe_work, summarise
+from claudebench.server.dashboard.pages.now import describe_work, summarise
 
 
 def agent(

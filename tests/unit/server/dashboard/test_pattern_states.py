@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from claudebench.domains.system.model import ComponentStatus
-from claudebench.server.dashboard.patterns import read_column
+from claudebench.server.dashboard.pages.patterns import read_column
 
 
 @pytest.mark.parametrize(("phase", "strategy", "states"), [

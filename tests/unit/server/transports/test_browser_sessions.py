@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from claudebench.errors import Unauthorized
-from claudebench.server.transports.browser_sessions import (
+from claudebench.server.access.browser_sessions import (
     CODE_WITHIN_S,
     CODES_MAX,
     KEY_HEADER,

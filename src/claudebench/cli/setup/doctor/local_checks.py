@@ -16,8 +16,8 @@ from claudebench.core.store.datadir import DataDir
 from claudebench.core.store.disk_reserve import MARGIN_BYTES, RESERVE_BYTES
 from claudebench.core.store.engine import find_engine, parse_memory_size
 from claudebench.errors import ClaudeBenchError
-from claudebench.guard.rule_loader import RuleLoader
-from claudebench.guard.signature import RuleSigner
+from claudebench.guard.rules.rule_loader import RuleLoader
+from claudebench.guard.rules.signature import RuleSigner
 from claudebench.settings import DEFAULT, sources, user_file
 
 if TYPE_CHECKING:

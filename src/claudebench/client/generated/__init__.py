@@ -1,0 +1,1 @@
+"""The typed methods and results of the clients, which `scripts/reference.py` generates from the commands."""

@@ -1,0 +1,1095 @@
+"""The typed methods of `Client`.
+
+Generated from the commands by `python scripts/reference.py`. Do not edit.
+"""
+
+# fmt: off
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Literal, Unpack
+
+from claudebench.client.command_group import CommandGroup, given
+from claudebench.client.generated.types import (
+    AddedTasks, Answer, AnswerList, AnsweredCallList, AnsweredQuestion, AuditAcceptResult, AuditPage,
+    AuditVerifyResult, Ballot, BallotList, Batch, BatchList, CircuitInfo, CircuitPage, CommandLimits, Commands,
+    ComponentStatuses, ConfigDecision, ConsumerGroupDropResult, ConsumerGroupLags, DeadLetterListResult,
+    DeadLetterResult, DeliveredNote, DenialFound, DeniedCalls, Document, EmitResult, EndedSession, EventListResult,
+    EventSearchResult, EventWaitResult, FinishedTask, GossipAccepted, GossipView, HaltList, HaltResult, Health,
+    HeartbeatResult, HookDecision, HookProcessed, InstanceHealth, Instances, LeaderResult, LeaseAnswer, LeaseList,
+    LimitPage, LockList, LockState, Metrics, NewTask, NotedTask, PatternShares, PauseResult, PermissionAnswer,
+    Problems, QuestionList, RecentActivity, RecordStatus, RecordStep, RecordedToolUse, RegisterResult, ReleasedLeases,
+    ReportedView, ResolveGapsResult, ResumeResult, RevokedAnswer, Schedule, ScheduleDeleteResult, ScheduleDetails,
+    SchedulePage, ScheduleTriggerResult, SessionContext, SessionDetails, SessionList, SessionTimeline, StateDeletion,
+    StateEntry, StateKeys, StateWritten, SwitchSteps, SwitchoverResult, TakenTask, Task, TaskAssignResult, TaskBacklog,
+    TaskClaimResult, TaskComment, TaskCounts, TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory,
+    TaskOffer, TaskOutput, TaskOverview, TaskPage, TaskReportResult, Todo, TodoChange, TodoLists, TraceList, TraceTree,
+    UnregisterResult, UserPromptResult, VoteResult, WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult,
+    WebhookRotateResult, WebhookTestResult, WorkspaceNames, WorkspaceState,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from claudebench.client.command_group import CallOptions
+
+
+class AgentCommands(CommandGroup):
+    """The commands `agent.*`."""
+
+    def halt(
+        self, *, reason: str | None = None, workspace: str | None = None, **options: Unpack[CallOptions],
+    ) -> HaltResult:
+        """Deny every tool call of every agent, and start no tasks, until `agent.resume`. Tasks keep their owners."""
+        return self._run("agent.halt", HaltResult, options, reason=reason, workspace=workspace)
+
+    def list_halts(self, **options: Unpack[CallOptions]) -> HaltList:
+        """List the halts of agents, that of all workspaces first."""
+        return self._run("agent.list_halts", HaltList, options)
+
+    def resume(self, *, workspace: str | None = None, **options: Unpack[CallOptions]) -> HaltResult:
+        """End the halt of a workspace, or every halt. The agents continue when their users ask them to."""
+        return self._run("agent.resume", HaltResult, options, workspace=workspace)
+
+    def was_halted(self, task_id: str, within_ms: int, **options: Unpack[CallOptions]) -> DenialFound:
+        """Return whether a halt denied the last tool call of the agent that works on a task for `claudebench worker`.
+        """
+        return self._run("agent.was_halted", DenialFound, options, taskId=task_id, withinMs=within_ms)
+
+
+class ApprovalCommands(CommandGroup):
+    """The commands `approval.*`."""
+
+    def answer(
+        self, id: str, decision: Literal["allow", "deny"], *,
+        scope: Literal["always", "once", "session"] | None = None, reason: str | None = None,
+        **options: Unpack[CallOptions],
+    ) -> AnsweredQuestion:
+        """Allow or deny a tool call that waits for an approval."""
+        return self._run(
+            "approval.answer", AnsweredQuestion, options, id=id, decision=decision, scope=scope, reason=reason,
+        )
+
+    def close(self, id: str, reason: str, **options: Unpack[CallOptions]) -> Answer:
+        """Remove a question of this session from the queue, because the call has ended or was answered elsewhere."""
+        return self._run("approval.close", Answer, options, id=id, reason=reason)
+
+    def list(self, *, all_workspaces: bool | None = None, **options: Unpack[CallOptions]) -> QuestionList:
+        """List the tool calls that wait for the approval of a person, oldest first."""
+        return self._run("approval.list", QuestionList, options, allWorkspaces=all_workspaces)
+
+    def list_answered(self, *, all_workspaces: bool | None = None, **options: Unpack[CallOptions]) -> AnsweredCallList:
+        """List the calls that a person allowed or denied in the last hour, at most 20 of a workspace, newest first."""
+        return self._run("approval.list_answered", AnsweredCallList, options, allWorkspaces=all_workspaces)
+
+    def list_remembered(self, *, all_workspaces: bool | None = None, **options: Unpack[CallOptions]) -> AnswerList:
+        """List the answers that cover later calls, newest first."""
+        return self._run("approval.list_remembered", AnswerList, options, allWorkspaces=all_workspaces)
+
+    def request(
+        self, tool: str, params: Any, reason: str, *, cwd: str | None = None, agent: str | None = None,
+        rule_id: str | None = None, because: str | None = None, **options: Unpack[CallOptions],
+    ) -> Answer:
+        """Ask a person whether a tool call may run. The hooks of agents do this, and then call `approval.wait`."""
+        return self._run(
+            "approval.request", Answer, options, tool=tool, params=params, reason=reason, cwd=cwd, agent=agent,
+            ruleId=rule_id, because=because,
+        )
+
+    def revoke(self, id: str, **options: Unpack[CallOptions]) -> RevokedAnswer:
+        """Delete a remembered answer, so that the calls it covers need an approval again."""
+        return self._run("approval.revoke", RevokedAnswer, options, id=id)
+
+    def wait(self, id: str, *, timeout_ms: int | None = None, **options: Unpack[CallOptions]) -> Answer:
+        """Wait for the answer to a question of this session. The state is still `open` if there is none in time."""
+        return self._run("approval.wait", Answer, options, id=id, timeoutMs=timeout_ms)
+
+
+class AuditCommands(CommandGroup):
+    """The commands `audit.*`."""
+
+    def accept(self, reason: str, **options: Unpack[CallOptions]) -> AuditAcceptResult:
+        """Accept the audit as it is, despite any findings, and clear the alarm. Its newest row becomes the head."""
+        return self._run("audit.accept", AuditAcceptResult, options, reason=reason)
+
+    def tail(
+        self, *, after_seq: int | None = None, limit: int | None = None, after: str | None = None,
+        timeout_ms: int | None = None, **options: Unpack[CallOptions],
+    ) -> AuditPage:
+        """Return the newest rows of the audit, or those after a given row."""
+        return self._run(
+            "audit.tail", AuditPage, options, afterSeq=after_seq, limit=limit, after=after, timeoutMs=timeout_ms,
+        )
+
+    def verify(
+        self, *, after_seq: int | None = None, mac: str | None = None, limit: int | None = None,
+        after: str | None = None, timeout_ms: int | None = None, **options: Unpack[CallOptions],
+    ) -> AuditVerifyResult:
+        """Check the audit for altered, deleted, inserted and moved rows, and return the findings."""
+        return self._run(
+            "audit.verify", AuditVerifyResult, options, afterSeq=after_seq, mac=mac, limit=limit, after=after,
+            timeoutMs=timeout_ms,
+        )
+
+
+class BallotCommands(CommandGroup):
+    """The commands `ballot.*`."""
+
+    def list(self, **options: Unpack[CallOptions]) -> BallotList:
+        """List the open ballots, those that expire first at the beginning."""
+        return self._run("ballot.list", BallotList, options)
+
+
+class CircuitCommands(CommandGroup):
+    """The commands `circuit.*`."""
+
+    def list(self, **options: Unpack[CallOptions]) -> CircuitPage:
+        """Return the circuits that are not closed or have failures, and the state of the connection to the store."""
+        return self._run("circuit.list", CircuitPage, options)
+
+    def reset(self, circuit: str, **options: Unpack[CallOptions]) -> CircuitInfo:
+        """Close a circuit, so that all servers admit its calls at once."""
+        return self._run("circuit.reset", CircuitInfo, options, circuit=circuit)
+
+    def trip(self, circuit: str, *, for_ms: int | None = None, **options: Unpack[CallOptions]) -> CircuitInfo:
+        """Open a circuit, so that all servers refuse its calls for a time."""
+        return self._run("circuit.trip", CircuitInfo, options, circuit=circuit, forMs=for_ms)
+
+
+class EventCommands(CommandGroup):
+    """The commands `event.*`."""
+
+    def activity(self, *, all_workspaces: bool | None = None, **options: Unpack[CallOptions]) -> RecentActivity:
+        """Count the events, tasks and tool calls of the last hour in intervals of two minutes."""
+        return self._run("event.activity", RecentActivity, options, allWorkspaces=all_workspaces)
+
+    def dead_drop(
+        self, group: str, *, id: str | None = None, all: bool | None = None, **options: Unpack[CallOptions],
+    ) -> DeadLetterResult:
+        """Delete dead letters. The events themselves stay in the log."""
+        return self._run("event.dead.drop", DeadLetterResult, options, group=group, id=id, all=all)
+
+    def dead_list(
+        self, *, group: str | None = None, after: str | None = None, limit: int | None = None,
+        **options: Unpack[CallOptions],
+    ) -> DeadLetterListResult:
+        """List dead letters, the events that a subscriber failed to handle, by consumer group and then by age."""
+        return self._run("event.dead.list", DeadLetterListResult, options, group=group, after=after, limit=limit)
+
+    def dead_retry(
+        self, group: str, *, id: str | None = None, all: bool | None = None, **options: Unpack[CallOptions],
+    ) -> DeadLetterResult:
+        """Deliver dead letters to their consumer group again. An event that fails again becomes a dead letter again."""
+        return self._run("event.dead.retry", DeadLetterResult, options, group=group, id=id, all=all)
+
+    def emit(
+        self, type: str, *, instance_id: str | None = None, subject: str | None = None,
+        payload: Mapping[str, Any] | None = None, partition_key: str | None = None, **options: Unpack[CallOptions],
+    ) -> EmitResult:
+        """Append a custom event to the log. Its type must begin with `x.`."""
+        return self._run(
+            "event.emit", EmitResult, options, type=type, instanceId=instance_id, subject=subject, payload=payload,
+            partitionKey=partition_key,
+        )
+
+    def group_drop(self, group: str, **options: Unpack[CallOptions]) -> ConsumerGroupDropResult:
+        """Delete a consumer group that no server uses, with its cursors, dead letters and retries."""
+        return self._run("event.group.drop", ConsumerGroupDropResult, options, group=group)
+
+    def group_resolve_gaps(self, group: str, **options: Unpack[CallOptions]) -> ResolveGapsResult:
+        """Mark the gaps of a consumer group as resolved, after the lost events were replaced or are not needed."""
+        return self._run("event.group.resolve_gaps", ResolveGapsResult, options, group=group)
+
+    def lag(self, *, group: str | None = None, **options: Unpack[CallOptions]) -> ConsumerGroupLags:
+        """Return how far each consumer group is behind the end of the log, in events and in milliseconds."""
+        return self._run("event.lag", ConsumerGroupLags, options, group=group)
+
+    def list(
+        self, *, after: str | None = None, types: Sequence[str] | None = None, subject: str | None = None,
+        limit: int | None = None, **options: Unpack[CallOptions],
+    ) -> EventListResult:
+        """List events, oldest first, from the beginning of the log or after a position."""
+        return self._run("event.list", EventListResult, options, after=after, types=types, subject=subject, limit=limit)
+
+    def search(
+        self, *, before: str | None = None, after: str | None = None, types: Sequence[str] | None = None,
+        subject: str | None = None, actor: str | None = None, text: Sequence[str] | None = None,
+        limit: int | None = None, archived: bool | None = None, **options: Unpack[CallOptions],
+    ) -> EventSearchResult:
+        """Search the log from its newest event back, by type, subject, actor and text."""
+        return self._run(
+            "event.search", EventSearchResult, options, before=before, after=after, types=types, subject=subject,
+            actor=actor, text=text, limit=limit, archived=archived,
+        )
+
+    def wait(
+        self, *, position: str | None = None, timeout_ms: int | None = None, **options: Unpack[CallOptions],
+    ) -> EventWaitResult:
+        """Wait until the SQL record, the audit, all consumers and all servers have passed a position in the event log.
+        """
+        return self._run("event.wait", EventWaitResult, options, position=position, timeoutMs=timeout_ms)
+
+
+class HookCommands(CommandGroup):
+    """The commands `hook.*`."""
+
+    def config_change(
+        self, files: Sequence[str], server: str, *, session_id: str | None = None, instance_id: str | None = None,
+        cwd: str | None = None, agent: str | None = None, tool_use_id: str | None = None,
+        **options: Unpack[CallOptions],
+    ) -> ConfigDecision:
+        """Block changed settings that would remove the hooks of a running session."""
+        return self._run(
+            "hook.config_change", ConfigDecision, options, files=files, server=server, sessionId=session_id,
+            instanceId=instance_id, cwd=cwd, agent=agent, toolUseId=tool_use_id,
+        )
+
+    def event(
+        self, event: str, *, bytes: int | None = None, session_id: str | None = None, instance_id: str | None = None,
+        cwd: str | None = None, agent: str | None = None, tool_use_id: str | None = None,
+        **options: Unpack[CallOptions],
+    ) -> HookProcessed:
+        """Record the name and the size of an event that has no command of its own."""
+        return self._run(
+            "hook.event", HookProcessed, options, event=event, bytes=bytes, sessionId=session_id,
+            instanceId=instance_id, cwd=cwd, agent=agent, toolUseId=tool_use_id,
+        )
+
+    def file_changed(
+        self, path: str, *, session_id: str | None = None, instance_id: str | None = None, cwd: str | None = None,
+        agent: str | None = None, tool_use_id: str | None = None, **options: Unpack[CallOptions],
+    ) -> HookProcessed:
+        """Report to a session that a file on which it works was changed, but not by its tool calls."""
+        return self._run(
+            "hook.file_changed", HookProcessed, options, path=path, sessionId=session_id, instanceId=instance_id,
+            cwd=cwd, agent=agent, toolUseId=tool_use_id,
+        )
+
+    def permission_request(
+        self, tool: str, params: Any, *, wait_ms: int | None = None, worker_task: str | None = None,
+        dialog: Literal["after", "none", "open"] | None = None, session_id: str | None = None,
+        instance_id: str | None = None, cwd: str | None = None, agent: str | None = None,
+        tool_use_id: str | None = None, **options: Unpack[CallOptions],
+    ) -> PermissionAnswer:
+        """Ask a person in the queue of all questions, while or before an agent asks its own user."""
+        return self._run(
+            "hook.permission_request", PermissionAnswer, options, tool=tool, params=params, waitMs=wait_ms,
+            workerTask=worker_task, dialog=dialog, sessionId=session_id, instanceId=instance_id, cwd=cwd, agent=agent,
+            toolUseId=tool_use_id,
+        )
+
+    def post_tool(
+        self, tool: str, result: Any, *, session_id: str | None = None, instance_id: str | None = None,
+        cwd: str | None = None, agent: str | None = None, tool_use_id: str | None = None,
+        **options: Unpack[CallOptions],
+    ) -> RecordedToolUse:
+        """Record that a tool call has ended, and return notes that others sent to the session."""
+        return self._run(
+            "hook.post_tool", RecordedToolUse, options, tool=tool, result=result, sessionId=session_id,
+            instanceId=instance_id, cwd=cwd, agent=agent, toolUseId=tool_use_id,
+        )
+
+    def pre_tool(
+        self, tool: str, params: Any, *, wait_ms: int | None = None, worker_task: str | None = None,
+        can_ask: bool | None = None, can_rewrite: bool | None = None, dialog: Literal["after", "open"] | None = None,
+        session_id: str | None = None, instance_id: str | None = None, cwd: str | None = None,
+        agent: str | None = None, tool_use_id: str | None = None, **options: Unpack[CallOptions],
+    ) -> HookDecision:
+        """Decide whether an agent may run a tool call: allow, deny, ask or rewrite."""
+        return self._run(
+            "hook.pre_tool", HookDecision, options, tool=tool, params=params, waitMs=wait_ms, workerTask=worker_task,
+            canAsk=can_ask, canRewrite=can_rewrite, dialog=dialog, sessionId=session_id, instanceId=instance_id,
+            cwd=cwd, agent=agent, toolUseId=tool_use_id,
+        )
+
+    def session_end(
+        self, *, reason: str | None = None, session_id: str | None = None, instance_id: str | None = None,
+        cwd: str | None = None, agent: str | None = None, tool_use_id: str | None = None,
+        **options: Unpack[CallOptions],
+    ) -> EndedSession:
+        """End an agent session with its subagents, and release their tasks. A session that has ended is ignored."""
+        return self._run(
+            "hook.session_end", EndedSession, options, reason=reason, sessionId=session_id, instanceId=instance_id,
+            cwd=cwd, agent=agent, toolUseId=tool_use_id,
+        )
+
+    def session_start(
+        self, *, source: Literal["clear", "compact", "fork", "resume", "startup"] | None = None,
+        worker_task: str | None = None, session_id: str | None = None, instance_id: str | None = None,
+        cwd: str | None = None, agent: str | None = None, tool_use_id: str | None = None,
+        **options: Unpack[CallOptions],
+    ) -> SessionContext:
+        """Return what a session did before its context was compacted, or before it was resumed."""
+        return self._run(
+            "hook.session_start", SessionContext, options, source=source, workerTask=worker_task, sessionId=session_id,
+            instanceId=instance_id, cwd=cwd, agent=agent, toolUseId=tool_use_id,
+        )
+
+    def stop(
+        self, *, continued: bool | None = None, session_id: str | None = None, instance_id: str | None = None,
+        cwd: str | None = None, agent: str | None = None, tool_use_id: str | None = None,
+        **options: Unpack[CallOptions],
+    ) -> TaskOffer:
+        """Offer the next free task to a session that works through the list. An offer that it ignores is the last one.
+        """
+        return self._run(
+            "hook.stop", TaskOffer, options, continued=continued, sessionId=session_id, instanceId=instance_id,
+            cwd=cwd, agent=agent, toolUseId=tool_use_id,
+        )
+
+    def subagent_end(
+        self, *, session_id: str | None = None, instance_id: str | None = None, cwd: str | None = None,
+        agent: str | None = None, tool_use_id: str | None = None, **options: Unpack[CallOptions],
+    ) -> EndedSession:
+        """End a subagent and release its tasks. Its session goes on."""
+        return self._run(
+            "hook.subagent_end", EndedSession, options, sessionId=session_id, instanceId=instance_id, cwd=cwd,
+            agent=agent, toolUseId=tool_use_id,
+        )
+
+    def todo_change(
+        self, todos: Sequence[TodoChange], *, session_id: str | None = None, instance_id: str | None = None,
+        cwd: str | None = None, agent: str | None = None, tool_use_id: str | None = None,
+        **options: Unpack[CallOptions],
+    ) -> HookProcessed:
+        """Copy the changes that an agent made to single todos of its list."""
+        return self._run(
+            "hook.todo_change", HookProcessed, options, todos=todos, sessionId=session_id, instanceId=instance_id,
+            cwd=cwd, agent=agent, toolUseId=tool_use_id,
+        )
+
+    def todo_write(
+        self, todos: Sequence[Todo], *, session_id: str | None = None, instance_id: str | None = None,
+        cwd: str | None = None, agent: str | None = None, tool_use_id: str | None = None,
+        **options: Unpack[CallOptions],
+    ) -> HookProcessed:
+        """Copy the todo list of an agent. Other agents do not get its todos; `todo.list` shows them."""
+        return self._run(
+            "hook.todo_write", HookProcessed, options, todos=todos, sessionId=session_id, instanceId=instance_id,
+            cwd=cwd, agent=agent, toolUseId=tool_use_id,
+        )
+
+    def user_prompt(
+        self, prompt: str, context: Mapping[str, Any], *, session_id: str | None = None,
+        instance_id: str | None = None, cwd: str | None = None, agent: str | None = None,
+        tool_use_id: str | None = None, **options: Unpack[CallOptions],
+    ) -> UserPromptResult:
+        """Record that an agent received a prompt, and return notes that others sent to the session."""
+        return self._run(
+            "hook.user_prompt", UserPromptResult, options, prompt=prompt, context=context, sessionId=session_id,
+            instanceId=instance_id, cwd=cwd, agent=agent, toolUseId=tool_use_id,
+        )
+
+
+class InstanceCommands(CommandGroup):
+    """The commands `instance.*`."""
+
+    def list(
+        self, *, limit: int | None = None, metadata: Mapping[str, Any] | None = None, **options: Unpack[CallOptions],
+    ) -> Instances:
+        """Return the registered instances, including those that went offline in the last 24 hours."""
+        return self._run("instance.list", Instances, options, limit=limit, metadata=metadata)
+
+
+class LeaseCommands(CommandGroup):
+    """The commands `lease.*`."""
+
+    def list(
+        self, *, path: str | None = None, limit: int | None = None, all_workspaces: bool | None = None,
+        **options: Unpack[CallOptions],
+    ) -> LeaseList:
+        """List the files that agent sessions are changing, by repository and path."""
+        return self._run("lease.list", LeaseList, options, path=path, limit=limit, allWorkspaces=all_workspaces)
+
+    def release(self, path: str, **options: Unpack[CallOptions]) -> ReleasedLeases:
+        """Let other sessions change a file, although its holder has not finished. Needs the operator token."""
+        return self._run("lease.release", ReleasedLeases, options, path=path)
+
+    def take(
+        self, *, files: Sequence[str] | None = None, globs: Sequence[str] | None = None, cwd: str | None = None,
+        directories: Sequence[str] | None = None, repository_wide: bool | None = None, **options: Unpack[CallOptions],
+    ) -> LeaseAnswer:
+        """Lease files to the calling session before it changes them. `hook.pre_tool` does this for agents."""
+        return self._run(
+            "lease.take", LeaseAnswer, options, files=files, globs=globs, cwd=cwd, directories=directories,
+            repositoryWide=repository_wide,
+        )
+
+
+class LimitCommands(CommandGroup):
+    """The commands `limit.*`."""
+
+    def list(self, *, command: str | None = None, **options: Unpack[CallOptions]) -> LimitPage:
+        """Return the rate limits of the commands in the workspace, and the callers that this server refused most."""
+        return self._run("limit.list", LimitPage, options, command=command)
+
+    def set(
+        self, command: str, rate: str, *, burst: int | None = None, shared: bool | None = None,
+        **options: Unpack[CallOptions],
+    ) -> CommandLimits:
+        """Set the rate limit of a command in the workspace. All servers apply it within a second."""
+        return self._run("limit.set", CommandLimits, options, command=command, rate=rate, burst=burst, shared=shared)
+
+
+class PatternCommands(CommandGroup):
+    """The commands `pattern.*`."""
+
+    def history(
+        self, *, component: str | None = None, after: str | None = None, limit: int | None = None,
+        **options: Unpack[CallOptions],
+    ) -> SwitchSteps:
+        """List the steps of all switchovers in the event log, oldest first."""
+        return self._run("pattern.history", SwitchSteps, options, component=component, after=after, limit=limit)
+
+    def shares(self, **options: Unpack[CallOptions]) -> PatternShares:
+        """Count the commands by pattern and by consistency, and compare the shares with the 2025 assessment."""
+        return self._run("pattern.shares", PatternShares, options)
+
+    def show(self, *, component: str | None = None, **options: Unpack[CallOptions]) -> ComponentStatuses:
+        """Return the strategy of each component, the progress of its switchover, and the state of each server process.
+        """
+        return self._run("pattern.show", ComponentStatuses, options, component=component)
+
+    def switch(
+        self, component: str, to: Literal["centralized", "distributed", "hybrid"], *, timeout_ms: int | None = None,
+        **options: Unpack[CallOptions],
+    ) -> SwitchoverResult:
+        """Switch a component to another strategy while the server runs, and roll back if the new strategy fails."""
+        return self._run("pattern.switch", SwitchoverResult, options, component=component, to=to, timeoutMs=timeout_ms)
+
+
+class RecordCommands(CommandGroup):
+    """The commands `record.*`."""
+
+    def rebuild(self, *, cursor: str | None = None, **options: Unpack[CallOptions]) -> RecordStep:
+        """Rebuild one part of the SQL record from the store. Repeat with `next_cursor` until the reply has none."""
+        return self._run("record.rebuild", RecordStep, options, cursor=cursor)
+
+    def status(self, **options: Unpack[CallOptions]) -> RecordStatus:
+        """Return how far the SQL record is behind the event log, which server writes it, and its last error."""
+        return self._run("record.status", RecordStatus, options)
+
+    def verify(self, *, cursor: str | None = None, **options: Unpack[CallOptions]) -> RecordStep:
+        """Compare one part of the store with the SQL record. Repeat with `next_cursor` until the reply has none."""
+        return self._run("record.verify", RecordStep, options, cursor=cursor)
+
+
+class RpcCommands(CommandGroup):
+    """The commands `rpc.*`."""
+
+    def discover(self, **options: Unpack[CallOptions]) -> Document:
+        """Return the OpenRPC document of the API, the same as `GET /openrpc.json`."""
+        return self._run("rpc.discover", Document, options)
+
+
+class ScheduleCommands(CommandGroup):
+    """The commands `schedule.*`."""
+
+    def create(
+        self, name: str, *, text: str | None = None, priority: int | None = None,
+        requires: Sequence[str] | None = None, metadata: Mapping[str, Any] | None = None,
+        max_attempts: int | None = None, depends_on: Sequence[str] | None = None, type: str | None = None,
+        delay_ms: int | None = None, run_at: str | None = None, arguments: Mapping[str, Any] | None = None,
+        description: str | None = None, labels: Sequence[str] | None = None, parent_id: str | None = None,
+        retry_delay_ms: int | None = None, retry_delay_max_ms: int | None = None, timeout_ms: int | None = None,
+        cron: str | None = None, every: str | None = None, tz: str | None = None,
+        missed: Literal["all", "latest", "skip"] | None = None, overlap: Literal["allow", "skip"] | None = None,
+        replace: bool | None = None, **options: Unpack[CallOptions],
+    ) -> Schedule:
+        """Create tasks at the times of a cron expression, or at an interval."""
+        task = given(
+            text=text, priority=priority, requires=requires, metadata=metadata, maxAttempts=max_attempts,
+            dependsOn=depends_on, type=type, delayMs=delay_ms, runAt=run_at, arguments=arguments,
+            description=description, labels=labels, parentId=parent_id, retryDelayMs=retry_delay_ms,
+            retryDelayMaxMs=retry_delay_max_ms, timeoutMs=timeout_ms,
+        )
+        return self._run(
+            "schedule.create", Schedule, options, name=name, task=task, cron=cron, every=every, tz=tz, missed=missed,
+            overlap=overlap, replace=replace,
+        )
+
+    def delete(self, name: str, **options: Unpack[CallOptions]) -> ScheduleDeleteResult:
+        """Delete a schedule with its history. The tasks that it created remain."""
+        return self._run("schedule.delete", ScheduleDeleteResult, options, name=name)
+
+    def get(self, name: str, **options: Unpack[CallOptions]) -> ScheduleDetails:
+        """Return a schedule with its next five runs and its history."""
+        return self._run("schedule.get", ScheduleDetails, options, name=name)
+
+    def list(self, **options: Unpack[CallOptions]) -> SchedulePage:
+        """Return the schedules of the workspace, the next one to run first."""
+        return self._run("schedule.list", SchedulePage, options)
+
+    def pause(self, name: str, **options: Unpack[CallOptions]) -> Schedule:
+        """Pause a schedule. Its runs until `schedule.resume` do not count as missed."""
+        return self._run("schedule.pause", Schedule, options, name=name)
+
+    def resume(self, name: str, **options: Unpack[CallOptions]) -> Schedule:
+        """Resume a paused schedule with its next run."""
+        return self._run("schedule.resume", Schedule, options, name=name)
+
+    def trigger(self, name: str, **options: Unpack[CallOptions]) -> ScheduleTriggerResult:
+        """Create a task of a schedule now, also while it is paused. Its next run stays the same."""
+        return self._run("schedule.trigger", ScheduleTriggerResult, options, name=name)
+
+
+class SessionCommands(CommandGroup):
+    """The commands `session.*`."""
+
+    def add_tasks(self, tasks: Sequence[NewTask], **options: Unpack[CallOptions]) -> AddedTasks:
+        """Add tasks to the shared todo list, for yourself or other agents."""
+        return self._run("session.add_tasks", AddedTasks, options, tasks=tasks)
+
+    def finish_task(
+        self, outcome: Literal["done", "failed", "given_back"], summary: str, *, id: str | None = None,
+        **options: Unpack[CallOptions],
+    ) -> FinishedTask:
+        """Mark your task complete, report that it failed, or give it back to the other agents."""
+        return self._run("session.finish_task", FinishedTask, options, outcome=outcome, summary=summary, id=id)
+
+    def get(self, id: str, **options: Unpack[CallOptions]) -> SessionDetails:
+        """Return one agent session with its subagents, and the files, denied calls and notes that it remembers."""
+        return self._run("session.get", SessionDetails, options, id=id)
+
+    def list(
+        self, *, limit: int | None = None, all_workspaces: bool | None = None, **options: Unpack[CallOptions],
+    ) -> SessionList:
+        """List agent sessions with their activity and task, including those that ended in the last ten minutes."""
+        return self._run("session.list", SessionList, options, limit=limit, allWorkspaces=all_workspaces)
+
+    def list_denied(self, *, limit: int | None = None, **options: Unpack[CallOptions]) -> DeniedCalls:
+        """List denied calls of the last seven days, newest first, from the ten workspaces that changed last."""
+        return self._run("session.list_denied", DeniedCalls, options, limit=limit)
+
+    def list_tasks(
+        self, *, status: Literal["completed", "failed", "in_progress", "pending"] | None = None,
+        **options: Unpack[CallOptions],
+    ) -> TaskOverview:
+        """Show the shared todo list: what other agents are doing now, which files they are changing, and free tasks."""
+        return self._run("session.list_tasks", TaskOverview, options, status=status)
+
+    def next_task(
+        self, *, id: str | None = None, keep_going: bool | None = None, **options: Unpack[CallOptions],
+    ) -> TakenTask:
+        """Claim the next task from the todo list that all agents on this repository share."""
+        return self._run("session.next_task", TakenTask, options, id=id, keepGoing=keep_going)
+
+    def note_task(
+        self, note: str, *, id: str | None = None, to: str | None = None, **options: Unpack[CallOptions],
+    ) -> NotedTask:
+        """Write down a decision, a finding or your progress on a task, or send a note to another agent."""
+        return self._run("session.note_task", NotedTask, options, note=note, id=id, to=to)
+
+    def send_note(self, to: str, text: str, *, by: str | None = None, **options: Unpack[CallOptions]) -> DeliveredNote:
+        """Send a note to an agent session. It is also a comment on the task of the session."""
+        return self._run("session.send_note", DeliveredNote, options, to=to, text=text, by=by)
+
+    def timeline(
+        self, *, instance_id: str | None = None, all_workspaces: bool | None = None, **options: Unpack[CallOptions],
+    ) -> SessionTimeline:
+        """Return what agent sessions did in the last 30 minutes, as spans of time."""
+        return self._run(
+            "session.timeline", SessionTimeline, options, instanceId=instance_id, allWorkspaces=all_workspaces,
+        )
+
+
+class SystemCommands(CommandGroup):
+    """The commands `system.*`."""
+
+    def batch_cancel(self, batch_id: str, **options: Unpack[CallOptions]) -> Batch:
+        """Cancel a batch. Up to 20 items for each processor may still run."""
+        return self._run("system.batch.cancel", Batch, options, batchId=batch_id)
+
+    def batch_list(self, **options: Unpack[CallOptions]) -> BatchList:
+        """Return the 50 newest batches of the workspace without their failures, running ones first."""
+        return self._run("system.batch.list", BatchList, options)
+
+    def batch_process(
+        self, batch_id: str, *, instance_id: str | None = None, items: Sequence[Any] | None = None,
+        method: str | None = None, first: int | None = None, total: int | None = None, timeout_ms: int | None = None,
+        **options: Unpack[CallOptions],
+    ) -> Batch:
+        """Run a command once for each item of a batch, together with other processors of the same batch."""
+        return self._run(
+            "system.batch.process", Batch, options, batchId=batch_id, instanceId=instance_id, items=items,
+            method=method, first=first, total=total, timeoutMs=timeout_ms,
+        )
+
+    def batch_status(self, batch_id: str, *, failed_after: int | None = None, **options: Unpack[CallOptions]) -> Batch:
+        """Return the progress of a batch and the errors of its items. A batch is deleted a day after its end."""
+        return self._run("system.batch.status", Batch, options, batchId=batch_id, failedAfter=failed_after)
+
+    def check_health(self, *, timeout_ms: int | None = None, **options: Unpack[CallOptions]) -> InstanceHealth:
+        """Return which instances are healthy, suspect or failed, and release the tasks of the failed ones now."""
+        return self._run("system.check_health", InstanceHealth, options, timeoutMs=timeout_ms)
+
+    def discover(self, **options: Unpack[CallOptions]) -> Commands:
+        """List the commands of the server with their JSON Schemas, labels and transports."""
+        return self._run("system.discover", Commands, options)
+
+    def get_state(self, **options: Unpack[CallOptions]) -> WorkspaceState:
+        """Return the newest tasks and events of the workspace and its instances, at most ten of each."""
+        return self._run("system.get_state", WorkspaceState, options)
+
+    def gossip_report(
+        self, observer: str, views: Sequence[ReportedView], **options: Unpack[CallOptions],
+    ) -> GossipAccepted:
+        """Report which servers and instances you reach. A report is valid for 2 seconds, so send one per second."""
+        return self._run("system.gossip.report", GossipAccepted, options, observer=observer, views=views)
+
+    def gossip_view(self, **options: Unpack[CallOptions]) -> GossipView:
+        """Return which servers and instances are reached by others, and the partitions between them."""
+        return self._run("system.gossip.view", GossipView, options)
+
+    def health(self, **options: Unpack[CallOptions]) -> Health:
+        """Return the health of the server and of each service that it uses."""
+        return self._run("system.health", Health, options)
+
+    def heartbeat(
+        self, instance_id: str, *, metadata: Mapping[str, Any] | None = None, **options: Unpack[CallOptions],
+    ) -> HeartbeatResult:
+        """Report that an instance is alive, and return the tasks that it holds."""
+        return self._run("system.heartbeat", HeartbeatResult, options, instanceId=instance_id, metadata=metadata)
+
+    def leader_get(self, **options: Unpack[CallOptions]) -> LeaderResult:
+        """Return the server that leads the workspace. A workspace has a leader while it has work for one."""
+        return self._run("system.leader.get", LeaderResult, options)
+
+    def list_problems(
+        self, *, all_workspaces: bool | None = None, limit: int | None = None, **options: Unpack[CallOptions],
+    ) -> Problems:
+        """List what a person has to decide about: failed tasks, open circuits, and events that were not delivered."""
+        return self._run("system.list_problems", Problems, options, allWorkspaces=all_workspaces, limit=limit)
+
+    def list_workspaces(self, **options: Unpack[CallOptions]) -> WorkspaceNames:
+        """Return the 50 workspaces that were changed last."""
+        return self._run("system.list_workspaces", WorkspaceNames, options)
+
+    def lock_acquire(
+        self, name: str, instance_id: str, *, lease_ms: int | None = None, timeout_ms: int | None = None,
+        term: int | None = None, **options: Unpack[CallOptions],
+    ) -> LockState:
+        """Take a lock, or renew its lease. With `timeout_ms`, wait until it is free. The first call in line gets it."""
+        return self._run(
+            "system.lock.acquire", LockState, options, name=name, instanceId=instance_id, leaseMs=lease_ms,
+            timeoutMs=timeout_ms, term=term,
+        )
+
+    def lock_list(self, **options: Unpack[CallOptions]) -> LockList:
+        """List the locks that are held now."""
+        return self._run("system.lock.list", LockList, options)
+
+    def lock_release(
+        self, name: str, instance_id: str, *, term: int | None = None, **options: Unpack[CallOptions],
+    ) -> LockState:
+        """Release a lock, so that another instance can take it."""
+        return self._run("system.lock.release", LockState, options, name=name, instanceId=instance_id, term=term)
+
+    def metrics(
+        self, *, scope: Literal["fleet", "server"] | None = None, timeout_ms: int | None = None,
+        **options: Unpack[CallOptions],
+    ) -> Metrics:
+        """Return task counts, and what one or all servers measured since their start, such as latencies and errors."""
+        return self._run("system.metrics", Metrics, options, scope=scope, timeoutMs=timeout_ms)
+
+    def pause(self, **options: Unpack[CallOptions]) -> PauseResult:
+        """Pause webhooks, subscribers and schedules of all servers of the store. Events wait in the log."""
+        return self._run("system.pause", PauseResult, options)
+
+    def quorum_status(self, decision: str, *, timeout_ms: int | None = None, **options: Unpack[CallOptions]) -> Ballot:
+        """Return a ballot with its votes. With `timeout_ms`, wait for its end."""
+        return self._run("system.quorum.status", Ballot, options, decision=decision, timeoutMs=timeout_ms)
+
+    def quorum_vote(
+        self, instance_id: str, decision: str, value: str, *, timeout_ms: int | None = None,
+        electorate: Sequence[str] | None = None, deadline_ms: int | None = None, **options: Unpack[CallOptions],
+    ) -> VoteResult:
+        """Vote for a value. The value that more than half of all voters have voted for becomes the decision."""
+        return self._run(
+            "system.quorum.vote", VoteResult, options, instanceId=instance_id, decision=decision, value=value,
+            timeoutMs=timeout_ms, electorate=electorate, deadlineMs=deadline_ms,
+        )
+
+    def register(
+        self, instance_id: str, roles: Sequence[str], *, types: Sequence[str] | None = None,
+        capacity: int | None = None, dead_after_ms: int | None = None, boot_id: str | None = None,
+        capabilities: Any = None, metadata: Mapping[str, Any] | None = None, **options: Unpack[CallOptions],
+    ) -> RegisterResult:
+        """Register an instance and return the tasks that it holds. A new `boot_id` releases those of its last process.
+        """
+        return self._run(
+            "system.register", RegisterResult, options, instanceId=instance_id, roles=roles, types=types,
+            capacity=capacity, deadAfterMs=dead_after_ms, bootId=boot_id, capabilities=capabilities, metadata=metadata,
+        )
+
+    def resume(
+        self, *, skip_backlog: bool | None = None, dry_run: bool | None = None, **options: Unpack[CallOptions],
+    ) -> ResumeResult:
+        """Start webhooks, subscribers and schedules again, and return what they send."""
+        return self._run("system.resume", ResumeResult, options, skipBacklog=skip_backlog, dryRun=dry_run)
+
+    def state_delete(self, key: str, expected_version: int, **options: Unpack[CallOptions]) -> StateDeletion:
+        """Delete a shared value, if its version is still the expected one."""
+        return self._run("system.state.delete", StateDeletion, options, key=key, expectedVersion=expected_version)
+
+    def state_get(
+        self, key: str, *, after_version: int | None = None, timeout_ms: int | None = None,
+        **options: Unpack[CallOptions],
+    ) -> StateEntry:
+        """Return a shared value with its version. With `timeout_ms`, wait for a version other than `after_version`."""
+        return self._run(
+            "system.state.get", StateEntry, options, key=key, afterVersion=after_version, timeoutMs=timeout_ms,
+        )
+
+    def state_list(
+        self, *, after: str | None = None, limit: int | None = None, **options: Unpack[CallOptions],
+    ) -> StateKeys:
+        """List the keys of the shared values."""
+        return self._run("system.state.list", StateKeys, options, after=after, limit=limit)
+
+    def state_sync(
+        self, key: str, *, data: Any = None, expected_version: int | None = None, site: str | None = None,
+        clock: Mapping[str, int] | None = None, written_ms: int | None = None,
+        merge: Literal["largest", "newest", "union"] | None = None, **options: Unpack[CallOptions],
+    ) -> StateWritten:
+        """Write a value that all instances share, if its version is still the expected one."""
+        return self._run(
+            "system.state.sync", StateWritten, options, key=key, data=data, expectedVersion=expected_version,
+            site=site, clock=clock, writtenMs=written_ms, merge=merge,
+        )
+
+    def unregister(
+        self, instance_id: str, *, metadata: Mapping[str, Any] | None = None, **options: Unpack[CallOptions],
+    ) -> UnregisterResult:
+        """Unregister an instance and release its tasks."""
+        return self._run("system.unregister", UnregisterResult, options, instanceId=instance_id, metadata=metadata)
+
+
+class TaskCommands(CommandGroup):
+    """The commands `task.*`."""
+
+    def assign(self, task_id: str, instance_id: str, **options: Unpack[CallOptions]) -> TaskAssignResult:
+        """Reserve a pending task for an instance. Only this instance can claim it."""
+        return self._run("task.assign", TaskAssignResult, options, taskId=task_id, instanceId=instance_id)
+
+    def backlog(self, **options: Unpack[CallOptions]) -> TaskBacklog:
+        """Return the unfinished work, how long it has waited, and the tasks that no live instance can claim."""
+        return self._run("task.backlog", TaskBacklog, options)
+
+    def cancel(self, id: str, *, reason: str | None = None, **options: Unpack[CallOptions]) -> Task:
+        """End an unfinished task as failed. Its holder is refused from then on. Repeating the call changes nothing."""
+        return self._run("task.cancel", Task, options, id=id, reason=reason)
+
+    def claim(
+        self, instance_id: str, *, max_tasks: int | None = None, wait_ms: int | None = None,
+        lease_ms: int | None = None, **options: Unpack[CallOptions],
+    ) -> TaskClaimResult:
+        """Claim the most urgent tasks whose required roles the instance has. No other instance can claim them."""
+        return self._run(
+            "task.claim", TaskClaimResult, options, instanceId=instance_id, maxTasks=max_tasks, waitMs=wait_ms,
+            leaseMs=lease_ms,
+        )
+
+    def comment(self, id: str, text: str, *, by: str | None = None, **options: Unpack[CallOptions]) -> TaskComment:
+        """Comment on a task; it keeps its newest 100."""
+        return self._run("task.comment", TaskComment, options, id=id, text=text, by=by)
+
+    def complete(
+        self, id: str, *, instance_id: str | None = None, epoch: int | None = None, result: Any = None,
+        **options: Unpack[CallOptions],
+    ) -> TaskFinishResult:
+        """Complete a task. Repeating the call returns the same reply."""
+        return self._run(
+            "task.complete", TaskFinishResult, options, id=id, instanceId=instance_id, epoch=epoch, result=result,
+        )
+
+    def count(self, **options: Unpack[CallOptions]) -> TaskCounts:
+        """Return the number of tasks with each status, and of dead letters."""
+        return self._run("task.count", TaskCounts, options)
+
+    def create(
+        self, text: str, *, priority: int | None = None, requires: Sequence[str] | None = None,
+        metadata: Mapping[str, Any] | None = None, max_attempts: int | None = None,
+        depends_on: Sequence[str] | None = None, type: str | None = None, delay_ms: int | None = None,
+        run_at: str | None = None, arguments: Mapping[str, Any] | None = None, description: str | None = None,
+        labels: Sequence[str] | None = None, parent_id: str | None = None, retry_delay_ms: int | None = None,
+        retry_delay_max_ms: int | None = None, timeout_ms: int | None = None, **options: Unpack[CallOptions],
+    ) -> Task:
+        """Create a task. It can be claimed as soon as its dependencies are completed and its delay has ended."""
+        return self._run(
+            "task.create", Task, options, text=text, priority=priority, requires=requires, metadata=metadata,
+            maxAttempts=max_attempts, dependsOn=depends_on, type=type, delayMs=delay_ms, runAt=run_at,
+            arguments=arguments, description=description, labels=labels, parentId=parent_id,
+            retryDelayMs=retry_delay_ms, retryDelayMaxMs=retry_delay_max_ms, timeoutMs=timeout_ms,
+        )
+
+    def delete(self, id: str, **options: Unpack[CallOptions]) -> TaskDeleteResult:
+        """Delete a task that no instance holds."""
+        return self._run("task.delete", TaskDeleteResult, options, id=id)
+
+    def fail(
+        self, id: str, *, instance_id: str | None = None, epoch: int | None = None, error: Any = None,
+        retryable: bool | None = None, **options: Unpack[CallOptions],
+    ) -> TaskFinishResult:
+        """Report that a task failed. With `retryable`, it is released for another attempt if any is left."""
+        return self._run(
+            "task.fail", TaskFinishResult, options, id=id, instanceId=instance_id, epoch=epoch, error=error,
+            retryable=retryable,
+        )
+
+    def get(
+        self, id: str, *, archived: bool | None = None, after: str | None = None, timeout_ms: int | None = None,
+        **options: Unpack[CallOptions],
+    ) -> Task:
+        """Return a task."""
+        return self._run("task.get", Task, options, id=id, archived=archived, after=after, timeoutMs=timeout_ms)
+
+    def history(
+        self, id: str, *, limit: int | None = None, after: str | None = None, timeout_ms: int | None = None,
+        **options: Unpack[CallOptions],
+    ) -> TaskHistory:
+        """Return what happened to a task, oldest first: its events without output and progress."""
+        return self._run("task.history", TaskHistory, options, id=id, limit=limit, after=after, timeoutMs=timeout_ms)
+
+    def list(
+        self, *, status: Literal["blocked", "completed", "failed", "in_progress", "pending", "reserved"] | None = None,
+        assigned_to: str | None = None, priority: int | None = None, priority_min: int | None = None,
+        text_prefix: str | None = None, text: str | None = None, label: str | None = None, type: str | None = None,
+        parent_id: str | None = None, order_by: Literal["createdAt", "priority", "updatedAt"] | None = None,
+        order: Literal["asc", "desc"] | None = None, limit: int | None = None, archived: bool | None = None,
+        after: str | None = None, timeout_ms: int | None = None, cursor: str | None = None,
+        **options: Unpack[CallOptions],
+    ) -> TaskPage:
+        """Return a page of tasks. Filter them by status, holder, priority, label, type, parent or text."""
+        return self._run(
+            "task.list", TaskPage, options, status=status, assignedTo=assigned_to, priority=priority,
+            priorityMin=priority_min, textPrefix=text_prefix, text=text, label=label, type=type, parentId=parent_id,
+            orderBy=order_by, order=order, limit=limit, archived=archived, after=after, timeoutMs=timeout_ms,
+            cursor=cursor,
+        )
+
+    def output(
+        self, id: str, *, after: str | None = None, timeout_ms: int | None = None, **options: Unpack[CallOptions],
+    ) -> TaskOutput:
+        """Return the output of a task, from the beginning or after a position."""
+        return self._run("task.output", TaskOutput, options, id=id, after=after, timeoutMs=timeout_ms)
+
+    def release(
+        self, id: str, *, instance_id: str | None = None, epoch: int | None = None, delay_ms: int | None = None,
+        **options: Unpack[CallOptions],
+    ) -> Task:
+        """Release a task so that other instances can claim it.
+
+        This uses no attempt, but 20 releases make a dead letter.
+        """
+        return self._run("task.release", Task, options, id=id, instanceId=instance_id, epoch=epoch, delayMs=delay_ms)
+
+    def renew(
+        self, id: str, *, instance_id: str | None = None, epoch: int | None = None, lease_ms: int | None = None,
+        **options: Unpack[CallOptions],
+    ) -> Task:
+        """Extend the lease of a task to `lease_ms` from now."""
+        return self._run("task.renew", Task, options, id=id, instanceId=instance_id, epoch=epoch, leaseMs=lease_ms)
+
+    def report(
+        self, id: str, *, instance_id: str | None = None, epoch: int | None = None, progress: float | None = None,
+        message: str | None = None, output: str | None = None, **options: Unpack[CallOptions],
+    ) -> TaskReportResult:
+        """Report the progress of a task, or more of its output. Only its holder can do this."""
+        return self._run(
+            "task.report", TaskReportResult, options, id=id, instanceId=instance_id, epoch=epoch, progress=progress,
+            message=message, output=output,
+        )
+
+    def retry(self, id: str, *, epoch: int | None = None, **options: Unpack[CallOptions]) -> Task:
+        """Reset a completed or failed task to pending, and its attempts to 0. A dead letter needs the operator token.
+        """
+        return self._run("task.retry", Task, options, id=id, epoch=epoch)
+
+    def unassign(self, id: str, *, instance_id: str | None = None, **options: Unpack[CallOptions]) -> Task:
+        """Take a task from its holder. If the operator does this, the holder cannot claim it again for 30 seconds."""
+        return self._run("task.unassign", Task, options, id=id, instanceId=instance_id)
+
+    def update(
+        self, id: str, *, text: str | None = None,
+        status: Literal["completed", "failed", "in_progress", "pending"] | None = None, priority: int | None = None,
+        description: str | None = None, labels: Sequence[str] | None = None, metadata: Mapping[str, Any] | None = None,
+        instance_id: str | None = None, epoch: int | None = None, **options: Unpack[CallOptions],
+    ) -> Task:
+        """Change the text, description, priority, labels, metadata and status of a task atomically."""
+        updates = given(
+            text=text, status=status, priority=priority, description=description, labels=labels, metadata=metadata,
+        )
+        return self._run("task.update", Task, options, id=id, updates=updates, instanceId=instance_id, epoch=epoch)
+
+    def wait(self, id: str, *, timeout_ms: int | None = None, **options: Unpack[CallOptions]) -> Task:
+        """Return a task as soon as it is completed or failed; after `timeout_ms`, return it as it is."""
+        return self._run("task.wait", Task, options, id=id, timeoutMs=timeout_ms)
+
+    def why(self, id: str, **options: Unpack[CallOptions]) -> TaskExplanation:
+        """Explain in one sentence why a task does not run, or who has it."""
+        return self._run("task.why", TaskExplanation, options, id=id)
+
+
+class TodoCommands(CommandGroup):
+    """The commands `todo.*`."""
+
+    def list(self, **options: Unpack[CallOptions]) -> TodoLists:
+        """Return the todo lists of agent sessions. They are private plans, not shared tasks."""
+        return self._run("todo.list", TodoLists, options)
+
+
+class TraceCommands(CommandGroup):
+    """The commands `trace.*`."""
+
+    def get(
+        self, id: str, *, around: str | None = None, all_workspaces: bool | None = None,
+        **options: Unpack[CallOptions],
+    ) -> TraceTree:
+        """Return what the servers did for a request, as timed spans, and the events that it caused."""
+        return self._run("trace.get", TraceTree, options, id=id, around=around, allWorkspaces=all_workspaces)
+
+    def list(
+        self, *, about: str | None = None, limit: int | None = None, all_workspaces: bool | None = None,
+        **options: Unpack[CallOptions],
+    ) -> TraceList:
+        """List the latest traces, running, slow and failed ones first, and the step of each that took longest."""
+        return self._run("trace.list", TraceList, options, about=about, limit=limit, allWorkspaces=all_workspaces)
+
+
+class WebhookCommands(CommandGroup):
+    """The commands `webhook.*`."""
+
+    def add(
+        self, url: str, events: Sequence[str], *, description: str | None = None, retries: int | None = None,
+        **options: Unpack[CallOptions],
+    ) -> WebhookAddResult:
+        """Send new events to a URL. The reply contains the signing secret, which is not shown again."""
+        return self._run(
+            "webhook.add", WebhookAddResult, options, url=url, events=events, description=description, retries=retries,
+        )
+
+    def list(self, **options: Unpack[CallOptions]) -> WebhookPage:
+        """Return the webhooks of the workspace, without their secrets."""
+        return self._run("webhook.list", WebhookPage, options)
+
+    def remove(self, id: str, **options: Unpack[CallOptions]) -> WebhookRemoveResult:
+        """Remove a webhook with its secrets and dead letters."""
+        return self._run("webhook.remove", WebhookRemoveResult, options, id=id)
+
+    def rotate(
+        self, id: str, *, keep_seconds: int | None = None, **options: Unpack[CallOptions],
+    ) -> WebhookRotateResult:
+        """Replace the signing secret and return the new one. Messages are signed with both for `keep_seconds`."""
+        return self._run("webhook.rotate", WebhookRotateResult, options, id=id, keepSeconds=keep_seconds)
+
+    def show(self, id: str, **options: Unpack[CallOptions]) -> WebhookDetails:
+        """Return a webhook, how far it lags behind the log, and the number of its dead letters."""
+        return self._run("webhook.show", WebhookDetails, options, id=id)
+
+    def test(self, id: str, **options: Unpack[CallOptions]) -> WebhookTestResult:
+        """Send a signed `webhook.ping` immediately, and return the status of the response."""
+        return self._run("webhook.test", WebhookTestResult, options, id=id)
+
+
+class ClientCommands:
+    """The groups of commands of `Client`."""
+
+    @property
+    def agent(self) -> AgentCommands:
+        """The commands `agent.*`."""
+        return AgentCommands(self)
+
+    @property
+    def approval(self) -> ApprovalCommands:
+        """The commands `approval.*`."""
+        return ApprovalCommands(self)
+
+    @property
+    def audit(self) -> AuditCommands:
+        """The commands `audit.*`."""
+        return AuditCommands(self)
+
+    @property
+    def ballot(self) -> BallotCommands:
+        """The commands `ballot.*`."""
+        return BallotCommands(self)
+
+    @property
+    def circuit(self) -> CircuitCommands:
+        """The commands `circuit.*`."""
+        return CircuitCommands(self)
+
+    @property
+    def event(self) -> EventCommands:
+        """The commands `event.*`."""
+        return EventCommands(self)
+
+    @property
+    def hook(self) -> HookCommands:
+        """The commands `hook.*`."""
+        return HookCommands(self)
+
+    @property
+    def instance(self) -> InstanceCommands:
+        """The commands `instance.*`."""
+        return InstanceCommands(self)
+
+    @property
+    def lease(self) -> LeaseCommands:
+        """The commands `lease.*`."""
+        return LeaseCommands(self)
+
+    @property
+    def limit(self) -> LimitCommands:
+        """The commands `limit.*`."""
+        return LimitCommands(self)
+
+    @property
+    def pattern(self) -> PatternCommands:
+        """The commands `pattern.*`."""
+        return PatternCommands(self)
+
+    @property
+    def record(self) -> RecordCommands:
+        """The commands `record.*`."""
+        return RecordCommands(self)
+
+    @property
+    def rpc(self) -> RpcCommands:
+        """The commands `rpc.*`."""
+        return RpcCommands(self)
+
+    @property
+    def schedule(self) -> ScheduleCommands:
+        """The commands `schedule.*`."""
+        return ScheduleCommands(self)
+
+    @property
+    def session(self) -> SessionCommands:
+        """The commands `session.*`."""
+        return SessionCommands(self)
+
+    @property
+    def system(self) -> SystemCommands:
+        """The commands `system.*`."""
+        return SystemCommands(self)
+
+    @property
+    def task(self) -> TaskCommands:
+        """The commands `task.*`."""
+        return TaskCommands(self)
+
+    @property
+    def todo(self) -> TodoCommands:
+        """The commands `todo.*`."""
+        return TodoCommands(self)
+
+    @property
+    def trace(self) -> TraceCommands:
+        """The commands `trace.*`."""
+        return TraceCommands(self)
+
+    @property
+    def webhook(self) -> WebhookCommands:
+        """The commands `webhook.*`."""
+        return WebhookCommands(self)

@@ -1,0 +1,82 @@
+"""Checks whether a file that a tool writes, or the parameters of another tool, match the tables of a rule."""
+
+from __future__ import annotations
+
+from functools import cached_property
+from typing import TYPE_CHECKING
+
+from claudebench.guard.conditions.budget import LINK_STEPS, DecisionBudget
+from claudebench.guard.conditions.searches import finds, matches_any, matches_glob
+from claudebench.guard.facts.hosts import hosts_in
+from claudebench.guard.facts.own_server import own_server
+from claudebench.guard.paths.call_paths import PATH_CHARS_MAX, PathClassifier
+from claudebench.guard.paths.globs import globs_of
+
+if TYPE_CHECKING:
+    from claudebench.guard.conditions.rule_tables import CallMatch, FileMatch
+    from claudebench.guard.model import ToolCall
+    from claudebench.guard.paths.path_classes import PathClass
+
+
+_TEXT_FIELDS = frozenset({"pattern", "query", "prompt", "description", "regex"})  # the pattern of a glob is a path
+
+
+def matches_file(match: FileMatch, path: str, content: str, paths: PathClassifier, budget: DecisionBudget) -> bool:
+    """Whether a file meets all conditions of a table."""
+    budget.spend(1)
+    if match.paths and paths.classify(path).isdisjoint(match.paths):
+        return False
+    if match.like and not matches_glob(globs_of(match.like), paths.absolute(path), budget):
+        return False
+    if match.unlike and matches_glob(globs_of(match.unlike), paths.absolute(path), budget):
+        return False
+    return not match.text or finds(match.text, content, budget)
+
+
+class ToolCallContext:
+    """The strings, paths and hosts in the parameters of a call, and the budget of its check."""
+
+    def __init__(self, call: ToolCall, paths: PathClassifier) -> None:
+        self.paths = paths
+        self.budget = DecisionBudget()
+        self.texts = call.texts
+        self._call = call
+        self._hosts: list[str] | None = None
+
+    def classify(self, text: str) -> frozenset[PathClass]:
+        """Return the classes of a parameter, which can be a path, a `file:` URL or any other text."""
+        path = text.removeprefix("file://")
+        if len(path) > PATH_CHARS_MAX or "\n" in path or (path[:1] not in ("/", "~") and " " in path):
+            return frozenset()
+        if "/" not in path:
+            self.budget.spend(4)
+            return self.paths.classify_name(path)
+        self.budget.spend(LINK_STEPS)
+        return self.paths.classify(path)
+
+    @cached_property
+    def path_texts(self) -> list[str]:
+        """The strings that may be a path: all but search patterns and prose."""
+        params = self._call.params
+        if not isinstance(params, dict) or "glob" in self._call.tool.lower():
+            return self.texts
+        return self._call.with_params({k: v for k, v in params.items() if k not in _TEXT_FIELDS}).texts
+
+    @property
+    def hosts(self) -> list[str]:
+        """The hosts of all URLs in the parameters."""
+        if self._hosts is None:
+            self._hosts = list(hosts_in(self.texts))
+        self.budget.spend(len(self._hosts))
+        return self._hosts
+
+
+def matches_call(match: CallMatch, context: ToolCallContext) -> bool:
+    """Whether the parameters of a tool meet all conditions of a table."""
+    context.budget.spend(1)
+    return (
+        (not match.hosts or matches_any(globs_of(match.hosts), context.hosts, context.budget))
+        and (not match.server or own_server(context.paths.own_directories).has_url_in(context.texts))
+        and (not match.text or any(finds(match.text, text, context.budget) for text in context.texts))
+        and (not match.paths or any(not context.classify(text).isdisjoint(match.paths) for text in context.path_texts))
+    )

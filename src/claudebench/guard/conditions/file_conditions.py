@@ -1,0 +1,156 @@
+"""Conditions on what a command reads, writes and runs."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING
+
+from claudebench.guard.conditions.script_context import (
+    BEFORE_PATH,
+    FREE_WORDS_MAX,
+    REMOVE_ENTRIES,
+    Condition,
+    ScriptContext,
+    direct_sources,
+    executed_file,
+)
+from claudebench.guard.conditions.searches import matches_any
+from claudebench.guard.conditions.word_conditions import verb_length
+from claudebench.guard.facts.value_options import value_options
+from claudebench.guard.paths.globs import globs_of
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from claudebench.guard.conditions.rule_tables import Classes, CommandMatch, Words
+    from claudebench.shell import ShellCommand
+
+
+_OUTPUT_OPTION = re.compile(r"--output(?:-document)?(?:=(.*))?|-[A-Za-z#]*?[oO](.*)", re.DOTALL)
+
+
+def _has_path(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    if match.variables:
+        return True  # `_has_variable` has looked for paths in them
+    operands: Sequence[str]
+    if match.option:
+        operands = list(_option_values(match.option, command.words))
+    elif context.operand_classes(command).isdisjoint(match.paths):  # as for most commands
+        return False
+    else:
+        operands = context.arguments(command).operands
+        operands = operands[verb_length(match.verb, operands, context.budget) :]
+    if len(operands) >= FREE_WORDS_MAX:
+        context.budget.spend(len(operands))
+    classify = context.paths.classify
+    if command.program in REMOVE_ENTRIES:
+        classify = context.paths.classify_entry
+    return any(not classify(word, command.directory).isdisjoint(match.paths) for word in operands)
+
+
+def _option_values(options: Words, words: Words) -> Iterator[str]:
+    """Yield the values of options: the next word, or the rest of the word as in `-Cdir` and `--directory=dir`."""
+    for word, following in zip(words[1:], (*words[2:], ""), strict=True):
+        if word in options:
+            yield following
+        elif word.startswith(options):
+            yield next(word[len(option) :].removeprefix("=") for option in options if word.startswith(option))
+
+
+def _uses(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    return not context.used_classes(command).isdisjoint(match.mentions)
+
+
+def _writes(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    return not context.written_classes(command).isdisjoint(match.writes)
+
+
+def _has_output(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    if match.output == "screen":
+        return not any(r.writes for r in command.redirects) and not context.is_output_received(command)
+    return any(r.writes and not r.target.isdigit() and not r.target.startswith("/dev/") for r in command.redirects)
+
+
+def _receives_path(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    return any(_names_path(match.input_paths, source, context) for source in context.sources(command))
+
+
+def _names_path(classes: Classes, command: ShellCommand, context: ScriptContext) -> bool:
+    values = value_options(command.program, command.words)
+    context.budget.spend(len(command.words) + len(command.redirects) >> 1)
+    words = iter(command.words[1:])
+    for word in words:
+        if word in values:
+            next(words, None)
+            continue
+        if word.startswith(("https://", "http://")):  # a file of another host
+            continue
+        path = BEFORE_PATH.split(word)[-1]
+        looks_like_path = "/" in path or "." in path or "id_" in path or path[:1] == "~"
+        if looks_like_path and context.has_class(path, classes, command):
+            return True
+    return any(context.has_class(redirect.target, classes, command) for redirect in command.redirects)
+
+
+def _receives_output(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    return matches_any(globs_of(match.input_from), context.input_texts(command), context.budget)
+
+
+def _receives_other_output(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    return not matches_any(globs_of(match.except_input_from), context.input_texts(command), context.budget)
+
+
+def _runs_output(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    start, end = command.code_from
+    context.budget.spend(end - start)
+    return any(source.program in match.runs_output_of for source in context.script.commands[start:end])
+
+
+def _runs_download(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    file = executed_file(command)
+    if not file:
+        return False
+    absolute = context.paths.absolute
+    path = absolute(file, command.directory)
+    return any(
+        path == absolute(name, earlier.directory)
+        for earlier in context.commands_before(command)
+        if _downloads(match.runs_file_of, earlier, context)
+        for name in _output_files(earlier)
+    )
+
+
+def _downloads(programs: Words, command: ShellCommand, context: ScriptContext) -> bool:
+    """Whether a command is one of these programs or receives the output of one."""
+    sources = list(direct_sources(command, context.script))
+    context.budget.spend(1 + len(sources))
+    if command.program not in programs and not any(source.program in programs for source in sources):
+        return False
+    context.budget.spend(len(command.words))  # for `_output_files`, which comes next
+    return True
+
+
+def _output_files(command: ShellCommand) -> Iterator[str]:
+    """Yield every name that a download may be saved under. Names that are not files do no harm."""
+    yield from (redirect.target for redirect in command.redirects if redirect.writes)
+    for word, following in zip(command.words[1:], (*command.words[2:], ""), strict=False):
+        option = _OUTPUT_OPTION.fullmatch(word)
+        if option:
+            yield option[1] or option[2] or following
+        elif command.program == "tee":
+            yield word
+        else:  # the last part of a URL
+            yield word.partition("?")[0].rstrip("/").rpartition("/")[2]
+
+
+FILE_CONDITIONS: tuple[tuple[Words, Condition], ...] = (
+    (("writes",), _writes),
+    (("output",), _has_output),
+    (("runs_output_of",), _runs_output),
+    (("paths",), _has_path),
+    (("mentions",), _uses),
+    (("input_paths",), _receives_path),
+    (("input_from",), _receives_output),
+    (("except_input_from",), _receives_other_output),
+    (("runs_file_of",), _runs_download),
+)

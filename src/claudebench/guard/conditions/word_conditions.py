@@ -1,0 +1,164 @@
+"""Conditions on a command alone: its arguments, the hosts in them, its code and its SQL.
+
+They may only depend on the key under which `CommandIndex.matching_rules` caches their results.
+"""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from itertools import repeat
+from typing import TYPE_CHECKING
+
+from claudebench.guard import regex
+from claudebench.guard.conditions import command_patterns
+from claudebench.guard.conditions.searches import finds, matches_any, matches_glob
+from claudebench.guard.paths.globs import Globs, globs_of
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from claudebench.guard.conditions.budget import DecisionBudget
+    from claudebench.guard.conditions.rule_tables import CommandMatch, Words
+    from claudebench.guard.conditions.script_context import Condition, ScriptContext
+    from claudebench.guard.facts.argv import Arguments
+    from claudebench.shell import ShellCommand
+
+
+CACHED_VERBS_MAX = 4_096
+GLOB_CHARS = frozenset("*?[")
+
+
+def has_option(command: ShellCommand) -> bool:
+    """Whether a word may begin with a dash. For `"a -b"` this is wrong, but such words are rare."""
+    return " -" in f" {' '.join(command.words)}"
+
+
+def _has_arguments(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    if match.flags and not has_option(command):
+        return False
+    arguments = context.arguments(command)
+    operands = arguments.operands
+    if match.verb:
+        length = 0 if "--help" in arguments.options else verb_length(match.verb, operands, context.budget)
+        if not length:
+            return False
+        operands = operands[length:]
+    if (match.flags or match.without) and not _has_options(match, arguments, context.budget):
+        return False
+    if match.operands_max is not None and len(operands) > match.operands_max:
+        return False
+    return not match.operands or _has_operand(match.operands, operands, context.budget)
+
+
+def _has_operand(pattern: str, operands: Sequence[str], budget: DecisionBudget) -> bool:
+    weight = regex.weight(pattern)
+    for operand in operands:
+        budget.spend_search(weight, operand)
+        if regex.fullmatch(pattern, operand):
+            return True
+    return False
+
+
+def verb_length(verbs: Words, operands: Sequence[str], budget: DecisionBudget) -> int:
+    """Return the number of operands in the verb that matches, or 0."""
+    if not operands:
+        return 0
+    if operands[0] in verbs:
+        return 1
+    by_first_word = _compiled_verbs(verbs)
+    candidates = by_first_word.get(operands[0]) or by_first_word[""]
+    if candidates:
+        budget.spend(2 * len(candidates))
+    for words in candidates:
+        if len(words) <= len(operands) and all(map(matches_glob, words, operands, repeat(budget))):
+            return len(words)
+    return 0
+
+
+@lru_cache(maxsize=CACHED_VERBS_MAX)
+def _compiled_verbs(verbs: Words) -> dict[str, list[tuple[Globs, ...]]]:
+    """Return the verbs that have several words or a glob, by their first word, with one pattern for each word.
+
+    The entry "" has those that begin with a glob, which are in all other entries, too.
+    """
+    split = [words for verb in verbs if len(words := verb.split()) > 1 or not GLOB_CHARS.isdisjoint(verb)]
+    firsts = {words[0] for words in split if GLOB_CHARS.isdisjoint(words[0])}
+    return {
+        first: [
+            tuple(globs_of((word,)) for word in words) for words in split if words[0] == first or words[0] not in firsts
+        ]
+        for first in ("", *firsts)
+    }
+
+
+def _has_options(match: CommandMatch, arguments: Arguments, budget: DecisionBudget) -> bool:
+    budget.spend((len(match.flags) + len(match.without)) * (1 + (len(arguments.options) >> 3)) >> 1)
+    for entry in match.flags:
+        flags = _alternatives(entry)
+        if arguments.options.isdisjoint(flags) and not arguments.has_any_abbreviated(flags):
+            return False
+    return arguments.options.isdisjoint(match.without)
+
+
+@lru_cache(maxsize=CACHED_VERBS_MAX)
+def _alternatives(entry: str) -> frozenset[str]:
+    return frozenset(entry.split())
+
+
+def _has_other_verb(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    operands = context.arguments(command).operands
+    return bool(operands) and operands[0] not in match.except_verb
+
+
+def _names_option(match: CommandMatch, command: ShellCommand, _context: ScriptContext) -> bool:
+    return any(word.startswith(match.option) for word in command.words)
+
+
+def _acts(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    # In `npm pkg delete x`, `pkg` is no program, and the action words of npm were judged before.
+    may_run = match.program or not context.is_argument
+    return bool(may_run) and not context.action_words(command).isdisjoint(match.acts)
+
+
+def _calls(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    found = context.code_words(command)
+    return (not match.imports or not found.imports.isdisjoint(match.imports)) and not found.calls.isdisjoint(
+        match.calls
+    )
+
+
+def _has_words(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    context.budget.spend(len(match.words))
+    return any(command_patterns.matches_pattern(pattern, command.words) for pattern in match.words)
+
+
+def _sends_sql(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    return not context.sql_effects(command).isdisjoint(match.sql)
+
+
+def _names_host(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    return matches_any(globs_of(match.hosts), context.hosts(command), context.budget)
+
+
+def has_text(pattern: str, command: ShellCommand, budget: DecisionBudget) -> bool:
+    """Whether an expression is found in the words of a command or in its standard input."""
+    return finds(pattern, " ".join(command.words), budget) or (
+        bool(command.stdin) and finds(pattern, str(command.stdin), budget)
+    )
+
+
+def _has_text(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    return has_text(match.text or "", command, context.budget)
+
+
+WORD_CONDITIONS: tuple[tuple[Words, Condition], ...] = (
+    (("option",), _names_option),
+    (("verb", "flags", "without", "operands", "operands_max"), _has_arguments),
+    (("except_verb",), _has_other_verb),
+    (("acts",), _acts),
+    (("imports", "calls"), _calls),
+    (("words",), _has_words),
+    (("sql",), _sends_sql),
+    (("hosts",), _names_host),
+    (("text",), _has_text),
+)

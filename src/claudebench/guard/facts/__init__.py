@@ -1,0 +1,1 @@
+"""What a call does, whatever the rules are: its tool, options, hosts, SQL and changed files."""

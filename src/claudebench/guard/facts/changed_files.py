@@ -1,0 +1,377 @@
+"""Finds the files that a call changes, as far as its words name them.
+
+`ChangedFiles` collects them. The functions below it return the changes of one program each.
+"""
+
+from __future__ import annotations
+
+import os.path
+import re
+from itertools import pairwise, takewhile
+from posixpath import basename, dirname, exists, join
+from typing import TYPE_CHECKING, Literal, NamedTuple
+
+from claudebench.guard.facts.argv import read_arguments
+from claudebench.guard.facts.tools import patched_files
+from claudebench.guard.paths.globs import escape
+from claudebench.guard.paths.path_classes import GLOB_CHARS
+from claudebench.shell.model import UNKNOWN, UNKNOWN_NONEMPTY
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Sequence
+
+    from claudebench.guard.facts.argv import Arguments
+    from claudebench.guard.paths.call_paths import PathClassifier
+    from claudebench.shell import ShellCommand
+
+FILES_MAX = 1_000  # of one call
+GLOBS_MAX = 20
+
+# The meaning of a word in a command:
+#   file      a file, which need not exist
+#   tree      a file, or a directory with everything below it
+#   existing  a file if one has this name; otherwise it is a branch, a directory or the value of an option
+#   staged    a directory or a glob whose files go into a commit; a file that is named may belong to anybody
+PathKind = Literal["file", "tree", "existing", "staged"]
+_is_directory, _is_file = os.path.isdir, os.path.isfile  # pathlib is five times slower
+# run commands on another machine or in a container, where the same path is another file
+_ELSEWHERE = frozenset({
+    "ssh", "docker", "podman", "nerdctl", "docker-compose", "podman-compose", "kubectl", "oc", "vagrant", "lxc",
+    "chroot",
+})  # fmt: skip
+_UNREADABLE = re.compile(rf"{UNKNOWN}|{UNKNOWN_NONEMPTY}|\{{\}}|^/dev/|^$")  # find replaces {} by names
+_OUTPUT = re.compile(r"\.(log|out|pid|tmp)$|/(node_modules|__pycache__)/")  # of programs, which hold no work
+_BRACES = re.compile(r"\{[^/{}]*\}")  # quoted, so that the program expands them
+
+
+def runs_here(command: ShellCommand) -> bool:
+    """Whether a command runs on this machine, not in a container or through ssh."""
+    return not command.wrappers or _ELSEWHERE.isdisjoint(command.wrappers)
+
+
+class Change(NamedTuple):
+    """A path as a command names it."""
+
+    path: str
+    kind: PathKind = "file"
+    copy_of: str = ""  # if the path is a directory, the entry with the name of this file changes
+    removed: bool = False  # of a link, only the link changes
+
+
+class ChangedFiles:
+    """Collects the files and globs of `SharedEffects`. Temporary files, logs and devices are left out.
+
+    If there are too many, the whole working directory is one of the globs.
+    """
+
+    def __init__(self, paths: PathClassifier) -> None:
+        self._paths = paths
+        self.files: dict[str, None] = {}
+        self.globs: dict[str, None] = {}
+
+    def add_command(self, command: ShellCommand) -> None:
+        """Add the files that a command changes on this machine."""
+        if not runs_here(command):
+            return
+        for redirect in command.redirects:
+            if redirect.writes and not redirect.target.isdigit():
+                self._add(Change(redirect.target), command.directory)
+        find_changes = _PROGRAMS.get(command.program)
+        if find_changes:
+            for change in find_changes(command):
+                self._add(change, command.directory)
+
+    def add_file(self, name: str) -> None:
+        """Add a file that a tool writes, whose name can contain any character, or a directory that it moves."""
+        if path := self._relevant_path(name):
+            self._add_path(path, "file")
+
+    def _add(self, change: Change, directory: str) -> None:
+        word, kind, copy_of, removed = change
+        entry = basename(copy_of.rstrip("/"))
+        if any(map(_UNREADABLE.search, (word, entry or word))):
+            return
+        path = self._relevant_path(word, directory, removed=removed) if word != _TOP else self._find_top(directory)
+        if not path:
+            return
+        if entry and (word.endswith("/") or _is_directory(path)):
+            path = join(path, entry)
+        if kind != "existing" and not GLOB_CHARS.isdisjoint(path):
+            self._add_glob(_BRACES.sub("*", path))
+        if "*" not in path and "?" not in path:
+            self._add_path(path, kind)
+
+    def _add_path(self, path: str, kind: PathKind) -> None:
+        if (kind == "existing" and not _is_file(path)) or (kind == "staged" and not _is_directory(path)):
+            return
+        if _is_directory(path) or (kind == "tree" and not _is_file(path)):
+            self._add_glob(escape(path))
+        elif len(self.files) < FILES_MAX:
+            self.files[path] = None
+        else:
+            self._add_glob(escape(self._paths.cwd or "/"))
+
+    def _add_glob(self, glob: str) -> None:
+        is_full = len(self.globs) >= GLOBS_MAX
+        self.globs[escape(self._paths.cwd or "/") if is_full else glob] = None
+
+    def _find_top(self, directory: str) -> str:
+        """Return the top directory of the checkout, or '' outside of one."""
+        path = self._relevant_path(".", directory)
+        while path.strip("/") and not exists(f"{path}/.git"):
+            path = dirname(path)
+        return path.rstrip("/")
+
+    def _relevant_path(self, word: str, directory: str = "", *, removed: bool = False) -> str:
+        """Return the real path, or "" if it is unknown, temporary, or the output of a program."""
+        path = self._paths.real_entry(word, directory) if removed else self._paths.real(word, directory)
+        is_known = path.startswith("/") and UNKNOWN not in path
+        return path if is_known and not _OUTPUT.search(path) and not self._paths.is_temporary(path) else ""
+
+
+# -- programs for files
+
+
+def _removed(command: ShellCommand) -> Iterator[Change]:
+    arguments = read_arguments(command.words, ("-n", "--iterations", "-s", "--size"))
+    recursive = command.program in ("rimraf", "trash") or any(
+        arguments.has(flag, abbreviated=True) for flag in ("-r", "-R", "--recursive")
+    )
+    yield from (Change(path, "tree" if recursive else "file", removed=True) for path in arguments.operands)
+
+
+def _moved(command: ShellCommand) -> Iterator[Change]:
+    sources, target = _sources_and_target(command)
+    yield from (Change(source, "tree", removed=True) for source in sources)
+    yield from (Change(target, copy_of=source) for source in sources)
+
+
+def _copied(command: ShellCommand) -> Iterator[Change]:
+    sources, target = _sources_and_target(command)
+    yield from (Change(target, copy_of=source) for source in sources)
+
+
+_TARGET_DIRECTORY = re.compile("-t|--target-directory")
+
+
+def _sources_and_target(command: ShellCommand) -> tuple[Sequence[str], str]:
+    values = ("-t", "--target-directory", "-S", "--suffix", "-m", "--mode", "-o", "--owner", "-g", "--group")
+    operands = read_arguments(command.words, values).operands
+    if directory := _value_of(_TARGET_DIRECTORY, command.words):
+        return operands, f"{directory}/"
+    return operands[:-1], operands[-1] if operands else ""
+
+
+def _value_of(option: re.Pattern[str], words: Sequence[str]) -> str:
+    """Return the value of an option, which is the next word or follows `=`."""
+    for word, following in zip(words, (*words[1:], ""), strict=True):
+        name, _, value = word.partition("=")
+        if option.fullmatch(name):
+            return value or following
+    return ""
+
+
+def _written(command: ShellCommand) -> Iterator[Change]:
+    yield from map(Change, read_arguments(command.words, ("-s", "--size", "-r", "--reference")).operands)
+
+
+def _written_by_dd(command: ShellCommand) -> Iterator[Change]:
+    yield from (Change(word[3:]) for word in command.words if word.startswith("of="))
+
+
+def _patched(command: ShellCommand) -> Iterator[Change]:
+    for patch in (*command.words[1:], command.stdin or ""):
+        yield from map(Change, patched_files(patch))
+
+
+def _written_with_option(command: ShellCommand) -> Iterator[Change]:
+    for option, value in pairwise(command.words):
+        if option in ("-o", "-O", "--output", "--output-document") and value != "-":
+            yield Change(value)
+
+
+def _synchronised(command: ShellCommand) -> Iterator[Change]:
+    if any(word.startswith("--del") for word in command.words) and ":" not in command.words[-1]:
+        yield Change(command.words[-1], "tree")
+
+
+_TAR_VALUES = ("-C", "--directory", "-f", "--file", "-T", "--files-from", "-X", "--exclude-from", "--exclude", "-b")
+_TAR_DIRECTORY = re.compile(r"-\w*C|--directory")
+_UNZIP_DIRECTORY = re.compile("-d")
+
+
+def _extracted_by_tar(command: ShellCommand) -> Iterator[Change]:
+    """Return the named members of an archive, or the directory into which all are extracted."""
+    first, *others = command.words[1:] or [""]
+    words = ("tar", first if first.startswith("-") else f"-{first}", *others)  # `tar xf` is short for `tar -xf`
+    arguments = read_arguments(words, _TAR_VALUES)
+    if any(arguments.has(option, abbreviated=False) for option in ("-x", "--extract", "--get")):
+        yield from _extracted(arguments.operands, _value_of(_TAR_DIRECTORY, words))
+
+
+def _extracted_by_unzip(command: ShellCommand) -> Iterator[Change]:
+    arguments = read_arguments(command.words, ("-d", "-x", "-P"))
+    if arguments.has("-o", abbreviated=False):  # otherwise it replaces no file without a question
+        yield from _extracted(arguments.operands[1:], _value_of(_UNZIP_DIRECTORY, command.words))
+
+
+def _extracted(members: Sequence[str], directory: str) -> Iterator[Change]:
+    """Return nothing for a whole archive in the working directory, since most of them only add files."""
+    if members:
+        yield from (Change(join(directory, member), "tree") for member in members)
+    elif directory not in ("", ".", "./"):
+        yield Change(directory, "tree")
+
+
+_FIND_RUNS = frozenset({"-exec", "-execdir", "-ok", "-okdir"})
+_FIND_CHANGES = frozenset({"rm", "mv", "sed", "perl", "truncate", "shred"})
+_FIND_ALL = frozenset({"-type", "-delete", "-depth", "-maxdepth", "-mindepth", "-print", "-print0", "-not"})
+
+
+def _found(command: ShellCommand) -> Iterator[Change]:
+    """Return what `find` deletes or changes. With tests other than those of the name, this is unknown."""
+    words = command.words[1:]
+    tests = [*takewhile(lambda word: word not in _FIND_RUNS, words)]
+    if "-delete" not in tests and _FIND_CHANGES.isdisjoint(words[len(tests) + 1 : len(tests) + 2]):
+        return
+    roots = [*takewhile(lambda word: word[:1] not in ("-", "(", "!"), tests)] or ["."]
+    names = [value for option, value in pairwise(tests) if option in ("-name", "-iname")]
+    if names and "!" not in tests and "-not" not in tests:
+        yield from (Change(f"{root}/**/{name}", "tree") for root in roots for name in names)
+    elif names or all(word in _FIND_ALL for word in tests if word.startswith("-")):
+        yield from (Change(root, "tree") for root in roots)
+
+
+# -- programs that run code on files
+
+
+class _Editor(NamedTuple):
+    in_place: re.Pattern[str]  # the option that makes it change its files
+    code: re.Pattern[str]  # an option whose value is code, in the same word or the next
+
+
+_SED = _Editor(
+    re.compile(r"-[nrEszu]*i|--in-place"),
+    re.compile(r"(?:-[nrEszu]*[ef]|--(?:expression|file)=?)(.*)", re.DOTALL),
+)
+_PERL = _Editor(
+    re.compile(r"-[a-hj-zA-HJ-LN-Z0-9]*i"),
+    re.compile(r"-[a-dfghj-zA-DF-HJ-LN-Z0-9]*[eE](.*)", re.DOTALL),
+)
+_EDITORS = {"sed": _SED, "gsed": _SED, "perl": _PERL, "ruby": _PERL}
+
+
+def _edited(command: ShellCommand) -> Iterator[Change]:
+    editor = _EDITORS[command.program]
+    if not any(editor.in_place.match(word) for word in command.words[1:]):
+        return
+    operands, has_code = [], False
+    words = iter(command.words[1:])
+    for word in words:
+        if option := editor.code.fullmatch(word):
+            has_code = True
+            if not option[1]:
+                next(words, None)
+        elif word and not word.startswith("-"):  # `sed -i ''` of macOS has an empty word
+            operands.append(word)
+    yield from map(Change, operands if has_code else operands[1:])
+
+
+def _edited_by_awk(command: ShellCommand) -> Iterator[Change]:
+    arguments = read_arguments(command.words, ("-i", "-v", "-F", "-f"))
+    if "inplace" in command.words:
+        yield from map(Change, arguments.operands if "-f" in arguments.options else arguments.operands[1:])
+
+
+# Formatters, each with the option that makes it write ("" if it always does). Only files that are named count: after a
+# run on a whole directory, other agents read their files again, and lose nothing.
+_ALWAYS = (
+    "black", "isort", "rustfmt", "stylua", "swiftformat", "pyupgrade", "ruff format", "deno fmt", "dart format",
+    "terraform fmt", "tofu fmt", "taplo fmt", "taplo format",
+)  # fmt: skip
+_FORMATTERS = {
+    **dict.fromkeys(_ALWAYS, ""),
+    **dict.fromkeys(("gofmt", "goimports", "gofumpt", "shfmt", "prettier"), "-w --write"),
+    **dict.fromkeys(("clang-format", "autopep8", "yapf"), "-i --in-place"),
+    **dict.fromkeys(("eslint", "stylelint", "markdownlint", "ruff check"), "--fix"),
+    **dict.fromkeys(("biome format", "biome check", "biome lint"), "--write --fix"),
+}
+_ONLY_CHECK = frozenset({"--check", "--diff", "--check-only", "-check", "--dry-run", "--lint"})
+_FORMATTER_VALUES = ("--config", "-c", "--ignore-path", "--stdin-filename", "--stdin-filepath", "--settings-path")
+
+
+def _formatted(command: ShellCommand) -> Iterator[Change]:
+    arguments = read_arguments(command.words, _FORMATTER_VALUES)
+    write = _FORMATTERS.get(command.program)
+    if write is None:
+        write = _FORMATTERS.get(f"{command.program} {''.join(arguments.operands[:1])}")
+    if write is None or not _ONLY_CHECK.isdisjoint(arguments.options):
+        return
+    if not write or any(arguments.has(option, abbreviated=False) for option in write.split()):
+        yield from (Change(path, "existing") for path in arguments.operands)
+
+
+# -- git
+
+_GIT_VALUES = (
+    "-C", "-c", "--git-dir", "--work-tree", "--namespace", "-s", "--source", "-m", "--message", "-e", "--exclude",
+)  # fmt: skip
+_GIT_VERBS = frozenset({
+    "checkout", "restore", "rm", "clean", "stash", "mv", "worktree", "apply", "add", "stage", "commit",
+})  # fmt: skip
+_TOP = ":/"
+_WHOLE_TREE = frozenset({".", "./", "..", "../", ":/", "*", ":(top)"})  # the rules for shared checkouts cover them
+
+
+def _changed_by_git(command: ShellCommand) -> Iterator[Change]:
+    if _GIT_VERBS.isdisjoint(command.words):
+        return
+    arguments = read_arguments(command.words, _GIT_VALUES)
+    verb, *operands = arguments.operands or [""]
+    if verb == "checkout" and "--" in command.words:
+        verb, operands = "restore", list(command.words[command.words.index("--") + 1 :])
+    if verb in ("add", "stage", "commit"):
+        yield from _staged(verb, operands, arguments)
+        return
+    operands = [path for path in operands if path not in _WHOLE_TREE]
+    if verb == "checkout":
+        yield from (Change(path, "existing") for path in operands)
+    elif verb in ("restore", "rm") or (verb == "clean" and not arguments.has("-n", abbreviated=False)):
+        yield from (Change(path, "tree") for path in operands)
+    elif verb == "stash" and operands[:1] == ["push"]:
+        yield from (Change(path, "tree") for path in operands[1:])
+    elif verb == "mv":
+        yield from (Change(source, "tree") for source in operands[:-1])
+        yield from (Change(operands[-1], copy_of=source) for source in operands[:-1])
+    elif verb == "worktree" and operands[:1] in (["remove"], ["move"]):
+        yield from (Change(path, "tree") for path in operands[1:2])
+    elif verb == "apply":
+        yield from map(Change, patched_files(command.stdin or ""))
+
+
+def _staged(verb: str, operands: list[str], arguments: Arguments) -> Iterator[Change]:
+    if arguments.has("--dry-run", abbreviated=False) or (verb != "commit" and arguments.has("-n", abbreviated=False)):
+        return
+    takes_all = ("-a", "--all") if verb == "commit" else ("-A", "--all", "-u", "--update")
+    if not operands and any(arguments.has(option, abbreviated=False) for option in takes_all):
+        operands = [_TOP]
+    yield from (Change(path, "staged") for path in operands)
+
+
+_PROGRAMS: dict[str, Callable[[ShellCommand], Iterator[Change]]] = {
+    **dict.fromkeys(("rm", "unlink", "shred", "srm", "trash", "rimraf"), _removed),
+    **dict.fromkeys(("cp", "install", "ln"), _copied),
+    **dict.fromkeys(("tee", "truncate", "sponge", "ed"), _written),
+    **dict.fromkeys(("curl", "wget", "sort"), _written_with_option),
+    "rsync": _synchronised,
+    "find": _found,
+    **dict.fromkeys(("tar", "gtar", "bsdtar"), _extracted_by_tar),
+    "unzip": _extracted_by_unzip,
+    **dict.fromkeys(("apply_patch", "applypatch", "patch"), _patched),
+    **dict.fromkeys(_EDITORS, _edited),
+    **dict.fromkeys(("awk", "gawk"), _edited_by_awk),
+    **{name.split()[0]: _formatted for name in _FORMATTERS},
+    "mv": _moved,
+    "dd": _written_by_dd,
+    "git": _changed_by_git,
+}

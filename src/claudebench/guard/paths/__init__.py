@@ -1,0 +1,1 @@
+"""Makes the paths of a call absolute, classifies them and matches them with globs."""

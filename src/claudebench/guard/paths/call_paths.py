@@ -1,0 +1,197 @@
+"""Makes the paths in a command absolute and sorts them into classes, such as `home` or `credentials`.
+
+An unknown home is written `~`, an unknown working directory `.`. Globs stay in the path: `/*` has the classes of `/`.
+A Windows path gets the form `/C:/Users/dev`, so that all classes and comparisons work for it too.
+"""
+
+from __future__ import annotations
+
+import os
+import posixpath
+import re
+from functools import cached_property
+
+from claudebench.guard.paths.call_directories import SERVER_DATA_PARENT, call_directories
+from claudebench.guard.paths.path_classes import (
+    GLOB_CHARS,
+    NO_CLASSES,
+    PATH_CLASSES,
+    SHARED_TEMPORARY,
+    TEMPORARY,
+    PathClass,
+    classes_of,
+    may_be_secret,
+    secret_classes,
+)
+from claudebench.guard.paths.real_paths import LinkResolver, from_windows, has_link, normalise, real_path
+from claudebench.shell.model import UNKNOWN, UNKNOWN_NONEMPTY
+
+PATH_CHARS_MAX = 4_096  # of Linux
+PARTS_MAX = 400
+_PATH_CHARS = frozenset("/.~")
+_PLAIN_FOLDER = re.compile(r"[\w-]+(/[\w-]+)*")  # below the working directory
+_ABSOLUTE_STARTS = frozenset(("/", "~", UNKNOWN, UNKNOWN_NONEMPTY))
+_OUTSIDE: frozenset[PathClass] = frozenset({"outside"})
+_SHARED: frozenset[PathClass] = frozenset({"temporary"})
+_BROAD_CLASSES: frozenset[PathClass] = frozenset({"root", "home", "system", "workdir", "parent"})
+
+
+class PathClassifier:
+    """Classifies the paths of one call. With a known working directory, symbolic links are followed."""
+
+    def __init__(
+        self,
+        cwd: str | None = None,
+        home: str | None = None,
+        root: str | None = None,
+        own_directories: tuple[str, ...] = (),
+    ) -> None:
+        """Create a classifier.
+
+        Args:
+            cwd: the working directory of the call.
+            home: the home directory of its user; by default the one that contains `cwd`.
+            root: the repository of the call; by default `cwd`.
+            own_directories: directories of the class `claudebench-data`.
+        """
+        self._directories = call_directories(cwd or "", home or "", root or "", own_directories)
+        self.cwd = self._directories.cwd
+        self.own_directories = own_directories
+        self._links = LinkResolver(self._directories.prefix)
+        self._cache: dict[tuple[str, str], frozenset[PathClass]] = {}
+
+    @property
+    def depends_on_disk(self) -> bool:
+        """Whether the disk was read, so that the decision must not be cached."""
+        return self._links.has_read_disk
+
+    # -- classes
+
+    def classify(self, word: str, directory: str = "") -> frozenset[PathClass]:
+        """Return all classes of a path in `directory`, which can be relative to the working directory.
+
+        An empty path, or one that is too long for the system, has no class. One that is too deep to be resolved has all
+        classes.
+        """
+        if not word or len(word) > PATH_CHARS_MAX:
+            return frozenset()
+        if word.count("/") > PARTS_MAX:
+            return frozenset(PATH_CLASSES)
+        cached = self._cache.get((word, directory))
+        if cached is None:
+            path = self.absolute(word, directory)
+            real = self._resolve(path)
+            is_ordinary = real == path and self._directories.is_ordinary_entry(path)
+            cached = NO_CLASSES if is_ordinary else self._classify(path, real)
+            self._cache[word, directory] = cached
+        return cached
+
+    def classify_entry(self, word: str, directory: str = "") -> frozenset[PathClass]:
+        """Return the classes of what `rm` or `mv` removes: of a link itself, and of the target of `link/`."""
+        link = self._find_link(word, directory)
+        return self._classify(link, self.real_entry(word, directory)) if link else self.classify(word, directory)
+
+    def classify_name(self, word: str, directory: str = "") -> frozenset[PathClass]:
+        """Return the classes that follow from a name, such as `agent-settings`, without reading the disk."""
+        if len(word) > PATH_CHARS_MAX:
+            return NO_CLASSES
+        path = self.absolute(word, directory)
+        if self._directories.server_data_classes(path):
+            return self._classify_absolute(path)
+        return secret_classes(path)
+
+    def may_name_class(self, text: str, directory: str = "") -> bool:
+        """Whether `classify_name` can return a class for a part of the text. This test is cheap, and usually false."""
+        is_special = self._directories.cwd_may_be_secret  # then any name in it may have a class
+        if not directory and _PATH_CHARS.isdisjoint(text):  # only in the data directory can any word be a secret
+            return is_special and "claudebench-secrets" in self.classify_name(".")
+        if directory:
+            is_special = is_special or _PLAIN_FOLDER.fullmatch(directory) is None
+            text = f"{directory}/{text}"
+        return (
+            is_special
+            or not GLOB_CHARS.isdisjoint(text)
+            or may_be_secret(text)
+            or (bool(self.own_directories) and any(own.split("/")[1] in text for own in self.own_directories))
+        )
+
+    def _classify(self, path: str, real: str) -> frozenset[PathClass]:
+        found = self._classify_absolute(path)
+        if real != path:
+            found |= self._classify_absolute(real)
+        return found | self._location_classes(real)
+
+    def _classify_absolute(self, path: str) -> frozenset[PathClass]:
+        found = classes_of(path, self.cwd or ".", self._directories.home)
+        own = self._directories.server_data_classes(path)
+        if own is SERVER_DATA_PARENT and not found.isdisjoint(_BROAD_CLASSES):
+            return found  # such as `~`, on which many harmless commands work
+        return found | own
+
+    def _location_classes(self, path: str) -> frozenset[PathClass]:
+        """Return `outside`, `temporary`, both for `~/Downloads`, or none for caches, devices and unknown paths."""
+        root = self._directories.root
+        if not root:
+            return _OUTSIDE if path.startswith("../") else NO_CLASSES
+        if not path.startswith(("/", "~")) or (path.startswith("/dev/") and not path.startswith("/dev/shm/")):  # noqa: S108
+            return NO_CLASSES
+        if f"{path}/".startswith((f"{root}/", f"{self.cwd}/")):
+            return NO_CLASSES
+        is_temporary = TEMPORARY.match(path) is not None
+        may_be_root = not is_temporary or TEMPORARY.match(root)  # finding the real root reads the disk
+        if may_be_root and f"{path}/".startswith(self._real_root_prefix):
+            return NO_CLASSES
+        shared = _SHARED if SHARED_TEMPORARY.match(path) else NO_CLASSES
+        return shared if is_temporary else shared | _OUTSIDE
+
+    @cached_property
+    def _real_root_prefix(self) -> str:
+        root = normalise(self._directories.root)
+        return self._links.real_directory if self._directories.prefix == f"{root}/" else f"{real_path(root)}/"
+
+    def is_temporary(self, path: str) -> bool:
+        """Whether an absolute path is a temporary file or in a cache, and in no repository."""
+        if not TEMPORARY.match(path) or (self._directories.root and f"{path}/".startswith(self._real_root_prefix)):
+            return False
+        while not os.path.lexists(f"{path}/.git"):
+            path = posixpath.dirname(path)
+            if not TEMPORARY.match(path):
+                return True
+        return False
+
+    # -- paths
+
+    def absolute(self, word: str, directory: str = "") -> str:
+        """Return the path without `.`, `..` and double slashes. Globs stay."""
+        if "\\" in word or ":" in word:
+            word = from_windows(word).replace("\\", "/" if self._directories.on_windows else "\\")
+        if directory and word[:1] not in _ABSOLUTE_STARTS:
+            word = f"{from_windows(directory)}/{word}"
+        if word[:1] not in _ABSOLUTE_STARTS:
+            word = f"{self.cwd or '.'}/{word}"
+        if word[:1] == "~" and self._directories.home and word[1:2] in ("", "/"):
+            word = self._directories.home + word[1:]
+        return normalise(word)
+
+    def real(self, word: str, directory: str = "") -> str:
+        """Return the absolute path with symbolic links resolved, up to its first glob."""
+        return self._resolve(self.absolute(word, directory))
+
+    def real_entry(self, word: str, directory: str = "") -> str:
+        """Return the real path of what `rm` or `mv` removes, which can be a link."""
+        link = self._find_link(word, directory)
+        if not link:
+            return self.real(word, directory)
+        return posixpath.join(self._resolve(posixpath.dirname(link)), posixpath.basename(link))
+
+    def _find_link(self, word: str, directory: str) -> str:
+        """Return the absolute path if the word names a symbolic link, or ""."""
+        if self.cwd is None or word.endswith(("/", "/.")):
+            return ""
+        path = self.absolute(word, directory)
+        if len(path) > PATH_CHARS_MAX or self._resolve(path) == path:
+            return ""
+        return path if has_link(path, len(path) - 1) else ""
+
+    def _resolve(self, path: str) -> str:
+        return path if self.cwd is None else self._links.resolve(path)

@@ -1,0 +1,1 @@
+"""Reads, checks, signs, layers and indexes rules files."""

@@ -1,0 +1,1 @@
+"""Removes secrets from a call before it is stored or shown."""

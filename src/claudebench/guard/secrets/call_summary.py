@@ -1,0 +1,113 @@
+"""Converts a tool call to a short summary for the event log, and back for `claudebench guard replay`."""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from itertools import islice
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from claudebench.guard.facts.tools import (
+    ARGUMENT_FIELDS,
+    LINE_FIELDS,
+    PATCH_FIELDS,
+    PATH_FIELDS,
+    kind_of,
+    lines_of,
+    paths_of,
+)
+from claudebench.guard.model import ToolCall
+from claudebench.guard.secrets.redaction import mask_json, masked
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+TEXT_MAX = 2_048  # characters
+MASKING_MARGIN = 1_024  # characters after the end that are masked too, so that no secret is cut before it is found
+PATHS_MAX = 32
+PATCH_MAX = 64 * 1024  # characters
+LIST_MAX = 1_024  # entries of a list, such as the words of a command, and of an object
+NOTE_FIELDS = frozenset({
+    "description", "justification", "timeout", "timeout_ms", "yield_time_ms", "max_output_tokens", "run_in_background",
+})  # fmt: skip
+"""Parameters that do not change what a command does."""
+CALL_FIELDS = (*LINE_FIELDS, *ARGUMENT_FIELDS, *PATH_FIELDS, *PATCH_FIELDS)
+_json = msgspec.json.Encoder().encode
+_cached_masked = lru_cache(maxsize=256)(masked)  # a hook shows the same texts in its event and in the activity
+
+
+def summarise_call(call: ToolCall) -> dict[str, Any]:
+    """Return the command, the paths or the parameters of a call, shortened and with secrets masked.
+
+    Of a long patch, only the files in its first 65,536 characters are returned.
+    """
+    short = _shorten(call)
+    kind = kind_of(call.tool, short.params)
+    if kind == "shell" and (lines := lines_of(short.params)):
+        return {"command": mask_start("\n".join(lines))}
+    if kind == "write" and (paths := paths_of(short)):
+        return {"paths": [mask_start(str(path)) for path in paths[:PATHS_MAX]]}
+    params = _cut(call.params)
+    encoded = _json(params)
+    if len(encoded) <= TEXT_MAX:
+        return {"input": _json(mask_json(params)).decode()[:TEXT_MAX]}
+    text = encoded[: TEXT_MAX + MASKING_MARGIN + 1].decode(errors="ignore")
+    return {"input": mask_start(text.replace("\\n", "\n"))}  # a command is recognised at the start of its line
+
+
+def _shorten(call: ToolCall) -> ToolCall:
+    """Return a call with the start of those parameters that hold command lines and paths."""
+    params = call.params
+    known = {name: params[name] for name in CALL_FIELDS if name in params} if isinstance(params, dict) else params
+    return call.with_params(_cut(known))
+
+
+def _cut(value: object) -> object:
+    """Return the part of a parameter that a summary can show."""
+    if isinstance(value, str):
+        return value[:PATCH_MAX]
+    if isinstance(value, dict):
+        return {name: _cut(item) for name, item in islice(value.items(), LIST_MAX)}
+    return [_cut(item) for item in value[:LIST_MAX]] if isinstance(value, list) else value
+
+
+def describe_call(call: ToolCall) -> str:
+    """Return a call as its user would type it: the command line, or the tool and its paths. Long text is cut off."""
+    call = _shorten(call)
+    text = "; ".join(lines_of(call.params)) or " ".join((call.tool, *map(str, paths_of(call))))
+    text = "".join(char if char.isprintable() or char == "\n" else "?" for char in text[: TEXT_MAX + 1])
+    return text if len(text) <= TEXT_MAX else f"{text[:TEXT_MAX]}... (cut off)"
+
+
+def identify_call(call: ToolCall) -> object:
+    """Return a JSON value that is equal for calls that do the same, such as a command line with another description."""
+    if not isinstance(call.params, dict) or kind_of(call.tool, call.params) != "shell":
+        return call.params
+    ignored = {*NOTE_FIELDS, *LINE_FIELDS, *ARGUMENT_FIELDS}
+    return [lines_of(call.params), {name: value for name, value in call.params.items() if name not in ignored}]
+
+
+def call_from_summary(payload: Mapping[str, Any]) -> ToolCall | None:
+    """Return the call of a `hook.decided` event as far as it was recorded, or None if its parameters were cut off."""
+    tool, cwd = payload.get("tool"), payload.get("cwd")
+    if not isinstance(tool, str):
+        return None
+    if "command" in payload:
+        return ToolCall(tool, {"command": payload["command"]}, cwd=cwd)
+    if payload.get("paths"):
+        return ToolCall(
+            tool, {"edits": [], **dict(zip(("file_path", "path"), payload["paths"], strict=False))}, cwd=cwd
+        )
+    try:
+        return ToolCall(tool, msgspec.json.decode(payload.get("input", "")), cwd=cwd)
+    except msgspec.DecodeError:
+        return None
+
+
+def mask_start(text: str) -> str:
+    """Return the first 2,048 characters of a text, with secrets masked."""
+    shown = _cached_masked(text[: TEXT_MAX + MASKING_MARGIN])
+    if len(text) > TEXT_MAX + MASKING_MARGIN:
+        shown = shown[:-MASKING_MARGIN]  # may end with the beginning of a secret
+    return shown[:TEXT_MAX]

@@ -1,0 +1,118 @@
+"""Finds out who sends a request: the user of the server, the holder of a token, or a browser that has signed in.
+
+Refused requests are recorded as events of the type `security.access_denied`.
+"""
+
+from __future__ import annotations
+
+from secrets import token_bytes
+from typing import TYPE_CHECKING
+from urllib.parse import parse_qsl
+
+from claudebench.errors import Unauthorized
+from claudebench.machine.peer_user import PEER_USER
+from claudebench.server.access.browser_sessions import BrowserSessions, cookie_name
+from claudebench.server.access.tokens import AccessPolicy
+from claudebench.server.transports import pages
+from claudebench.server.transports.http import HttpResponse, Refused, encode_json
+
+if TYPE_CHECKING:
+    from claudebench.core.rpc.context import Role
+    from claudebench.errors import ClaudeBenchError
+    from claudebench.server.app import App
+    from claudebench.server.transports.http import Scope
+
+READ_METHODS = frozenset({"GET", "HEAD"})
+SESSION_PATH = "/session"
+
+
+class AccessControl:
+    def __init__(self, app: App) -> None:
+        self._app = app
+        self._policy = AccessPolicy(app.settings, lambda: app.tokens)
+        self._sessions = BrowserSessions(self._session_secret)
+
+    def check_headers(self, scope: Scope) -> dict[bytes, bytes]:
+        """Return the headers by name.
+
+        Raises:
+            Refused: the request is malformed, or comes from a page of another site.
+        """
+        try:
+            return self._policy.check_headers(scope["headers"])
+        except Refused as error:
+            if error.kind:
+                self.record_denied(error, error.kind, scope)
+            raise
+
+    def authenticate(self, scope: Scope, headers: dict[bytes, bytes], path: str) -> Role:
+        """Return the role of the caller, or record that it has none.
+
+        Raises:
+            Unauthorized: the caller needs a token.
+        """
+        try:
+            return self.find_role(scope, headers, path)
+        except Unauthorized as error:
+            self.record_denied(error, "token", scope)
+            raise
+
+    def find_role(self, scope: Scope, headers: dict[bytes, bytes], path: str) -> Role:
+        """Return the role of the caller. `path` does not contain the workspace.
+
+        Raises:
+            Unauthorized: the caller needs a token.
+        """
+        user = peer_user(scope)
+        role = self._sessions.find_role(headers, user, is_read=scope.get("method") in READ_METHODS)
+        return role or self._policy.authenticate(headers, path, user)
+
+    def is_own_user(self, scope: Scope, headers: dict[bytes, bytes]) -> bool:
+        """Return whether the user of the server sent a request, directly and on loopback."""
+        return self._policy.is_own_user(headers, peer_user(scope))
+
+    def create_login_code(self, scope: Scope, headers: dict[bytes, bytes]) -> HttpResponse:
+        """Return a code for `/login`. A session cannot create one, because it could then extend itself without end."""
+        user = peer_user(scope)
+        try:
+            role = self._policy.authenticate(headers, SESSION_PATH, user)
+        except Unauthorized as error:
+            self.record_denied(error, "token", scope)
+            raise
+        return HttpResponse(200, encode_json({"loginCode": self._sessions.create_code(user, role)}))
+
+    def log_in(self, scope: Scope, headers: dict[bytes, bytes]) -> HttpResponse:
+        """Return the page that starts a browser session, or the reason why the code does not."""
+        code = dict(parse_qsl(scope["query_string"].decode("latin-1"))).get("code", "")
+        try:
+            session = self._sessions.start(code, peer_user(scope))
+        except Unauthorized as error:
+            self.record_denied(error, "token", scope)
+            return pages.refused_page(headers, "This link has been used or is older than a minute.")
+        return pages.login_page(cookie_name(headers), session)
+
+    def log_out(self, headers: dict[bytes, bytes]) -> HttpResponse:
+        """Delete the cookie of the browser."""
+        return HttpResponse(200, b"{}", ((b"set-cookie", f"{cookie_name(headers)}=; Path=/; Max-Age=0".encode()),))
+
+    def record_denied(self, error: ClaudeBenchError, kind: str, scope: Scope) -> None:
+        if self._app.security_events:
+            self._app.security_events.record_denied_request(error, kind, client_address(scope), scope["path"])
+
+    def _session_secret(self) -> bytes:
+        """Return the secret that signs browser sessions. It contains the tokens: a new token ends all sessions."""
+        tokens = self._app.tokens
+        if not tokens:
+            return token_bytes()  # the server is starting, and no session is valid yet
+        return f"{tokens.operator} {self._app.settings.token}".encode()
+
+
+def client_address(scope: Scope) -> str:
+    client = scope.get("client")
+    return str(client[0]) if client else "-"
+
+
+def peer_user(scope: Scope) -> int | None:
+    """Return the local user who opened the connection. Only the protocol classes of `claudebench up` find it."""
+    user: int | None = scope.get("state", {}).get(PEER_USER)
+    return user

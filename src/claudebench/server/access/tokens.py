@@ -1,0 +1,203 @@
+"""Access control: checks of the headers Host and Origin, tokens, and the role of a caller.
+
+The user who runs the server needs no token on loopback, so that hooks and `curl` work. Everybody else needs one.
+"""
+
+from __future__ import annotations
+
+import os
+import secrets
+from collections.abc import Callable, Iterable
+from ipaddress import ip_address
+from typing import TYPE_CHECKING, NamedTuple
+from urllib.parse import urlsplit
+
+from claudebench.errors import Unauthorized
+from claudebench.machine.peer_user import UNKNOWN_USER
+from claudebench.server.transports.http import Refused
+from claudebench.settings import FILE, LOOPBACK, PREFIX
+
+if TYPE_CHECKING:
+    from claudebench.agents.adapter import SessionClues
+    from claudebench.core.rpc.context import ClientConnection, Role
+    from claudebench.core.rpc.dispatcher import Dispatcher
+    from claudebench.domains.sessions.directory import SessionDirectory
+    from claudebench.domains.sessions.store import Session
+    from claudebench.server.transports.http import Header
+    from claudebench.settings import Settings
+
+SINGLE_HEADERS = (
+    b"host", b"origin", b"content-length", b"authorization",
+    b"idempotency-key", b"claudebench-instance", b"claudebench-session",
+    b"mcp-protocol-version", b"mcp-method", b"mcp-name",
+)  # fmt: skip
+PROXY_HEADERS = frozenset(
+    {b"forwarded", b"via", b"x-forwarded-for", b"x-forwarded-host", b"x-forwarded-proto", b"x-real-ip"}
+)
+OTHER_SITES = frozenset({b"cross-site", b"same-site"})
+"""Browsers report a page of another port as `same-site`. It could measure how long a search takes."""
+HOOKS_PREFIX = "/hooks/"
+MCP_PATH = "/mcp"
+
+
+class ServerTokens(NamedTuple):
+    """The tokens in the data directory. `hook` gives the role of an agent, for hooks and MCP only."""
+
+    operator: str
+    hook: str
+
+
+class CallerAccess(NamedTuple):
+    """What a caller can use. `is_local` is whether its process ids and directories are valid on this machine."""
+
+    dispatcher: Dispatcher
+    session_directory: SessionDirectory
+    workspace: str
+    role: Role
+    address: str = ""
+    is_local: bool = False
+    connection: ClientConnection | None = None
+
+    async def find_session(self, clues: SessionClues, *, is_late: bool = False, is_urgent: bool = False) -> Session:
+        """Return the session of the caller; see `SessionDirectory.find`."""
+        return await self.session_directory.find(
+            clues, self.workspace, is_local=self.is_local, is_late=is_late, is_urgent=is_urgent
+        )
+
+
+GrantAccess = Callable[[], CallerAccess]
+"""Returns the access of the caller, or raises a ClaudeBenchError."""
+
+
+class AccessPolicy:
+    """Checks headers and tokens."""
+
+    def __init__(self, settings: Settings, tokens: Callable[[], ServerTokens | None]) -> None:
+        """`tokens` is read on each call; it returns None until they are loaded during the start."""
+        self._accepts_addresses = not settings.is_loopback
+        advertised = urlsplit(settings.advertise or "").hostname or ""
+        allowed = settings.allowed_hosts.lower().replace(",", " ").split()
+        self._host_names = LOOPBACK | {settings.host.lower(), advertised, *allowed} - {""}
+        self._token = settings.token or ""
+        self._tokens = tokens
+
+    def check_headers(self, headers: Iterable[Header]) -> dict[bytes, bytes]:
+        """Return the headers by name.
+
+        Raises:
+            Refused: 403 for the Host of another site or a request of its pages, 400 for a repeated header that must be
+                unique.
+        """
+        pairs = list(headers)
+        by_name = dict(pairs)
+        if len(by_name) != len(pairs) and (name := _find_repeated(pairs, SINGLE_HEADERS)):
+            raise Refused(400, f"the header {name} is repeated; send it once")
+        host = by_name.get(b"host", b"").decode("latin-1").lower()
+        if not self._is_own_host(host_name(host)):
+            raise Refused(403, _wrong_host_message(host), kind="host")
+        origin = by_name.get(b"origin")
+        if origin is not None and origin.decode("latin-1").lower() not in (f"http://{host}", f"https://{host}"):
+            raise Refused(403, _wrong_origin_message(origin.decode("latin-1"), host), kind="origin")
+        if by_name.get(b"sec-fetch-site") in OTHER_SITES and by_name.get(b"sec-fetch-dest") != b"document":
+            raise Refused(403, "a page of another site requested this; open it in a tab of its own", kind="origin")
+        return by_name
+
+    def _is_own_host(self, name: str) -> bool:
+        """Accept known names, and any IP address unless on loopback: DNS rebinding needs a name."""
+        return name in self._host_names or (self._accepts_addresses and _is_address(name))
+
+    def authenticate(self, headers: dict[bytes, bytes], path: str, peer_user: int | None) -> Role:
+        """Return the role of the caller.
+
+        Args:
+            headers: the headers by name.
+            path: the path without the workspace.
+            peer_user: the user who opened the connection, as `find_peer_user` returns it.
+
+        Raises:
+            Unauthorized: the token is wrong, or missing although the server needs one.
+        """
+        if header := headers.get(b"authorization", b"").decode("latin-1"):
+            return self._check_token(header, path)
+        if reason := "this server needs a token" if self._token else _why_untrusted(headers, peer_user):
+            file = "hook-token" if _accepts_hook_token(path) else "token"
+            source = f"the value of {PREFIX}TOKEN" if self._token else f"in the file {file} of its data directory"
+            raise Unauthorized(f"{reason}; send it as 'Authorization: Bearer TOKEN'. The token is {source}")
+        return "agent"
+
+    def is_own_user(self, headers: dict[bytes, bytes], peer_user: int | None) -> bool:
+        """Return whether the user of the server sent a request, directly and on loopback."""
+        return not _why_untrusted(headers, peer_user)
+
+    def _check_token(self, header: str, path: str) -> Role:
+        scheme, _, token = header.partition(" ")
+        tokens = self._tokens()
+        if scheme.lower() == "bearer" and tokens:
+            if _is_equal(token, tokens.operator):
+                return "operator"
+            if self._token and _is_equal(token, self._token):
+                return "agent"
+            if _is_equal(token, tokens.hook):
+                if _accepts_hook_token(path):
+                    return "agent"
+                raise Unauthorized("the hook token is valid for /hooks and /mcp only; use another token")
+        raise Unauthorized("the token is not valid for this server")
+
+
+def _accepts_hook_token(path: str) -> bool:
+    return path == MCP_PATH or path.startswith(HOOKS_PREFIX)
+
+
+def _why_untrusted(headers: dict[bytes, bytes], peer_user: int | None) -> str:
+    """Return why a request without a token is refused, or '' for the user of the server.
+
+    A proxy connects as its own user, who can be the user of the server, for clients who are not.
+    """
+    host = host_name(headers[b"host"].decode("latin-1").lower())
+    if host not in LOOPBACK:
+        return f"requests for {host[:100]} need a token"
+    if not PROXY_HEADERS.isdisjoint(headers):
+        return "requests through a proxy need a token"
+    if peer_user in {None, UNKNOWN_USER}:
+        return "the user of this connection cannot be determined, so it needs a token"
+    return "" if peer_user == os.geteuid() else "this server belongs to another user, so it needs a token"
+
+
+def _wrong_host_message(host: str) -> str:
+    if not host:
+        return "the Host header is missing; send the name or address of the server"
+    return (
+        f"the Host header {host[:100]!r} is not allowed; if it names this server, start it with "
+        f"{PREFIX}ALLOWED_HOSTS={host_name(host)[:100]}, or allowed_hosts in {FILE}"
+    )
+
+
+def _wrong_origin_message(origin: str, host: str) -> str:
+    return (
+        f"the Origin header {origin[:100]!r} is not allowed; open the page at "
+        f"http://{host[:100]}, or omit the header if the client is not a browser"
+    )
+
+
+def _find_repeated(headers: list[Header], names: tuple[bytes, ...]) -> str:
+    repeated = (name for name in names if sum(name == each for each, _ in headers) > 1)
+    return next(repeated, b"").decode().title()
+
+
+def _is_equal(given: str, expected: str) -> bool:
+    return secrets.compare_digest(given.encode(), expected.encode())
+
+
+def host_name(host: str) -> str:
+    """Return the name or address in a Host header, without the port."""
+    if host.startswith("["):
+        return host[1:].partition("]")[0]
+    return host.partition(":")[0]
+
+
+def _is_address(name: str) -> bool:
+    try:
+        ip_address(name)
+    except ValueError:
+        return False
+    return True

@@ -1,0 +1,242 @@
+"""The pages of events: the log of all workspaces, and one event.
+
+The log is live: `static/events.js` requests the events after the positions that the page has read, and adds them to
+its table.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from functools import partial
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import msgspec
+
+from claudebench.core.log.kinds import DENIED_TEXT, KINDS
+from claudebench.core.log.position import parse_position
+from claudebench.core.log.stream import EventLog
+from claudebench.core.record.queries import RecordQueries
+from claudebench.core.telemetry.timestamps import unix_ms
+from claudebench.domains.traces.summary import trace_id_of
+from claudebench.errors import InvalidParams, NotFound
+from claudebench.machine.workspace import is_workspace
+from claudebench.server.dashboard.page import PageContent
+from claudebench.server.dashboard.pages.event_text import describe_event, explain_command, explain_decision
+from claudebench.server.dashboard.pages.log_reads import LogRows, WorkspaceEvent, read_log
+from claudebench.server.dashboard.search_text import parse_search
+
+if TYPE_CHECKING:
+    from claudebench.core.log.event import Event
+    from claudebench.server.dashboard.page import PageRequest
+    from claudebench.server.dashboard.pages.event_text import EventText
+    from claudebench.server.dashboard.search_text import SearchText
+
+_POSITION = re.compile(r"[0-9]{1,13}-[0-9]{1,13}")  # its milliseconds are a valid time
+FIELDS = ("type", "subject", "by", "repo")
+ROWS = 100
+TASK_TEXTS_MAX = 50
+KIND_NAMES = {
+    "": "All",
+    "tasks": "Tasks",
+    "calls": "Tool calls",
+    "denied": "Denied",
+    "agents": "Agents",
+    "deliveries": "Deliveries",
+    "operator": "Operator",
+}
+FAILURES = frozenset({"task.failed", "event.dead", "webhook.disabled", "security.access_denied", "circuit.opened"})
+
+
+class EventRow(NamedTuple):
+    """An event of a workspace, with a short description."""
+
+    workspace: str
+    event: Event
+    text: EventText
+
+    @property
+    def id(self) -> str:
+        return f"{self.workspace}-{self.event.id}"
+
+    @property
+    def at_ms(self) -> int:
+        return unix_ms(self.event.time)
+
+    @property
+    def by(self) -> str:
+        """The agent, or `operator`; '' if the caller gave no name."""
+        return self.event.actor or self.event.role
+
+    @property
+    def type_class(self) -> str:
+        """The CSS class of its type: failures are red, questions have the colour of what a person can do."""
+        if self.event.type in FAILURES or self.text.words == "Denied":
+            return "is-danger"
+        return "is-accent" if self.event.type == "approval.requested" else "second"
+
+    @property
+    def subject(self) -> str:
+        """The subject, unless it is the agent that made the change, or its session."""
+        event = self.event
+        is_own = event.subject in ("-", event.actor, event.session_id) or event.type.startswith("instance.")
+        return "" if is_own else event.subject
+
+    @property
+    def is_about_task(self) -> bool:
+        return self.event.type.startswith("task.")
+
+
+async def read_events(page: PageRequest) -> PageContent:
+    """Return the page `/events`, or that of one event: `/events/WORKSPACE/POSITION`."""
+    match page.path.split("/")[2:]:
+        case [workspace, position] if is_workspace(workspace):
+            return await _read_event(page, workspace, position)
+        case [_, *_]:
+            raise NotFound(f"there is no page at {page.path[:100]}")
+    search, kind = parse_search(page.query.get("q", ""), FIELDS), page.query.get("kind", "")
+    after, before = parse_positions(page.query.get("after", "")), page.query.get("before", "")
+    if before:
+        check_position(before)
+    workspaces = await page.workspaces(search.fields.get("repo", ""))
+    filters = _filters(search, kind) | {"archived": "archived" in page.query}
+    (log, problem), activity = await asyncio.gather(
+        _search(page, workspaces, filters, after, before), page.read_all("event.activity")
+    )
+    values = {
+        "rows": await _describe(page, log.events),
+        "log": log,
+        "is_newer": bool(after),
+        "is_complete": not log.searched_to,
+        "older_url": await _older_url(page, workspaces, log),
+        "archive_url": partial(_archive_url, page),
+        "before": before,
+        "search": search,
+        "kind": kind,
+        "kinds": KIND_NAMES,
+        "activity": activity,
+        "problem": problem,
+        "url": lambda **changes: _url(page, **changes),
+        "positions": format_positions(log.positions),
+    }
+    return PageContent("events.html", "Events", values)
+
+
+async def _search(
+    page: PageRequest, workspaces: list[str], filters: dict[str, Any], after: dict[str, str], before: str
+) -> tuple[LogRows, str]:
+    """Return the events that match, or none and what is wrong with the search."""
+    try:
+        return await read_log(page, workspaces, filters, ROWS, after=after, before=before), ""
+    except InvalidParams as error:
+        return LogRows([], [], after, ""), error.message
+
+
+async def _older_url(page: PageRequest, workspaces: list[str], log: LogRows) -> str:
+    """Return the URL of the events before those of a page, or '' if there are none.
+
+    After the oldest event of the log, the SQL record continues with those that were trimmed.
+    """
+    if log.searched_to:
+        return _url(page, before=log.searched_to)
+    if "archived" in page.query or "after" in page.query:
+        return ""
+    bounds = await asyncio.gather(*(page.app.services[EventLog].bounds(name) for name in workspaces))
+    trimmed = max((each.trimmed for each in bounds if each.trimmed), key=parse_position, default="")
+    return _archive_url(page, trimmed) if trimmed else ""
+
+
+def _archive_url(page: PageRequest, trimmed: str) -> str:
+    """Return the URL of the events up to a position that the log no longer has, or '' without an SQL record."""
+    if page.app.services[RecordQueries].projector is None:
+        return ""
+    milliseconds, sequence = parse_position(trimmed)
+    return _url(page, archived="1", before=f"{milliseconds}-{sequence + 1}")
+
+
+async def _read_event(page: PageRequest, workspace: str, position: str) -> PageContent:
+    event = await _find_event(page, workspace, position, archived=False)
+    if not event and page.app.services[RecordQueries].projector:
+        event = await _find_event(page, workspace, position, archived=True)
+    if not event:
+        raise NotFound(f"the log of {workspace} has no event {position}; it may have been trimmed")
+    (row,) = await _describe(page, [WorkspaceEvent(workspace, event)])
+    json = msgspec.json.format(row.event.payload, indent=2).decode()
+    is_decision = row.event.type == "hook.decided"
+    values = {
+        "row": row,
+        "json": json,
+        "trace_id": trace_id_of(row.event),
+        "explanation": explain_decision(row.event) if is_decision else "",
+        "command": explain_command(row.event) if is_decision else "",
+    }
+    return PageContent("event.html", row.event.type, values)
+
+
+async def _find_event(page: PageRequest, workspace: str, position: str, *, archived: bool) -> Event | None:
+    milliseconds, sequence = parse_position(check_position(position))
+    before = f"{milliseconds}-{sequence + 1}"
+    found = await page.read("event.search", workspace, before=before, limit=1, archived=archived)
+    return next((event for event in found.events if event.id == position), None)
+
+
+def _filters(search: SearchText, kind: str) -> dict[str, Any]:
+    type_, text = search.fields.get("type", ""), search.words.split()
+    if kind == "denied":
+        text.append(DENIED_TEXT)
+    types = list(KINDS.get(kind, ()))
+    if type_:
+        types = [type_ if "." in type_ or type_ == "*" else f"{type_}.*"]
+    return {
+        "types": types,
+        "subject": search.fields.get("subject", ""),
+        "actor": search.fields.get("by", ""),
+        "text": text[:10],
+    }
+
+
+async def _describe(page: PageRequest, events: list[WorkspaceEvent]) -> list[EventRow]:
+    texts = await _read_task_texts(page, events)
+    catalogue = page.app.services[EventLog].catalogue
+    return [
+        EventRow(workspace, event, describe_event(event, catalogue, texts.get((workspace, event.subject), "")))
+        for workspace, event in events
+    ]
+
+
+async def _read_task_texts(page: PageRequest, events: list[WorkspaceEvent]) -> dict[tuple[str, str], str]:
+    """Return the texts of the tasks to which the newest events belong, by workspace and id."""
+    ids = dict.fromkeys((each.workspace, each.event.subject) for each in events if each.event.type.startswith("task."))
+    wanted = list(ids)[:TASK_TEXTS_MAX]
+    tasks = await asyncio.gather(
+        *(page.read("task.get", workspace, id=id_) for workspace, id_ in wanted), return_exceptions=True
+    )
+    return {key: task.text for key, task in zip(wanted, tasks, strict=True) if not isinstance(task, BaseException)}
+
+
+def _url(page: PageRequest, **changes: str) -> str:
+    """Return the path of the page with other parameters; '' removes one."""
+    kept = {name: page.query[name] for name in ("q", "kind", "before", "archived") if page.query.get(name)}
+    return page.url("/events", **(kept | changes))
+
+
+def format_positions(positions: dict[str, str]) -> str:
+    """Return the positions of workspaces as text for a URL: `shop:1764000000000-0,site:1764000000001-0`."""
+    return ",".join(f"{workspace}:{position}" for workspace, position in positions.items())
+
+
+def parse_positions(text: str) -> dict[str, str]:
+    """Return the positions in a URL by workspace."""
+    parts = (part.partition(":") for part in text.split(",") if part)
+    return {workspace: check_position(position) for workspace, _, position in parts}
+
+
+def check_position(text: str) -> str:
+    """Return a position from a URL.
+
+    Raises:
+        InvalidParams: no event can have it.
+    """
+    if not _POSITION.fullmatch(text):
+        raise InvalidParams(f"{text[:40]!r} is not the position of an event, such as 1764000000000-0")
+    return text

@@ -1,0 +1,154 @@
+"""The page of the state of the server: its services, the checks of `claudebench doctor`, and how far readers lag."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass
+from time import time
+from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
+
+from claudebench.core.cluster.servers import Servers
+from claudebench.errors import ClaudeBenchError
+from claudebench.server.dashboard.formats import begin_sentence
+from claudebench.server.dashboard.page import PageContent
+from claudebench.server.health.derived_views import measure_views
+from claudebench.server.health.installation import InstallationChecks
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from claudebench.domains.events.model import GroupLag
+    from claudebench.domains.system.model import Health
+    from claudebench.server.dashboard.page import PageRequest
+    from claudebench.server.health.derived_views import ViewLag
+    from claudebench.server.health.installation import InstallationCheck
+
+MAX_AGE_MS = 60_000
+LATE_MS = 10_000
+SHOWN_FROM_S = 0.1
+STORE = ("store", "durability", "clock", "data", "data dir", "token", "disk", "memory")
+MACHINE = ("python", "packages", "open files", "settings", "notices")
+LEFT_OUT = frozenset({"server", "port", "lock", "tasks"})  # the server itself knows better
+ONLY_PROBLEMS = frozenset({"settings", "packages"})  # they matter when the server starts again
+SERVICES = {"redis": "Store"}
+
+
+@dataclass(frozen=True, slots=True)
+class HealthRow:
+    """A check and its result. A level of '' means that the result is unknown."""
+
+    level: str
+    name: str
+    message: str
+    why: str = ""
+    fix: str = ""
+
+
+async def read_health(page: PageRequest) -> PageContent:
+    """Return the page `/health`. With `?check` it makes the checks again; its updates use the last report."""
+    health, report, lags, servers = await asyncio.gather(
+        page.read("system.health"),
+        page.app.services[InstallationChecks].check(0 if "check" in page.query else MAX_AGE_MS),
+        _read_lags(page),
+        _read_servers(page),
+    )
+    checks = {each.name: each for each in report.checks if _is_shown(each)}
+    agents = [name for name in checks if name not in (*STORE, *MACHINE)]
+    groups = {
+        "Store": _rows(checks, STORE),
+        "Machine": _rows(checks, MACHINE),
+        "Agents": _rows(checks, agents),
+        "How far readers lag": lags,
+        "Copies of the store's data": [_view_row(each) for each in measure_views(page.app)],
+        "Servers": servers,
+    }
+    rows = [*_describe_services(health), *(each for group in groups.values() for each in group)]
+    problems = sorted((each for each in rows if each.level in {"error", "warning"}), key=lambda each: each.level)
+    values = {
+        "status": health.status,
+        "problems": problems,
+        "passed": sum(each.level == "ok" for each in rows),
+        "count": len(rows),
+        "groups": groups,
+        "checked_ms": report.checked_ms and page.now_ms - (int(time() * 1000) - report.checked_ms),  # by the same clock
+    }
+    return PageContent("health.html", "Health", values, needs_store=False)
+
+
+def _is_shown(check: InstallationCheck) -> bool:
+    return check.name not in LEFT_OUT and not (check.level == "ok" and check.name in ONLY_PROBLEMS)
+
+
+def _describe_services(health: Health) -> list[HealthRow]:
+    """Return a row for each service of the server that does not work."""
+    rows = [
+        HealthRow("error", SERVICES.get(name, begin_sentence(name)), reason)
+        for name, reason in health.reasons.items()
+        if name != "views"  # each late one has a row of its own
+    ]
+    if health.paused:
+        message, why = f"Paused: {health.paused}", "Webhooks, subscribers and schedules send nothing"
+        rows.append(HealthRow("warning", "Deliveries", message, why, "claudebench delivery resume"))
+    return rows
+
+
+def _rows(checks: dict[str, InstallationCheck], names: Iterable[str]) -> list[HealthRow]:
+    found = (checks[name] for name in names if name in checks)
+    return [
+        HealthRow(
+            each.level, begin_sentence(each.name), begin_sentence(each.message), begin_sentence(each.why), each.fix
+        )
+        for each in found
+    ]
+
+
+async def _read_lags(page: PageRequest) -> list[HealthRow]:
+    """Return the lag of each consumer group in the workspace where it is furthest behind."""
+    try:
+        replies = await page.read_each("event.lag")
+    except ClaudeBenchError:
+        return [HealthRow("", "Readers", "Unknown")]
+    worst: dict[str, tuple[GroupLag, str]] = {}
+    for workspace, reply in replies.items():
+        for each in reply.groups:
+            if each.group not in worst or each.behind_ms > worst[each.group][0].behind_ms:
+                worst[each.group] = each, workspace
+    return [_lag_row(*each) for each in worst.values()]
+
+
+def _lag_row(lag: GroupLag, workspace: str) -> HealthRow:
+    if lag.dead_letters:
+        fix = f"claudebench event dead list {lag.group} --workspace {workspace}"
+        message = f"{lag.dead_letters:,} events could not be delivered"
+        return HealthRow("warning", lag.group, message, "They are kept until you retry or drop them", fix)
+    if lag.behind_ms > LATE_MS:
+        return HealthRow("warning", lag.group, f"{lag.behind_ms / 1000:.0f} s behind", "What it shows is old")
+    return HealthRow("ok", lag.group, f"{lag.behind_ms / 1000:.1f} s behind" if lag.behind_ms else "Up to date")
+
+
+def _view_row(lag: ViewLag) -> HealthRow:
+    view = lag.view
+    level, why = ("warning", lag.advice) if lag.is_late else ("ok", "")
+    age = f"{lag.lag_s:.1f} s behind" if lag.lag_s >= SHOWN_FROM_S else "Up to date"
+    return HealthRow(level, begin_sentence(view.content), f"{age}; up to {view.bound_s:g} s is normal", why)
+
+
+async def _read_servers(page: PageRequest) -> list[HealthRow]:
+    try:
+        fleet = (await page.read("system.metrics", scope="fleet")).fleet
+    except ClaudeBenchError:
+        return [HealthRow("", "Servers", "Unknown")]
+    servers = page.app.services[Servers]
+    rows = [HealthRow("ok", _host(each.url), f"{each.memory_usage:.0f} MB of memory") for each in fleet.servers]
+    for name in fleet.missing:
+        host = _host(servers.known[name].url) if name in servers.known else name
+        if name == servers.name:  # under load it can be late for itself
+            rows.append(HealthRow("ok", host, "Sent this page"))
+        else:
+            rows.append(HealthRow("warning", host, "No answer within a second", "It is slow, dead or cut off"))
+    return rows
+
+
+def _host(url: str) -> str:
+    return urlsplit(url).netloc

@@ -1,0 +1,1 @@
+"""What the server checks about itself, for `/health`, `/metrics` and the dashboard."""

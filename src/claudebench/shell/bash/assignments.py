@@ -1,0 +1,248 @@
+"""Assignments: `NAME=value`, and builtins such as `read` that set variables."""
+
+from __future__ import annotations
+
+import re
+from functools import partial
+from itertools import zip_longest
+from typing import TYPE_CHECKING, Protocol
+
+from msgspec.structs import replace
+
+from claudebench.shell.bash.alternatives import each_alternative
+from claudebench.shell.bash.nested_shells import follow_written_script, visit_nested_script, word_values
+from claudebench.shell.bash.stdout import printf_output
+from claudebench.shell.bash.words import expand_unsplit, expand_word
+from claudebench.shell.command_builder import CommandBuilder, ExpandedWord, Stdin, substitutions_of
+from claudebench.shell.limits import ELEMENTS_MAX, READS_MAX, VALUE_SOURCES_MAX
+from claudebench.shell.model import EMPTY_RANGE, UNKNOWN, UNKNOWN_NONEMPTY, has_unknown
+from claudebench.shell.scope import UNKNOWN_VALUE, VariableValue, array_value
+from claudebench.shell.unparsed import has_adjacent_words, has_substitution
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from tree_sitter import Node
+
+    from claudebench.shell.model import IndexRange
+    from claudebench.shell.visitor import Visitor
+
+_COMMAND_VARIABLES = frozenset({  # some program runs their value as a shell command
+    "PROMPT_COMMAND", "BASH_ENV", "ENV", "GIT_SSH_COMMAND", "GIT_EDITOR", "GIT_SEQUENCE_EDITOR", "GIT_PAGER",
+    "EDITOR", "VISUAL", "PAGER", "GIT_EXTERNAL_DIFF", "GIT_SSH", "GIT_PROXY_COMMAND", "GIT_ASKPASS", "SSH_ASKPASS",
+    "SUDO_ASKPASS", "SUDO_EDITOR", "MANPAGER", "LESSOPEN", "LESSCLOSE", "FCEDIT", "BROWSER", "RUSTC_WRAPPER",
+    "RUSTC_WORKSPACE_WRAPPER", "PSQL_PAGER", "PSQL_EDITOR", "SYSTEMD_PAGER", "GH_PAGER", "GH_EDITOR", "GH_BROWSER",
+})  # fmt: skip
+_COMPILER_VARIABLES = frozenset({  # the same, and often set to what another variable or `which` says
+    "CC", "CXX", "CPP", "LD", "AR", "AS", "FC", "NM", "STRIP", "HOSTCC", "HOSTCXX", "RUSTC", "RUSTDOC", "MAKE",
+    "CONFIG_SHELL", "FZF_DEFAULT_COMMAND", "JAVACMD", "NPM_CONFIG_SCRIPT_SHELL",
+    "npm_config_script_shell", "TAR", "RSYNC_RSH", "CVS_RSH",
+})  # fmt: skip
+_COMMAND_SUFFIXES = ("EDITOR", "PAGER", "ASKPASS", "_WRAPPER", "_LAUNCHER", "_SSH")  # AWS_PAGER, KUBE_EDITOR, SVN_SSH
+_REBINDING_VARIABLES = frozenset({"BASH_ALIASES", "BASH_CMDS"})
+_NAME = re.compile(r"[A-Za-z_]\w*")
+_PLAIN_READ = re.compile(r"read(?: -[ers]+)*((?: [A-Za-z_]\w*)*)")
+_PLAIN_MAPFILE = re.compile(r"(?:mapfile|readarray) -t ([A-Za-z_]\w*)")
+_PLAIN_ELEMENT = re.compile(r"\w+\[(\d{1,3})\]=[\"']?([\w./~:@%+-]+)[\"']?")
+_SUBSCRIPT = re.compile(r"\[.*\]\+?=", re.DOTALL)
+_SUBSCRIPT_SUBSTITUTION = re.compile(r"\[[^\]]*(\$\(|`)")
+
+
+class PendingAssignment(Protocol):
+    """Evaluates an assignment and returns what it sets."""
+
+    def __call__(self) -> list[tuple[str, str]]: ...
+
+
+def assign(visitor: Visitor, node: Node) -> list[tuple[str, str]]:
+    if not node.named_children:
+        visitor.state.mark_uncertain("an assignment cannot be parsed")
+        return []
+    name_node, *values = node.named_children
+    name = visitor.text(name_node)
+    if name_node.type != "variable_name":
+        return _assign_element(visitor, node, name.partition("[")[0])
+    appends = "+=" in (child.type for child in node.children)
+    if values and values[0].type == "array":
+        return _assign_array(visitor, name, values[0], appends=appends)
+    if appends and visitor.scope.variables.get(name, UNKNOWN_VALUE).items is not None:
+        return _assign_element(visitor, node, name)
+    expand = partial(visitor.expand_part, values[0], quoted=False) if values else str
+    return assign_text(visitor, name, expand, appends=appends)
+
+
+def assign_text(
+    visitor: Visitor, name: str, expand: Callable[[], str], *, appends: bool = False
+) -> list[tuple[str, str]]:
+    """Set a variable to the text that `expand` returns with special characters marked."""
+    before, visitor.value_sources = visitor.value_sources, {}
+    with visitor.collect_ambiguous() as ambiguous:
+        word = expand_unsplit(visitor, expand)
+    others = [expand_unsplit(visitor, expand).text for _ in each_alternative(visitor, ambiguous)] if ambiguous else []
+    sources = visitor.take_value_sources(before) + substitutions_of([word])
+    if appends:
+        current = visitor.scope.variables.get(name, UNKNOWN_VALUE)
+        word = replace(word, text=current.text + word.text, sure=current.sure and word.sure)
+        sources = visitor.scope.sources.get(name, ()) + sources
+    _store(visitor, name, word, sources)
+    if others:
+        visitor.scope.variables[name] = visitor.scope.variables[name]._replace(others=tuple(others))
+    return [(name, word.text)]
+
+
+def _assign_element(visitor: Visitor, node: Node, name: str) -> list[tuple[str, str]]:
+    """Evaluate `a[0]=x`. Unless index and value are plain, the whole array is unknown afterwards."""
+    current = visitor.scope.variables.get(name, array_value(()))
+    for child in node.children:
+        visitor.find_commands(child)
+    _store(visitor, name, ExpandedWord(UNKNOWN, sure=False), ())
+    plain = _PLAIN_ELEMENT.fullmatch(visitor.text(node))
+    if plain and current.items is not None and int(plain[1]) <= len(current.items) < ELEMENTS_MAX:
+        items = list(current.items)
+        items[int(plain[1]) : int(plain[1]) + 1] = [VariableValue(plain[2], sure=True)]
+        visitor.scope.set_value(name, array_value(tuple(items), sure=current.sure))
+    return [(name, UNKNOWN)]
+
+
+def _assign_array(visitor: Visitor, name: str, node: Node, *, appends: bool) -> list[tuple[str, str]]:
+    before, visitor.value_sources = visitor.value_sources, {}
+    with visitor.collect_ambiguous() as ambiguous:
+        elements = _elements(visitor, node)
+    if ambiguous:
+        elements = [replace(element, sure=False) for element in elements]
+    current = visitor.scope.variables.get(name, UNKNOWN_VALUE)
+    sources = visitor.take_value_sources(before) + substitutions_of(elements)
+    items = word_values(elements)
+    if appends:
+        items = current.items_from(0) + items
+        sources = visitor.scope.sources.get(name, ()) + sources
+    _store(visitor, name, ExpandedWord(UNKNOWN, sure=False), sources)
+    is_unknown = name in visitor.state.variables_with_attributes or any(
+        has_substitution(word.text) or _SUBSCRIPT.match(word.text) for word in elements
+    )
+    if not is_unknown and len(items) <= ELEMENTS_MAX and (current.items is not None or not appends):
+        visitor.scope.set_value(name, array_value(items), sources[:VALUE_SOURCES_MAX])
+    return [(name, UNKNOWN)]
+
+
+def _elements(visitor: Visitor, node: Node) -> list[ExpandedWord]:
+    elements: list[ExpandedWord] = []
+    if has_adjacent_words([child for child in node.children if child.type in visitor.grammar.word_parts]):
+        visitor.state.mark_uncertain("the end of a word is unclear")
+    for child in node.children:
+        if child.type in visitor.grammar.word_parts:
+            elements += expand_word(visitor, child)
+        else:
+            visitor.find_commands(child)
+    return elements
+
+
+def _store(visitor: Visitor, name: str, word: ExpandedWord, sources: tuple[IndexRange, ...]) -> None:
+    if has_substitution(word.text):
+        visitor.state.mark_uncertain("a variable contains a quoted substitution")
+    follow_command_variable(visitor, name, word.text)
+    _follow_startup_file(visitor, name, word.text)
+    if name in _REBINDING_VARIABLES:
+        visitor.state.mark_uncertain("it changes which program a command name runs")
+    if name == "CDPATH" and word.text:
+        visitor.state.mark_uncertain("CDPATH changes where `cd` goes")
+    sure = word.sure and name not in visitor.state.variables_with_attributes
+    visitor.scope.assign(name, word.text, sure=sure, sources=sources[:VALUE_SOURCES_MAX])
+
+
+def follow_command_variable(visitor: Visitor, name: str, value: str) -> None:
+    holds_command = name in _COMMAND_VARIABLES
+    if not holds_command and (name in _COMPILER_VARIABLES or name.endswith(_COMMAND_SUFFIXES)):
+        holds_command = not has_unknown(value)
+    if value and holds_command:
+        visit_nested_script(visitor, value, CommandBuilder().without_input())
+
+
+def _follow_startup_file(visitor: Visitor, name: str, value: str) -> None:
+    """A shell runs the file that `BASH_ENV` names, which the line may have written."""
+    if name in ("BASH_ENV", "ENV") and visitor.state.files:
+        follow_written_script(visitor, value, CommandBuilder())
+
+
+def assign_operands(visitor: Visitor, command: CommandBuilder, sources: tuple[IndexRange, ...] = ()) -> None:
+    check_subscripts(visitor, command)
+    for word in command.words[1:]:
+        name = _NAME.match(word.text)
+        if name:
+            visitor.scope.assign(name[0], UNKNOWN, sure=False, sources=sources)
+
+
+def read(visitor: Visitor, command: CommandBuilder) -> None:
+    stdin = visitor.stdin_of(command)
+    assign_operands(visitor, command, (stdin.source,) if stdin.source != EMPTY_RANGE else ())
+    if stdin.text is None or stdin.text.count("\n") > READS_MAX:
+        return
+    line, _, rest = stdin.text.partition("\n")
+    match = _PLAIN_READ.fullmatch(" ".join(word.text for word in command.words))
+    if "\\" in line or not all(word.sure for word in command.words) or _may_fail(command):
+        match = None
+    if match and visitor.scope.splits:
+        _assign_fields(visitor, match[1].split() or ["REPLY"], line, command)
+    if command.stdin is None:
+        visitor.scope.stdin = Stdin(rest if match else None, stdin.source, unknown=True)
+
+
+def _may_fail(command: CommandBuilder) -> bool:
+    """Whether the command also reads a file. If that is missing, the command does not run."""
+    return any(redirect.operator == "<" for redirect in command.redirects)
+
+
+def _assign_fields(visitor: Visitor, names: list[str], line: str, command: CommandBuilder) -> None:
+    fields = _split_fields(line, len(names), command.assignments)
+    for name, text in zip_longest(names, fields, fillvalue="") if fields is not None else ():
+        if name not in visitor.state.variables_with_attributes:
+            visitor.scope.assign(name, text, sure=command.stdin is not None, sources=visitor.scope.sources_of(name))
+
+
+def _split_fields(line: str, count: int, assignments: list[tuple[str, str]]) -> list[str] | None:
+    """Split a line as `read` does, or return None if `IFS` is more than one plain character."""
+    if not assignments:
+        line = line.strip(" \t")
+        return re.split(r"[ \t]+", line, maxsplit=count - 1) if count > 1 else [line]
+    separator = assignments[0][1] if [name for name, _ in assignments] == ["IFS"] else UNKNOWN
+    if not separator:
+        return [line]
+    if len(separator) > 1 or separator.isspace() or separator in (UNKNOWN, UNKNOWN_NONEMPTY):
+        return None
+    fields = line.split(separator, count - 1)
+    return None if fields[-1].endswith(separator) else fields
+
+
+def assign_lines(visitor: Visitor, command: CommandBuilder) -> None:
+    if any(re.match(r"-\w*C", word.text) for word in command.words):
+        visitor.state.mark_uncertain("mapfile runs a callback command")
+    stdin = visitor.stdin_of(command)
+    assign_operands(visitor, command, (stdin.source,) if stdin.source != EMPTY_RANGE else ())
+    match = _PLAIN_MAPFILE.fullmatch(" ".join(word.text for word in command.words))
+    lines = (stdin.text or "").split("\n")
+    if (
+        match
+        and stdin.text is not None
+        and not _may_fail(command)
+        and len(lines) <= ELEMENTS_MAX
+        and match[1] not in visitor.state.variables_with_attributes
+    ):
+        items = tuple([VariableValue(line, command.stdin is not None) for line in (lines if lines[-1] else lines[:-1])])
+        visitor.scope.set_value(match[1], array_value(items), visitor.scope.sources_of(match[1]))
+
+
+def check_subscripts(visitor: Visitor, command: CommandBuilder) -> None:
+    """Report quoted subscripts, which bash expands again: `test -v 'a[$(rm x)]'` removes x."""
+    if any(_SUBSCRIPT_SUBSTITUTION.search(word.text) for word in command.words[1:]):
+        visitor.state.mark_uncertain("an array subscript contains a quoted substitution")
+
+
+def assign_printed(visitor: Visitor, command: CommandBuilder) -> None:
+    """`printf -v NAME TEMPLATE VALUES` sets a variable to what it would print."""
+    option, *rest = [*command.words[1:], ExpandedWord("")]
+    if option.text.startswith("-v"):
+        name, *words = [replace(option, text=option.text[2:]), *rest[:-1]] if option.text != "-v" else rest
+        assign_operands(visitor, replace(command, words=[command.words[0], name]))
+        text = printf_output([word.text for word in words if word.text])
+        if text is not None and _NAME.fullmatch(name.text) and all(word.sure for word in words):
+            visitor.scope.assign(name.text, text, sure=name.text not in visitor.state.variables_with_attributes)

@@ -1,0 +1,278 @@
+"""Simple commands: collect their parts, record them, and follow the programs that they run."""
+
+from __future__ import annotations
+
+import re
+from functools import partial
+from itertools import chain
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from claudebench.shell.bash.alternatives import each_alternative
+from claudebench.shell.bash.assignments import assign
+from claudebench.shell.bash.functions import call
+from claudebench.shell.bash.nested_shells import SHELLS, code_from, shell
+from claudebench.shell.bash.redirects import REDIRECTS, add_redirect
+from claudebench.shell.bash.task_files import follow_tasks
+from claudebench.shell.bash.words import expand_dollar, expand_word, is_plain
+from claudebench.shell.command_builder import CommandBuilder, ExpandedWord, Stdin, substitutions_of
+from claudebench.shell.limits import COMMANDS_MAX
+from claudebench.shell.model import EMPTY_RANGE, UNKNOWN, UNKNOWN_NONEMPTY, ShellCommand
+from claudebench.shell.unparsed import spans_lines
+from claudebench.shell.written_files import (
+    interpreters_of,
+    is_program,
+    note_output,
+    originals_of,
+    resolve_link,
+    texts_of,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from tree_sitter import Node
+
+    from claudebench.shell.bash.assignments import PendingAssignment
+    from claudebench.shell.scope import VariableValue
+    from claudebench.shell.visitor import Visitor
+
+_RUN_IN_THIS_SHELL = frozenset(
+    {"eval", ".", "source", "command", "builtin", "time", "trap", "exec", "mapfile", "readarray"}
+)
+_VERSIONED = re.compile(r"(python|pypy|perl|ruby|php)[\d.]+")
+_ASSIGNMENT = re.compile(r"[A-Za-z_]\w*(\[.*\])?\+?=")
+_GLOB = re.compile(r"[*?\[]")
+_BUILT_PROGRAM = re.compile(r"(\./)?(build|cmake-build-\w+|target|dist|out|tests?)(/(?!\.\.)[\w.-]+)*/[\w.*?-]+")
+RESERVED = frozenset({
+    "!", "then", "do", "done", "fi", "else", "elif", "if", "while", "until", "for", "case", "esac", "function",
+    "select", "{", "}", "in", "]]", ";;",
+})  # fmt: skip
+_IN_UNKNOWN_DIRECTORY = re.compile(f"[{UNKNOWN}{UNKNOWN_NONEMPTY}](/[A-Za-z0-9_.+-]+)*/[A-Za-z0-9_+-][A-Za-z0-9_.+-]*")
+_PRINTS_DIRECTORY = re.compile(
+    r"(go env \w+|(brew|npm) (--prefix|prefix|root|bin)( -g)?|yarn (global )?(bin|dir)|git rev-parse --show-toplevel"
+    r"|(cd|dirname|realpath|readlink)( .*)?|pwd( -[LP])?|mktemp -d|(pyenv|rbenv) (root|prefix)|rustc --print sysroot"
+    r"|java_home( .*)?|xcode-select -p|poetry env info (-p|--path))",
+    re.DOTALL,
+)
+_DATABASE_CLIENTS = frozenset({
+    "psql", "pgcli", "mysql", "mariadb", "mycli", "sqlite3", "sqlite", "sqlcmd", "sqlplus", "clickhouse-client",
+    "duckdb", "cockroach", "snowsql", "isql", "usql", "trino", "presto", "cqlsh", "mongo", "mongosh", "redis-cli",
+})  # fmt: skip
+_SIMPLE_WORDS = frozenset({"word", "command_name", "number"})
+
+
+def visit_simple_command(visitor: Visitor, node: Node, redirects: Sequence[Node] = ()) -> None:
+    if visitor.is_multiline and spans_lines(visitor.source, node):
+        visitor.state.mark_uncertain("the end of a command is unclear")
+    if ambiguous := expand_and_follow(visitor, partial(_expand_children, visitor, node, redirects)):
+        program = next((visitor.text(child) for child in node.children if child.type == "command_name"), "")
+        for _ in each_alternative(visitor, ambiguous, names_program="$" in program):
+            visit_simple_command(visitor, node, redirects)
+
+
+def _expand_children(
+    visitor: Visitor, node: Node, redirects: Sequence[Node], command: CommandBuilder
+) -> list[PendingAssignment]:
+    words = command.words
+    assigned: list[PendingAssignment] = []
+    end = -1
+    for child in chain(node.children, redirects):
+        kind, start = child.type, child.start_byte
+        if start == end and kind not in REDIRECTS:
+            visitor.state.mark_uncertain("the end of a word is unclear")
+        end = child.end_byte if kind not in REDIRECTS and kind != "$" else -1
+        if kind in _SIMPLE_WORDS and not visitor.has_escaped_blank:
+            text = visitor.text(child)
+            if is_plain(text) and not visitor.state.exceeds_step_limit():
+                words.append(ExpandedWord(text, start))
+                continue
+        if kind == "variable_assignment":
+            assigned.append(partial(assign, visitor, child))
+        else:
+            _add_child(visitor, child, command)
+    return assigned
+
+
+def expand_and_follow(
+    visitor: Visitor, expand: Callable[[CommandBuilder], list[PendingAssignment]]
+) -> dict[str, VariableValue]:
+    """Follow a command and return the variables in it that may have another value.
+
+    `expand` adds the words and redirections of the command, and returns the assignments before it. The caller follows
+    the command again for each other value, so the variables that it sets are uncertain.
+    """
+    command = CommandBuilder(wrappers=visitor.outer.wrappers, wrapper_spans=visitor.outer.wrapper_spans)
+    with visitor.collect_ambiguous() as ambiguous:
+        _expand_command(visitor, command, expand)
+    follow = _follow_with_assignments if command.assignments and command.words else follow_command
+    if ambiguous:
+        with visitor.conditional_branch(runs=True):
+            follow(visitor, command)
+    else:
+        follow(visitor, command)
+    return ambiguous
+
+
+def _expand_command(
+    visitor: Visitor, command: CommandBuilder, expand: Callable[[CommandBuilder], list[PendingAssignment]]
+) -> None:
+    """Add the words, redirections and assignments to a command, and the sources of the values in them."""
+    first = len(visitor.state.commands)
+    sources_before, visitor.value_sources = visitor.value_sources, {}
+    unknown_before, visitor.unknown_variables = visitor.unknown_variables, {}
+    assigned = expand(command)
+    if assigned and command.words:
+        with visitor.subshell():  # each assignment sees those before it, and all end with the command
+            command.assignments = [pair for each in assigned for pair in each()]
+    else:
+        command.assignments = [pair for each in assigned for pair in each()]
+    command.substitutions = visitor.state.commands_since(first)
+    command.value_sources = visitor.outer.value_sources + visitor.take_value_sources(sources_before)
+    command.unknown_variables, visitor.unknown_variables = tuple(visitor.unknown_variables), unknown_before
+
+
+def _follow_with_assignments(visitor: Visitor, command: CommandBuilder) -> None:
+    """Follow `NAME=value command`. A builtin or a function sees the value; later commands do not."""
+    name = command.words[0].text
+    assignments = command.assignments if name in visitor.state.functions or name in _RUN_IN_THIS_SHELL else []
+    before = {key: visitor.scope.value(key).as_uncertain for key, _ in assignments}
+    for key, value in assignments:
+        visitor.scope.assign(key, value, sure=False, sources=command.value_sources)
+    follow_command(visitor, command)
+    for key, previous in before.items():
+        visitor.scope.set_value(key, previous, visitor.scope.sources_of(key))
+
+
+def _add_child(visitor: Visitor, node: Node, command: CommandBuilder) -> None:
+    kind = node.type
+    if kind in REDIRECTS:
+        add_redirect(visitor, node, command)
+    elif kind == "command_name":
+        for name in node.children or [node]:
+            command.words += expand_word(visitor, name)
+    elif kind == "subshell" and [word.text for word in command.words] == ["time"]:
+        visitor.visit_statement(node)
+    elif kind == "ERROR" or node.is_missing:
+        visitor.visit_error(node)
+    elif kind != "$":
+        command.words += expand_word(visitor, node)
+    elif text := expand_dollar(visitor, node):
+        command.words.append(ExpandedWord(text, node.start_byte))
+
+
+def follow_command(visitor: Visitor, command: CommandBuilder) -> None:
+    if len(visitor.state.commands) > COMMANDS_MAX:
+        visitor.state.mark_uncertain("it is nested too deeply or runs too many commands")
+        return
+    _check_words(visitor, command)
+    add_command(visitor, command)
+    if not command.words:
+        return
+    _follow_program(visitor, command)
+    if visitor.state.files:
+        _use_written_files(visitor, command)
+
+
+def _follow_program(visitor: Visitor, command: CommandBuilder) -> None:
+    name = command.name
+    if name in visitor.state.functions:
+        call(visitor, name, command)
+    follow = visitor.grammar.programs.get(name)
+    if follow is None and name[-1:].isdigit() and (versioned := _VERSIONED.fullmatch(name)):
+        follow = visitor.grammar.programs[versioned[1]]
+    if follow is not None:
+        follow(visitor, command)
+    elif name in SHELLS:
+        shell(visitor, command)
+
+
+def _use_written_files(visitor: Visitor, command: CommandBuilder) -> None:
+    """Follow what a command does with files that the line wrote, copied or linked before."""
+    if command.name in _DATABASE_CLIENTS:
+        _add_written_input(visitor, command)
+    follow_tasks(visitor, command)
+    program, *operands = command.words
+    resolved = [resolve_link(visitor.state.files, word.text) for word in operands]
+    if resolved != [word.text for word in operands]:
+        words = [replace(word, text=text) for word, text in zip(operands, resolved, strict=True)]
+        add_command(visitor, replace(command, words=[program, *words]))
+    if is_program(visitor.state.files, program.text):
+        _follow_written_program(visitor, command)
+
+
+def _follow_written_program(visitor: Visitor, command: CommandBuilder) -> None:
+    files, path = visitor.state.files, command.words[0].text
+    for interpreter in interpreters_of(files, path):
+        words = [*map(ExpandedWord, interpreter), *command.words]
+        _follow_program(visitor, replace(command, words=words))
+    for original in originals_of(files, path):
+        follow_command(visitor, replace(command, words=[ExpandedWord(original), *command.words[1:]]))
+
+
+def _add_written_input(visitor: Visitor, command: CommandBuilder) -> None:
+    """Record the statements in a file as the input of a database client: `psql -f a.sql`."""
+    names = [*(word.text.rpartition(" ")[2] for word in command.words[1:]), (command.stdin or Stdin()).file]
+    texts = [text for name in names if name for text in texts_of(visitor.state.files, name)]
+    if texts:
+        visitor.state.commands[-1] = replace(
+            visitor.state.commands[-1], stdin="\n".join(texts), has_certain_stdin=False
+        )
+
+
+def _check_words(visitor: Visitor, command: CommandBuilder) -> None:
+    if not command.words:
+        return
+    name = command.words[0]
+    if _GLOB.search(name.text):
+        is_known = bool(_BUILT_PROGRAM.fullmatch(name.text)) and not visitor.scope.directory
+    else:
+        is_known = name.sure or _has_known_name(visitor, command)
+    if not is_known:
+        visitor.state.mark_uncertain("a program name is known only at run time")
+    if name.text in RESERVED:
+        visitor.state.mark_uncertain(f"the reserved word {name.text!r} is used as a command")
+    if "=" in name.text and _ASSIGNMENT.match(name.text):
+        visitor.state.mark_uncertain("a program name looks like an assignment")
+    if name.text in visitor.state.aliases:
+        visitor.state.mark_uncertain("an alias is called")
+    if visitor.has_braces and any(word.lone_brace for word in command.words):
+        visitor.state.mark_uncertain("a command contains an unquoted brace")
+
+
+def _has_known_name(visitor: Visitor, command: CommandBuilder) -> bool:
+    """Whether only the directory of a program is unknown, as in `$JAVA_HOME/bin/java` or `$(go env GOPATH)/bin/x`."""
+    name = command.words[0]
+    if not _IN_UNKNOWN_DIRECTORY.fullmatch(name.text):
+        return False
+    ranges = command.value_sources + substitutions_of([name])
+    sources = [source for start, end in ranges for source in visitor.state.commands[start:end]]
+    return all(_PRINTS_DIRECTORY.fullmatch(" ".join((source.program, *source.words[1:]))) for source in sources)
+
+
+def add_command(visitor: Visitor, command: CommandBuilder) -> None:
+    stdin, scope = visitor.stdin_of(command), visitor.scope
+    recorded = ShellCommand(
+        words=tuple([word.text for word in command.words]),
+        assignments=tuple(command.assignments),
+        redirects=tuple(command.redirects),
+        wrappers=command.wrappers,
+        wrapper_spans=command.wrapper_spans,
+        directory=scope.directory,
+        stdin=stdin.likely_text,
+        has_certain_stdin=stdin.text is not None,
+        has_certain_words=False not in [word.sure for word in command.words],
+        upstream=scope.upstream,
+        code_from=code_from(command.words, stdin) if command.words else EMPTY_RANGE,
+        substitutions=command.substitutions,
+        value_sources=command.value_sources,
+        unknown_variables=command.unknown_variables,
+        recursive=scope.background and bool(command.words) and command.words[0].text in visitor.state.call_stack,
+        written=command.written,
+    )
+    visitor.state.commands.append(recorded)
+    if recorded.redirects:
+        note_output(visitor.state, recorded.redirects, (recorded,))
+    if scope.traps:
+        visitor.run_traps(at_exit=False)

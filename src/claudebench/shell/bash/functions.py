@@ -1,0 +1,77 @@
+"""Shell functions. A body is visited at each call, and once if there is no call."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING
+
+from claudebench.shell.bash.nested_shells import word_values
+from claudebench.shell.command_builder import substitutions_of
+from claudebench.shell.limits import RECURSION_MAX
+from claudebench.shell.scope import ARGUMENTS, Scope, VariableValue, array_value
+
+if TYPE_CHECKING:
+    from tree_sitter import Node
+
+    from claudebench.shell.command_builder import CommandBuilder
+    from claudebench.shell.visitor import ParseState, Visitor
+
+Arguments = tuple[VariableValue, ...]
+
+_USES_ARGUMENTS = re.compile(r"\$\{?[#!]?[@*\d#]|\b(shift|for)\b")
+
+
+def define(visitor: Visitor, node: Node) -> None:
+    name, *bodies = node.named_children
+    for body in bodies:
+        visitor.state.functions.setdefault(visitor.text(name), []).append((visitor, body))
+
+
+def call(caller: Visitor, name: str, command: CommandBuilder) -> None:
+    arguments = word_values(command.words[1:])
+    sources = command.value_sources + substitutions_of(command.words[1:])
+    exported = {key for key, _ in command.assignments} - caller.scope.exported
+    caller.scope.exported |= exported
+    stdin, caller.scope.stdin = caller.scope.stdin, command.stdin or caller.scope.stdin
+    for visitor, body in list(caller.state.functions[name]):
+        if _may_follow(visitor, body, arguments):
+            outer, visitor.scope = visitor.scope, caller.scope
+            with caller.scope.local_variables():
+                caller.scope.hide(ARGUMENTS)
+                caller.scope.set_value(ARGUMENTS, array_value(arguments), sources)
+                _visit_body(visitor, name, body, arguments)
+            visitor.scope = outer
+    caller.scope.stdin = stdin
+    caller.scope.exported -= exported
+
+
+def _may_follow(visitor: Visitor, body: Node, arguments: Arguments) -> bool:
+    """Follow a recursive call only if its arguments are new, up to `RECURSION_MAX` levels."""
+    active = [values for node, values in visitor.state.active_calls if node == body.id]
+    if not active:
+        return True
+    if arguments in active or not _USES_ARGUMENTS.search(visitor.text(body)):
+        return False
+    if len(active) >= RECURSION_MAX:
+        visitor.state.mark_uncertain("a function recurses too deeply")
+        return False
+    return True
+
+
+def visit_uncalled_functions(state: ParseState) -> None:
+    for name in list(state.functions):
+        for visitor, body in state.functions[name]:
+            if body.id not in state.visited_functions:
+                visitor.scope = Scope()
+                _visit_body(visitor, name, body, ())
+                visitor.run_traps(at_exit=True)
+
+
+def _visit_body(visitor: Visitor, name: str, body: Node, arguments: Arguments) -> None:
+    visitor.state.visited_functions.add(body.id)
+    visitor.state.active_calls.append((body.id, arguments))
+    visitor.state.call_stack.append(name)
+    with visitor.conditional_branch(runs=True):
+        visitor.visit_statement(body)
+    visitor.state.call_stack.pop()
+    visitor.state.active_calls.pop()

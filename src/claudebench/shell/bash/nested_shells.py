@@ -1,0 +1,333 @@
+"""Text that a shell runs: `bash -c`, `eval`, `trap`, `source`, a pipe into `sh`."""
+
+from __future__ import annotations
+
+import re
+from itertools import takewhile
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from claudebench.shell.command_builder import CommandBuilder, ExpandedWord, Stdin, substitutions_of
+from claudebench.shell.limits import LINE_BYTES_MAX, NESTED_MAX, SOURCE_BYTES_MAX
+from claudebench.shell.model import EMPTY_RANGE, UNKNOWN, UNKNOWN_NONEMPTY, IndexRange, ShellCommand, has_unknown
+from claudebench.shell.quoting import insert_variables
+from claudebench.shell.scope import ARGUMENTS, UNKNOWN_VALUE, Scope, VariableValue, array_value
+from claudebench.shell.translators.cmd_code import cmd_to_bash
+from claudebench.shell.translators.fish_code import fish_to_bash
+from claudebench.shell.translators.nushell_code import nushell_to_bash
+from claudebench.shell.visitor import Visitor
+from claudebench.shell.written_files import texts_of
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+SHELLS = frozenset({"sh", "bash", "dash", "zsh", "ksh", "ash", "fish", "nu", "rbash", "mksh"})
+INTERPRETER_PREFIXES = ("python", "node", "perl", "ruby", "php", "deno", "bun", "lua", "tclsh", "osascript", "pwsh")
+
+_TO_BASH = {"fish": fish_to_bash, "nu": nushell_to_bash, "cmd": cmd_to_bash, "cmd.exe": cmd_to_bash}
+_OPTIONS_WITH_VALUE = frozenset({"-o", "-O", "+o", "+O", "--rcfile", "--init-file"})
+_STDIN_FILES = ("/dev/stdin", "-", "/dev/fd/0", "/proc/self/fd/0")
+_REBINDING_OPTIONS = {"hash": "p", "enable": "fn", "compgen": "CF", "set": "k"}
+_UNKNOWN_TEXT = f"{UNKNOWN}{UNKNOWN_NONEMPTY} \n"
+_QUOTED_HOME = re.compile(r"""(?<![\w"'])(["'])~(?=["'/])""")  # `"~"` in code may be the value of "$HOME"
+_GLOB = re.compile(r"[*?\[]")
+_INHERITING_PROGRAMS = SHELLS | {"flock", "git", "hyperfine", "just", "make", "npm", "parallel", "script", "watch"}
+_SET_FLAGS = re.compile(r"[-+]([abefhkmnptuvxBCEHPT]+o?|o)")
+_READ_ONLY_PROGRAMS = frozenset(
+    {"cd", "ls", "cat", "echo", "head", "tail", "grep", "wc", "du", "df", "stat", "test", "[", "uptime"}
+)
+_DESCRIPTORS = ("/dev/fd/", "/proc/self/fd/", "/proc/thread-self/fd/")
+_PRINT_SETUP_CODE = frozenset({
+    "ssh-agent", "direnv", "pyenv", "rbenv", "nodenv", "goenv", "jenv", "brew", "conda", "mamba", "micromamba",
+    "mise", "rtx", "asdf", "fnm", "nvm", "starship", "zoxide", "opam", "dircolors", "lesspipe", "minikube",
+    "docker-machine", "eksctl", "kubectl", "helm", "gh", "register-python-argcomplete", "rustup",
+})  # fmt: skip
+
+
+def word_values(words: Sequence[ExpandedWord]) -> tuple[VariableValue, ...]:
+    """Return the words as values. A word with a glob is uncertain."""
+    return tuple([VariableValue(word.text, word.sure and not _GLOB.search(word.text)) for word in words])
+
+
+def visit_nested_script(
+    visitor: Visitor,
+    text: str,
+    command: CommandBuilder,
+    *,
+    same_shell: bool = False,
+    arguments: Sequence[ExpandedWord] | None = None,
+    lenient: bool = False,
+) -> None:
+    """Visit shell code that a command runs. Code for fish, nushell and cmd is translated first.
+
+    With `same_shell` the code runs in the current shell. Otherwise it inherits the exported variables and gets
+    `arguments`, beginning with `$0`. With `lenient`, unknown text is accepted in the arguments of read-only programs.
+    """
+    if command.words and (to_bash := _TO_BASH.get(command.name)):
+        text = to_bash(text)
+    first_command, is_unclear = len(visitor.state.commands), has_unknown(text)
+    if is_unclear:
+        text = insert_variables(text)
+        if not lenient:
+            visitor.state.mark_uncertain("a shell runs text that is known only at run time")
+    if "~" in text and "HOME" in visitor.code:
+        text = _QUOTED_HOME.sub(r"~\1", text)
+    visitor.state.bytes += len(text)
+    if visitor.nested >= NESTED_MAX or visitor.state.bytes > SOURCE_BYTES_MAX - LINE_BYTES_MAX:
+        visitor.state.mark_uncertain("shells are nested too deeply")
+        return
+    scope = visitor.scope if same_shell else _scope_of(visitor, command, arguments)
+    stdin, scope.stdin = scope.stdin, command.stdin or scope.stdin
+    name = command.name if command.words else "assignment"
+    outer = CommandBuilder(
+        wrappers=(*command.wrappers, name),
+        wrapper_spans=tuple((wrapper, None) for wrapper, _ in command.wrapper_spans),
+        value_sources=command.value_sources,
+    )
+    nested = Visitor(text, visitor.state, scope, visitor.grammar, nested=visitor.nested + 1, outer=outer)
+    nested.visit_script()
+    if not same_shell:
+        nested.run_traps(at_exit=True)
+    scope.stdin = stdin
+    if is_unclear and lenient and not all(map(_is_read_only, visitor.state.commands[first_command:])):
+        visitor.state.mark_uncertain("a shell runs text that is known only at run time")
+
+
+def _is_read_only(command: ShellCommand) -> bool:
+    targets = "".join(redirect.target for redirect in command.redirects)
+    return command.program in _READ_ONLY_PROGRAMS and not any(
+        mark in targets for mark in (UNKNOWN, UNKNOWN_NONEMPTY, "$_")
+    )
+
+
+def _scope_of(visitor: Visitor, command: CommandBuilder, arguments: Sequence[ExpandedWord] | None) -> Scope:
+    outer = visitor.scope
+    scope = Scope({}, outer.directory, outer.stdin, outer.upstream, outer.background)
+    inherits = bool(command.words) and command.name in _INHERITING_PROGRAMS
+    if command.environment is not None and (inherits or not command.words):
+        for name in outer.exported & outer.variables.keys():
+            value = outer.variables[name]
+            scope.set_value(name, value if value.items is None else UNKNOWN_VALUE, outer.sources_of(name))
+    if inherits:
+        substitutions = (command.substitutions,) if command.substitutions != EMPTY_RANGE else ()
+        for name, text in (*(command.environment or ()), *command.assignments):
+            scope.assign(name, text, sure=False, sources=command.value_sources + substitutions)
+    scope.exported |= scope.variables.keys()
+    if arguments is not None:
+        _set_positional_parameters(scope, command, arguments)
+    return scope
+
+
+def _set_positional_parameters(scope: Scope, command: CommandBuilder, arguments: Sequence[ExpandedWord]) -> None:
+    sources = substitutions_of(arguments)
+    values = word_values(arguments) + ((UNKNOWN_VALUE,) if command.open_ended else ())
+    if values:
+        scope.set_value("0", values[0], sources)
+    scope.set_value(ARGUMENTS, array_value(values[1:]), sources)
+
+
+def shell(visitor: Visitor, command: CommandBuilder) -> None:
+    if command.name in _TO_BASH:
+        command = replace(command, words=[part for word in command.words for part in _short_option(word)])
+    kind, index = _locate_shell_code(command.words)
+    word = command.words[index] if index < len(command.words) else None
+    if any(not option.sure for option in takewhile(lambda word: word.text[:1] in ("-", "+"), command.words[1:])):
+        visitor.state.mark_uncertain("the options of a shell are known only at run time")
+    if kind == "text" and word is not None:
+        _follow_code(visitor, word, command, command.words[index + 1 :])
+    elif kind == "stdin":
+        follow_stdin_script(visitor, command, [command.words[0], *command.words[index:]])
+    elif word is not None and word.substitutions != EMPTY_RANGE:
+        _check_generated_code(visitor, word.substitutions)
+    elif word is not None and word.text.startswith(_DESCRIPTORS):
+        visitor.state.mark_uncertain("a shell reads commands from a file descriptor")
+    elif word is not None and visitor.state.files:
+        follow_written_script(visitor, word.text, command, command.words[index:])
+
+
+def follow_written_script(
+    visitor: Visitor,
+    path: str,
+    command: CommandBuilder,
+    arguments: Sequence[ExpandedWord] | None = None,
+    *,
+    same_shell: bool = False,
+) -> None:
+    """Visit a script that the line wrote before. What is unclear in it is unchecked, as in a script written earlier."""
+    files, active = visitor.state.files, visitor.state.active_scripts
+    for text in texts_of(files, path):
+        written = sum(len(file.texts) for file in files.values())  # a script may change those that it runs again
+        call = (str(written), text, *(word.text for word in arguments or ()))
+        if call not in active:
+            active.append(call)
+            with visitor.state.unchecked_if_uncertain(f"the script {path}"):
+                visit_nested_script(
+                    visitor, insert_variables(text), command, same_shell=same_shell, arguments=arguments
+                )
+            active.pop()
+
+
+def _short_option(word: ExpandedWord) -> list[ExpandedWord]:
+    """Return `-c CODE` for `--command=CODE`, which fish and nushell accept."""
+    name, equals, code = word.text.partition("=")
+    if name not in ("--command", "--commands"):
+        return [word]
+    return [replace(word, text="-c"), *([replace(word, text=code)] if equals else [])]
+
+
+def _follow_code(
+    visitor: Visitor, word: ExpandedWord, command: CommandBuilder, arguments: Sequence[ExpandedWord]
+) -> None:
+    if not word.sure:
+        _check_generated_code(visitor, word.substitutions)
+    if word.sure or word.text not in (UNKNOWN, UNKNOWN_NONEMPTY):
+        visit_nested_script(visitor, word.text, command, arguments=arguments)
+
+
+def follow_stdin_script(
+    visitor: Visitor, command: CommandBuilder, arguments: Sequence[ExpandedWord] | None = None
+) -> None:
+    stdin = visitor.stdin_of(command)
+    if stdin.text is not None:
+        visit_nested_script(visitor, stdin.text, command.without_input(), arguments=arguments)
+    elif stdin.likely is not None and stdin.likely.strip(_UNKNOWN_TEXT):
+        visit_nested_script(visitor, stdin.likely, command.without_input(), arguments=arguments)
+        _check_generated_code(visitor, stdin.source)
+    elif stdin.file:
+        follow_written_script(visitor, stdin.file, command.without_input(), arguments)
+    elif stdin.unknown or stdin.source != EMPTY_RANGE:
+        _check_generated_code(visitor, stdin.source)
+
+
+def _check_generated_code(visitor: Visitor, source: IndexRange) -> None:
+    """Accept code printed by tools such as `direnv` or `ssh-agent`, which only configure the shell."""
+    programs = [command.program for command in visitor.state.commands[source[0] : source[1]]]
+    if not programs or not all(program in _PRINT_SETUP_CODE for program in programs):
+        visitor.state.mark_uncertain("the output of a command is run as a script")
+
+
+def evaluate(visitor: Visitor, command: CommandBuilder) -> None:
+    words = _operands(command.words)
+    if len(words) == 1 and words[0].substitutions != EMPTY_RANGE and words[0].text == UNKNOWN:
+        _check_generated_code(visitor, words[0].substitutions)
+    elif words:
+        if not all(word.sure for word in words):
+            visitor.state.mark_uncertain("a shell runs text that is known only at run time")
+        visit_nested_script(visitor, " ".join(word.text for word in words), command, same_shell=True)
+
+
+def source_file(visitor: Visitor, command: CommandBuilder) -> None:
+    words = _operands(command.words)
+    if not words:
+        return
+    word = words[0]
+    if word.substitutions != EMPTY_RANGE:
+        _check_generated_code(visitor, word.substitutions)
+    elif word.text in _STDIN_FILES:
+        follow_stdin_script(visitor, command)
+    elif word.text.startswith(_DESCRIPTORS):
+        visitor.state.mark_uncertain("a shell reads commands from a file descriptor")
+    elif visitor.state.files:
+        follow_written_script(visitor, word.text, command, same_shell=True)
+
+
+def _operands(words: Sequence[ExpandedWord]) -> Sequence[ExpandedWord]:
+    return words[2:] if len(words) > 1 and words[1].text == "--" else words[1:]
+
+
+def alias(visitor: Visitor, command: CommandBuilder) -> None:
+    for word in command.words[1:]:
+        name, _, value = word.text.partition("=")
+        if value:
+            visit_nested_script(visitor, value, command)
+            visitor.state.aliases.add(name)
+
+
+def check_rebinding(visitor: Visitor, command: CommandBuilder) -> None:
+    """Report `hash -p`, `enable`, `compgen -C` and `set -k`."""
+    options = "".join(word.text for word in command.words[1:] if re.match(r"-\w", word.text))
+    if any(letter in options for letter in _REBINDING_OPTIONS[command.name]):
+        visitor.state.mark_uncertain("it changes which program a command name runs")
+
+
+def set_arguments(visitor: Visitor, command: CommandBuilder) -> None:
+    """`set -- a b` replaces the positional parameters; `set -e` does not."""
+    options = takewhile(lambda word: word.text != "--", command.words[1:])
+    check_rebinding(visitor, replace(command, words=[command.words[0], *options]))
+    words = _set_operands(command.words)
+    if not words:
+        return
+    operands = words[1:] if words[0].text in ("-", "--") else words
+    if words[0].sure:
+        sources = substitutions_of(operands)
+        visitor.scope.set_value(ARGUMENTS, array_value(word_values(operands)), command.value_sources + sources)
+    else:
+        visitor.scope.set_value(ARGUMENTS, UNKNOWN_VALUE, command.value_sources)
+
+
+def _set_operands(words: Sequence[ExpandedWord]) -> Sequence[ExpandedWord]:
+    """Return the operands of `set`. After an unknown option, they are unknown too."""
+    index = 1
+    while index < len(words) and words[index].text[:1] in ("-", "+") and words[index].text not in ("-", "--"):
+        if not words[index].sure or not _SET_FLAGS.fullmatch(words[index].text):
+            return [replace(words[index], sure=False)]
+        index += 2 if words[index].text.endswith("o") else 1
+    return words[index:]
+
+
+def shift(visitor: Visitor, command: CommandBuilder) -> None:
+    count = command.words[1] if len(command.words) > 1 else ExpandedWord("1")
+    arguments = visitor.scope.variables.get(ARGUMENTS, UNKNOWN_VALUE)
+    sources = visitor.scope.sources_of("1")
+    if arguments.items is None or not count.sure or not count.text.isdigit():
+        visitor.scope.set_value(ARGUMENTS, UNKNOWN_VALUE, sources)
+    elif int(count.text) <= len(arguments.items) or not arguments.has_known_length:
+        visitor.scope.set_value(
+            ARGUMENTS, array_value(arguments.items_from(int(count.text)), sure=arguments.sure), sources
+        )
+
+
+def code_from(words: Sequence[ExpandedWord], stdin: Stdin) -> IndexRange:
+    """Return the commands whose output this command runs as code."""
+    name = words[0].text.rpartition("/")[2]
+    if name in SHELLS:
+        kind, index = _locate_shell_code(words)
+        return stdin.source if kind == "stdin" else (words[index].substitutions if index < len(words) else EMPTY_RANGE)
+    if name in ("eval", "source", "."):
+        return next(iter(substitutions_of(words[1:])), EMPTY_RANGE)
+    if name.startswith(INTERPRETER_PREFIXES):
+        return _interpreter_code(words, stdin)
+    return EMPTY_RANGE
+
+
+def _interpreter_code(words: Sequence[ExpandedWord], stdin: Stdin) -> IndexRange:
+    for index, word in enumerate(words[1:], 1):
+        if word.text in ("-c", "-e", "-r", "--eval"):
+            return words[index + 1].substitutions if index + 1 < len(words) else EMPTY_RANGE
+        if word.text == "-":
+            return stdin.source
+        if word.text.startswith("-m") or not word.text.startswith("-"):
+            return word.substitutions
+    return stdin.source
+
+
+def _locate_shell_code(words: Sequence[ExpandedWord]) -> tuple[str, int]:
+    """Return where a shell takes its code from, "text", "file" or "stdin", and the index of its first operand."""
+    index, has_code, reads_stdin = 1, False, False
+    while index < len(words):
+        option = words[index].text
+        if option[:1] not in ("-", "+"):
+            break
+        index += 1
+        if option in ("-", "--"):
+            break
+        if not option.startswith("--"):
+            has_code, reads_stdin = has_code or "c" in option, reads_stdin or "s" in option
+        if option in _OPTIONS_WITH_VALUE:
+            index += 1
+    if has_code:
+        return "text", index
+    if index >= len(words) or reads_stdin:
+        return "stdin", index
+    return ("stdin", index + 1) if words[index].text in _STDIN_FILES else ("file", index)

@@ -1,0 +1,67 @@
+"""`trap`: its code is judged with the values that variables have when it runs, not when it is set."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING
+
+from claudebench.shell.bash.nested_shells import visit_nested_script
+from claudebench.shell.limits import TRAP_RUNS_MAX
+
+if TYPE_CHECKING:
+    from claudebench.shell.command_builder import CommandBuilder
+    from claudebench.shell.scope import VariableValue
+    from claudebench.shell.visitor import Visitor
+
+_AFTER_COMMANDS = frozenset({"DEBUG", "ERR", "RETURN"})
+_WORD = re.compile(r"\w+")
+
+
+class Trap:
+    """The code of a trap, and the values with which it was judged."""
+
+    def __init__(self, code: str, command: CommandBuilder, signals: list[str]) -> None:
+        self.runs_after_commands = not _AFTER_COMMANDS.isdisjoint(
+            signal.upper().removeprefix("SIG") for signal in signals
+        )
+        self._code = code
+        self._command = command
+        self._judged: list[dict[str, VariableValue]] = []
+
+    def run(self, visitor: Visitor) -> None:
+        """Visit the code, unless it was visited with the same values."""
+        variables = visitor.scope.variables
+        values = {name: variables[name] for name in self._names(visitor) & variables.keys()}
+        if values in self._judged:
+            return
+        if len(self._judged) >= TRAP_RUNS_MAX:
+            visitor.state.mark_uncertain("a trap runs with too many different values")
+            return
+        if self.runs_after_commands and "trap" in self._code:
+            visitor.state.mark_uncertain("a trap that runs after commands changes a trap")
+        self._judged.append(values)
+        visit_nested_script(visitor, self._code, self._command, same_shell=True)
+
+    def _names(self, visitor: Visitor) -> set[str]:
+        """Return the words in the code and in the functions that it calls."""
+        functions = visitor.state.functions
+        names, texts = {"@"}, [self._code]
+        while texts:
+            new = set(_WORD.findall(texts.pop())) - names
+            names |= new
+            texts += [definer.text(body) for name in new & functions.keys() for definer, body in functions[name]]
+        return names
+
+
+def trap(visitor: Visitor, command: CommandBuilder) -> None:
+    operands = [word.text for word in command.words[1:] if word.text not in ("-", "--", "-p", "-l")]
+    if len(operands) > 1 or (operands and len(operands[0].split()) > 1):
+        new = Trap(operands[0], command, operands[1:])
+        visitor.scope.traps = (*visitor.scope.traps, new)
+        if new.runs_after_commands:
+            new.run(visitor)
+
+
+def exit_shell(visitor: Visitor, _command: CommandBuilder) -> None:
+    """`exit` runs the traps of the shell, and `kill` may do so."""
+    visitor.run_traps(at_exit=True)

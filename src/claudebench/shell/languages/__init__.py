@@ -1,0 +1,1 @@
+"""Finds what code in another language runs, deletes and writes."""

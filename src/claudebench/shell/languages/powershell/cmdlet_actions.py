@@ -1,0 +1,379 @@
+"""What cmdlets do: each function records the bash command with the same effect, and returns what the cmdlet prints."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING
+
+from claudebench.shell.languages.powershell.arguments import Argument, Bound
+from claudebench.shell.languages.powershell.expressions import call_method, end_processes
+from claudebench.shell.languages.powershell.values import (
+    NONEMPTY_VALUE,
+    NOTHING,
+    UNKNOWN_VALUE,
+    Value,
+    concatenate,
+    join_path,
+    text_value,
+    to_path,
+    union,
+)
+from claudebench.shell.model import UNKNOWN, UNKNOWN_NONEMPTY, Redirect
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from claudebench.shell.languages.powershell.visitor import PowerShellVisitor
+
+    Run = Callable[[PowerShellVisitor, Bound], Value]
+
+
+_NOT_FILES = re.compile(r"(env|variable|function|alias|cert|wsman):", re.IGNORECASE)
+_CMD_SWITCH = re.compile(r"/[a-z]", re.IGNORECASE)  # `rd /s /q x` is written for cmd
+_VARIABLE = re.compile(r"(env|variable):\w", re.IGNORECASE)
+
+
+def _files(value: Value) -> list[str]:
+    return [to_path(item) for item in value.items if not _NOT_FILES.match(item)]
+
+
+# -- files
+
+
+def remove(shell: PowerShellVisitor, bound: Bound) -> Value:
+    files = _files(union((bound.paths(), bound.get("rest"))))
+    paths = [path for path in files if not _CMD_SWITCH.fullmatch(path)]
+    recursive = bound.has("recurse") or len(paths) < len(files)
+    names = bound.get("filter", "include").items
+    if bound.has("whatif") or not paths:
+        return NOTHING
+    if names and recursive:
+        for name in names:
+            shell.record(["find", *paths, "-name", name, "-delete"])
+    elif names:
+        shell.record(["rm", *(f"{path.removesuffix('/*')}/{name}" for path in paths for name in names)])
+    else:
+        shell.record(["rm", *(["-r"] if recursive else []), *(["-f"] if bound.has("force") else []), *paths])
+    return NOTHING
+
+
+def clear(shell: PowerShellVisitor, bound: Bound) -> Value:
+    shell.record(["truncate", "-s", "0", *_files(bound.paths())])
+    return NOTHING
+
+
+def copy(shell: PowerShellVisitor, bound: Bound) -> Value:
+    recursive = ["-r"] if bound.has("recurse") else []
+    target = bound.get("destination")
+    shell.record(["cp", *recursive, *_files(bound.paths()), *(_files(target) or ["."])], bound.paths())
+    return target if bound.has("passthru") else NOTHING
+
+
+def move(shell: PowerShellVisitor, bound: Bound) -> Value:
+    target = bound.get("destination", "newname")
+    shell.record(["mv", *_files(bound.paths()), *(_files(target) or ["."])])
+    return NOTHING
+
+
+def create(shell: PowerShellVisitor, bound: Bound) -> Value:
+    path, kind = bound.get("path"), bound.get("itemtype").text.lower()
+    if bound.get("name").items:
+        path = join_path(path if path.items else text_value("."), bound.get("name"))
+    if kind.startswith("d"):
+        shell.record(["mkdir", "-p", *_files(path)])
+    elif kind in ("symboliclink", "junction", "hardlink"):
+        shell.record(["ln", "-s", *_files(bound.get("value", "target")), *_files(path)])
+    elif bound.get("value").items:
+        record_write(shell, [Redirect(">", file) for file in _files(path)], bound.get("value"))
+    else:
+        shell.record(["touch", *_files(path)])
+    return path
+
+
+def make_directory(shell: PowerShellVisitor, bound: Bound) -> Value:
+    shell.record(["mkdir", "-p", *_files(bound.paths())])
+    return bound.paths()
+
+
+def write(shell: PowerShellVisitor, bound: Bound) -> Value:
+    given = bound.get("value", "inputobject")
+    content = given if given.items else bound.piped
+    operator = ">>" if bound.has("append") else ">"
+    files = _files(bound.get("path", "literalpath", "filepath"))
+    record_write(shell, [Redirect(operator, file) for file in files], content)
+    return content
+
+
+def append(shell: PowerShellVisitor, bound: Bound) -> Value:
+    bound.values["append"] = text_value("True")
+    return write(shell, bound)
+
+
+def record_write(shell: PowerShellVisitor, redirects: Sequence[Redirect], content: Value) -> None:
+    """Record that a text goes into files."""
+    if content.known and content.items:
+        shell.record(["echo", "\n".join(content.items)], redirects=redirects)
+    else:
+        shell.record(["cat"], redirects=redirects)
+
+
+def read(shell: PowerShellVisitor, bound: Bound) -> Value:
+    if not _files(bound.paths()):
+        return _without_drive(shell, bound.paths())
+    shell.record(["cat", *_files(bound.paths())])
+    return Value((UNKNOWN,))
+
+
+def list_files(shell: PowerShellVisitor, bound: Bound) -> Value:
+    paths = bound.paths() if bound.paths().items else text_value(".")
+    if not _files(paths):
+        if paths.text.lower().startswith("env:"):
+            shell.record(["env"])
+        return UNKNOWN_VALUE
+    shell.record(["ls", *_files(paths)])
+    names = bound.get("filter", "include")
+    if names.items:
+        return join_path(paths, concatenate((text_value("**/" if bound.has("recurse") else ""), names)))
+    return Value(tuple(path if "*" in path else f"{path.rstrip('/')}/*" for path in _files(paths)))
+
+
+def get_item(shell: PowerShellVisitor, bound: Bound) -> Value:
+    return _without_drive(shell, bound.paths())
+
+
+def _without_drive(shell: PowerShellVisitor, paths: Value) -> Value:
+    """Return the values of variables instead of their paths, such as `Env:HOME`."""
+    found = [shell.variable(path.lower()) if _VARIABLE.match(path) else Value((path,)) for path in paths.items]
+    return union(found)._replace(block=paths.block, entries=paths.entries)
+
+
+def open_file(shell: PowerShellVisitor, bound: Bound) -> Value:
+    shell.record(["xdg-open", *bound.paths().items])
+    return NOTHING
+
+
+def unpack(shell: PowerShellVisitor, bound: Bound) -> Value:
+    target = _files(bound.get("destinationpath"))
+    force = ["-o"] if bound.has("force") else []
+    shell.record(["unzip", *force, *_files(bound.paths()), *(["-d", *target] if target else [])])
+    return NOTHING
+
+
+def pack(shell: PowerShellVisitor, bound: Bound) -> Value:
+    shell.record(["zip", "-r", *_files(bound.get("destinationpath")), *_files(bound.paths())])
+    return NOTHING
+
+
+def change_directory(shell: PowerShellVisitor, bound: Bound) -> Value:
+    shell.record(["cd", *(_files(bound.paths())[:1])])
+    return NOTHING
+
+
+def pop_directory(shell: PowerShellVisitor, _bound: Bound) -> Value:
+    shell.record(["popd"])
+    return NOTHING
+
+
+def get_location(_shell: PowerShellVisitor, _bound: Bound) -> Value:
+    return text_value(".")
+
+
+def join(_shell: PowerShellVisitor, bound: Bound) -> Value:
+    path = join_path(bound.paths(), bound.get("childpath"))
+    rest = bound.get("additionalchildpath", "rest")
+    return join_path(path, rest) if rest.items else path
+
+
+def split(_shell: PowerShellVisitor, bound: Bound) -> Value:
+    if bound.has("leaf") or bound.has("leafbase") or bound.has("extension"):
+        return Value((UNKNOWN_NONEMPTY,))
+    return join_path(bound.paths(), text_value(".."))
+
+
+def temporary_file(_shell: PowerShellVisitor, _bound: Bound) -> Value:
+    return text_value(f"/tmp/{UNKNOWN_NONEMPTY}")  # noqa: S108
+
+
+# -- output and objects
+
+
+def print_text(shell: PowerShellVisitor, bound: Bound) -> Value:
+    value = bound.get("inputobject", "object", "message", "messagedata")
+    value = value if value.items else bound.piped
+    shell.record(["echo", *value.items])
+    return value
+
+
+def show(shell: PowerShellVisitor, bound: Bound) -> Value:
+    print_text(shell, bound)
+    return NOTHING
+
+
+def discard(_shell: PowerShellVisitor, _bound: Bound) -> Value:
+    return NOTHING
+
+
+def pass_through(_shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Cmdlets that choose, sort or describe objects return some of their input."""
+    return bound.piped if bound.piped.items else bound.get("inputobject")
+
+
+def search(shell: PowerShellVisitor, bound: Bound) -> Value:
+    shell.record(["grep", "-e", bound.get("pattern").text, *_files(bound.get("path", "literalpath"))])
+    return Value((UNKNOWN_NONEMPTY,))
+
+
+def run_for_each(shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Visit the blocks of `ForEach-Object` with the input as `$_`. A name calls that method."""
+    given = [bound.get(name) for name in ("process", "begin", "end", "parallel", "rest")]
+    results = [shell.call(value.block, _=bound.piped, psitem=bound.piped) for value in given if value.block]
+    if results:
+        return union(results)
+    name = bound.get("membername", "process").text.lower()
+    return call_method(shell, bound.piped, name, [bound.get("argumentlist", "rest")])
+
+
+def filter_objects(shell: PowerShellVisitor, bound: Bound) -> Value:
+    block = bound.get("filterscript").block
+    if block:
+        shell.call(block, _=bound.piped, psitem=bound.piped)
+    return NONEMPTY_VALUE if bound.piped.items == ("*",) else bound.piped  # some of all processes
+
+
+def name_command(_shell: PowerShellVisitor, bound: Bound) -> Value:
+    return bound.get("name")
+
+
+def get_variable(shell: PowerShellVisitor, bound: Bound) -> Value:
+    return union([shell.variable(name.lower()) for name in bound.get("name").items])
+
+
+def assign(shell: PowerShellVisitor, bound: Bound) -> Value:
+    shell.variables[bound.get("name").text.lower()] = bound.get("value")
+    return NOTHING
+
+
+def alias(shell: PowerShellVisitor, bound: Bound) -> Value:
+    target = bound.get("value")
+    if not target.known:
+        shell.state.mark_uncertain("an alias is known only at run time")
+    shell.aliases[bound.get("name").text.lower()] = to_path(target.text)
+    return NOTHING
+
+
+# -- code and programs
+
+
+def evaluate(shell: PowerShellVisitor, bound: Bound) -> Value:
+    code = bound.get("command")
+    return shell.run_code(code if code.items else bound.piped)
+
+
+def run_block(shell: PowerShellVisitor, bound: Bound) -> Value:
+    block = bound.get("scriptblock").block
+    arguments = [Argument("", Value((item,))) for item in bound.get("argumentlist", "args").items]
+    return shell.call(block, arguments, input=bound.piped) if block else UNKNOWN_VALUE
+
+
+def start(shell: PowerShellVisitor, bound: Bound) -> Value:
+    elevated = bound.get("verb").text.lower() == "runas"
+    shell.start_program(bound.get("filepath"), bound.get("argumentlist"), elevated=elevated)
+    return UNKNOWN_VALUE
+
+
+def request(shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Translate a web request into one of curl, whose rules know what leaves the machine."""
+    first = len(shell.state.commands)
+    words = ["curl"]
+    for option, name in (("-X", "method"), ("-T", "infile"), ("-o", "outfile"), ("-d", "body"), ("-F", "form")):
+        value = bound.get(name)
+        words += (
+            [option, value.text if name in ("method", "body", "form") else to_path(value.text)] if value.items else []
+        )
+    shell.record([*words, *bound.get("uri").items], bound.get("body"))
+    return Value((UNKNOWN,), shell.state.commands_since(first))
+
+
+def stop_process(shell: PowerShellVisitor, bound: Bound) -> Value:
+    force = ["-9"] if bound.has("force") else []
+    if bound.get("id").items:
+        shell.record(["kill", *force, *bound.get("id").items])
+    else:
+        names = bound.get("name", "processname", "inputobject")
+        end_processes(shell, names if names.items else bound.piped, *force)
+    return NOTHING
+
+
+def get_named(_shell: PowerShellVisitor, bound: Bound) -> Value:
+    """`Get-Process` and `Get-Service` return what has one of the names, or everything."""
+    name = bound.get("name", "processname")
+    return name if name.items else text_value("*")
+
+
+def list_drives(_shell: PowerShellVisitor, bound: Bound) -> Value:
+    return Value(tuple(f"{name}:/" for name in bound.get("name").items or ("C",)))
+
+
+def new_object(_shell: PowerShellVisitor, bound: Bound) -> Value:
+    """An object that was made from a path, such as `IO.DirectoryInfo`, stands for it."""
+    arguments = bound.get("argumentlist")
+    return arguments if arguments.items else UNKNOWN_VALUE
+
+
+def compile_code(shell: PowerShellVisitor, bound: Bound) -> Value:
+    if bound.get("typedefinition", "memberdefinition", "path").items:
+        shell.state.mark_unchecked("the .NET code of `Add-Type`")
+    return NOTHING
+
+
+def query(shell: PowerShellVisitor, bound: Bound) -> Value:
+    words = ["sqlcmd"]
+    for option, name in (("-S", "serverinstance"), ("-d", "database"), ("-i", "inputfile"), ("-Q", "query")):
+        words += [option, bound.get(name).text] if bound.get(name).items else []
+    shell.record(words)
+    return UNKNOWN_VALUE
+
+
+def download(shell: PowerShellVisitor, bound: Bound) -> Value:
+    shell.record(["curl", "-o", *_files(bound.get("destination")), *bound.get("source").items])
+    return NOTHING
+
+
+def mail(shell: PowerShellVisitor, bound: Bound) -> Value:
+    files = [word for path in _files(bound.get("attachments")) for word in ("-T", path)]
+    shell.record(["curl", *files, f"smtp://{bound.get('smtpserver').text}"], bound.get("body"))
+    return NOTHING
+
+
+def call_wmi(shell: PowerShellVisitor, bound: Bound) -> Value:
+    """`Create` of the class `Win32_Process` runs a command line."""
+    entries = bound.get("arguments").entries or {}
+    line = entries.get("commandline", bound.get("argumentlist"))
+    if line.items and bound.get("methodname", "name").text.lower() == "create":
+        shell.start_program(line)
+    return UNKNOWN_VALUE
+
+
+def configure_service(shell: PowerShellVisitor, bound: Bound) -> Value:
+    disables = bound.get("startuptype").text.lower() == "disabled"
+    shell.record(["systemctl", "disable" if disables else "enable", *bound.get("name").items])
+    return NOTHING
+
+
+def run_program(*words: str) -> Run:
+    """Return the translation of a cmdlet that works as a program of Linux with its first operand."""
+
+    def run(shell: PowerShellVisitor, bound: Bound) -> Value:
+        if not bound.has("whatif"):
+            operands = bound.get("name", "driveletter", "number", "disknumber", "path")
+            shell.record([*words, *(operands if operands.items else bound.piped).items])
+        return NOTHING
+
+    return run
+
+
+def format_volume(shell: PowerShellVisitor, bound: Bound) -> Value:
+    if not bound.has("whatif"):
+        letters = bound.get("driveletter")
+        shell.record(["format", *(f"{letter[:1]}:" for letter in letters.items or ("C",))])
+    return NOTHING

@@ -1,0 +1,112 @@
+"""Finds the code in `pwsh -Command ...`, `powershell -EncodedCommand ...` and in a pipe into PowerShell."""
+
+from __future__ import annotations
+
+import binascii
+from base64 import b64decode
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from claudebench.shell.bash.commands import add_command
+from claudebench.shell.command_builder import CommandBuilder
+from claudebench.shell.languages.powershell.arguments import Parameters
+from claudebench.shell.languages.powershell.visitor import PowerShellVisitor
+from claudebench.shell.limits import NESTED_MAX
+from claudebench.shell.model import EMPTY_RANGE, UNKNOWN, has_unknown
+from claudebench.shell.visitor import Visitor
+from claudebench.shell.written_files import texts_of
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from claudebench.shell.command_builder import ExpandedWord
+
+POWERSHELLS = ("pwsh", "powershell", "pwsh.exe", "powershell.exe", "pwsh-preview")
+_OPTIONS = Parameters.of(
+    "",
+    "command file encodedcommand ec executionpolicy ep ex workingdirectory wd windowstyle inputformat outputformat "
+    "version configurationname configurationfile custompipename psconsolefile settingsfile",
+    "noprofile nop noninteractive nologo noexit login interactive sta mta commandwithargs cwa",
+)
+
+# In double quotes, bash replaces them first: by nothing, or by the name of a shell at the beginning of a line.
+_MEANT_FOR_POWERSHELL = frozenset({"_", "true", "false", "null"})
+
+
+def visit_powershell(visitor: Visitor, code: str, command: CommandBuilder) -> None:
+    """Visit PowerShell code that `command` runs, or that is the line itself if `command` has no words."""
+    if has_unknown(code):
+        visitor.state.mark_uncertain("a shell runs text that is known only at run time")
+    if visitor.nested >= NESTED_MAX:
+        visitor.state.mark_uncertain("shells are nested too deeply")
+        return
+    nested = visitor
+    if command.words:
+        outer = CommandBuilder(
+            wrappers=(*command.wrappers, command.name),
+            wrapper_spans=tuple((wrapper, None) for wrapper, _ in command.wrapper_spans),
+            value_sources=command.value_sources,
+        )
+        scope = visitor.scope.copy()
+        nested = Visitor("", visitor.state, scope, visitor.grammar, nested=visitor.nested + 1, outer=outer)
+    PowerShellVisitor(nested).visit_text(code)
+
+
+def launch(visitor: Visitor, command: CommandBuilder) -> None:
+    """Follow the program `pwsh` or `powershell`. A script is read only if the line wrote it."""
+    name, rest = _locate_code(command.words)
+    if name == "encodedcommand":
+        code = _decode(rest[0].text) if rest else None
+        if code is None:
+            visitor.state.mark_uncertain("a shell runs text that is known only at run time")
+        else:
+            visit_powershell(visitor, code, command)
+    elif name == "command" and rest and rest[0].text != "-":
+        code = " ".join(word.text for word in rest)
+        names = command.unknown_variables
+        if len(names) == 1 and names[0] in _MEANT_FOR_POWERSHELL and len(visitor.state.commands) <= 1:
+            code = code.replace(UNKNOWN, f"${names[0]}")
+        visit_powershell(visitor, code, command)
+    elif name != "file" or (rest and rest[0].text == "-"):
+        _follow_stdin(visitor, command)
+    elif rest:
+        path = rest[0].text if "/" in rest[0].text else f"./{rest[0].text}"
+        wrappers = (*command.wrappers, command.name)
+        add_command(visitor, replace(command, words=[replace(rest[0], text=path), *rest[1:]], wrappers=wrappers))
+        for text in texts_of(visitor.state.files, rest[0].text):
+            with visitor.state.unchecked_if_uncertain(f"the script {rest[0].text}"):
+                visit_powershell(visitor, text, command)
+
+
+def _locate_code(words: Sequence[ExpandedWord]) -> tuple[str, Sequence[ExpandedWord]]:
+    """Return `command`, `encodedcommand`, `file` or "", and the words that follow this option."""
+    index = 1
+    while index < len(words):
+        text = words[index].text
+        if not text.startswith(("-", "/")) or text == "-":
+            return ("file" if text.lower().endswith(".ps1") else "command"), words[index:]
+        option = {"-e": "encodedcommand", "-ec": "encodedcommand"}.get(text.lower()) or _OPTIONS.find(
+            text.replace("/", "-")
+        )
+        index += 1
+        if option in ("command", "encodedcommand", "file", "commandwithargs", "cwa"):
+            return option.replace("commandwithargs", "command").replace("cwa", "command"), words[index:]
+        if option in _OPTIONS.values:
+            index += 1
+    return "", ()
+
+
+def _decode(text: str) -> str | None:
+    try:
+        return b64decode(text, validate=True).decode("utf-16-le")
+    except (binascii.Error, UnicodeDecodeError, ValueError):
+        return None
+
+
+def _follow_stdin(visitor: Visitor, command: CommandBuilder) -> None:
+    stdin = visitor.stdin_of(command)
+    if stdin.text is not None:
+        visit_powershell(visitor, stdin.text, command.without_input())
+    elif stdin.unknown or stdin.source != EMPTY_RANGE:
+        visitor.state.mark_uncertain("the output of a command is run as a script")

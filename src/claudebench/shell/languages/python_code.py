@@ -1,0 +1,497 @@
+"""Python code: calls that run programs, delete or write files, found in its syntax tree.
+
+A variable stands for every value that the code assigns to it. Code that contains a dangerous name and cannot be
+analysed makes the result uncertain.
+"""
+
+from __future__ import annotations
+
+import ast
+import posixpath
+import re
+import shlex
+import warnings
+from collections import Counter
+from itertools import product
+from math import prod
+from typing import TYPE_CHECKING, TypeVar
+
+from claudebench.shell.command_builder import Stdin
+from claudebench.shell.languages.side_effects import HOME
+from claudebench.shell.limits import (
+    CODE_BRACES_MAX,
+    CODE_BYTES_MAX,
+    CODE_CALLS_MAX,
+    CODE_DEPTH_MAX,
+    CODE_MARKS_MAX,
+    CODE_NODES_MAX,
+    CODE_STEPS_MAX,
+    CODE_VALUES_MAX,
+)
+from claudebench.shell.model import UNKNOWN, UNKNOWN_NONEMPTY, resolve_directory
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Mapping, Sequence
+
+    from claudebench.shell.languages.side_effects import SideEffects, TextValue
+
+Value = TypeVar("Value")
+_SUSPICIOUS = re.compile(
+    r"system|popen|subprocess|spawn|exec|eval|rmtree|remove|unlink|rmdir|write_(text|bytes)|ctypes|pty|getattr|__\w+__"
+    r"|import_module|rename|\.replace|move|copy|chmod|chown|truncate|link|kill|touch|mkdir|makedirs|getoutput"
+    r"|extractall|unpack_archive"
+    r"|(?<=\.)open|(?<!url)open(?!\(('[^'\\]*'|\"[^\"\\]*\")\))"  # `open("a.json")` only reads
+)
+_INDIRECT = re.compile(
+    r"__(builtins|globals|subclasses|getattribute|loader)__|\b(ctypes|cffi)\b|=\s*(globals|locals)\("
+    r"|(\b(vars|globals|locals)\([^()]*\)|__dict__)\s*(\[|\.(get|pop)\b)"
+    r"|\bvars\(\s*(os|subprocess|shutil|builtins|posix|pty)\b|\b(os|subprocess|shutil|builtins|posix|pty)\.__dict__"
+)
+_INDIRECT_HINTS = (  # each match of `_INDIRECT` contains one of these, and they are found faster
+    "__builtins__", "__globals__", "__subclasses__", "__getattribute__", "__loader__", "__dict__", "ctypes", "cffi",
+    "globals(", "locals(", "vars(",
+)  # fmt: skip
+_PUNCTUATION = re.compile(r"[^\w\s'\"]")
+_KNOWN_MODULES = frozenset({"os", "subprocess", "shutil", "pty", "builtins", "posix", "asyncio", "pathlib", "io"})
+_MARKS = {UNKNOWN: "\ua640\ua640", UNKNOWN_NONEMPTY: "\ua642\ua642"}  # letters, so that the code still parses
+
+_RUN_SHELL = frozenset({
+    "os.system", "os.popen", "posix.system", "subprocess.getoutput", "subprocess.getstatusoutput",
+    "asyncio.create_subprocess_shell",
+})  # fmt: skip
+_RUN_PROGRAM = frozenset({
+    "subprocess.run", "subprocess.call", "subprocess.check_call", "subprocess.check_output", "subprocess.Popen",
+    "pty.spawn",
+})  # fmt: skip
+_EXEC_FAMILY = re.compile(r"os\.(exec[lv]p?e?|spawn[lv]p?e?|posix_spawnp?)|asyncio\.create_subprocess_exec")
+_RUN_CODE = frozenset({"eval", "exec", "builtins.eval", "builtins.exec", "compile"})
+_OPEN_FUNCTIONS = frozenset({"open", "io.open", "codecs.open", "builtins.open"})
+# The equivalent command, the number of paths, and whether they must be known
+_FILE_FUNCTIONS: dict[str, tuple[tuple[str, ...], int, bool]] = {
+    "os.remove": (("rm",), 1, True), "os.unlink": (("rm",), 1, True), "os.rmdir": (("rmdir",), 1, True),
+    "os.removedirs": (("rmdir", "-p"), 1, True), "shutil.rmtree": (("rm", "-r"), 1, True),
+    "os.rename": (("mv",), 2, False), "os.replace": (("mv",), 2, False), "shutil.move": (("mv",), 2, False),
+    "shutil.copy": (("cp",), 2, False), "shutil.copy2": (("cp",), 2, False), "shutil.copyfile": (("cp",), 2, False),
+    "shutil.copytree": (("cp", "-r"), 2, False), "os.symlink": (("ln", "-s"), 2, False), "os.link": (("ln",), 2, False),
+    "os.chmod": (("chmod", "0"), 1, False), "os.chown": (("chown", "0"), 1, False), "os.kill": (("kill",), 2, False),
+    "os.truncate": (("truncate",), 1, True), "os.mkdir": (("mkdir",), 1, False),
+    "os.makedirs": (("mkdir", "-p"), 1, False), "pathlib.Path.unlink": (("rm",), 1, True),
+    "pathlib.Path.rmdir": (("rmdir",), 1, True),
+}  # fmt: skip
+_DELETE_METHODS: dict[str, tuple[str, ...]] = {"unlink": ("rm",), "rmdir": ("rmdir",)}
+_WRITE_METHODS = frozenset({"write_text", "write_bytes"})
+_PASS_THROUGH = frozenset({
+    "str", "os.path.abspath", "os.path.realpath", "os.path.normpath", "os.fspath", "pathlib.Path", "pathlib.PurePath",
+    "pathlib.PosixPath", "glob.glob", "glob.iglob", "sorted", "list", "iter", "os.fsencode", "set", "tuple",
+})  # fmt: skip
+_PASS_THROUGH_METHODS = frozenset({"resolve", "absolute", "expanduser", "as_posix", "strip", "encode", "with_suffix"})
+_NAMES = (ast.Name, ast.Attribute)
+_BINDING_NODES = frozenset({  # see `_PythonReader._bind`
+    ast.Import, ast.ImportFrom, ast.Assign, ast.AnnAssign, ast.NamedExpr, ast.AugAssign, ast.For, ast.comprehension,
+    ast.withitem, ast.arg,
+})  # fmt: skip
+_DANGEROUS = (
+    _RUN_SHELL | _RUN_PROGRAM | _RUN_CODE | frozenset(name for name, change in _FILE_FUNCTIONS.items() if change[2])
+)
+
+
+def read_python(effects: SideEffects, code: str, depth: int = 0) -> None:
+    if not _SUSPICIOUS.search(code) and not _is_indirect(code):
+        return
+    for char, mark in _MARKS.items():
+        code = code.replace(char, mark)
+    try:
+        if depth > 1 or _is_too_long(code):
+            raise SyntaxError  # noqa: TRY301 - handled like invalid code
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore")
+            tree = ast.parse(code)
+    except (SyntaxError, ValueError, RecursionError, MemoryError):
+        effects.mark_uncertain("may be dangerous and cannot be parsed")
+        return
+    if _is_indirect(code):
+        effects.mark_uncertain("may call a dangerous function indirectly")
+    _PythonReader(effects, depth).read(tree)
+
+
+def _is_indirect(code: str) -> bool:
+    return any(map(code.__contains__, _INDIRECT_HINTS)) and _INDIRECT.search(code) is not None
+
+
+def _is_too_long(code: str) -> bool:
+    long = len(code) > CODE_BYTES_MAX or code.count("{") > CODE_BRACES_MAX
+    return long or len(_PUNCTUATION.findall(code)) > CODE_MARKS_MAX
+
+
+class _PythonReader:
+    """Collects imports and assignments first, then reports the calls."""
+
+    def __init__(self, effects: SideEffects, depth: int) -> None:
+        self.effects = effects
+        self.depth = depth
+        self.steps = 0
+        self.names: dict[str, str] = {}  # imported name -> dotted name
+        self.star_imports: list[str] = []
+        self.values: dict[str, list[ast.expr | None]] = {}
+        self.bound: set[int] = set()  # ids of parameters whose values are known
+
+    def read(self, tree: ast.Module) -> None:
+        nodes: list[ast.AST] = []
+        for node in ast.walk(tree):
+            nodes.append(node)
+            if len(nodes) > CODE_NODES_MAX:
+                self.effects.mark_uncertain("is too long to analyse")
+                return
+        calls = [node for node in nodes if isinstance(node, ast.Call)]
+        called = {id(call.func) for call in calls}
+        self._bind_all(nodes, calls, called)
+        for call in calls:
+            if self.name(call.func) == "os.chdir":
+                self.effects.command(["cd", *self._texts(call.args[:1])])
+        if sum(1 for call in calls if self.name(call.func) in _DANGEROUS) > CODE_CALLS_MAX:
+            self.effects.mark_uncertain("is too long to analyse")
+            return
+        for call in sorted(calls, key=lambda call: (call.lineno, call.col_offset)):
+            self._call(call)
+        for node in nodes:
+            if isinstance(node, _NAMES) and id(node) not in called and self.name(node) in _DANGEROUS:
+                self.effects.mark_uncertain("gives a dangerous function another name")
+
+    def _bind_all(self, nodes: Sequence[ast.AST], calls: Sequence[ast.Call], called: set[int]) -> None:
+        passed = {node.id for node in nodes if isinstance(node, ast.Name) and id(node) not in called}
+        functions = [node for node in nodes if isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef))]
+        definitions = Counter(function.name for function in functions)
+        for function in functions:
+            if function.name not in passed and definitions[function.name] == 1:
+                self._bind_parameters(function, calls)
+        for node in nodes:
+            if type(node) in _BINDING_NODES:
+                self._bind(node)
+
+    def _bind_parameters(self, function: ast.FunctionDef | ast.AsyncFunctionDef, calls: Sequence[ast.Call]) -> None:
+        """Let the parameters of a function stand for the arguments of all its calls."""
+        own = [call for call in calls if isinstance(call.func, ast.Name) and call.func.id == function.name]
+        parameters = [*function.args.posonlyargs, *function.args.args]
+        is_method = bool(parameters) and parameters[0].arg in ("self", "cls")
+        if is_method or any(isinstance(arg, ast.Starred) for call in own for arg in call.args):
+            return
+        defaults = [None] * (len(parameters) - len(function.args.defaults)) + list(function.args.defaults)
+        for call in own:
+            named = {keyword.arg: keyword.value for keyword in call.keywords}
+            for index, parameter in enumerate(parameters):
+                value = call.args[index] if index < len(call.args) else named.get(parameter.arg, defaults[index])
+                self._assign(ast.Name(parameter.arg), value)
+            if function.args.vararg:
+                self._assign(ast.Name(function.args.vararg.arg), ast.Tuple(call.args[len(parameters) :]))
+        if own:
+            self.bound.update(map(id, [*parameters, function.args.vararg]))
+
+    def _bind(self, node: ast.AST) -> None:
+        if isinstance(node, ast.Import):
+            self.names.update({alias.asname: alias.name for alias in node.names if alias.asname})
+        elif isinstance(node, ast.ImportFrom):
+            self.star_imports += [node.module or "" for alias in node.names if alias.name == "*"]
+            self.names.update({alias.asname or alias.name: f"{node.module}.{alias.name}" for alias in node.names})
+        elif isinstance(node, ast.Assign | ast.AnnAssign | ast.NamedExpr):
+            for name in node.targets if isinstance(node, ast.Assign) else [node.target]:
+                self._assign(name, node.value)
+        elif isinstance(node, ast.For | ast.comprehension):
+            items = node.iter.elts if isinstance(node.iter, ast.Tuple | ast.List | ast.Set) else [node.iter]
+            if isinstance(node.iter, ast.Call) and self.name(node.iter.func) == "range":
+                items = [ast.Constant(1)]  # any number
+            for value in items:
+                self._assign(node.target, value)
+        elif isinstance(node, ast.arg) and id(node) not in self.bound:
+            self.values.setdefault(node.arg, []).append(None)
+        elif isinstance(node, ast.AugAssign | ast.withitem):
+            target = node.target if isinstance(node, ast.AugAssign) else node.optional_vars
+            self._assign(target, None)
+
+    def _assign(self, target: ast.expr | None, value: ast.expr | None) -> None:
+        if isinstance(target, ast.Name):
+            self.values.setdefault(target.id, []).append(value)
+        elif isinstance(target, ast.Tuple | ast.List):
+            values: Sequence[ast.expr | None] = [None] * len(target.elts)
+            if isinstance(value, ast.Tuple | ast.List) and len(value.elts) == len(target.elts):
+                values = value.elts
+            for item, item_value in zip(target.elts, values, strict=True):
+                self._assign(item, item_value)
+
+    def name(self, node: ast.expr, depth: int = 0) -> str:
+        """Return the dotted name of a function or module, or ""."""
+        if depth > CODE_DEPTH_MAX:
+            return ""
+        if isinstance(node, ast.Name):
+            if node.id in self.names:
+                return self.names[node.id]
+            starred = [f"{module}.{node.id}" for module in self.star_imports]
+            return next((name for name in starred if name in _DANGEROUS or name in _FILE_FUNCTIONS), node.id)
+        if isinstance(node, ast.Attribute):
+            return f"{self.name(node.value, depth + 1)}.{node.attr}"
+        if isinstance(node, ast.Call) and node.args:
+            return self._dynamic_name(node, self.name(node.func, depth + 1))
+        return ""
+
+    def _dynamic_name(self, node: ast.Call, function: str) -> str:
+        """Return the module of `__import__("os")`, or the function of `getattr(os, "system")`."""
+        last = node.args[-1]
+        name = last.value if isinstance(last, ast.Constant) and isinstance(last.value, str) else None
+        if function in ("__import__", "importlib.import_module", "builtins.__import__"):
+            if name is None:
+                self.effects.mark_uncertain("imports a module that is known only at run time")
+            return name or ""
+        if function == "getattr" and (module := self.name(node.args[0])) in _KNOWN_MODULES:
+            if name is None:
+                self.effects.mark_uncertain("may call a dangerous function indirectly")
+            return f"{module}.{name}"
+        return ""
+
+    def texts(  # noqa: PLR0911 - one for each kind of expression
+        self, node: ast.expr | None, depth: int = 0
+    ) -> list[TextValue]:
+        """Return the possible values of an expression."""
+        self.steps += 1
+        if node is None or depth > CODE_DEPTH_MAX or self.steps > CODE_STEPS_MAX:
+            return [None]
+        if isinstance(node, ast.Constant):
+            return [_constant(node.value)]
+        if isinstance(node, ast.Name):
+            values = self.values.get(node.id, [None])
+            return _limited([text for value in _limited(values) for text in self.texts(value, depth + 1)])
+        if isinstance(node, ast.List | ast.Tuple | ast.Set):
+            return _limited([text for item in _limited(node.elts) for text in self.texts(item, depth + 1)])
+        if isinstance(node, ast.JoinedStr):
+            parts = [part.value if isinstance(part, ast.FormattedValue) else part for part in node.values]
+            return [_join(texts) for texts in self._combinations(parts, depth)]
+        if isinstance(node, ast.BinOp) and isinstance(node.op, ast.Add | ast.Div):
+            join = _join if isinstance(node.op, ast.Add) else _path
+            return [join(texts) for texts in self._combinations([node.left, node.right], depth)]
+        if isinstance(node, ast.UnaryOp) and isinstance(node.op, ast.USub):
+            return [text and f"-{text}" for text in self.texts(node.operand, depth + 1)]
+        if isinstance(node, ast.Call):
+            return self._call_texts(node, depth)
+        if isinstance(node, ast.Attribute) and node.attr == "parent":
+            return [text and (posixpath.dirname(text) or ".") for text in self.texts(node.value, depth + 1)]
+        home = isinstance(node, ast.Subscript) and self.name(node.value) == "os.environ" and "HOME" in ast.dump(node)
+        return [HOME] if home else [None]
+
+    def _combinations(self, parts: Sequence[ast.expr], depth: int) -> list[Sequence[TextValue]]:
+        """Return the values of several expressions together: of `f"{a}-{b}"` each pair."""
+        texts = [self.texts(part, depth + 1) or [None] for part in parts]
+        if prod(map(len, texts)) > CODE_VALUES_MAX:
+            texts = [each if len(each) == 1 else [None] for each in texts]
+        return list(product(*texts))
+
+    def _first(self, node: ast.expr, depth: int) -> TextValue:
+        texts = self.texts(node, depth + 1)
+        return texts[0] if len(texts) == 1 else None
+
+    def _call_texts(self, node: ast.Call, depth: int) -> list[TextValue]:  # noqa: PLR0911 - one for each kind of call
+        name = self.name(node.func)
+        if name in ("pathlib.Path.home", "Path.home") or (
+            name in ("os.getenv", "os.environ.get") and "HOME" in ast.dump(node)
+        ):
+            return [HOME]
+        if name in ("os.getcwd", "pathlib.Path.cwd", "Path.cwd"):
+            return ["."]
+        if name.startswith("tempfile."):
+            return [f"/tmp/{UNKNOWN_NONEMPTY}"]  # noqa: S108
+        if name == "os.path.expanduser" and node.args:
+            return [_expanded(text) for text in self.texts(node.args[0], depth + 1)]
+        if name in ("os.path.join", "Path", "pathlib.Path") and len(node.args) != 1:
+            return [_path([self._first(arg, depth) for arg in node.args] or ["."])]
+        if (name in _PASS_THROUGH or name == "Path") and node.args:
+            return self.texts(node.args[0], depth + 1)
+        if isinstance(node.func, ast.Attribute) and node.func.attr in _PASS_THROUGH_METHODS:
+            texts = self.texts(node.func.value, depth + 1)
+            return [_expanded(text) for text in texts] if node.func.attr == "expanduser" else texts
+        if isinstance(node.func, ast.Attribute) and node.func.attr in ("glob", "rglob", "joinpath"):
+            return [_path([self._first(node.func.value, depth), *(self._first(arg, depth) for arg in node.args)])]
+        return [None]
+
+    def _texts(self, nodes: Sequence[ast.expr]) -> list[TextValue]:
+        return [self._first(node, 0) for node in nodes]
+
+    def _call(self, call: ast.Call) -> None:
+        name = self.name(call.func)
+        if name in _RUN_SHELL:
+            self._report_each(call.args[:1], self.effects.shell)
+        elif name in _RUN_PROGRAM:
+            self._run_program(call)
+        elif name in _RUN_CODE:
+            self._run_code(call)
+        elif name in _FILE_FUNCTIONS:
+            self._change(call, *_FILE_FUNCTIONS[name])
+        elif name == "shutil.unpack_archive":
+            self._extract(call, call.args[1:2])
+        elif name in _OPEN_FUNCTIONS:
+            self._open(call.args[:1], call, call.args[1:2])
+        elif _EXEC_FAMILY.fullmatch(name):
+            self._exec(name, call)
+        elif isinstance(call.func, ast.Attribute):
+            self._method(call, call.func)
+
+    def _report_each(self, nodes: Sequence[ast.expr], report: Callable[[TextValue], None]) -> None:
+        for text in self.texts(nodes[0] if nodes else None):
+            report(text)
+
+    def _change(self, call: ast.Call, words: tuple[str, ...], paths: int, strict: bool) -> None:  # noqa: FBT001 - from _FILE_FUNCTIONS
+        arguments = [*call.args, *(keyword.value for keyword in call.keywords if keyword.arg in ("path", "src", "dst"))]
+        if paths == 1:
+            self._report_each(arguments[:1], lambda text: self.effects.change(*words, text, strict=strict))
+        elif words == ("kill",):
+            number, signal = [*self._texts(arguments), None, None][:2]
+            self.effects.change("kill", f"-{signal or 'TERM'}", number, strict=False)
+        else:
+            self.effects.change(*words, *self._texts(arguments[:paths]), strict=strict)
+
+    def _open(self, path: Sequence[ast.expr], call: ast.Call, mode: Sequence[ast.expr]) -> None:
+        modes = [*mode, *(keyword.value for keyword in call.keywords if keyword.arg == "mode")]
+        if modes and any(text is None or set(text) & set("wax+") for text in self.texts(modes[0])):
+            self._report_each(path, self.effects.write)
+
+    def _extract(self, call: ast.Call, directory: Sequence[ast.expr]) -> None:
+        """Record the extraction of an archive like that by tar."""
+        named = [keyword.value for keyword in call.keywords if keyword.arg in ("path", "extract_dir")]
+        for path in self._texts([*directory, *named]):
+            self.effects.command(["tar", "-x", "-C", path])
+
+    def _method(self, call: ast.Call, function: ast.Attribute) -> None:
+        if function.attr in _DELETE_METHODS:
+            words = _DELETE_METHODS[function.attr]
+            self._report_each([function.value], lambda text: self.effects.change(*words, text))
+        elif function.attr == "extractall":
+            self._extract(call, call.args[:1])
+        elif function.attr == "exec_command":  # paramiko and others, over SSH
+            self._report_each(call.args[:1], lambda text: self.effects.command(["ssh", "remote", text]))
+        elif function.attr in _WRITE_METHODS:
+            self._report_each([function.value], self.effects.write)
+        elif function.attr == "open" and "os" not in self.name(function.value).split("."):
+            self._open([function.value], call, call.args[:1])
+
+    def _run_code(self, call: ast.Call) -> None:
+        if file := self._file_read(call.args[0] if call.args else None):
+            self.effects.command(["python3", file])
+            return
+        for text in self.texts(call.args[0] if call.args else None):
+            if text is None:
+                self.effects.mark_uncertain("runs code that is known only at run time")
+            else:
+                read_python(self.effects, text, self.depth + 1)
+
+    def _file_read(self, node: ast.expr | None) -> TextValue:
+        """Return the file in `open(file).read()` and `compile(open(file).read(), ...)`."""
+        match node:
+            case ast.Call(func=ast.Name(id="compile"), args=[code, *_]):
+                return self._file_read(code)
+            case ast.Call(
+                func=ast.Attribute(value=ast.Call(func=function, args=[path, *_]), attr="read" | "read_text")
+            ):
+                return self._first(path, 0) if self.name(function) in (*_OPEN_FUNCTIONS, "pathlib.Path") else None
+        return None
+
+    def _run_program(self, call: ast.Call) -> None:
+        options = {keyword.arg: keyword.value for keyword in call.keywords}
+        for value in self._possible_values(call.args[0] if call.args else options.get("args")):
+            self._run_words(list(self._words(value)), options)
+
+    def _possible_values(self, node: ast.expr | None, depth: int = 0) -> list[ast.expr | None]:
+        """Return the values that an expression can have, if it is a name, or the expression itself."""
+        self.steps += 1
+        if not isinstance(node, ast.Name) or depth > CODE_DEPTH_MAX or self.steps > CODE_STEPS_MAX:
+            return [None if isinstance(node, ast.Name) else node]
+        values = _limited(self.values.get(node.id, [None]))
+        return _limited([found for value in values for found in self._possible_values(value, depth + 1)])
+
+    def _run_words(self, words: list[TextValue], options: Mapping[str | None, ast.expr]) -> None:
+        shell = options.get("shell")
+        scope = self.effects.visitor.scope
+        before = scope.directory
+        if "cwd" in options:
+            scope.directory = resolve_directory(before, self._first(options["cwd"], 0) or UNKNOWN)
+        if shell is not None and not (isinstance(shell, ast.Constant) and not shell.value):
+            self.effects.shell(words[0] if words else None)
+        else:
+            self.effects.command(words, self._stdin(options))
+        scope.directory = before
+
+    def _stdin(self, options: Mapping[str | None, ast.expr]) -> Stdin | None:
+        if "input" in options:
+            text = self._first(options["input"], 0)
+            return Stdin(text, unknown=text is None)
+        return Stdin(unknown=True) if "stdin" in options else None
+
+    def _words(self, node: ast.expr | None) -> Iterator[TextValue]:
+        if isinstance(node, ast.Name) and len(self.values.get(node.id, [])) == 1:
+            node = self.values[node.id][0]
+        if (arguments := self._script_arguments(node)) is not None:
+            yield from arguments
+        elif isinstance(node, ast.List | ast.Tuple):
+            yield from (None if isinstance(item, ast.Starred) else self._first(item, 0) for item in node.elts)
+        elif isinstance(node, ast.Call) and self.name(node.func) == "shlex.split" and node.args:
+            yield from _split(self._first(node.args[0], 0))
+        elif (
+            isinstance(node, ast.Call)
+            and isinstance(node.func, ast.Attribute)
+            and node.func.attr == "split"
+            and not node.args
+        ):
+            yield from _split(self._first(node.func.value, 0))
+        else:
+            yield from self.texts(node)
+
+    def _script_arguments(self, node: ast.expr | None) -> list[TextValue] | None:
+        """Return the arguments of `python -c CODE` that `sys.argv[1:]` stands for."""
+        match node:
+            case ast.Subscript(
+                value=value, slice=ast.Slice(lower=ast.Constant(value=int(first)), upper=None, step=None)
+            ):
+                words = [word.text for word in self.effects.interpreter.words]
+                if self.name(value) == "sys.argv" and "-c" in words and first > 0:
+                    return [_expanded(word) for word in words[words.index("-c") + 1 + first :]]
+        return None
+
+    def _exec(self, name: str, call: ast.Call) -> None:
+        args = call.args[1:] if ".spawn" in name else call.args
+        if name == "asyncio.create_subprocess_exec":
+            self.effects.command(self._texts(args))
+        elif re.search(r"(exec|spawn)l", name):
+            self.effects.command([*self._texts(args[:1]), *self._texts(args[2:])])
+        else:
+            words = list(self._words(args[1])) if len(args) > 1 else []
+            program = self._first(args[0], 0) if args else None
+            self.effects.command([program or next(iter(words), None), *words[1:]])
+
+
+def _limited(values: Sequence[Value]) -> list[Value | None]:
+    """Return the first values, and None for all others together."""
+    return [*values[:CODE_VALUES_MAX], *([None] if len(values) > CODE_VALUES_MAX else [])]
+
+
+def _constant(value: object) -> TextValue:
+    text = value.decode("latin-1") if isinstance(value, bytes) else str(value)
+    for char, mark in _MARKS.items():
+        text = text.replace(mark, char)
+    return text
+
+
+def _expanded(text: TextValue) -> TextValue:
+    return HOME + text[1:] if text and text.startswith("~") else text
+
+
+def _join(parts: Sequence[TextValue]) -> TextValue:
+    text = "".join(UNKNOWN if part is None else part for part in parts)
+    return text if text.strip(UNKNOWN) else None
+
+
+def _path(parts: Sequence[TextValue]) -> TextValue:
+    if parts[0] is None:
+        return None
+    return posixpath.join(*(UNKNOWN if part is None else part for part in parts))
+
+
+def _split(text: TextValue) -> list[TextValue]:
+    try:
+        return [None] if text is None else [*shlex.split(text)]
+    except ValueError:
+        return [None]

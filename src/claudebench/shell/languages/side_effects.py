@@ -1,0 +1,96 @@
+"""Records what code in another language does: shell code, commands and files that it writes.
+
+A call with an argument whose beginning is unknown makes the result uncertain.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING
+
+from claudebench.known_agents import KNOWN_AGENTS
+from claudebench.shell.bash.commands import add_command
+from claudebench.shell.bash.nested_shells import visit_nested_script
+from claudebench.shell.bash.unwrap import follow_wrapped_command
+from claudebench.shell.command_builder import CommandBuilder, ExpandedWord, Stdin
+from claudebench.shell.model import UNKNOWN, UNKNOWN_NONEMPTY, Redirect, has_unknown
+from claudebench.shell.written_files import write_file
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from claudebench.shell.visitor import Visitor
+
+HOME = "\ue07e"  # the home directory at the start of a path; outside a shell, `~` is an ordinary file name
+TextValue = str | None  # UNKNOWN replaces unknown parts; None if all of it is unknown
+
+_AGENT_FOLDERS = "|".join(re.escape(agent.project_folder.removeprefix(".")) for agent in KNOWN_AGENTS.values())
+# Code that matches nothing here is assumed to change only files of the workspace.
+_SENSITIVE_PLACE = re.compile(
+    r"/(etc|usr|home|root|Users|var|opt|s?bin|lib|boot|dev|srv|mnt|Library)\b|^'/+$|[\"'`](~|\.\.)"
+    r"|(walk|dir|glob|Path|Sync)\(\s*[\"'`]/+[\"'`*]|chdir|homedir|expanduser|HOME|home\(|claudebench"
+    rf"|(?<![\w)\]])\.({_AGENT_FOLDERS}|git|husky|ssh|aws|gnupg|kube|config|local|netrc|npmrc|pypirc"
+    r"|\w*profile|\w*shrc|github)\b"
+)
+
+
+class SideEffects:
+    def __init__(self, visitor: Visitor, interpreter: CommandBuilder) -> None:
+        self.visitor = visitor
+        self.interpreter = interpreter
+        self.code = ""  # the text that is being analysed
+
+    def stays_in_workspace(self) -> bool:
+        """Whether the code names no sensitive place, so it may write and delete single files with unknown names."""
+        words = [f"'{word.text}" for word in self.interpreter.words]
+        return bool(self.code) and not any(
+            map(_SENSITIVE_PLACE.search, (self.code, f"'{self.visitor.scope.directory}", *words))
+        )
+
+    def mark_uncertain(self, reason: str) -> None:
+        self.visitor.state.mark_uncertain(f"{self.interpreter.name} code {reason}")
+
+    def shell(self, code: TextValue) -> None:
+        if code is None:
+            self.mark_uncertain("runs a shell command that is known only at run time")
+        else:
+            visit_nested_script(self.visitor, code.replace(HOME, "~"), self.interpreter.without_input())
+
+    def command(self, words: Sequence[TextValue], stdin: Stdin | None = None) -> None:
+        if not words or not words[0] or words[0].startswith((UNKNOWN, UNKNOWN_NONEMPTY)):
+            self.mark_uncertain("runs a program that is known only at run time")
+            return
+        outer = self.interpreter.without_input()
+        outer.stdin = stdin or outer.stdin
+        follow_wrapped_command(self.visitor, outer, [_word(word) for word in words], self.interpreter.name)
+
+    def change(self, *words: TextValue, strict: bool = True) -> None:
+        """Record a call as the command with the same effect. With `strict`, unknown paths are uncertain."""
+        is_unknown = strict and any(word is None or word.startswith((UNKNOWN, UNKNOWN_NONEMPTY)) for word in words)
+        if is_unknown and (words[0] != "rm" or "-r" in words or not self.stays_in_workspace()):
+            self.mark_uncertain("deletes or writes a path that is known only at run time")
+        else:
+            self.command(words)
+
+    def write(self, path: TextValue) -> None:
+        if path is None or path.startswith((UNKNOWN, UNKNOWN_NONEMPTY)):
+            if not self.stays_in_workspace():
+                self.mark_uncertain("deletes or writes a path that is known only at run time")
+            return
+        command = CommandBuilder(
+            redirects=[Redirect(">", _literal(path))],
+            stdin=Stdin(),
+            wrappers=(*self.interpreter.wrappers, self.interpreter.name),
+            wrapper_spans=self.interpreter.wrapper_spans,
+        )
+        add_command(self.visitor, command)
+        write_file(self.visitor.state, path, None)
+
+
+def _word(text: TextValue) -> ExpandedWord:
+    known = text is not None and not has_unknown(text)
+    return ExpandedWord(UNKNOWN if text is None else _literal(text), sure=known)
+
+
+def _literal(path: str) -> str:
+    return f"./{path}" if path.startswith("~") else path.replace(HOME, "~")

@@ -1,0 +1,1 @@
+"""Programs whose arguments are other commands or code."""

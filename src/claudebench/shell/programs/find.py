@@ -1,0 +1,75 @@
+"""`find`: every `-exec` is a command.
+
+`{}` is replaced by the start path, or by an unknown name below it if the expression selects files.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from claudebench.shell.bash.unwrap import follow_wrapped_command
+from claudebench.shell.model import UNKNOWN, Redirect, has_unknown
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from claudebench.shell.command_builder import CommandBuilder, ExpandedWord
+    from claudebench.shell.visitor import Visitor
+
+_EXEC_ACTIONS = frozenset({"-exec", "-execdir", "-ok", "-okdir"})
+_WRITE_ACTIONS = frozenset({"-fprint", "-fprint0", "-fprintf", "-fls"})
+_FILTERS = re.compile(r"-(i?name|i?path|i?regex|wholename|[acm]time|[acm]min|newer.*|empty|size|user|group|perm)$")
+
+
+def find(visitor: Visitor, command: CommandBuilder) -> None:
+    texts = [word.text for word in command.words]
+    paths = _found_paths(texts)
+    first = len(visitor.state.commands) - 1  # the command itself
+    index = 0
+    while index < len(texts):
+        action, index = texts[index].replace(UNKNOWN, ""), index + 1  # an unset variable is empty
+        if action in _WRITE_ACTIONS:
+            found = visitor.state.commands[first]
+            written = Redirect(">", "".join(texts[index : index + 1]))
+            visitor.state.commands[first] = replace(found, redirects=(*found.redirects, written))
+        if action not in _EXEC_ACTIONS:
+            continue
+        end = next((i for i in range(index, len(texts)) if texts[i] in (";", "+")), len(texts))
+        for path in paths:
+            words = [
+                command.words[i] if i == index else _insert_path(command.words[i], path) for i in range(index, end)
+            ]
+            if words and words[0].text == "{}":
+                words[0] = replace(words[0], text=path)
+            follow_wrapped_command(visitor, command, words, "find")
+        index = end
+
+
+def _insert_path(word: ExpandedWord, path: str) -> ExpandedWord:
+    """Insert a path into a word. Inside longer words, such as shell code, only a known path is inserted."""
+    if word.text == "{}":
+        return replace(word, text=path, sure=False)
+    if "{}" in word.text and not has_unknown(path):
+        return replace(word, text=word.text.replace("{}", path))
+    return word
+
+
+def _found_paths(texts: Sequence[str]) -> list[str]:
+    start_paths = _start_paths(texts)
+    starts_at_root = any(start.startswith("/") and start.rstrip("/.*") == "" for start in start_paths)
+    is_filtered = any(_FILTERS.match(text) for text in texts) and not starts_at_root
+    return [f"{start.rstrip('/')}/{{}}" for start in start_paths] if is_filtered else start_paths
+
+
+def _start_paths(texts: Sequence[str]) -> list[str]:
+    start_paths: list[str] = []
+    for text in texts[1:]:
+        if text in ("-L", "-H", "-P"):
+            continue
+        if text.startswith(("-", "(", "!")):
+            break
+        start_paths.append(text)
+    return start_paths or ["."]

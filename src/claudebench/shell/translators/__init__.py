@@ -1,0 +1,1 @@
+"""Translates the languages of other shells to bash."""
