@@ -15,10 +15,9 @@ from tests.model.planted_bugs import PlantedBug
 from tests.model.store_machine import run_machine
 
 from claudebench.core.resilience import circuit as circuit_module
-from claudebench.core.resilience.circuit import Circuits
+from claudebench.core.resilience.circuit import CallResult, Circuits, CircuitState, Permit
 from claudebench.core.resilience.circuit_store import Admission, CircuitStore
 from claudebench.core.resilience.policy import Breaker
-from claudebench.core.resilience.strategy import CallResult, CircuitState, Permit
 from claudebench.core.store.connection import Connection, StoreAddress
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.origin import Origin

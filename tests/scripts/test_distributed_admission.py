@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from claudebench.core.resilience import distributed, store_decision
+from claudebench.core.resilience.circuit import CircuitState
 from claudebench.core.resilience.circuit_store import CircuitStore
 from claudebench.core.resilience.distributed import DistributedStrategy
-from claudebench.core.resilience.enforcement import PolicyCall, PolicyEnforcer
+from claudebench.core.resilience.enforcement import PolicyEnforcer
 from claudebench.core.resilience.local import LocalStrategy
-from claudebench.core.resilience.policy import Breaker, Cache, Policy, RateLimit
+from claudebench.core.resilience.policy import Breaker, Cache, Policy, PolicyCall, RateLimit
 from claudebench.core.resilience.scope import ResilienceDependencies, ResilienceScope
 from claudebench.core.resilience.store_decision import ADMIT
-from claudebench.core.resilience.strategy import CircuitState
 from claudebench.core.store.connection import Connection, StoreAddress
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.origin import Origin

@@ -11,8 +11,8 @@ import msgspec
 import pytest
 from tests.scripts.script_ledger import HOUR, SECOND
 
-from claudebench.core.rpc.context import Caller, CommandResult
-from claudebench.core.rpc.envelope import Metadata
+from claudebench.core.rpc.context import Caller
+from claudebench.core.rpc.envelope import CommandResult, Metadata
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.domains.coordination.batch_runner import (
     BatchCaller,

@@ -9,13 +9,14 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from claudebench.core.resilience import circuit_copy
+from claudebench.core.resilience import shared_circuits
+from claudebench.core.resilience.circuit import CallResult, CircuitState, Permit
 from claudebench.core.resilience.circuit_store import CircuitStore
 from claudebench.core.resilience.local import LocalStrategy
 from claudebench.core.resilience.policy import Breaker
 from claudebench.core.resilience.scope import ResilienceDependencies, ResilienceScope
 from claudebench.core.resilience.shared_circuits import SharedCircuits
-from claudebench.core.resilience.strategy import CallResult, CircuitState, Demand, Permit
+from claudebench.core.resilience.strategy import Demand
 from claudebench.core.store.connection import Connection, StoreAddress
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.origin import Origin
@@ -153,7 +154,7 @@ async def test_a_flapping_circuit_stays_open_for_longer(fleet: Fleet) -> None:
 
 async def test_a_change_is_published_to_every_server(fleet: Fleet, monkeypatch: pytest.MonkeyPatch) -> None:
     """All servers learn that a circuit has opened, although they would load a missing change only after an hour."""
-    monkeypatch.setattr(circuit_copy, "PUBLISH_WITHIN_S", 3_600.0)
+    monkeypatch.setattr(shared_circuits, "PUBLISH_WITHIN_S", 3_600.0)
     await fleet.open_circuit()
     assert [(await server.refusal())[0] for server in fleet.servers] == ["c", "c"]
 

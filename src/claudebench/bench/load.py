@@ -27,7 +27,7 @@ from claudebench.bench.scenarios import (
     LoadStats,
     RequestEncoder,
     Scenario,
-    Session,
+    ScenarioSession,
     WrongAnswer,
     check_counts,
 )
@@ -139,7 +139,9 @@ def _connection_factories(
     if options.store:
         return [lambda: StoreLoadConnection(store_scenario(stats))] * options.connections
     scenario = SCENARIOS[options.scenario]
-    return [lambda n=n: HttpLoadConnection(scenario(Session(encoder, stats, n))) for n in range(options.connections)]  # type: ignore[misc]
+    return [
+        lambda n=n: HttpLoadConnection(scenario(ScenarioSession(encoder, stats, n))) for n in range(options.connections)
+    ]  # type: ignore[misc]
 
 
 async def _run(options: argparse.Namespace, factories: list[Callable[[], LoadConnection]]) -> None:
@@ -158,7 +160,7 @@ async def _connect(options: argparse.Namespace, factory: Callable[[], LoadConnec
 
 async def _check_counts(options: argparse.Namespace, encoder: RequestEncoder, stats: LoadStats) -> str:
     try:
-        await _run(options, [lambda: HttpLoadConnection(check_counts(Session(encoder, stats, 0)))])
+        await _run(options, [lambda: HttpLoadConnection(check_counts(ScenarioSession(encoder, stats, 0)))])
     except (WrongAnswer, OSError, TimeoutError) as error:
         return str(error) or "the tasks were not counted in time"
     return ""

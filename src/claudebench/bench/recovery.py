@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 
 from claudebench.bench.drill.circuit_and_queue import CIRCUIT, FULL_QUEUE, measure_circuit, measure_full_queue
-from claudebench.bench.drill.fleet import Fleet
+from claudebench.bench.drill.fleet import DrillFleet
 from claudebench.bench.drill.plan import Plan, separate_faults
 from claudebench.bench.drill.recovery import TITLES, RecoveryRow, format_times
 from claudebench.bench.drill.run import FLEET_ERRORS, Drill, DrillFailed, DrillProgress
@@ -123,7 +123,7 @@ async def measure_recovery(report: Callable[[str], None], completed: Callable[[i
     report("A service fails until its circuit opens, and a queue gets 100,000 tasks.")
     try:
         with tempfile.TemporaryDirectory(prefix="claudebench-recovery-") as folder:
-            async with Fleet(Plan(workers=2), Path(folder), random.Random(SEED)) as fleet:  # noqa: S311 - repeatable
+            async with DrillFleet(Plan(workers=2), Path(folder), random.Random(SEED)) as fleet:  # noqa: S311 - repeatable
                 limits = await asyncio.gather(measure_circuit(fleet), measure_full_queue(fleet))
     except FLEET_ERRORS as error:
         raise DrillFailed(f"the circuit and the queue could not be measured: {error!r}") from error

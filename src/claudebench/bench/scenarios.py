@@ -154,7 +154,7 @@ class RequestEncoder:
         return head
 
 
-class Session:
+class ScenarioSession:
     """One connection of a scenario: sends commands and checks the replies."""
 
     def __init__(self, encoder: RequestEncoder, stats: LoadStats, index: int) -> None:
@@ -193,7 +193,7 @@ def add_unique(seen: set[tuple[str, str]], workspace: str, id_: str, action: str
         raise WrongAnswer(f"{id_} of {workspace} was {action} twice")
 
 
-def create(session: Session) -> Scenario[None]:
+def create(session: ScenarioSession) -> Scenario[None]:
     """Create tasks. A new workspace is used before the queue of one is full."""
     stats, index, n = session.stats, session.index, 0
     while stats.is_running():
@@ -206,7 +206,7 @@ def create(session: Session) -> Scenario[None]:
         add_unique(stats.created, workspace, task.id, "created")
 
 
-def flow(session: Session) -> Scenario[None]:
+def flow(session: ScenarioSession) -> Scenario[None]:
     """Create, claim and complete tasks. Each connection is a worker."""
     stats, worker = session.stats, f"w-{session.index}"
     yield from session.register(worker)
@@ -216,7 +216,7 @@ def flow(session: Session) -> Scenario[None]:
         stats.add_sample(started)
 
 
-def _run_flow(session: Session, stats: LoadStats, worker: str) -> Scenario[None]:
+def _run_flow(session: ScenarioSession, stats: LoadStats, worker: str) -> Scenario[None]:
     workspace = stats.workspace
     task = yield from session.call(_created, workspace, "task.create", text=f"a task created by {worker}")
     add_unique(stats.created, workspace, task.id, "created")
@@ -230,7 +230,7 @@ def _run_flow(session: Session, stats: LoadStats, worker: str) -> Scenario[None]
     add_unique(stats.completed, workspace, completed.id, "completed")
 
 
-def pre_tool(session: Session) -> Scenario[None]:
+def pre_tool(session: ScenarioSession) -> Scenario[None]:
     """Send a new command to the guard each time. One in 32 is dangerous and must be denied."""
     stats, n, command_count = session.stats, session.index * 1_000_000, len(SAFE_COMMANDS)
     session_id = f"s-{session.index}"
@@ -247,7 +247,7 @@ def pre_tool(session: Session) -> Scenario[None]:
             raise WrongAnswer(f"the guard returned {decision} for {command!r}")
 
 
-def heartbeat(session: Session) -> Scenario[None]:
+def heartbeat(session: ScenarioSession) -> Scenario[None]:
     stats, name = session.stats, f"h-{session.index}"
     yield from session.register(name)
     while stats.is_running():
@@ -256,7 +256,7 @@ def heartbeat(session: Session) -> Scenario[None]:
         stats.add_sample(started)
 
 
-def health(session: Session) -> Scenario[None]:
+def health(session: ScenarioSession) -> Scenario[None]:
     stats, request = session.stats, session.encoder.get("/health")
     while stats.is_running():
         started = perf_counter_ns()
@@ -269,7 +269,7 @@ def health(session: Session) -> Scenario[None]:
             raise WrongAnswer(f"health: {error}: {body[:300]!r}") from None
 
 
-def list_(session: Session) -> Scenario[None]:
+def list_(session: ScenarioSession) -> Scenario[None]:
     """List tasks. Every reply must have the same page: by default the newest 100 tasks of a filled workspace."""
     stats = session.stats
     while stats.is_running():
@@ -284,7 +284,7 @@ def list_(session: Session) -> Scenario[None]:
             raise WrongAnswer(f"a page of {page.total_count} tasks has the wrong ids: {ids[:3]}...")
 
 
-def check_counts(session: Session) -> Scenario[None]:
+def check_counts(session: ScenarioSession) -> Scenario[None]:
     """Compare the task counts of the server with those of the connections."""
     stats = session.stats
     created, completed = (Counter(workspace for workspace, _ in seen) for seen in (stats.created, stats.completed))
@@ -295,7 +295,7 @@ def check_counts(session: Session) -> Scenario[None]:
             raise WrongAnswer(f"the server counts {counts} in {workspace}, the connections counted {expected}")
 
 
-SCENARIOS: dict[str, Callable[[Session], Scenario[None]]] = {
+SCENARIOS: dict[str, Callable[[ScenarioSession], Scenario[None]]] = {
     "create": create,
     "flow": flow,
     "pre_tool": pre_tool,

@@ -105,7 +105,7 @@ class AsyncClient(AsyncClientCommands, BaseClient):
         async with self._find_pool().slots:
             limit_s = self.timeout_s if timeout_s is None else timeout_s
             attempts = calls.Attempts(limit_s, is_repeatable=has_keys, retries=self._retries)
-            batch = calls.Batch(requests, attempts, has_keys=has_keys)
+            batch = calls.CallBatch(requests, attempts, has_keys=has_keys)
             while batch.unsent:
                 await asyncio.sleep(batch.delay_s)
                 try:

@@ -107,7 +107,7 @@ def read_batch(body: bytes, size: int) -> list[Any | ClaudeBenchError]:
     return [reply["result"] if "result" in reply else from_wire(reply["error"]) for reply in replies]
 
 
-class Batch:
+class CallBatch:
     """The calls of a batch and their results. Calls that a rate limit refused are sent again."""
 
     def __init__(self, calls: Sequence[BatchCall], attempts: Attempts, *, has_keys: bool) -> None:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 from claudebench.client import calls
 from claudebench.client.address import read_server_token
 from claudebench.client.base_client import OK, BaseClient
-from claudebench.client.connection import Connection
+from claudebench.client.connection import BlockingConnection
 from claudebench.client.events import SILENT_MAX_S, EventStream
 from claudebench.client.generated.commands import ClientCommands
 from claudebench.errors import ClaudeBenchError, Unauthorized
@@ -99,7 +99,7 @@ class Client(ClientCommands, BaseClient):
         """
         limit_s = self.timeout_s if timeout_s is None else timeout_s
         attempts = calls.Attempts(limit_s, is_repeatable=has_keys, retries=self._retries)
-        batch = calls.Batch(requests, attempts, has_keys=has_keys)
+        batch = calls.CallBatch(requests, attempts, has_keys=has_keys)
         while batch.unsent:
             time.sleep(batch.delay_s)
             try:
@@ -178,7 +178,7 @@ class Client(ClientCommands, BaseClient):
             connection.close()
         return response
 
-    def _take_connection(self, until_s: float) -> Connection:
+    def _take_connection(self, until_s: float) -> BlockingConnection:
         if self._pid != os.getpid():
             self._begin_process()
         while self._idle:
@@ -191,9 +191,9 @@ class Client(ClientCommands, BaseClient):
             connection.close()
         return self._connect(until_s)
 
-    def _connect(self, until_s: float) -> Connection:
+    def _connect(self, until_s: float) -> BlockingConnection:
         try:
-            connection = Connection(self._address, until_s)
+            connection = BlockingConnection(self._address, until_s)
         except (OSError, UnicodeError) as error:
             raise self._unreachable(error) from None
         connection.headers = self._headers
@@ -232,6 +232,6 @@ class Client(ClientCommands, BaseClient):
     def _begin_process(self) -> None:
         """Start without connections: a forked process must not use those of its parent."""
         self._pid = os.getpid()
-        self._idle: list[Connection] = []
+        self._idle: list[BlockingConnection] = []
         self._operator = None
         self._lock = threading.Lock()

@@ -94,7 +94,7 @@ class ResponseReader:
         self.response = Response(self.status, self.headers, bytes(self.body), self._parser.should_keep_alive())
 
 
-class Connection:
+class BlockingConnection:
     """A blocking connection with one request at a time. `headers` are sent with each request."""
 
     def __init__(self, address: ServerAddress, until_s: float) -> None:

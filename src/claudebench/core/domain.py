@@ -25,9 +25,8 @@ from claudebench.core.patterns.state import ComponentStore
 from claudebench.core.patterns.switchover import Switchover
 from claudebench.core.record import log_reader, recovery, store_identity
 from claudebench.core.resilience import centralized, circuit_store, hybrid, store_decision
-from claudebench.core.resilience.active_workspace import ActiveWorkspace
 from claudebench.core.resilience.circuit_store import CircuitStore
-from claudebench.core.resilience.resilience_service import ResilienceService
+from claudebench.core.resilience.resilience_service import ActiveWorkspace, ResilienceService
 from claudebench.core.resilience.scope import ResilienceDependencies
 from claudebench.core.rpc import openrpc, security_events
 from claudebench.core.rpc.event_waits import EventWaits

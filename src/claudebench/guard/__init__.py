@@ -7,7 +7,7 @@
     rewrite    the call runs with changed parameters, for example without `sudo`
     warn       the call runs, and the agent receives a warning
 
-Rules come in layers (`rules.rule_layers`): built-in, the user's file, then `.claudebench/rules.toml` of each folder from the
+Rules come in layers (`rules/`): built-in, the user's file, then `.claudebench/rules.toml` of each folder from the
 outermost to the call's own. A repository's file can only tighten rules, unless the operator has signed it.
 
 The guard fails closed. After an internal error it denies the call. If a rules file cannot be loaded, a command line is

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 
 from claudebench.guard.facts.changed_files import FILES_MAX, ChangedFiles, runs_here
-from claudebench.guard.facts.tool_commands import equivalent_lines
 from claudebench.guard.facts.tools import (
     INPUT_FIELD,
     content_of,
+    equivalent_lines,
     folder_of,
     is_change,
     is_quick,
@@ -29,8 +29,7 @@ from claudebench.guard.facts.tools import (
     paths_of,
 )
 from claudebench.guard.model import ALLOW, SEVERITIES, STRICTNESS, Decision, FailMode, SharedEffects, ToolCall, Verdict
-from claudebench.guard.paths.call_paths import PATH_CHARS_MAX, PathClassifier
-from claudebench.guard.paths.missing_directory import find_missing_directory
+from claudebench.guard.paths.call_paths import PATH_CHARS_MAX, PathClassifier, find_missing_directory
 from claudebench.guard.rules.match_reason import describe_call_match, describe_command_match, describe_file_match
 from claudebench.guard.rules.rule_set import Hit
 from claudebench.guard.secrets.redaction import hide_secrets, masked, masked_words
@@ -62,7 +61,7 @@ class CheckedText(msgspec.Struct, frozen=True):
     because: tuple[str, ...] = ()  # for each hit, what the rule found
 
 
-class Explanation(msgspec.Struct, frozen=True):
+class ExplainedDecision(msgspec.Struct, frozen=True):
     """A decision and the texts that it is based on, in the order of the checks."""
 
     kind: str
@@ -103,7 +102,7 @@ class Guard:
         except Exception as error:  # noqa: BLE001 - no error may allow a call
             return self._deny_after_error(call, error)
 
-    def explain(self, call: ToolCall) -> Explanation:
+    def explain(self, call: ToolCall) -> ExplainedDecision:
         """Return the same decision as `decide`, with the texts and rules that led to it. Never raises."""
         checked: list[CheckedText] = []
         kind = kind_of(call.tool, call.params)
@@ -111,7 +110,7 @@ class Guard:
             decision = _decide(call, kind, self._context(call, self.rules, checked))
         except Exception as error:  # noqa: BLE001 - as in `decide`
             decision = self._deny_after_error(call, error)
-        return Explanation(kind, tuple(checked), decision)
+        return ExplainedDecision(kind, tuple(checked), decision)
 
     def _deny_after_error(self, call: ToolCall, error: Exception) -> Decision:
         if self._on_error is not None:

@@ -33,7 +33,7 @@ _LOCAL_WRAPPERS = frozenset({
 })  # fmt: skip
 
 
-class AnsweredCall(NamedTuple):
+class AnsweredLine(NamedTuple):
     """A command line that a rule asked about, and the answer of a person."""
 
     rule_id: str
@@ -64,14 +64,14 @@ class Proposal(NamedTuple):
 
 
 class _AskedCommand(NamedTuple):
-    call: AnsweredCall
+    call: AnsweredLine
     name: str  # the program and its verb
     words: tuple[str, ...]
     wrappers: tuple[str, ...]
     directory: str  # of the repository
 
 
-def propose_rules(calls: Iterable[AnsweredCall], rules: RuleSet) -> list[Proposal]:
+def propose_rules(calls: Iterable[AnsweredLine], rules: RuleSet) -> list[Proposal]:
     """Return the proposals for some answered calls, the most frequent first.
 
     Calls that `rules` now allow or deny are ignored.
@@ -88,7 +88,7 @@ def propose_rules(calls: Iterable[AnsweredCall], rules: RuleSet) -> list[Proposa
     return sorted(proposals, key=lambda proposal: -proposal.times)
 
 
-def _asked_commands(call: AnsweredCall, guard: Guard) -> Iterator[_AskedCommand]:
+def _asked_commands(call: AnsweredLine, guard: Guard) -> Iterator[_AskedCommand]:
     """Yield the commands of a line that its rule asked about, without those with variables or input."""
     explanation = guard.explain(ToolCall(call.tool, {"command": call.line}, cwd=call.cwd))
     if explanation.decision.decision == "deny":

@@ -1,6 +1,4 @@
-"""The file that records which repository of this user has which workspace.
-
-The workspace of a directory: that of its Git repository.
+"""The workspace of a directory: that of its Git repository.
 
 The name is the one in `claudebench.toml`, else it consists of the repository's name and a hash of its `origin` URL, or
 of its path if it has none. Worktrees and all clones of one origin share it.
@@ -41,24 +39,24 @@ RESERVED = re.compile(r"default\Z|.*-([0-9a-f]{6}|[0-9a-f]{16})\Z")
 NAMES_SHOWN = 5
 
 
-class WorkspaceNames(NamedTuple):
+class SavedWorkspaceNames(NamedTuple):
     """The workspace names of this user's repositories, which are given by their `id`."""
 
     owners: dict[str, str]  # name -> the first repository that used it
     joined: dict[str, str]  # repository -> the name that the user chose
 
 
-def read_names() -> WorkspaceNames:
+def read_names() -> SavedWorkspaceNames:
     """Return the saved names, or none if the file is missing or damaged."""
     try:
         content = json.loads(names_file().read_text(encoding="utf-8"))
-        return WorkspaceNames(dict(content["owners"]), dict(content["joined"]))
+        return SavedWorkspaceNames(dict(content["owners"]), dict(content["joined"]))
     except (OSError, ValueError, KeyError, TypeError, RecursionError):
-        return WorkspaceNames({}, {})
+        return SavedWorkspaceNames({}, {})
 
 
 @contextmanager
-def change_names() -> Iterator[WorkspaceNames]:
+def change_names() -> Iterator[SavedWorkspaceNames]:
     """Save the changes that the block makes. Only the newest `NAMES_MAX` entries of each table are kept."""
     path = names_file()
     path.parent.mkdir(parents=True, exist_ok=True)
@@ -182,7 +180,7 @@ def _choose_workspace(repository: Repository) -> WorkspaceChoice:
     return WorkspaceChoice(name, (*notes, note))
 
 
-def _find_free_name(repository: Repository, wanted: str, names: WorkspaceNames) -> str:
+def _find_free_name(repository: Repository, wanted: str, names: SavedWorkspaceNames) -> str:
     """Return the first name that no other repository has: the wanted one, else one with a hash."""
     short, long = _name_with_hash(repository, SHORT_HASH), _name_with_hash(repository, LONG_HASH)
     may_take = wanted and (wanted in {short, long} or not RESERVED.match(wanted))

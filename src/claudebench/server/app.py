@@ -31,8 +31,7 @@ from claudebench.core.rpc.security_events import SecurityEventRecorder
 from claudebench.core.store.datadir import DataDir
 from claudebench.core.store.script import ScriptError
 from claudebench.core.store.workspaces import Workspaces
-from claudebench.core.telemetry.event_loop import EventLoopMonitor
-from claudebench.core.telemetry.garbage_collector import GarbageCollectorMonitor
+from claudebench.core.telemetry.pauses import EventLoopMonitor, GarbageCollectorMonitor
 from claudebench.core.telemetry.span_export import start_export
 from claudebench.core.telemetry.tracing import Tracer
 from claudebench.domains.apps.loader import load_apps

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from claudebench.shell import written_files
 from claudebench.shell.bash import (
     assignments,
     builtins,
@@ -16,6 +15,7 @@ from claudebench.shell.bash import (
     statements,
     traps,
     words,
+    written_files,
 )
 from claudebench.shell.bash.unwrap import follow_subcommand, follow_wrapper
 from claudebench.shell.bash.wrappers import SUBCOMMAND_PROGRAMS, WRAPPERS

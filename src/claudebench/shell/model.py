@@ -77,3 +77,10 @@ class ShellScript(msgspec.Struct, frozen=True, gc=False):
     commands: tuple[ShellCommand, ...]
     uncertain: tuple[str, ...] = ()  # reasons why the commands may be incomplete or wrong
     unchecked: tuple[str, ...] = ()  # parts that run and were not read, such as the code for `julia`
+
+
+class WrittenFile(msgspec.Struct):
+    texts: list[str] = []  # `UNKNOWN` replaces parts that are known only at run time
+    originals: list[str] = []  # files that it is a copy of, or a link to
+    executable: bool = False
+    target: str = ""  # of a link

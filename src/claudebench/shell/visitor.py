@@ -23,12 +23,11 @@ from claudebench.shell.limits import (
     STEPS_MAX,
     VALUE_SOURCES_MAX,
 )
-from claudebench.shell.model import EMPTY_RANGE, UNKNOWN, IndexRange, ShellCommand, resolve_directory
+from claudebench.shell.model import EMPTY_RANGE, UNKNOWN, IndexRange, ShellCommand, WrittenFile, resolve_directory
 from claudebench.shell.quoting import mark_braces, mark_separators
 from claudebench.shell.scope import UNKNOWN_VALUE, VariableValue
 from claudebench.shell.syntax import find_split_words, insert_braces, parse_tree
 from claudebench.shell.unparsed import has_escaped_blank, has_lone_escaped_blank, has_substitution
-from claudebench.shell.written_files import WrittenFile
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping

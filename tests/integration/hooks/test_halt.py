@@ -15,8 +15,7 @@ from tests.integration.fleet.test_several_servers import paused
 from tests.scripts.server_load import store_of
 from tests.support.git import git
 
-from claudebench.core.cluster.halt_events import HaltEvent
-from claudebench.core.cluster.halts import HALTS
+from claudebench.core.cluster.halts import HALTS, HaltEvent
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.errors import Conflict, NotFound, Unauthorized

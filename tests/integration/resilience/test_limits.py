@@ -14,8 +14,8 @@ from tests.integration.command_line import run_command
 from claudebench import AsyncClient as PublicClient
 from claudebench import Client
 from claudebench.client import calls
+from claudebench.core.resilience.local import rate_limited
 from claudebench.core.resilience.policy import Breaker, Policy, RateLimit
-from claudebench.core.resilience.rate_limit import rate_limited
 from claudebench.core.resilience.resilience_service import ResilienceService
 from claudebench.core.store.connection import Connection, StoreAddress
 from claudebench.domains.resilience.limits import SCRIPTS, LimitOverrides, parse_rate

@@ -16,11 +16,11 @@ from claudebench.core.patterns.label import Pattern
 from claudebench.core.patterns.state import ComponentStore
 from claudebench.core.patterns.switchover import Switchover
 from claudebench.core.resilience import resilience_service
-from claudebench.core.resilience.active_workspace import COMPONENT, ActiveWorkspace
-from claudebench.core.resilience.resilience_service import ResilienceService
+from claudebench.core.resilience.circuit import CallResult
+from claudebench.core.resilience.resilience_service import COMPONENT, ActiveWorkspace, ResilienceService
 from claudebench.core.resilience.scope import ResilienceDependencies
 from claudebench.core.resilience.store_decision import DECIDED_WITHIN_S
-from claudebench.core.resilience.strategy import CallResult, Demand, Quota
+from claudebench.core.resilience.strategy import Demand, Quota
 from claudebench.core.store.connection import Connection, StoreAddress
 from claudebench.core.store.engine import send_commands
 from claudebench.core.store.lease import RoleLeases

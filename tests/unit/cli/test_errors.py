@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from claudebench.cli.output.errors import format_error
 from claudebench.core.resilience.circuit import circuit_open
-from claudebench.core.resilience.rate_limit import rate_limited
+from claudebench.core.resilience.local import rate_limited
 from claudebench.errors import Internal, Unavailable
 
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from claudebench.guard.learned_rules import AnsweredCall, Proposal, propose_rules
+from claudebench.guard.learned_rules import AnsweredLine, Proposal, propose_rules
 from claudebench.guard.rules.rule_layers import builtin_rules
 
 if TYPE_CHECKING:
@@ -25,7 +25,7 @@ def repositories(tmp_path: Path) -> list[str]:
 def propose(lines: list[str], cwds: list[str], denied: tuple[int, ...] = (), rule: str = "publish") -> list[Proposal]:
     """Return the proposals after one answer to each line. `denied` has the numbers of the denied ones."""
     answers = [
-        AnsweredCall(rule, "Bash", line, cwds[at % len(cwds)], at not in denied) for at, line in enumerate(lines)
+        AnsweredLine(rule, "Bash", line, cwds[at % len(cwds)], at not in denied) for at, line in enumerate(lines)
     ]
     return propose_rules(answers, builtin_rules())
 

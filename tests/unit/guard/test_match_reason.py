@@ -14,12 +14,12 @@ from claudebench.guard.rules.rule_layers import RuleLayer, builtin_rules, compos
 from claudebench.shell import ShellScript, parse
 
 if TYPE_CHECKING:
-    from claudebench.guard.engine import Explanation
+    from claudebench.guard.engine import ExplainedDecision
 
 SHOP = "/home/dev/shop"
 
 
-def explain(tool: str, params: object, guard: Guard | None = None) -> Explanation:
+def explain(tool: str, params: object, guard: Guard | None = None) -> ExplainedDecision:
     """Explain the decision on a call from a repository."""
     return (guard or Guard(builtin_rules())).explain(ToolCall(tool, params, cwd=SHOP, home="/home/dev", root=SHOP))
 

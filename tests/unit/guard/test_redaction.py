@@ -6,8 +6,6 @@ import pytest
 from tests.support.tables import for_each_row
 
 from claudebench.cli.guard.explain import explanation_to_json
-from claudebench.guard.secrets.call_summary import call_from_summary, summarise_call
-from claudebench.cli.guard.explain import explanation_to_json
 from claudebench.guard.engine import Guard
 from claudebench.guard.model import ToolCall
 from claudebench.guard.rules.rule_layers import builtin_rules

@@ -13,8 +13,7 @@ from claudebench.guard.engine import Guard
 from claudebench.guard.model import ToolCall
 from claudebench.guard.paths.call_paths import PathClassifier
 from claudebench.guard.paths.globs import Globs
-from claudebench.guard.rules.bounded_toml import MARKS_MAX
-from claudebench.guard.rules.rule_file import EXPRESSIONS_MAX, LIST_MAX, parse_rule_file
+from claudebench.guard.rules.rule_file import EXPRESSIONS_MAX, LIST_MAX, MARKS_MAX, parse_rule_file
 from claudebench.guard.rules.rule_layers import builtin_file
 from claudebench.guard.rules.rule_set import RuleSet
 from claudebench.shell import parse

@@ -17,8 +17,6 @@ from claudebench.guard.model import ToolCall
 from claudebench.guard.rules.rule_loader import RuleLoader
 from claudebench.guard.rules.signature import RuleSigner
 from claudebench.known_agents import KNOWN_AGENTS
-from claudebench.guard.rules.rule_loader import RuleLoader
-from claudebench.guard.rules.signature import RuleSigner
 from claudebench.settings import load
 
 if TYPE_CHECKING:

@@ -16,7 +16,7 @@ from claudebench.domains.tasks.model import QUEUE_MAX
 from claudebench.errors import LimitReached
 
 if TYPE_CHECKING:
-    from claudebench.bench.drill.fleet import Fleet
+    from claudebench.bench.drill.fleet import DrillFleet
     from claudebench.testing.client import AsyncClient
 
 CIRCUIT, FULL_QUEUE = "Circuit opens", "Queue full"
@@ -24,7 +24,7 @@ FULL_WORKSPACE = "full"
 RETRY_S = 0.2
 
 
-async def measure_circuit(fleet: Fleet) -> RecoveryRow:
+async def measure_circuit(fleet: DrillFleet) -> RecoveryRow:
     """Let a service fail on one server, and measure how soon another one refuses calls, and admits them again."""
     failing, other = (server.process.client() for server in fleet.servers[:2])
     refused = 0
@@ -51,7 +51,7 @@ async def _pay(client: AsyncClient, *, is_service_down: bool) -> str:
         return str(error.data.get("reason", ""))
 
 
-async def measure_full_queue(fleet: Fleet) -> RecoveryRow:
+async def measure_full_queue(fleet: DrillFleet) -> RecoveryRow:
     """Fill a queue, and measure how long a refusal takes, and a creation after a worker has taken a task."""
     await asyncio.to_thread(_fill_queue, fleet)
     async with fleet.servers[0].process.client(workspace=FULL_WORKSPACE, timeout_s=PATIENCE_S) as client:
@@ -72,7 +72,7 @@ async def measure_full_queue(fleet: Fleet) -> RecoveryRow:
     return _row(FULL_QUEUE, QUEUE_MAX, lost, refused_s - began_s, created_s - taken_s)
 
 
-def _fill_queue(fleet: Fleet) -> None:
+def _fill_queue(fleet: DrillFleet) -> None:
     with StorePipeline(fleet.store.process.socket_path, fleet.store.process.password) as pipeline:
         fill_store(pipeline, task_create_commands(FULL_WORKSPACE, QUEUE_MAX))
 

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 from claudebench.errors import Stale
 
 if TYPE_CHECKING:
-    from claudebench.bench.drill.fleet import Fleet
+    from claudebench.bench.drill.fleet import DrillFleet
 
 NAMES = ("ada", "bob", "eve")
 LISTENER = "listener"
@@ -38,7 +38,7 @@ HOOK_TIMEOUT_S = 5.0
 class Contenders:
     """`written` and `heartbeats` are what the fleet has confirmed: see `DrillLog`."""
 
-    fleet: Fleet
+    fleet: DrillFleet
     is_over: bool = False
     written: list[tuple[int, int]] = field(default_factory=list)
     heartbeats: list[tuple[float, float]] = field(default_factory=list)

@@ -78,16 +78,16 @@ class WorkerProcess:
 
 
 @dataclass(frozen=True, eq=False)
-class Member(Generic[P_co]):
+class DrillProcess(Generic[P_co]):
     """A process of the fleet and its links to others. A worker also has a server."""
 
     name: str
     process: P_co
     links: tuple[faults.Link, ...] = ()
-    server: Member[Server] | None = None
+    server: DrillProcess[Server] | None = None
 
 
-AnyMember = Member[Server] | Member[WorkerProcess] | Member[Store]
+AnyMember = DrillProcess[Server] | DrillProcess[WorkerProcess] | DrillProcess[Store]
 
 
 @dataclass(frozen=True)
@@ -102,14 +102,14 @@ class InjectedFault:
 
 
 @dataclass
-class Fleet:
+class DrillFleet:
     """All processes of a drill, whose files are in `folder`. `chance` decides which ones fail."""
 
     plan: Plan
     folder: Path
     chance: random.Random
-    servers: list[Member[Server]] = field(default_factory=list)
-    workers: list[Member[WorkerProcess]] = field(default_factory=list)
+    servers: list[DrillProcess[Server]] = field(default_factory=list)
+    workers: list[DrillProcess[WorkerProcess]] = field(default_factory=list)
     injected: list[InjectedFault] = field(default_factory=list)
     _failing: set[AnyMember] = field(default_factory=set)
     _clients: list[AsyncClient] = field(default_factory=list)
@@ -129,7 +129,7 @@ class Fleet:
     async def _start(self) -> None:
         _forks.set_forkserver_preload([run_worker.__module__])
         end_with_this_process(self.folder)
-        self.store = Member("store", await self._stack.enter_async_context(Store(self.folder / "store")))
+        self.store = DrillProcess("store", await self._stack.enter_async_context(Store(self.folder / "store")))
         for number in range(1, self.plan.servers + 1):
             self.servers.append(await self._create_server(f"server {number}"))
         async with asyncio.TaskGroup() as group:
@@ -144,13 +144,13 @@ class Fleet:
             server = self.servers[number % len(self.servers)]
             link = await self._stack.enter_async_context(faults.Link(server.process.port))
             name = f"worker {number}"
-            worker = Member(name, WorkerProcess(link.url, name, self.folder), (link,), server)
+            worker = DrillProcess(name, WorkerProcess(link.url, name, self.folder), (link,), server)
             await worker.process.start()
             self._stack.push_async_callback(worker.process.kill)
             self.workers.append(worker)
         await eventually(self._all_workers_registered, PATIENCE_S)
 
-    async def _start_server(self, server: Member[Server]) -> None:
+    async def _start_server(self, server: DrillProcess[Server]) -> None:
         await server.process.start()
         self._stack.push_async_callback(server.process.kill)
         server.links[1].target = server.process.port
@@ -161,7 +161,7 @@ class Fleet:
         instances = (await self.call("instance.list"))["instances"]
         return len(instances) >= self.plan.workers
 
-    async def _create_server(self, name: str) -> Member[Server]:
+    async def _create_server(self, name: str) -> DrillProcess[Server]:
         to_store = await self._stack.enter_async_context(faults.Link(self.store.process.port))
         from_peers = await self._stack.enter_async_context(faults.Link())
         environment = {
@@ -169,7 +169,7 @@ class Fleet:
             "CLAUDEBENCH_ADVERTISE": from_peers.url,
         }
         process = FleetServer(self.folder / name.replace(" ", "-"), "--limits", "off", "--app", APP, env=environment)
-        return Member(name, process, (to_store, from_peers))
+        return DrillProcess(name, process, (to_store, from_peers))
 
     async def call(self, method: str, /, *, idempotency_key: str | None = None, **params: Any) -> Any:
         """Run a command on any server that replies. With the same key, a change is applied once.

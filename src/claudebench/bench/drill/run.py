@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from claudebench.bench.drill.contenders import AGENTS, NAMES, Contenders
 from claudebench.bench.drill.event_log import DrillLog, LoggedEvent
-from claudebench.bench.drill.fleet import PATIENCE_S, Fleet
+from claudebench.bench.drill.fleet import PATIENCE_S, DrillFleet
 from claudebench.bench.drill.invariants import CheckedInvariant, check_invariants
 from claudebench.bench.drill.plan import SCHEDULED_TEXT
 from claudebench.bench.drill.recovery import Recovery, RecoveryRow, measure, summarize
@@ -104,7 +104,7 @@ class Drill:
         """
         folder, is_kept = Path(tempfile.mkdtemp(prefix="claudebench-drill-")), False
         try:
-            async with Fleet(self.plan, folder, random.Random(self.seed)) as fleet:  # noqa: S311 - repeatable
+            async with DrillFleet(self.plan, folder, random.Random(self.seed)) as fleet:  # noqa: S311 - repeatable
                 result = await self._run(fleet)
         except (*FLEET_ERRORS, ExceptionGroup) as error:
             is_kept, cause = True, _first_cause(error)
@@ -120,7 +120,7 @@ class Drill:
             else:
                 shutil.rmtree(folder, ignore_errors=True)
 
-    async def _run(self, fleet: Fleet) -> DrillResult:
+    async def _run(self, fleet: DrillFleet) -> DrillResult:
         await fleet.call(
             "schedule.create", name=SCHEDULE, every="10s", task={"text": SCHEDULED_TEXT, "type": TASK_TYPE}
         )
@@ -137,7 +137,7 @@ class Drill:
         late = await asyncio.to_thread(_count_late_results, fleet.folder / ATTEMPTS_FILE, log)
         return DrillResult(self.plan, self.seed, log, check_invariants(log), recoveries, late, began_s, ended_s)
 
-    async def _work(self, fleet: Fleet, contenders: Contenders) -> None:
+    async def _work(self, fleet: DrillFleet, contenders: Contenders) -> None:
         """Create tasks and inject the faults, until all tasks are completed."""
         async with asyncio.TaskGroup() as group:
             completion = group.create_task(self._wait_for_completion(fleet))
@@ -152,7 +152,7 @@ class Drill:
                 await fleet.call("schedule.delete", name=SCHEDULE)
             await completion
 
-    async def _create_tasks(self, fleet: Fleet) -> None:
+    async def _create_tasks(self, fleet: DrillFleet) -> None:
         """Create tasks at a constant rate. After an outage, those that are late follow at once."""
         began_s = time()
         for number in range(self.plan.tasks):
@@ -163,14 +163,14 @@ class Drill:
             self.acknowledged.append(task["id"])
         self.progress.report("All tasks are created. Waiting for the last ones, and until all processes run again.")
 
-    async def _inject(self, fleet: Fleet, fault: Fault) -> None:
+    async def _inject(self, fleet: DrillFleet, fault: Fault) -> None:
         await asyncio.sleep(fault.at_s)
         try:
             await fleet.inject(fault, self.progress.report)
         except AssertionError:  # a busy machine needs long to start the processes that were killed
             self.progress.report(f"skipped: no {fault.target} was healthy within a minute")
 
-    async def _wait_for_completion(self, fleet: Fleet) -> None:
+    async def _wait_for_completion(self, fleet: DrillFleet) -> None:
         """Report the progress until all tasks are completed.
 
         A slow machine has as much time as it needs. If no task is completed for five minutes, the invariants
@@ -192,7 +192,7 @@ def _first_cause(error: BaseException) -> BaseException:
     return _first_cause(error.exceptions[0]) if isinstance(error, BaseExceptionGroup) else error
 
 
-async def _read_events(fleet: Fleet) -> list[LoggedEvent]:
+async def _read_events(fleet: DrillFleet) -> list[LoggedEvent]:
     events: list[LoggedEvent] = []
     page: dict[str, Any] = {"hasMore": True, "nextAfter": ""}
     while page["hasMore"]:

@@ -59,7 +59,7 @@ class Usage(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Fleet:
+class PatternFleet:
     """Living servers on one store."""
 
     servers: list[Server]
@@ -156,7 +156,7 @@ class Fleet:
 
 
 @asynccontextmanager
-async def start_fleet(folder: Path, count: int, pattern: Pattern) -> AsyncIterator[Fleet]:
+async def start_fleet(folder: Path, count: int, pattern: Pattern) -> AsyncIterator[PatternFleet]:
     """Run a store, and servers with the subscribers, whose components all use a pattern."""
     async with AsyncExitStack() as stack:
         store = await stack.enter_async_context(Store(folder / "store"))
@@ -174,7 +174,7 @@ async def start_fleet(folder: Path, count: int, pattern: Pattern) -> AsyncIterat
         async with asyncio.TaskGroup() as group:
             for server in servers:
                 group.create_task(_start_server(server, stack))
-        fleet = Fleet(servers, store, connection, folder, pattern)
+        fleet = PatternFleet(servers, store, connection, folder, pattern)
         await fleet.switch_components()
         yield fleet
 

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
     from pathlib import Path
 
-    from claudebench.bench.patterns.fleet import Fleet, Usage
+    from claudebench.bench.patterns.fleet import PatternFleet, Usage
     from claudebench.bench.patterns.load import Operation
 
 WORKERS = 8
@@ -159,7 +159,7 @@ async def measure_pattern(pattern: Pattern, servers: int, plan: LoadPlan, folder
     )
 
 
-async def _run_load(fleet: Fleet, steady_s: int, failure_s: int, **options: Any) -> LoadResult:
+async def _run_load(fleet: PatternFleet, steady_s: int, failure_s: int, **options: Any) -> LoadResult:
     """Run agents and workers. With `failure_s`, kill a server after `steady_s` and continue for that time."""
     seconds = steady_s + failure_s
     async with fleet.start_load("workers", workers=WORKERS) as workers:
@@ -198,7 +198,7 @@ async def _run_load(fleet: Fleet, steady_s: int, failure_s: int, **options: Any)
     )
 
 
-async def wait_for_effects(fleet: Fleet, requested: dict[str, list[Operation]]) -> None:
+async def wait_for_effects(fleet: PatternFleet, requested: dict[str, list[Operation]]) -> None:
     """Wait until all tasks are completed, and all events have arrived or are lost."""
     quiet_s = LOST_AFTER_S if fleet.pattern == Pattern.DISTRIBUTED else WITHIN_S
     missing, since_s = -1, monotonic()
@@ -213,7 +213,7 @@ async def wait_for_effects(fleet: Fleet, requested: dict[str, list[Operation]]) 
         await asyncio.sleep(STEP_S)
 
 
-def _find_deliveries(fleet: Fleet, requested: dict[str, list[Operation]]) -> list[tuple[str, Operation]]:
+def _find_deliveries(fleet: PatternFleet, requested: dict[str, list[Operation]]) -> list[tuple[str, Operation]]:
     sent = {id_ for id_, *_ in requested["events"]}
     return [(group, operation) for group, operation in fleet.read_deliveries() if operation[0] in sent]
 

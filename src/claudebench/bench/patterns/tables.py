@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from rich.table import Table
 
-from claudebench.server.dashboard.pages.pattern_facts import COMPONENTS, NAMES, PUBLISHED_MS
+from claudebench.server.dashboard.pages.patterns import COMPONENTS, NAMES, PUBLISHED_MS
 from claudebench.server.dashboard.pattern_figures import PATTERNS
 
 if TYPE_CHECKING:
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from claudebench.server.dashboard.pattern_figures import StrategyFigures
 
 
-class Claim(NamedTuple):
+class AssessmentClaim(NamedTuple):
     """What the assessment states about a pattern."""
 
     latency_ms: Sequence[float]
@@ -30,7 +30,7 @@ CLAIMS = dict(
     zip(
         PATTERNS,
         map(
-            Claim,
+            AssessmentClaim,
             PUBLISHED_MS,
             ("1,000-2,000", "5,000-10,000", "2,000-5,000"),
             ("60-80 %, 200-500 MB, low", "30-50 %, 100-300 MB, high", "40-60 %, 150-400 MB, medium"),

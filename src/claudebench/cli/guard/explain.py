@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterator
     from pathlib import Path
 
-    from claudebench.guard.engine import CheckedText, Explanation
+    from claudebench.guard.engine import CheckedText, ExplainedDecision
     from claudebench.guard.facts.tools import Kind
     from claudebench.guard.model import Action
     from claudebench.guard.rules.rule_file import RuleFile
@@ -86,7 +86,7 @@ def _tool_params(text: str, kind: Kind) -> object:
     return {PARAMETERS[kind]: text}
 
 
-def explanation_to_json(explanation: Explanation) -> dict[str, Any]:
+def explanation_to_json(explanation: ExplainedDecision) -> dict[str, Any]:
     """Return an explanation as JSON values. Command numbers start at 1."""
     decision = explanation.decision
     explained = {

@@ -11,10 +11,7 @@ from claudebench.cli import output
 from claudebench.cli.guard.replay import recorded_events, start_position
 from claudebench.cli.guard.user_rules import change_user_rules, load_user_rules
 from claudebench.guard.conditions.command_patterns import wider_patterns
-from claudebench.cli.guard.replay import recorded_events, start_position
-from claudebench.cli.guard.user_rules import change_user_rules, load_user_rules
-from claudebench.guard.conditions.command_patterns import wider_patterns
-from claudebench.guard.learned_rules import ANSWERS_MIN, AnsweredCall, propose_rules
+from claudebench.guard.learned_rules import ANSWERS_MIN, AnsweredLine, propose_rules
 from claudebench.guard.rules.rule_file import printable
 
 if TYPE_CHECKING:
@@ -51,7 +48,7 @@ def learn(client: Client, workspace: str | None, since: str, *, apply: bool, jso
         output.print_note("to add this to your rules: claudebench guard learn --apply")
 
 
-def _answered_calls(client: Client, workspace: str, after: str) -> Iterator[AnsweredCall]:
+def _answered_calls(client: Client, workspace: str, after: str) -> Iterator[AnsweredLine]:
     """Yield the command lines of one workspace that a person answered. A remembered answer counts once."""
     client.select_workspace(workspace)
     questions: dict[str, dict[str, Any]] = {}
@@ -67,7 +64,7 @@ def _answered_calls(client: Client, workspace: str, after: str) -> Iterator[Answ
             remembered.add(answer_id)
             is_allowed = payload["state"] == "allowed"
             cwd, reason = question["cwd"], payload["reason"]
-            yield AnsweredCall(question["ruleId"], question["tool"], question["call"], cwd, is_allowed, reason)
+            yield AnsweredLine(question["ruleId"], question["tool"], question["call"], cwd, is_allowed, reason)
 
 
 def _to_json(proposal: Proposal) -> dict[str, Any]:

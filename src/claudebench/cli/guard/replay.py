@@ -14,10 +14,6 @@ from claudebench.cli import output
 from claudebench.cli.guard.explain import show_params
 from claudebench.cli.guard.user_rules import load_user_rules
 from claudebench.cli.parsing.values import parse_duration
-from claudebench.guard.secrets.call_summary import call_from_summary
-from claudebench.cli.guard.explain import show_params
-from claudebench.cli.guard.user_rules import load_user_rules
-from claudebench.cli.parsing.values import parse_duration
 from claudebench.guard.engine import Guard
 from claudebench.guard.rules.rule_file import parse_rule_file
 from claudebench.guard.rules.rule_layers import RuleLayer, compose

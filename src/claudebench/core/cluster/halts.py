@@ -2,6 +2,10 @@
 
 A halt applies to one workspace or to all. Each server has the halts in memory, so a tool call needs no request to the
 store for them. All running servers confirm a change; one that missed it reads the halts a second later.
+
+A halt can concern many workspaces, and the log of each one is in another slot of a Redis Cluster. So the script that
+changes the halts stores the event beside them. Afterwards any server appends it to the logs, also if the one that
+changed the halts was killed.
 """
 
 from __future__ import annotations
@@ -13,7 +17,9 @@ from dataclasses import dataclass, field
 from time import monotonic
 from typing import TYPE_CHECKING, Literal, TypeVar
 
-from claudebench.core.cluster.halt_events import append_to_logs
+import msgspec
+
+from claudebench.core.store.origin import Origin
 from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.core.store.script import LuaScript
 from claudebench.core.telemetry.throttled_log import ThrottledLog
@@ -22,7 +28,6 @@ from claudebench.errors import ClaudeBenchError
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from claudebench.core.cluster.halt_events import HaltEvent
     from claudebench.core.cluster.servers import Servers
     from claudebench.core.log.stream import EventLog
     from claudebench.core.store.connection import Connection
@@ -38,6 +43,34 @@ CONFIRM_WITHIN_S = 2.0
 SESSIONS_MAX = 10_000
 T = TypeVar("T")
 _log_unknown = ThrottledLog.to_log("warning")
+
+
+class HaltEvent(msgspec.Struct):
+    """An event for the logs of `workspaces`. `id` is unique; it lets each log accept the event once."""
+
+    id: str
+    type: str
+    subject: str
+    payload: str
+    workspaces: list[str]
+    actor: str
+    meta: str
+
+    def encode(self) -> bytes:
+        return msgspec.json.encode(self)
+
+
+async def append_to_logs(log: EventLog, stored: bytes, given_ms: str) -> None:
+    """Append a stored event to the logs that do not have it yet."""
+    event = msgspec.json.decode(stored, type=HaltEvent)
+    attempt = (event.id, 1)
+    origins = [Origin(workspace, event.actor, event.meta.encode(), given_ms) for workspace in event.workspaces]
+    await asyncio.gather(
+        *(
+            log.append_once(each, event.type, event.subject, event.payload.encode(), attempt, attempt)
+            for each in origins
+        )
+    )
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, ClassVar, Generic, Protocol, TypeVar
 from claudebench.core.delivery.consumer import ConsumerConfig
 from claudebench.core.delivery.dead_letters import DEAD_RETRIED
 from claudebench.core.delivery.subscription import EventDeliverer
-from claudebench.core.feed.waker import Waker
+from claudebench.core.feed.fanout import Waker
 from claudebench.core.log.type_filter import PATTERNS_MAX, compile_filter
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.telemetry.instrument import Instrument

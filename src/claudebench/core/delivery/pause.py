@@ -100,14 +100,14 @@ async def pause_restored(connection: Connection) -> None:
     await connection.command("HSET", key, "reason", RESTORED, "sinceMs", int(time() * 1000))
 
 
-class Backlog(NamedTuple):
+class GroupBacklog(NamedTuple):
     """The number of events that a consumer group has not handled; a lower bound unless `is_exact`."""
 
     events: int
     is_exact: bool
 
 
-async def count_backlog(log: EventLog, cursors: Cursors, workspace: str, subscription: Subscription) -> Backlog:
+async def count_backlog(log: EventLog, cursors: Cursors, workspace: str, subscription: Subscription) -> GroupBacklog:
     """Count the events that a subscription will receive when its deliveries start."""
     lags = await cursors.lag(workspace, subscription.group)
     positions = {lag.partition: parse_position(lag.position) for lag in lags}
@@ -120,6 +120,6 @@ async def count_backlog(log: EventLog, cursors: Cursors, workspace: str, subscri
             partition = partition_of(event.ordering_key, subscription.partitions)
             count += parse_position(event.id) > positions.get(partition, start)
         if not page.has_more:
-            return Backlog(count, is_exact=True)
+            return GroupBacklog(count, is_exact=True)
         after = page.next
-    return Backlog(count, is_exact=False)
+    return GroupBacklog(count, is_exact=False)

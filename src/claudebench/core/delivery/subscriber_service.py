@@ -16,8 +16,8 @@ from claudebench.core.delivery.bus import COMPONENT, BusScope
 from claudebench.core.delivery.centralized import CentralizedEventBus
 from claudebench.core.delivery.distributed import DistributedEventBus
 from claudebench.core.delivery.hybrid import HybridEventBus
-from claudebench.core.patterns.component_members import ComponentMembers
 from claudebench.core.patterns.reconciler import Reconciler, ReconcilerTiming
+from claudebench.core.patterns.state import ComponentMembers
 from claudebench.core.telemetry.throttled_log import ThrottledLog
 from claudebench.errors import ClaudeBenchError
 

@@ -308,3 +308,29 @@ def find_gap(position: str, check: PositionCheck) -> FeedGap | None:
     if not check.has_lost(position):
         return None
     return FeedGap(position, last=check.at_or_before or check.trimmed or BEGINNING)
+
+
+def _encode_wakeup(_frame: Frame) -> bytes:
+    return b"."
+
+
+@dataclass(frozen=True, slots=True)
+class Waker:
+    """A feed listener that only signals new events. A gap counts as one."""
+
+    wake: Callable[[], None]
+    is_full: bool = False
+
+    @property
+    def encoder(self) -> Callable[[Frame], bytes]:
+        return _encode_wakeup
+
+    def write(self, data: bytes) -> None:  # noqa: ARG002
+        self.wake()
+
+    def send_begin(self, position: str) -> None: ...
+
+    def send_gap(self, gap: FeedGap) -> None:  # noqa: ARG002
+        self.wake()
+
+    def close_lagged(self, at: str) -> None: ...

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, field
 from enum import StrEnum
+from time import monotonic
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from claudebench.core.patterns.label import Pattern
@@ -12,7 +13,7 @@ from claudebench.core.store.script import LuaScript
 from claudebench.errors import NotFound, nearest
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Callable, Mapping, Sequence
 
     from claudebench.core.store.connection import Connection
     from claudebench.core.store.lease import RoleLease
@@ -38,6 +39,8 @@ COMPONENTS: Mapping[str, Pattern] = {
 FAULT_MAX = 500
 MEMBER_MAX_MS = 60_000
 _PROCESS_NAME = re.compile(r"[A-Za-z0-9._-]{1,64}\Z")
+
+MEMBERS_EVERY_S = 1.0
 
 
 class Strategy(Protocol):
@@ -208,3 +211,21 @@ def _decode_desired_state(values: list[bytes | int]) -> DesiredState:
 def _decode_member_status(text: bytes) -> MemberStatus:
     epoch, state, error = text.decode().split(" ", 2)
     return MemberStatus(int(epoch), MemberState(state), error)
+
+
+@dataclass(slots=True)
+class ComponentMembers:
+    """Returns the members of a component, read at most once a second. One of them may have ended since."""
+
+    components: ComponentStore
+    workspace: str
+    component: str
+    processes: Sequence[str] = ()
+    until_s: float = 0.0
+
+    async def __call__(self) -> Sequence[str]:
+        if monotonic() >= self.until_s:
+            snapshot = await self.components.show(self.workspace, self.component)
+            self.processes = [member.process for member in snapshot.members]
+            self.until_s = monotonic() + MEMBERS_EVERY_S
+        return self.processes

@@ -11,12 +11,15 @@ import asyncio
 import os
 import sqlite3
 import tempfile
+from concurrent.futures import Future
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
+from queue import SimpleQueue
+from threading import Thread
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 from urllib.parse import urlsplit
 
@@ -25,7 +28,6 @@ from sqlalchemy import event
 from sqlalchemy.exc import DataError, DBAPIError, IntegrityError
 
 from claudebench.core.record.schema import migrate
-from claudebench.core.record.worker_thread import WorkerThread
 from claudebench.errors import ClaudeBenchError, SettingsError, Unavailable
 
 if TYPE_CHECKING:
@@ -35,6 +37,7 @@ if TYPE_CHECKING:
     from sqlalchemy.ext.asyncio import AsyncEngine
 
 T = TypeVar("T")
+
 DATABASE_NONE = "none"
 DATABASE_FILE = "record.db"
 SCHEMES = ("postgresql", "postgres")
@@ -54,6 +57,38 @@ READER = "record reader"
 PLANNER_SETTINGS = {"enable_seqscan": "off", "enable_hashjoin": "off", "enable_mergejoin": "off", "jit": "off"}
 DAMAGED_CODES = frozenset({sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB})
 DAMAGED_TEXT = "Could not decode to UTF-8"  # an error of the Python module, without a code
+
+
+class WorkerThread:
+    """A daemon thread, started on the first call. A function that hangs does not delay the exit of the process."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self._jobs: SimpleQueue[tuple[Callable[[], Any], Future[Any]] | None] = SimpleQueue()
+        self._thread: Thread | None = None
+
+    async def run(self, work: Callable[[], T]) -> T:
+        """Run a function after all earlier ones and return its result."""
+        if self._thread is None:
+            self._thread = Thread(target=self._run, name=self.name, daemon=True)
+            self._thread.start()
+        future: Future[T] = Future()
+        self._jobs.put((work, future))
+        return await asyncio.wrap_future(future)
+
+    def stop(self) -> None:
+        """End the thread after the queued functions."""
+        self._jobs.put(None)
+
+    def _run(self) -> None:
+        while job := self._jobs.get():
+            work, future = job
+            if future.set_running_or_notify_cancel():
+                try:
+                    future.set_result(work())
+                except BaseException as error:  # noqa: BLE001 - the caller of run() receives it
+                    future.set_exception(error)
+            del job, work, future
 
 
 @dataclass(frozen=True, slots=True)

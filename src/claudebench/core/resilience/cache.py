@@ -23,9 +23,8 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Hashable
 
     from claudebench.core.resilience.deadline import CallDeadline
-    from claudebench.core.resilience.enforcement import PolicyCall
     from claudebench.core.resilience.event_versions import EventVersions
-    from claudebench.core.resilience.policy import Cache
+    from claudebench.core.resilience.policy import Cache, PolicyCall
     from claudebench.errors import ClaudeBenchError
 
 RESULTS_MAX = 1_000  # of one command

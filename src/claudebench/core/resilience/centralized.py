@@ -2,9 +2,12 @@
 
 The other processes send it their calls over Pub/Sub. Calls that arrive while a process waits for a reply are in its
 next message. If there is no reply, the sender becomes the owner. The store has the name of the owner and a copy of its
-token buckets (`quota_owner.py`), so that the next owner continues with the same counts.
+token buckets. The owner saves each decision there before it returns it. So the next owner continues with the same
+counts, and one that was replaced without noticing it, for example while it was suspended, cannot admit calls any more.
 
 Circuits have no owner: `SharedCircuits` decides in each process.
+
+Every user of the store can write to the channels, so all fields have bounds and an invalid message is ignored.
 """
 
 from __future__ import annotations
@@ -14,36 +17,133 @@ import secrets
 from contextlib import suppress
 from functools import partial
 from time import perf_counter_ns
-from typing import TYPE_CHECKING, ClassVar
+from typing import TYPE_CHECKING, Annotated, ClassVar, cast
+
+import msgspec
+from msgspec import Meta
 
 from claudebench.core.patterns.label import Pattern
-from claudebench.core.resilience import quota_owner
 from claudebench.core.resilience.deadline import CallDeadline
-from claudebench.core.resilience.quota_messages import CALLS_MAX, QuotaReply, QuotaRequest, decode, encode
-from claudebench.core.resilience.quota_owner import QuotaOwner
-from claudebench.core.resilience.rate_limit import rate_limited
+from claudebench.core.resilience.enforcement import KEY_MAX
+from claudebench.core.resilience.local import RateLimiter, rate_limited
+from claudebench.core.resilience.policy import RATES_MAX
 from claudebench.core.resilience.shared_circuits import SharedCircuits
+from claudebench.core.resilience.strategy import Quota
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.resp import RETRY_AFTER_MS
 from claudebench.core.store.script import LuaScript
+from claudebench.core.telemetry.throttled_log import ThrottledLog
 from claudebench.core.telemetry.waits import record_wait
-from claudebench.errors import ClaudeBenchError, Unavailable
+from claudebench.errors import ClaudeBenchError, RateLimited, Unavailable
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Iterable, Sequence
 
-    from claudebench.core.resilience.circuit import Circuits
+    from claudebench.core.resilience.circuit import CallResult, Circuits, Permit
     from claudebench.core.resilience.scope import ResilienceDependencies, ResilienceScope
-    from claudebench.core.resilience.strategy import CallResult, Demand, Permit, Quota
+    from claudebench.core.resilience.strategy import Demand
+    from claudebench.core.store.resp import Argument
 
     WaitingCall = tuple[Sequence[Quota], asyncio.Future[bool]]
 
+CALLS_MAX = 500
+MESSAGE_MAX = 4_000_000  # bytes; more than CALLS_MAX calls with the longest keys need
+_log_invalid = ThrottledLog.to_log("warning")
+
+Count = Annotated[int, Meta(ge=0, le=2**53)]
+Key = Annotated[str, Meta(max_length=2 * KEY_MAX)]  # with its rate
+Process = Annotated[str, Meta(pattern=r"^[A-Za-z0-9._-]{1,64}$")]
+Seconds = Annotated[float, Meta(ge=0, le=1e12)]
+BoundedQuota = tuple[Key, Annotated[float, Meta(gt=0, le=1e12)], Count]
+BoundedCall = Annotated[tuple[BoundedQuota, ...], Meta(max_length=RATES_MAX)]
+
+READ, SAVE = LuaScript(__package__, "limit_read"), LuaScript(__package__, "limit_save")
+
 OWNER = LuaScript(__package__, "limit_owner")
-SCRIPTS = (OWNER, quota_owner.READ, quota_owner.SAVE)
+SCRIPTS = (OWNER, READ, SAVE)
 SILENT_S = 0.3  # an owner that has not replied for so long is replaced
 DECIDED_WITHIN_S = 1.0  # without a decision for so long, the memory of this process decides
 WAITING_MAX = 10_000
 NUMBER_BITS = 52
+
+
+class QuotaRequest(msgspec.Struct, tag="request", array_like=True, forbid_unknown_fields=True, frozen=True):
+    """Calls of one process, each with its quotas."""
+
+    process: Process
+    number: Count
+    calls: Annotated[tuple[BoundedCall, ...], Meta(max_length=CALLS_MAX)]
+
+
+class QuotaRefusal(msgspec.Struct, array_like=True, forbid_unknown_fields=True, frozen=True):
+    """The call with the index `call` is refused: its quota `name` has no further call for `wait_s` seconds."""
+
+    call: Count
+    name: Key
+    wait_s: Seconds
+
+
+class QuotaReply(msgspec.Struct, tag="reply", array_like=True, forbid_unknown_fields=True, frozen=True):
+    """The decisions about the request with this number: all its calls are admitted except the refused ones."""
+
+    number: Count
+    refusals: Annotated[tuple[QuotaRefusal, ...], Meta(max_length=CALLS_MAX)] = ()
+
+
+encode = msgspec.json.Encoder().encode
+_decoder: msgspec.json.Decoder[QuotaRequest | QuotaReply] = msgspec.json.Decoder(QuotaRequest | QuotaReply)
+
+
+def decode(data: bytes) -> QuotaRequest | QuotaReply | None:
+    """Return the message, or None if it is invalid."""
+    try:
+        return _decoder.decode(data[:MESSAGE_MAX])
+    except (msgspec.DecodeError, RecursionError) as error:
+        _log_invalid("a message about rate limits is invalid and was ignored", error=str(error))
+        return None
+
+
+class QuotaOwner:
+    """Decides about the calls of all processes. Its buckets are a copy of those in the store."""
+
+    def __init__(
+        self, dependencies: ResilienceDependencies, workspace: str, name: str, clock: Callable[[], float]
+    ) -> None:
+        self.name = name
+        self._dependencies, self._workspace, self._clock = dependencies, workspace, clock
+        self._limiter = RateLimiter()
+
+    async def decide(self, request: QuotaRequest) -> QuotaReply | None:
+        """Decide about calls; return None if another process has become the owner. Others receive the reply, too."""
+        await self._read({name for quotas in request.calls for name, _, _ in quotas})
+        now_s, refusals, changed = self._clock(), list[QuotaRefusal](), set[str]()
+        for index, quotas in enumerate(request.calls):
+            try:
+                self._limiter.take([Quota(*quota) for quota in quotas], now_s)
+            except RateLimited as error:
+                wait_s = cast("int", error.data["retryAfterMs"]) / 1000
+                refusals.append(QuotaRefusal(index, str(error.data["limit"]), wait_s))
+            else:
+                changed.update(name for name, _, _ in quotas)
+        reply = QuotaReply(request.number, tuple(refusals))
+        return reply if await self._save(request.process, reply, changed, now_s) else None
+
+    async def _read(self, names: Iterable[str]) -> None:
+        """Copy the buckets from the store that are not in memory yet."""
+        full_at_s = self._limiter.full_at_s
+        if missing := [name for name in names if name not in full_at_s]:
+            connection, given_ms = self._dependencies.connection, self._dependencies.given_ms()
+            left_ms = await connection.run(READ, self._workspace, given_ms, *missing)
+            for name, each_ms in zip(missing, left_ms, strict=True):
+                full_at_s.setdefault(name, self._clock() + each_ms / 1000)
+
+    async def _save(self, receiver: str, reply: QuotaReply, changed: Iterable[str], now_s: float) -> bool:
+        """Save buckets and publish the reply, unless another process has become the owner."""
+        full_at_s = self._limiter.full_at_s
+        buckets = [text for name in changed for text in (name, f"{(full_at_s.get(name, now_s) - now_s) * 1000:.3f}")]
+        published = ("", b"") if receiver == self._dependencies.process else (receiver, encode(reply))
+        arguments: tuple[Argument, ...] = (self._dependencies.given_ms(), self.name, *published, *buckets)
+        return bool(await self._dependencies.connection.run(SAVE, self._workspace, *arguments))
 
 
 class CentralizedStrategy:

@@ -8,21 +8,66 @@ from __future__ import annotations
 
 import random
 from dataclasses import dataclass, field
+from enum import StrEnum
 from math import ceil
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
 
-from claudebench.core.resilience.strategy import CallResult, CircuitState, Permit
 from claudebench.errors import Unavailable
 from claudebench.retry import doubled_s, format_wait
 
 if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
     from claudebench.core.resilience.policy import Breaker
 
+T = TypeVar("T")
 LONGEST_OPEN = 10  # times `open_s`
 STABLE_S = 60.0  # a circuit that opens again earlier stays open for longer each time
 JITTER = 0.1  # a circuit stays open for up to 10 % longer, so that not all circuits probe at once
 PROBING_RETRY_S = 1.0  # the wait of a call that is refused because all probes are running
 CIRCUITS_MAX = 1_000
+
+
+class Permit(NamedTuple):
+    """An admitted call.
+
+    `generation` is the number of the newest change of any circuit at that time. If the circuit has changed its state
+    since, the report of the call is ignored. `probe` is the number of a probe of a half-open circuit, else 0.
+    `is_local` is set if the memory of this process decided, not the store. `pending` is set if the first script of the
+    command makes the rest of the decision.
+    """
+
+    circuit: str
+    breaker: Breaker | None
+    generation: int = 0
+    probe: int = 0
+    is_local: bool = False
+    pending: PendingDecision | None = None
+
+
+class PendingDecision(Protocol):
+    """A decision that is made while the call runs."""
+
+    async def run(self, function: Callable[[], Awaitable[T]]) -> T:
+        """Run the function of the call, and raise the refusal if the call is refused."""
+
+
+class CallResult(StrEnum):
+    """How a call counts for its circuit.
+
+    An error that the caller caused is a success. `IGNORED` is for a call that was cancelled, or that failed because of
+    another circuit or the store.
+    """
+
+    SUCCESS = "success"
+    FAILURE = "failure"
+    IGNORED = "ignored"
+
+
+class CircuitState(StrEnum):
+    CLOSED = "closed"
+    OPEN = "open"
+    HALF_OPEN = "half_open"
 
 
 @dataclass(slots=True)

@@ -6,8 +6,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from claudebench.core.log.event import EventPayload, EventType
-from claudebench.core.resilience.circuit import jittered_open_s
-from claudebench.core.resilience.strategy import CircuitState
+from claudebench.core.resilience.circuit import CircuitState, jittered_open_s
 from claudebench.core.store.origin import Origin
 from claudebench.core.store.script import LuaScript
 
@@ -15,8 +14,8 @@ if TYPE_CHECKING:
     from asyncio import Future
     from collections.abc import Callable
 
+    from claudebench.core.resilience.circuit import CallResult, Permit
     from claudebench.core.resilience.policy import Breaker
-    from claudebench.core.resilience.strategy import CallResult, Permit
     from claudebench.core.store.connection import Connection
 
 ADMIT = LuaScript(__package__, "circuit_admit")
@@ -73,7 +72,7 @@ class CircuitStatus(NamedTuple):
     reason: str
 
 
-class CircuitList(NamedTuple):
+class StoredCircuits(NamedTuple):
     """All circuits except closed ones without failures, after the change with the number `change`."""
 
     change: int
@@ -115,11 +114,11 @@ class CircuitStore:
         (position,) = await self.connection.change(CHANGE, origin, name, state, round(open_s * 1000))
         return str(position.decode())
 
-    async def list(self, workspace: str) -> CircuitList:
+    async def list(self, workspace: str) -> StoredCircuits:
         """Return all circuits that are not closed or have failures."""
         change, *fields = await self.connection.run(LIST, workspace, self.given_ms())
         rows = (fields[start : start + 7] for start in range(0, len(fields), 7))
-        return CircuitList(change, [_decode_status(*row) for row in rows])
+        return StoredCircuits(change, [_decode_status(*row) for row in rows])
 
     def _origin(self, workspace: str) -> Origin:
         return Origin(workspace, given_ms=self.given_ms())

@@ -18,16 +18,17 @@ from time import monotonic, perf_counter_ns
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast
 from weakref import WeakKeyDictionary
 
-from claudebench.core.resilience.enforcement import PolicyCall, PolicyEnforcer
+from claudebench.core.resilience.circuit import CircuitState
+from claudebench.core.resilience.enforcement import PolicyEnforcer
 from claudebench.core.resilience.local import LocalStrategy
-from claudebench.core.resilience.policy import UNLIMITED, Breaker, Cache, CallKey, Policy, RateLimit
-from claudebench.core.resilience.strategy import CircuitState
+from claudebench.core.resilience.policy import UNLIMITED, Breaker, Cache, CallKey, Policy, PolicyCall, RateLimit
 from claudebench.core.telemetry.histogram import Histogram
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable
 
-    from claudebench.core.resilience.strategy import CallResult, Demand, Permit
+    from claudebench.core.resilience.circuit import CallResult, Permit
+    from claudebench.core.resilience.strategy import Demand
 
 AsyncFunction = Callable[..., Coroutine[Any, Any, Any]]
 F = TypeVar("F", bound=AsyncFunction)

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, ClassVar, TypeVar
 
 from claudebench.core.patterns.label import Pattern
+from claudebench.core.resilience.circuit import CallResult
 from claudebench.core.resilience.shared_circuits import SharedCircuits
 from claudebench.core.resilience.store_decision import (
     ADMIT,
@@ -22,16 +23,15 @@ from claudebench.core.resilience.store_decision import (
     encode_demand,
     raise_refusal,
 )
-from claudebench.core.resilience.strategy import CallResult, Demand
+from claudebench.core.resilience.strategy import Demand
 from claudebench.core.store.script_check import SCRIPT_CHECK, ScriptCheck
 from claudebench.errors import ClaudeBenchError
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from claudebench.core.resilience.circuit import Circuits
+    from claudebench.core.resilience.circuit import Circuits, Permit
     from claudebench.core.resilience.scope import ResilienceDependencies, ResilienceScope
-    from claudebench.core.resilience.strategy import Permit
 
 T = TypeVar("T")
 NOTHING = encode_demand(Demand((), "", None))

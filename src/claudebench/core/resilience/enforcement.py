@@ -14,57 +14,156 @@ Each call takes the same steps, from the outside to the inside. A step that the 
 from __future__ import annotations
 
 import asyncio
-from functools import partial
+import re
+import secrets
+from collections import Counter
+from dataclasses import dataclass, field
+from functools import lru_cache, partial
+from hashlib import blake2b
 from time import monotonic
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from claudebench.core.resilience.cache import ResultCache
-from claudebench.core.resilience.call_demand import CallDemands
-from claudebench.core.resilience.circuit import circuit_open
+from claudebench.core.resilience.circuit import CallResult, circuit_open
 from claudebench.core.resilience.deadline import CallDeadline
-from claudebench.core.resilience.failures import classify, run_with_retries
-from claudebench.core.resilience.refusals import RefusalCounter
-from claudebench.core.resilience.strategy import CallResult
-from claudebench.errors import ClaudeBenchError, RateLimited, TimedOut
+from claudebench.core.resilience.strategy import Demand, Quota
+from claudebench.errors import ClaudeBenchError, RateLimited, TimedOut, Unavailable
+from claudebench.retry import ExponentialBackoff
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Hashable
+    from collections.abc import Awaitable, Callable
 
     from claudebench.core.resilience.cache import OwnChanges
-    from claudebench.core.resilience.policy import Policy
-    from claudebench.core.resilience.strategy import Demand, ResilienceStrategy
+    from claudebench.core.resilience.policy import Policy, PolicyCall, RateLimit, Retry
+    from claudebench.core.resilience.strategy import ResilienceStrategy
+
+KEY_MAX = 200  # characters of a key
+HASH_BYTES = 16  # at the end of a longer one
+SERVER = secrets.token_hex(4)  # separates the rate limits of servers
 
 T = TypeVar("T")
+RETRY_MAX_S = 5.0
+CALLER_ERRORS = (
+    ArithmeticError, AssertionError, AttributeError, LookupError, NameError, TypeError, ValueError, RecursionError,
+    re.error, FileExistsError, FileNotFoundError, IsADirectoryError, NotADirectoryError,
+)  # fmt: skip
+"""Unexpected exceptions that depend on the arguments of a call, so that one caller cannot open a circuit for all."""
+
+CALLERS_MAX = 100  # callers of one command
+REASONS = frozenset({"concurrency", "rate", "loop", "circuit", "timeout"})
+
 RETRY_SOON_MS = 100
 STORE = "store"  # the circuit that stands for the connection to the store
 SUCCESS, IGNORED = CallResult.SUCCESS, CallResult.IGNORED  # looking up a member of an enum takes time
 
 
-class PolicyCall:
-    """One call of a command or function.
+class CallDemands:
+    """The demands of the calls of one command.
 
-    `is_limited` is False for calls inside the server, which no rate limit counts. Calls with equal `cache_key` can
-    share a result; a call without one does not use the cache.
+    `overrides` replaces the rate limits of the policy in some workspaces. With `decides_first`, a strategy must admit
+    or refuse a call before the command runs.
     """
 
-    __slots__ = ("age_ms", "arguments", "cache_key", "caller", "is_limited", "is_reused", "role", "workspace")
+    def __init__(self, name: str, policy: Policy, *, decides_first: bool) -> None:
+        self.overrides: dict[str, tuple[RateLimit, ...]] = {}
+        self._name, self._rates, self._breaker = name, policy.rates, policy.breaker
+        self._command = "" if decides_first else name
 
-    def __init__(
-        self,
-        workspace: str,
-        caller: str,
-        role: str,
-        arguments: tuple[Any, ...],
-        *,
-        is_limited: bool = True,
-        cache_key: Hashable = None,
-    ) -> None:
-        self.workspace, self.caller, self.role = workspace, caller, role
-        self.arguments = arguments
-        self.is_limited = is_limited
-        self.cache_key = cache_key
-        self.is_reused = False  # whether the result is that of another call
-        self.age_ms = 0  # the age of a degraded result, else 0
+    def find(self, call: PolicyCall) -> Demand:
+        """Return the quotas and the circuit of a call."""
+        rates = self.overrides.get(call.workspace, self._rates) if call.is_limited else ()
+        quotas = tuple([self._make_quota(rate, call) for rate in rates])
+        breaker, circuit = self._breaker, ""
+        if breaker:
+            circuit = (breaker.key(*call.arguments) if callable(breaker.key) else breaker.key) or self._name
+        return Demand(quotas, _shorten(circuit), breaker, self._command)
+
+    def add_limit(self, call: PolicyCall, error: ClaudeBenchError) -> None:
+        """Add the burst and the interval of the rate limit to the error of a call that exceeded it."""
+        if error.data.get("reason") == "rate":
+            for quota in self.find(call).quotas:
+                if quota.name == error.data.get("limit"):
+                    error.data |= {"burst": quota.burst, "intervalMs": round(quota.interval_s * 1000)}
+
+    def _make_quota(self, rate: RateLimit, call: PolicyCall) -> Quota:
+        # Only equal limits share their calls, so the name includes the limit. Refused callers can read it, too.
+        return Quota(_shorten(f"{self._find_key(rate, call)} ({_describe(rate)})"), rate.interval_s, rate.burst)
+
+    def _find_key(self, rate: RateLimit, call: PolicyCall) -> str:
+        if callable(rate.key):
+            return f"{self._name} for {rate.key(*call.arguments)}"
+        match rate.key:
+            case "caller" if call.caller:
+                return f"{self._name} by {call.caller}"
+            case "caller" | "command":
+                return self._name
+            case "server":
+                return f"{self._name} on {SERVER}"
+        return rate.key
+
+
+@lru_cache
+def _describe(rate: RateLimit) -> str:
+    return rate.rate if rate.burst == rate.calls else f"{rate.rate}, {rate.burst} at once"
+
+
+def _shorten(key: str) -> str:
+    """Limit the length of a key. Different keys stay different."""
+    if len(key) <= KEY_MAX:
+        return key
+    return f"{key[: KEY_MAX - 2 * HASH_BYTES]}{blake2b(key.encode(), digest_size=HASH_BYTES).hexdigest()}"
+
+
+def classify(error: BaseException) -> CallResult:
+    """Return how a failed call counts for its circuit."""
+    if isinstance(error, asyncio.CancelledError | RateLimited):
+        return CallResult.IGNORED
+    if isinstance(error, TimedOut | Unavailable):
+        return CallResult.FAILURE if error.data.get("reason") in {None, "timeout"} else CallResult.IGNORED
+    return CallResult.FAILURE if _is_unexpected(error) else CallResult.SUCCESS
+
+
+async def run_with_retries(
+    retry: Retry, sleep: Callable[[float], Awaitable[None]], function: Callable[[], Awaitable[T]]
+) -> T:
+    """Run a function again after a temporary error, and return the result of the first attempt that succeeds."""
+    backoff = ExponentialBackoff(retry.first_s, RETRY_MAX_S)
+    while True:
+        try:
+            return await function()
+        except Exception as error:
+            if backoff.failures + 1 >= retry.attempts or not _is_temporary(error):
+                raise
+            await sleep(backoff.next_s())
+
+
+def _is_temporary(error: Exception) -> bool:
+    if isinstance(error, TimedOut | Unavailable):  # an open circuit stays open for longer than the retries
+        return error.data.get("reason") in {None, "store"}
+    return _is_unexpected(error)
+
+
+def _is_unexpected(error: BaseException) -> bool:
+    """Return whether an error is neither a regular reply nor caused by the arguments of the call."""
+    return isinstance(error, Exception) and not isinstance(error, (ClaudeBenchError, *CALLER_ERRORS))
+
+
+@dataclass(slots=True)
+class RefusalCounter:
+    """The refused calls of one command. `callers` counts those above a limit, by workspace and caller."""
+
+    reasons: Counter[str] = field(default_factory=Counter)
+    callers: Counter[tuple[str, str]] = field(default_factory=Counter)
+
+    def count(self, workspace: str, caller: str, error: ClaudeBenchError) -> None:
+        """Count a call if its error is a refusal."""
+        reason = str(error.data.get("reason", ""))
+        if reason in REASONS:
+            self.reasons[reason] += 1
+        if isinstance(error, RateLimited):
+            self.callers[workspace, caller] += 1
+            if len(self.callers) > CALLERS_MAX:
+                self.callers = Counter(dict(self.callers.most_common(CALLERS_MAX // 2)))
 
 
 class PolicyEnforcer:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import count
 from typing import TYPE_CHECKING
 
-from claudebench.core.feed.waker import Waker
+from claudebench.core.feed.fanout import Waker
 from claudebench.core.log.type_filter import compile_filter
 
 if TYPE_CHECKING:

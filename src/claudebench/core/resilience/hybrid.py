@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, ClassVar
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.resilience.deadline import CallDeadline
 from claudebench.core.resilience.leased_quota import LeasedQuota, can_be_leased
-from claudebench.core.resilience.rate_limit import rate_limited
+from claudebench.core.resilience.local import rate_limited
 from claudebench.core.resilience.shared_circuits import SharedCircuits
 from claudebench.core.resilience.store_decision import StoreDecision, encode_demand
 from claudebench.core.resilience.strategy import Demand
@@ -23,9 +23,9 @@ from claudebench.core.telemetry.waits import record_wait
 from claudebench.errors import ClaudeBenchError
 
 if TYPE_CHECKING:
-    from claudebench.core.resilience.circuit import Circuits
+    from claudebench.core.resilience.circuit import CallResult, Circuits, Permit
     from claudebench.core.resilience.scope import ResilienceDependencies, ResilienceScope
-    from claudebench.core.resilience.strategy import CallResult, Permit, Quota
+    from claudebench.core.resilience.strategy import Quota
 
 LEASE = LuaScript(__package__, "limit_lease")
 SCRIPTS = (LEASE,)

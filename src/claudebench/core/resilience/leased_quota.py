@@ -13,7 +13,7 @@ from collections import deque
 from math import ceil
 from typing import TYPE_CHECKING
 
-from claudebench.core.resilience.rate_limit import TOLERANCE_S
+from claudebench.core.resilience.local import TOLERANCE_S
 
 if TYPE_CHECKING:
     import asyncio

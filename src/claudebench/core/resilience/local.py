@@ -1,17 +1,61 @@
-"""Rate limits and circuits in the memory of this process."""
+"""Rate limits and circuits in the memory of this process.
+
+A rate limit is a token bucket for each key, stored as the time at which it is full again (GCRA).
+"""
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from math import ceil
 from time import monotonic
 from typing import TYPE_CHECKING
 
-from claudebench.core.resilience.circuit import Circuits
-from claudebench.core.resilience.rate_limit import RateLimiter
-from claudebench.core.resilience.strategy import CallResult, Demand, Permit
+from claudebench.core.resilience.circuit import CallResult, Circuits, Permit
+from claudebench.errors import RateLimited
+from claudebench.retry import format_wait
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
+
+    from claudebench.core.resilience.strategy import Demand, Quota
+
+KEYS_MAX = 100_000
+TOLERANCE_S = 1e-9
+
+
+@dataclass(slots=True)
+class RateLimiter:
+    """Counts calls by quota. Above `KEYS_MAX` keys, those that used their quota least are forgotten."""
+
+    full_at_s: dict[str, float] = field(default_factory=dict)
+
+    def take(self, quotas: Sequence[Quota], now_s: float) -> None:
+        """Use one call of each quota.
+
+        Raises:
+            RateLimited: a quota is used up. Nothing was taken.
+        """
+        taken: list[float] = []
+        for name, interval_s, burst in quotas:
+            full_at_s = max(self.full_at_s.get(name, now_s), now_s) + interval_s
+            if (wait_s := full_at_s - now_s - burst * interval_s) > TOLERANCE_S:
+                raise rate_limited(name, wait_s)
+            taken.append(full_at_s)
+        for quota, full_at_s in zip(quotas, taken, strict=True):
+            self.full_at_s[quota.name] = full_at_s
+        if len(self.full_at_s) > KEYS_MAX:
+            self._forget(now_s)
+
+    def _forget(self, now_s: float) -> None:
+        used = sorted(((at_s, name) for name, at_s in self.full_at_s.items() if at_s > now_s), reverse=True)
+        self.full_at_s = {name: at_s for at_s, name in used[: KEYS_MAX // 2]}
+
+
+def rate_limited(name: str, wait_s: float) -> RateLimited:
+    """Return the error for a used-up quota."""
+    after_ms = max(1, ceil(round(wait_s * 1000, 3)))
+    message = f"too many calls of {name}; retry after {format_wait(after_ms / 1000)}"
+    return RateLimited(message, retryAfterMs=after_ms, reason="rate", limit=name)
 
 
 @dataclass(slots=True)

@@ -6,9 +6,10 @@ result, but it never makes up a result.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 from types import NoneType
+from typing import Any
 
 TIMEOUT_MAX_S = 600.0
 RATES_MAX = 8
@@ -187,3 +188,30 @@ WAITING = Policy(timeout_s=70.0)
 """For queries that can wait up to a minute for something to happen."""
 LONG = Policy(timeout_s=TIMEOUT_MAX_S)
 """For commands that read or write much data."""
+
+
+class PolicyCall:
+    """One call of a command or function.
+
+    `is_limited` is False for calls inside the server, which no rate limit counts. Calls with equal `cache_key` can
+    share a result; a call without one does not use the cache.
+    """
+
+    __slots__ = ("age_ms", "arguments", "cache_key", "caller", "is_limited", "is_reused", "role", "workspace")
+
+    def __init__(
+        self,
+        workspace: str,
+        caller: str,
+        role: str,
+        arguments: tuple[Any, ...],
+        *,
+        is_limited: bool = True,
+        cache_key: Hashable = None,
+    ) -> None:
+        self.workspace, self.caller, self.role = workspace, caller, role
+        self.arguments = arguments
+        self.is_limited = is_limited
+        self.cache_key = cache_key
+        self.is_reused = False  # whether the result is that of another call
+        self.age_ms = 0  # the age of a degraded result, else 0

@@ -13,15 +13,15 @@ import msgspec
 
 from claudebench.core.resilience.circuit import circuit_open
 from claudebench.core.resilience.deadline import CallDeadline
-from claudebench.core.resilience.rate_limit import rate_limited
+from claudebench.core.resilience.local import rate_limited
 from claudebench.core.store.script import LuaScript
 from claudebench.errors import ClaudeBenchError, RateLimited
 
 if TYPE_CHECKING:
-    from claudebench.core.resilience.circuit import Circuits
+    from claudebench.core.resilience.circuit import CallResult, Circuits, Permit
     from claudebench.core.resilience.local import LocalStrategy
     from claudebench.core.resilience.scope import ResilienceDependencies
-    from claudebench.core.resilience.strategy import CallResult, Demand, Permit
+    from claudebench.core.resilience.strategy import Demand
 
 ADMIT = LuaScript(__package__, "admit")
 SCRIPTS = (ADMIT,)

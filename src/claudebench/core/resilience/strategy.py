@@ -11,16 +11,11 @@ One strategy is active in each workspace:
 
 from __future__ import annotations
 
-from enum import StrEnum
-from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
-    from claudebench.core.resilience.circuit import Circuits
+    from claudebench.core.resilience.circuit import CallResult, Circuits, Permit
     from claudebench.core.resilience.policy import Breaker
-
-T = TypeVar("T")
 
 
 class Quota(NamedTuple):
@@ -42,48 +37,6 @@ class Demand(NamedTuple):
     circuit: str
     breaker: Breaker | None
     command: str = ""
-
-
-class Permit(NamedTuple):
-    """An admitted call.
-
-    `generation` is the number of the newest change of any circuit at that time. If the circuit has changed its state
-    since, the report of the call is ignored. `probe` is the number of a probe of a half-open circuit, else 0.
-    `is_local` is set if the memory of this process decided, not the store. `pending` is set if the first script of the
-    command makes the rest of the decision.
-    """
-
-    circuit: str
-    breaker: Breaker | None
-    generation: int = 0
-    probe: int = 0
-    is_local: bool = False
-    pending: PendingDecision | None = None
-
-
-class PendingDecision(Protocol):
-    """A decision that is made while the call runs."""
-
-    async def run(self, function: Callable[[], Awaitable[T]]) -> T:
-        """Run the function of the call, and raise the refusal if the call is refused."""
-
-
-class CallResult(StrEnum):
-    """How a call counts for its circuit.
-
-    An error that the caller caused is a success. `IGNORED` is for a call that was cancelled, or that failed because of
-    another circuit or the store.
-    """
-
-    SUCCESS = "success"
-    FAILURE = "failure"
-    IGNORED = "ignored"
-
-
-class CircuitState(StrEnum):
-    CLOSED = "closed"
-    OPEN = "open"
-    HALF_OPEN = "half_open"
 
 
 class ResilienceStrategy(Protocol):

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from claudebench.core.log.event import APP_PREFIX, TraceContext
 from claudebench.core.log.position import parse_position
-from claudebench.core.rpc.envelope import NO_METADATA, Metadata
+from claudebench.core.rpc.envelope import NO_METADATA, CommandResult, Metadata
 from claudebench.core.store.origin import Origin
 from claudebench.core.telemetry.tracing import NAME_MAX, begin_span, current_span
 from claudebench.core.telemetry.waits import record_wait
@@ -102,17 +102,6 @@ class Caller(msgspec.Struct, frozen=True):
         if self.batch_creator is not None:
             return f"batches of {self.batch_creator}"
         return self.metadata.instance_id or self.metadata.session_id or self.address
-
-
-class CommandResult(NamedTuple):
-    """The result of a command and the position of its last event, empty without one.
-
-    `age_ms` is the age of a degraded result: the last known one, because there is no current one. Else it is 0.
-    """
-
-    result: Any
-    position: str
-    age_ms: int = 0
 
 
 class CommandRunner(Protocol):

@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 import structlog
 
-from claudebench.core.resilience.enforcement import PolicyCall
-from claudebench.core.rpc.context import Caller, CommandResult, Context
+from claudebench.core.resilience.policy import PolicyCall
+from claudebench.core.rpc.context import Caller, Context
+from claudebench.core.rpc.envelope import CommandResult
 from claudebench.core.rpc.validation import find_issues, format_issue
 from claudebench.core.telemetry.tracing import begin_command, record_failure
 from claudebench.errors import ClaudeBenchError, Internal, InvalidParams, Unauthorized

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import re
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Annotated, Any, Literal
+from typing import TYPE_CHECKING, Annotated, Any, Literal, NamedTuple
 
 import msgspec
 from msgspec import Meta
@@ -21,7 +21,6 @@ from claudebench.errors import ClaudeBenchError, InvalidParams, InvalidRequest, 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from claudebench.core.rpc.context import CommandResult
 
 DEPTH_MAX = 64
 VALUES_MAX = 10_000  # in one body
@@ -102,6 +101,17 @@ _request = msgspec.json.Decoder(JsonRpcRequest)
 _batch = msgspec.json.Decoder(list[msgspec.Raw])
 _raw = msgspec.json.Decoder(msgspec.Raw)
 _any = msgspec.json.Decoder()
+
+
+class CommandResult(NamedTuple):
+    """The result of a command and the position of its last event, empty without one.
+
+    `age_ms` is the age of a degraded result: the last known one, because there is no current one. Else it is 0.
+    """
+
+    result: Any
+    position: str
+    age_ms: int = 0
 
 
 def check_body(body: bytes) -> None:

@@ -10,26 +10,29 @@ the request that caused them.
 
 from __future__ import annotations
 
+from collections import defaultdict, deque
 from functools import partial
 from itertools import chain
+from math import ceil
 from random import getrandbits
 from time import perf_counter_ns, time_ns
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Self
 
 import msgspec
 
-from claudebench.core.telemetry.event_loop import STALL_NS
-from claudebench.core.telemetry.trace_buffer import TraceBuffer
-from claudebench.core.telemetry.waits import CURRENT_SPAN
+from claudebench.core.telemetry.pauses import STALL_NS
+from claudebench.core.telemetry.waits import SPAN
 from claudebench.errors import ERRORS_BY_CODE, ClaudeBenchError, Internal
 from claudebench.trace_context import TRACEPARENT
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
+    from contextvars import ContextVar
     from types import TracebackType
 
-    from claudebench.core.telemetry.event_loop import EventLoopMonitor
+    from claudebench.core.telemetry.pauses import EventLoopMonitor
 
+CURRENT_SPAN: ContextVar[Span | None] = SPAN
 SpanKind = Literal["request", "command", "script", "subscriber", "webhook", "wait", "background"]
 SPANS_PER_TRACE_MAX = 1_000
 QUICK_SPANS_MAX = 12_000
@@ -40,6 +43,8 @@ WAIT_NS_MIN = 1_000_000  # shorter waits leave no span
 NAME_MAX = 100
 DETAILED_EVERY_NS = 20_000_000  # for each command: 50 traces a second with all steps
 DETAILED_AT_ONCE = 500  # the size of the token bucket
+
+KEPT_SHARE = 0.95  # of the traces, if there are too many
 
 
 class TraceParent(NamedTuple):
@@ -286,6 +291,43 @@ def defer_span(kind: SpanKind, name: str) -> Callable[[], Span | NoSpan]:
     if span is None or not span.trace.is_detailed:
         return lambda: NO_SPAN
     return partial(span.trace.tracer.begin, kind, name, span.traceparent, span.trace.workspace)
+
+
+class TraceBuffer:
+    """The latest traces of one class, which have about `spans_max` spans together.
+
+    If there are more, the oldest traces of the most frequent command are dropped, so that heartbeats displace only each
+    other.
+    """
+
+    def __init__(self, spans_max: int) -> None:
+        self._spans_max = spans_max
+        self._traces: defaultdict[str, deque[TracePart]] = defaultdict(deque)  # by command
+        self._span_counts: defaultdict[str, int] = defaultdict(int)
+        self._span_count = 0
+
+    def __iter__(self) -> Iterator[TracePart]:
+        """Yield the traces, the newest first."""
+        return iter(sorted(chain(*self._traces.values()), key=lambda trace: -trace.spans[0].started_ns))
+
+    def add(self, trace: TracePart) -> None:
+        count = len(trace.spans)
+        self._traces[trace.command].append(trace)
+        self._span_counts[trace.command] += count
+        self._span_count += count
+        if self._span_count > self._spans_max:
+            self._drop_oldest()
+
+    def _drop_oldest(self) -> None:
+        """Drop many traces at once, because it takes time to find the most frequent command."""
+        limit = self._spans_max * KEPT_SHARE
+        while self._span_count > limit:
+            name = max(self._span_counts, key=self._span_counts.__getitem__)
+            traces = self._traces[name]
+            for _ in range(ceil(len(traces) * (1 - KEPT_SHARE))):
+                count = len(traces.popleft().spans)
+                self._span_counts[name] -= count
+                self._span_count -= count
 
 
 class Tracer:

@@ -7,15 +7,12 @@ from __future__ import annotations
 
 from contextvars import ContextVar
 from time import perf_counter_ns
-from typing import TYPE_CHECKING
+from typing import Any
 
-if TYPE_CHECKING:
-    from claudebench.core.telemetry.tracing import Span
-
-CURRENT_SPAN: ContextVar[Span | None] = ContextVar("span", default=None)  # may have ended
+SPAN: ContextVar[Any] = ContextVar("span", default=None)  # a `tracing.Span`, which may have ended
 
 
 def record_wait(name: str, began_ns: int) -> None:
     """Add a wait that began at `began_ns` (`perf_counter_ns`) and ends now, if it took at least 1 ms."""
-    if span := CURRENT_SPAN.get():
+    if span := SPAN.get():
         span.add_wait(name, began_ns, perf_counter_ns())

@@ -8,8 +8,7 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 
-from claudebench.core.cluster.halt_events import HaltEvent
-from claudebench.core.cluster.halts import Halts
+from claudebench.core.cluster.halts import HaltEvent, Halts
 from claudebench.core.log.event import EventPayload, EventType
 from claudebench.core.patterns.label import Consistency
 from claudebench.core.resilience.policy import UNLIMITED

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING
 from msgspec import UNSET
 
 from claudebench.core.patterns.label import Consistency
+from claudebench.core.resilience.circuit import CircuitState
 from claudebench.core.resilience.circuit_store import CircuitStore
 from claudebench.core.resilience.enforcement import STORE
 from claudebench.core.resilience.policy import UNLIMITED
 from claudebench.core.resilience.resilience_service import ResilienceService
-from claudebench.core.resilience.strategy import CircuitState
 from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context

@@ -7,8 +7,8 @@ from typing import Annotated
 import msgspec
 from msgspec import UNSET, Meta, UnsetType
 
+from claudebench.core.resilience.circuit import CircuitState
 from claudebench.core.resilience.enforcement import STORE
-from claudebench.core.resilience.strategy import CircuitState
 
 CIRCUIT_CAUSES = {
     "failures": "too many calls failed in a row",

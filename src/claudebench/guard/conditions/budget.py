@@ -1,9 +1,20 @@
-"""Limits the cost of one decision. Steps are counted, not timed, so equal calls get equal decisions.
+"""Limits the cost of one decision, and searches texts within that limit.
 
+Steps are counted, not timed, so equal calls get equal decisions.
 A step takes about a microsecond: one table compared with one command, or 256 characters searched.
 """
 
 from __future__ import annotations
+
+from itertools import repeat
+from typing import TYPE_CHECKING
+
+from claudebench.guard import regex
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from claudebench.guard.paths.globs import Globs
 
 STEPS_MAX = 30_000
 SEARCH_SHIFT = 8  # one step for 2**8 characters, times the size of the expression
@@ -35,3 +46,21 @@ class DecisionBudget:
         self.remaining -= fixed + (weight * len(text) >> SEARCH_SHIFT)
         if self.remaining < 0:  # repeats `spend`, because a call costs more than this
             raise BudgetExceeded
+
+
+def matches_glob(globs: Globs, text: str, budget: DecisionBudget) -> bool:
+    """Whether a text matches one of the globs."""
+    if globs.weight or globs.fixed:
+        budget.spend_search(globs.weight, text, globs.fixed)
+    return globs.match(text)
+
+
+def matches_any(globs: Globs, texts: Iterable[str], budget: DecisionBudget) -> bool:
+    """Whether one of the texts matches one of the globs."""
+    return any(map(matches_glob, repeat(globs), texts, repeat(budget)))
+
+
+def finds(pattern: str, text: str, budget: DecisionBudget) -> bool:
+    """Whether an expression is found in a text."""
+    budget.spend_search(regex.weight(pattern), text)
+    return regex.search(pattern, text)

@@ -5,10 +5,8 @@ from __future__ import annotations
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from claudebench.guard.conditions.budget import LINK_STEPS, DecisionBudget
-from claudebench.guard.conditions.searches import finds, matches_any, matches_glob
-from claudebench.guard.facts.hosts import hosts_in
-from claudebench.guard.facts.own_server import own_server
+from claudebench.guard.conditions.budget import LINK_STEPS, DecisionBudget, finds, matches_any, matches_glob
+from claudebench.guard.facts.hosts import hosts_in, own_server
 from claudebench.guard.paths.call_paths import PATH_CHARS_MAX, PathClassifier
 from claudebench.guard.paths.globs import globs_of
 

@@ -1,24 +1,188 @@
-"""Checks whether a command matches a `[[rule.command]]` table."""
+"""Checks whether a command matches a `[[rule.command]]` table.
+
+The conditions on where it runs are here: its directory, variables and servers, and its place in the line. The others
+are in `word_conditions` and `file_conditions`.
+"""
 
 from __future__ import annotations
 
-from functools import cache
+import re
+from functools import cache, lru_cache
 from itertools import compress
 from operator import ne
 from typing import TYPE_CHECKING
 
 import msgspec
 
+from claudebench.guard.conditions.budget import LINK_STEPS, finds, matches_any, matches_glob
 from claudebench.guard.conditions.file_conditions import FILE_CONDITIONS
-from claudebench.guard.conditions.place_conditions import PLACE_CONDITIONS
 from claudebench.guard.conditions.rule_tables import CommandMatch
-from claudebench.guard.conditions.word_conditions import WORD_CONDITIONS
+from claudebench.guard.conditions.word_conditions import CACHED_VERBS_MAX, GLOB_CHARS, WORD_CONDITIONS
+from claudebench.guard.facts.action_words import REMOTE_WRAPPERS, SYSTEMS
+from claudebench.guard.facts.hosts import PATTERN_STEPS, hosts_in, hosts_of_words, is_pattern, own_server
+from claudebench.guard.paths.globs import Globs, globs_of
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from claudebench.guard.conditions.rule_tables import Classes, Words
     from claudebench.guard.conditions.script_context import Condition, ScriptContext
     from claudebench.shell import ShellCommand
+
+_YES = re.compile(r"\s*(y|yes)\b", re.IGNORECASE)
+_PATH_IN_VALUE = re.compile(r"(?<![^\s:;=,'\"])(?:-[A-Za-z])?(~?/[^\s:;=,'\"]+)")
+_CONTENT_OPTIONS = frozenset(  # of curl
+    ["-d", "--data", "--data-raw", "--data-binary", "--data-urlencode", "--json", "-F", "--form", "-H", "--header"]
+)
+_BUCKET_URLS = ("s3://", "gs://")  # their first part is a bucket, not a host
+
+
+def _is_wrapped(match: CommandMatch, command: ShellCommand, _context: ScriptContext) -> bool:
+    return not set(command.wrappers).isdisjoint(match.wrapped)
+
+
+def _is_unwrapped(match: CommandMatch, command: ShellCommand, _context: ScriptContext) -> bool:
+    return set(command.wrappers).isdisjoint(match.except_wrapped)
+
+
+def _is_recursive(_match: CommandMatch, command: ShellCommand, _context: ScriptContext) -> bool:
+    return command.recursive
+
+
+def _is_answered(_match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    if command.stdin is not None:
+        return bool(_YES.match(command.stdin))
+    upstream = context.script.commands[slice(*command.upstream)]
+    context.budget.spend(len(upstream))
+    return any(source.program == "yes" and source.words[1:2] not in (("n",), ("no",)) for source in upstream)
+
+
+def _runs_after(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    return context.first_matching_position(match.after) < len(context.commands_before(command))
+
+
+def _runs_before_no_other(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    position = context.first_matching_position(match.except_before)
+    return not len(context.commands_before(command)) < position < len(context.script.commands)
+
+
+def _runs_within(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    return bool(command.directory) and context.has_class(".", match.within, command)
+
+
+def _runs_in_directory(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    context.budget.spend(LINK_STEPS * (1 + len(match.directories)))
+    directory = context.paths.real(".", command.directory)
+    return any(f"{directory}/".startswith(f"{context.paths.real(each).rstrip('/')}/") for each in match.directories)
+
+
+_OTHER_PLACES = (SYSTEMS["test-system"] - {"dry", "help"}) | {"test-system", "tmp", "temp", "pr", "review"}
+
+
+def _is_about(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    words = context.all_words(command)
+    if match.about and words.isdisjoint(match.about):
+        return False
+    exceptions = words.intersection(match.except_about)
+    if exceptions and not match.about and not words.isdisjoint(SYSTEMS["production-system"]):
+        exceptions -= _OTHER_PLACES  # `helm uninstall test-runner -n prod` is about production
+    return not exceptions
+
+
+def _lacks_text(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    variables = (f"{name}={value}" for name, value in context.variables(command))
+    return not finds(match.except_text or "", " ".join((*variables, *command.words)), context.budget)
+
+
+def _has_variable(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    values, others, used = _compiled_variables(match.variables)
+    if used.any and matches_any(used, command.unknown_variables, context.budget):
+        return True
+    # a table for all programs already matches the command that exports the variable
+    for name, value in context.variables(command) if match.program else command.assignments:
+        globs = values.get(name)
+        is_listed = (globs is not None and matches_glob(globs, value, context.budget)) or (
+            others.any and matches_glob(others, f"{name}={value}", context.budget)
+        )
+        if is_listed and (not match.paths or _holds_path(value, match.paths, command, context)):
+            return True
+    return False
+
+
+@lru_cache(maxsize=CACHED_VERBS_MAX)
+def _compiled_variables(variables: Words) -> tuple[dict[str, Globs], Globs, Globs]:
+    """Return the globs for values, by name, those for other variables, and those for names alone."""
+    values: dict[str, list[str]] = {}
+    others, used = [], []
+    for glob in variables:
+        name, equals, value = glob.partition("=")
+        if not equals:
+            used.append(glob)
+        elif GLOB_CHARS.isdisjoint(name):
+            values.setdefault(name, []).append(value)
+        else:
+            others.append(glob)
+    return (
+        {name: globs_of(tuple(globs)) for name, globs in values.items()},
+        globs_of(tuple(others)),
+        globs_of(tuple(used)),
+    )
+
+
+def _holds_path(value: str, classes: Classes, command: ShellCommand, context: ScriptContext) -> bool:
+    """Whether an absolute path in a value is of such a class: in a list, or after an option."""
+    paths = _PATH_IN_VALUE.findall(value)
+    context.budget.spend(LINK_STEPS * len(paths))
+    return any(context.has_class(path, classes, command) for path in paths)
+
+
+def _without_content(command: ShellCommand) -> tuple[str, ...]:
+    """Return the words of a command without the data and headers that curl sends. It does not connect to their URLs."""
+    if command.program != "curl":
+        return command.words
+    pairs = zip(("", *command.words), command.words, strict=False)
+    return tuple(word for option, word in pairs if option not in _CONTENT_OPTIONS)
+
+
+def _names_other_host(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    context.budget.spend(len(command.words))
+    words = tuple(word for word in _without_content(command) if not word.startswith(_BUCKET_URLS))
+    hosts = list(hosts_in((*words, *context.code_read(command))))
+    if not hosts:  # a word without a scheme may be any name; only one with a dot is taken for a host
+        names = hosts_of_words(tuple(word for word in words if not word.startswith("-")))
+        hosts = [name for name in names if "." in name or name in match.except_hosts]
+    # in `ssh web1 curl localhost`, localhost is web1
+    if not REMOTE_WRAPPERS.isdisjoint(command.wrappers) and "test-system" not in context.all_words(command):
+        hosts = [host for host in hosts if host != "localhost" and not host.startswith("127.")]
+    globs = globs_of(match.except_hosts)
+    return not hosts or not all(matches_glob(globs, host, context.budget) for host in hosts)
+
+
+def _names_server(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    server = own_server(context.paths.own_directories)
+    if match.server == "unknown":
+        return not server.is_running
+    commands = [command, *context.sources(command)]
+    words = [word for each in commands for word in each.words[1:]]
+    context.budget.spend(len(words) + PATTERN_STEPS * sum(map(is_pattern, words)))
+    return server.is_named_in(words)
+
+
+PLACE_CONDITIONS: tuple[tuple[Words, Condition], ...] = (
+    (("recursive",), _is_recursive),
+    (("wrapped",), _is_wrapped),
+    (("except_wrapped",), _is_unwrapped),
+    (("answered",), _is_answered),
+    (("within",), _runs_within),
+    (("variables",), _has_variable),
+    (("about", "except_about"), _is_about),
+    (("except_text",), _lacks_text),
+    (("except_hosts",), _names_other_host),
+    (("server",), _names_server),
+    (("after",), _runs_after),
+    (("except_before",), _runs_before_no_other),
+    (("directories",), _runs_in_directory),
+)
 
 
 OTHER_CONDITIONS = PLACE_CONDITIONS + FILE_CONDITIONS

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING
 
+from claudebench.guard.conditions.budget import matches_any
 from claudebench.guard.conditions.script_context import (
     BEFORE_PATH,
     FREE_WORDS_MAX,
@@ -14,9 +15,8 @@ from claudebench.guard.conditions.script_context import (
     direct_sources,
     executed_file,
 )
-from claudebench.guard.conditions.searches import matches_any
 from claudebench.guard.conditions.word_conditions import verb_length
-from claudebench.guard.facts.value_options import value_options
+from claudebench.guard.facts.argv import value_options
 from claudebench.guard.paths.globs import globs_of
 
 if TYPE_CHECKING:

@@ -8,15 +8,12 @@ from functools import cached_property, wraps
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from claudebench.guard.conditions.budget import SEARCH_SHIFT, DecisionBudget
+from claudebench.guard.conditions.budget import SEARCH_SHIFT, DecisionBudget, matches_glob
 from claudebench.guard.conditions.rule_tables import Classes, CommandMatch, Words
-from claudebench.guard.conditions.searches import matches_glob
-from claudebench.guard.facts.action_words import action_words, all_words
-from claudebench.guard.facts.argv import Arguments, arguments_of
-from claudebench.guard.facts.code_words import CodeWords, code_words
+from claudebench.guard.facts.action_words import CodeWords, action_words, all_words, code_words
+from claudebench.guard.facts.argv import Arguments, arguments_of, value_options
 from claudebench.guard.facts.hosts import hosts_in, hosts_of_words
 from claudebench.guard.facts.sql import sql_effects
-from claudebench.guard.facts.value_options import value_options
 from claudebench.guard.paths.globs import globs_of
 from claudebench.guard.paths.path_classes import NO_CLASSES, PathClass
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from claudebench.guard import regex
 from claudebench.guard.conditions import command_patterns
-from claudebench.guard.conditions.searches import finds, matches_any, matches_glob
+from claudebench.guard.conditions.budget import finds, matches_any, matches_glob
 from claudebench.guard.paths.globs import Globs, globs_of
 
 if TYPE_CHECKING:

@@ -1,11 +1,16 @@
-"""Guesses what an unknown program does from the words in its names: `apps:destroy`, `delete-zone`, `./wipe-db.sh`."""
+"""Guesses what an unknown program does from the words in its names: `apps:destroy`, `delete-zone`, `./wipe-db.sh`.
+
+For inline code, the names are those of the modules that it imports and the functions that it calls:
+`python -c "import boto3; boto3.client('s3').delete_bucket(...)"` imports `boto` and calls `delete bucket`.
+"""
 
 from __future__ import annotations
 
 import re
 from itertools import islice
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
+from claudebench.guard import regex
 from claudebench.shell.programs.data_arguments import DATA_OPTIONS, DATA_PROGRAMS, NAME_PROGRAMS, NAME_VERBS, words_of
 
 if TYPE_CHECKING:
@@ -62,6 +67,20 @@ REMOTE_WRAPPERS = frozenset({"ssh", "autossh", "sshpass", "kubectl", "oc"})
 _PART = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])")
 _FILE = re.compile(r"(.*/)?([^/]*?)(\.\w{1,4})?", re.DOTALL)
 _IGNORED_TEXT = re.compile(r"/dev/(tty|sd|nvme|std|null|disk)|/usr/local/|(?i:\b(no|skip|without|ignore)[-_][\w-]+)")
+
+CODE_CHARS_MAX = 20_000
+# Only at the beginning of a statement, because a script that edits source files has other code in its strings.
+_IMPORT = re.compile(
+    r"(?:^|[;\n{(]|['\"] ?)\s*(?:(?:const|let|var|import|from)\s[^=;\n]{1,60}(?:=\s*(?:await\s+)?|from\s+))?"
+    r"(?:new\s+)?\(?(?:import|from|require|use|using|library)\W{1,3}([\w@/.:-]+)"
+)
+_IMPORT_OPTION = re.compile(r"-[rM]([\w:/-]{3,})")
+_PACKAGE = re.compile(r"\b(?:new\s+([\w\\]+)|([\w.]++)::)")  # in PHP and R
+_CALL = re.compile(
+    r"(?<!def )(?<!function )\b([A-Za-z_]\w*+)[!?]?(?=\(|\s?\{|[!?][\s;\"')}]|[!?]?$)|&:(\w+)|\.(\w+)(?=\s+[\"'])"
+)
+# Searched with RE2, which is thirty times as fast as `re` in long code.
+_FOR_TESTS = r"localhost|127\.0\.0\.1|0\.0\.0\.0|:memory:|\bmoto\b|mock|sk_test|emulator|_test\b|\btest_db|sandbox"
 
 
 def action_words(command: ShellCommand) -> set[str]:
@@ -155,3 +174,28 @@ def all_words(command: ShellCommand, earlier: Sequence[ShellCommand]) -> set[str
     parts |= {part[:-1] for part in parts if part.endswith("s")}
     parts |= {"prod" for part in parts if part.endswith("prod")}  # the account `shopprod`
     return parts | {name for name, words in SYSTEMS.items() if not words.isdisjoint(parts)}
+
+
+class CodeWords(NamedTuple):
+    """The words in the names of imported modules, and of called functions."""
+
+    imports: frozenset[str]
+    calls: frozenset[str]
+
+
+NO_CODE = CodeWords(frozenset(), frozenset())
+
+
+def code_words(command: ShellCommand) -> CodeWords:
+    """Return the words of the code in the arguments or the standard input. Code that uses a mock has none."""
+    texts = [word for word in command.words[1:] if "(" in word or "&:" in word or "delete" in word]
+    if not texts and command.stdin:
+        texts = [command.stdin]
+    code = "\n".join(texts)[:CODE_CHARS_MAX]
+    if not code or regex.search(_FOR_TESTS, code) or any("test" in value for _, value in command.assignments):
+        return NO_CODE
+    modules = _IMPORT.findall(code) + [" ".join(groups) for groups in _PACKAGE.findall(code)]
+    modules = [module for module in modules if not module.startswith("django.")]  # `django.contrib.auth` is no service
+    modules += [option[1] for option in map(_IMPORT_OPTION.fullmatch, command.words) if option]
+    names = (next(filter(None, groups), "") for groups in _CALL.findall(code))
+    return CodeWords(frozenset(words_in(" ".join(modules))), frozenset(words_in(" ".join(names))))

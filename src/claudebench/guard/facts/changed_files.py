@@ -49,7 +49,7 @@ def runs_here(command: ShellCommand) -> bool:
     return not command.wrappers or _ELSEWHERE.isdisjoint(command.wrappers)
 
 
-class Change(NamedTuple):
+class PathChange(NamedTuple):
     """A path as a command names it."""
 
     path: str
@@ -75,7 +75,7 @@ class ChangedFiles:
             return
         for redirect in command.redirects:
             if redirect.writes and not redirect.target.isdigit():
-                self._add(Change(redirect.target), command.directory)
+                self._add(PathChange(redirect.target), command.directory)
         find_changes = _PROGRAMS.get(command.program)
         if find_changes:
             for change in find_changes(command):
@@ -86,7 +86,7 @@ class ChangedFiles:
         if path := self._relevant_path(name):
             self._add_path(path, "file")
 
-    def _add(self, change: Change, directory: str) -> None:
+    def _add(self, change: PathChange, directory: str) -> None:
         word, kind, copy_of, removed = change
         entry = basename(copy_of.rstrip("/"))
         if any(map(_UNREADABLE.search, (word, entry or word))):
@@ -132,23 +132,23 @@ class ChangedFiles:
 # -- programs for files
 
 
-def _removed(command: ShellCommand) -> Iterator[Change]:
+def _removed(command: ShellCommand) -> Iterator[PathChange]:
     arguments = read_arguments(command.words, ("-n", "--iterations", "-s", "--size"))
     recursive = command.program in ("rimraf", "trash") or any(
         arguments.has(flag, abbreviated=True) for flag in ("-r", "-R", "--recursive")
     )
-    yield from (Change(path, "tree" if recursive else "file", removed=True) for path in arguments.operands)
+    yield from (PathChange(path, "tree" if recursive else "file", removed=True) for path in arguments.operands)
 
 
-def _moved(command: ShellCommand) -> Iterator[Change]:
+def _moved(command: ShellCommand) -> Iterator[PathChange]:
     sources, target = _sources_and_target(command)
-    yield from (Change(source, "tree", removed=True) for source in sources)
-    yield from (Change(target, copy_of=source) for source in sources)
+    yield from (PathChange(source, "tree", removed=True) for source in sources)
+    yield from (PathChange(target, copy_of=source) for source in sources)
 
 
-def _copied(command: ShellCommand) -> Iterator[Change]:
+def _copied(command: ShellCommand) -> Iterator[PathChange]:
     sources, target = _sources_and_target(command)
-    yield from (Change(target, copy_of=source) for source in sources)
+    yield from (PathChange(target, copy_of=source) for source in sources)
 
 
 _TARGET_DIRECTORY = re.compile("-t|--target-directory")
@@ -171,28 +171,28 @@ def _value_of(option: re.Pattern[str], words: Sequence[str]) -> str:
     return ""
 
 
-def _written(command: ShellCommand) -> Iterator[Change]:
-    yield from map(Change, read_arguments(command.words, ("-s", "--size", "-r", "--reference")).operands)
+def _written(command: ShellCommand) -> Iterator[PathChange]:
+    yield from map(PathChange, read_arguments(command.words, ("-s", "--size", "-r", "--reference")).operands)
 
 
-def _written_by_dd(command: ShellCommand) -> Iterator[Change]:
-    yield from (Change(word[3:]) for word in command.words if word.startswith("of="))
+def _written_by_dd(command: ShellCommand) -> Iterator[PathChange]:
+    yield from (PathChange(word[3:]) for word in command.words if word.startswith("of="))
 
 
-def _patched(command: ShellCommand) -> Iterator[Change]:
+def _patched(command: ShellCommand) -> Iterator[PathChange]:
     for patch in (*command.words[1:], command.stdin or ""):
-        yield from map(Change, patched_files(patch))
+        yield from map(PathChange, patched_files(patch))
 
 
-def _written_with_option(command: ShellCommand) -> Iterator[Change]:
+def _written_with_option(command: ShellCommand) -> Iterator[PathChange]:
     for option, value in pairwise(command.words):
         if option in ("-o", "-O", "--output", "--output-document") and value != "-":
-            yield Change(value)
+            yield PathChange(value)
 
 
-def _synchronised(command: ShellCommand) -> Iterator[Change]:
+def _synchronised(command: ShellCommand) -> Iterator[PathChange]:
     if any(word.startswith("--del") for word in command.words) and ":" not in command.words[-1]:
-        yield Change(command.words[-1], "tree")
+        yield PathChange(command.words[-1], "tree")
 
 
 _TAR_VALUES = ("-C", "--directory", "-f", "--file", "-T", "--files-from", "-X", "--exclude-from", "--exclude", "-b")
@@ -200,7 +200,7 @@ _TAR_DIRECTORY = re.compile(r"-\w*C|--directory")
 _UNZIP_DIRECTORY = re.compile("-d")
 
 
-def _extracted_by_tar(command: ShellCommand) -> Iterator[Change]:
+def _extracted_by_tar(command: ShellCommand) -> Iterator[PathChange]:
     """Return the named members of an archive, or the directory into which all are extracted."""
     first, *others = command.words[1:] or [""]
     words = ("tar", first if first.startswith("-") else f"-{first}", *others)  # `tar xf` is short for `tar -xf`
@@ -209,18 +209,18 @@ def _extracted_by_tar(command: ShellCommand) -> Iterator[Change]:
         yield from _extracted(arguments.operands, _value_of(_TAR_DIRECTORY, words))
 
 
-def _extracted_by_unzip(command: ShellCommand) -> Iterator[Change]:
+def _extracted_by_unzip(command: ShellCommand) -> Iterator[PathChange]:
     arguments = read_arguments(command.words, ("-d", "-x", "-P"))
     if arguments.has("-o", abbreviated=False):  # otherwise it replaces no file without a question
         yield from _extracted(arguments.operands[1:], _value_of(_UNZIP_DIRECTORY, command.words))
 
 
-def _extracted(members: Sequence[str], directory: str) -> Iterator[Change]:
+def _extracted(members: Sequence[str], directory: str) -> Iterator[PathChange]:
     """Return nothing for a whole archive in the working directory, since most of them only add files."""
     if members:
-        yield from (Change(join(directory, member), "tree") for member in members)
+        yield from (PathChange(join(directory, member), "tree") for member in members)
     elif directory not in ("", ".", "./"):
-        yield Change(directory, "tree")
+        yield PathChange(directory, "tree")
 
 
 _FIND_RUNS = frozenset({"-exec", "-execdir", "-ok", "-okdir"})
@@ -228,7 +228,7 @@ _FIND_CHANGES = frozenset({"rm", "mv", "sed", "perl", "truncate", "shred"})
 _FIND_ALL = frozenset({"-type", "-delete", "-depth", "-maxdepth", "-mindepth", "-print", "-print0", "-not"})
 
 
-def _found(command: ShellCommand) -> Iterator[Change]:
+def _found(command: ShellCommand) -> Iterator[PathChange]:
     """Return what `find` deletes or changes. With tests other than those of the name, this is unknown."""
     words = command.words[1:]
     tests = [*takewhile(lambda word: word not in _FIND_RUNS, words)]
@@ -237,9 +237,9 @@ def _found(command: ShellCommand) -> Iterator[Change]:
     roots = [*takewhile(lambda word: word[:1] not in ("-", "(", "!"), tests)] or ["."]
     names = [value for option, value in pairwise(tests) if option in ("-name", "-iname")]
     if names and "!" not in tests and "-not" not in tests:
-        yield from (Change(f"{root}/**/{name}", "tree") for root in roots for name in names)
+        yield from (PathChange(f"{root}/**/{name}", "tree") for root in roots for name in names)
     elif names or all(word in _FIND_ALL for word in tests if word.startswith("-")):
-        yield from (Change(root, "tree") for root in roots)
+        yield from (PathChange(root, "tree") for root in roots)
 
 
 # -- programs that run code on files
@@ -261,7 +261,7 @@ _PERL = _Editor(
 _EDITORS = {"sed": _SED, "gsed": _SED, "perl": _PERL, "ruby": _PERL}
 
 
-def _edited(command: ShellCommand) -> Iterator[Change]:
+def _edited(command: ShellCommand) -> Iterator[PathChange]:
     editor = _EDITORS[command.program]
     if not any(editor.in_place.match(word) for word in command.words[1:]):
         return
@@ -274,13 +274,13 @@ def _edited(command: ShellCommand) -> Iterator[Change]:
                 next(words, None)
         elif word and not word.startswith("-"):  # `sed -i ''` of macOS has an empty word
             operands.append(word)
-    yield from map(Change, operands if has_code else operands[1:])
+    yield from map(PathChange, operands if has_code else operands[1:])
 
 
-def _edited_by_awk(command: ShellCommand) -> Iterator[Change]:
+def _edited_by_awk(command: ShellCommand) -> Iterator[PathChange]:
     arguments = read_arguments(command.words, ("-i", "-v", "-F", "-f"))
     if "inplace" in command.words:
-        yield from map(Change, arguments.operands if "-f" in arguments.options else arguments.operands[1:])
+        yield from map(PathChange, arguments.operands if "-f" in arguments.options else arguments.operands[1:])
 
 
 # Formatters, each with the option that makes it write ("" if it always does). Only files that are named count: after a
@@ -300,7 +300,7 @@ _ONLY_CHECK = frozenset({"--check", "--diff", "--check-only", "-check", "--dry-r
 _FORMATTER_VALUES = ("--config", "-c", "--ignore-path", "--stdin-filename", "--stdin-filepath", "--settings-path")
 
 
-def _formatted(command: ShellCommand) -> Iterator[Change]:
+def _formatted(command: ShellCommand) -> Iterator[PathChange]:
     arguments = read_arguments(command.words, _FORMATTER_VALUES)
     write = _FORMATTERS.get(command.program)
     if write is None:
@@ -308,7 +308,7 @@ def _formatted(command: ShellCommand) -> Iterator[Change]:
     if write is None or not _ONLY_CHECK.isdisjoint(arguments.options):
         return
     if not write or any(arguments.has(option, abbreviated=False) for option in write.split()):
-        yield from (Change(path, "existing") for path in arguments.operands)
+        yield from (PathChange(path, "existing") for path in arguments.operands)
 
 
 # -- git
@@ -323,7 +323,7 @@ _TOP = ":/"
 _WHOLE_TREE = frozenset({".", "./", "..", "../", ":/", "*", ":(top)"})  # the rules for shared checkouts cover them
 
 
-def _changed_by_git(command: ShellCommand) -> Iterator[Change]:
+def _changed_by_git(command: ShellCommand) -> Iterator[PathChange]:
     if _GIT_VERBS.isdisjoint(command.words):
         return
     arguments = read_arguments(command.words, _GIT_VALUES)
@@ -335,30 +335,30 @@ def _changed_by_git(command: ShellCommand) -> Iterator[Change]:
         return
     operands = [path for path in operands if path not in _WHOLE_TREE]
     if verb == "checkout":
-        yield from (Change(path, "existing") for path in operands)
+        yield from (PathChange(path, "existing") for path in operands)
     elif verb in ("restore", "rm") or (verb == "clean" and not arguments.has("-n", abbreviated=False)):
-        yield from (Change(path, "tree") for path in operands)
+        yield from (PathChange(path, "tree") for path in operands)
     elif verb == "stash" and operands[:1] == ["push"]:
-        yield from (Change(path, "tree") for path in operands[1:])
+        yield from (PathChange(path, "tree") for path in operands[1:])
     elif verb == "mv":
-        yield from (Change(source, "tree") for source in operands[:-1])
-        yield from (Change(operands[-1], copy_of=source) for source in operands[:-1])
+        yield from (PathChange(source, "tree") for source in operands[:-1])
+        yield from (PathChange(operands[-1], copy_of=source) for source in operands[:-1])
     elif verb == "worktree" and operands[:1] in (["remove"], ["move"]):
-        yield from (Change(path, "tree") for path in operands[1:2])
+        yield from (PathChange(path, "tree") for path in operands[1:2])
     elif verb == "apply":
-        yield from map(Change, patched_files(command.stdin or ""))
+        yield from map(PathChange, patched_files(command.stdin or ""))
 
 
-def _staged(verb: str, operands: list[str], arguments: Arguments) -> Iterator[Change]:
+def _staged(verb: str, operands: list[str], arguments: Arguments) -> Iterator[PathChange]:
     if arguments.has("--dry-run", abbreviated=False) or (verb != "commit" and arguments.has("-n", abbreviated=False)):
         return
     takes_all = ("-a", "--all") if verb == "commit" else ("-A", "--all", "-u", "--update")
     if not operands and any(arguments.has(option, abbreviated=False) for option in takes_all):
         operands = [_TOP]
-    yield from (Change(path, "staged") for path in operands)
+    yield from (PathChange(path, "staged") for path in operands)
 
 
-_PROGRAMS: dict[str, Callable[[ShellCommand], Iterator[Change]]] = {
+_PROGRAMS: dict[str, Callable[[ShellCommand], Iterator[PathChange]]] = {
     **dict.fromkeys(("rm", "unlink", "shred", "srm", "trash", "rimraf"), _removed),
     **dict.fromkeys(("cp", "install", "ln"), _copied),
     **dict.fromkeys(("tee", "truncate", "sponge", "ed"), _written),

@@ -2,6 +2,9 @@
 
 An unknown home is written `~`, an unknown working directory `.`. Globs stay in the path: `/*` has the classes of `/`.
 A Windows path gets the form `/C:/Users/dev`, so that all classes and comparisons work for it too.
+
+The parser assumes that every `cd` succeeds, so that `cd build; rm -rf *` empties `build`. If there is no `build`, the
+line empties the working directory instead, so such a `cd` is found here.
 """
 
 from __future__ import annotations
@@ -9,11 +12,16 @@ from __future__ import annotations
 import os
 import posixpath
 import re
-from functools import cached_property
+from functools import cached_property, lru_cache
+from os.path import isdir
+from typing import NamedTuple
 
-from claudebench.guard.paths.call_directories import SERVER_DATA_PARENT, call_directories
+from claudebench.guard.paths.globs import globs_of
 from claudebench.guard.paths.path_classes import (
+    ALL_HOMES,
+    CACHED_PATHS_MAX,
     GLOB_CHARS,
+    HOMES,
     NO_CLASSES,
     PATH_CLASSES,
     SHARED_TEMPORARY,
@@ -23,8 +31,12 @@ from claudebench.guard.paths.path_classes import (
     may_be_secret,
     secret_classes,
 )
-from claudebench.guard.paths.real_paths import LinkResolver, from_windows, has_link, normalise, real_path
+from claudebench.guard.paths.real_paths import DRIVE, LinkResolver, from_windows, has_link, normalise, real_path
 from claudebench.shell.model import UNKNOWN, UNKNOWN_NONEMPTY
+
+DEFAULT_DATA_DIRS = (".local/share/claudebench", "Library/Application Support/claudebench")
+SERVER_DATA: frozenset[PathClass] = frozenset({"claudebench-data", "claudebench-secrets"})
+SERVER_DATA_PARENT: frozenset[PathClass] = frozenset({"claudebench-parent"})
 
 PATH_CHARS_MAX = 4_096  # of Linux
 PARTS_MAX = 400
@@ -34,6 +46,108 @@ _ABSOLUTE_STARTS = frozenset(("/", "~", UNKNOWN, UNKNOWN_NONEMPTY))
 _OUTSIDE: frozenset[PathClass] = frozenset({"outside"})
 _SHARED: frozenset[PathClass] = frozenset({"temporary"})
 _BROAD_CLASSES: frozenset[PathClass] = frozenset({"root", "home", "system", "workdir", "parent"})
+
+# `cd DIR` as the first command, and the commands that run even if it fails. A later `cd` is not checked, because the
+# line itself may create its directory.
+_FIRST_CD = re.compile(
+    r"""
+    \s*(?:cd|pushd)\s+(?:-[PL]\s+|--\s+)?
+    (?:"([^"$`\\]{1,999})"|'([^']{1,999})'|([\w./~@+-]{1,999}))
+    (?:\s*[12&]?>\s*(?:/dev/null|&[12]))*
+    \s*(?:
+        \|\|\s*(?:(?:true|:)[ ]*|echo\s(?>(?:[\w .,:/-]|"[^"$`\\]*"|'[^']*')*))  # `|| exit` would end the line
+      | (?:&&(?!\s*(?:for|while|until|if|case|select)\b)[^;&|\n"'`<(){}\\\#]*)*  # runs only in the directory
+    )
+    (?:\#[^\n]*)?
+    [;\n](.*)""",
+    re.DOTALL | re.VERBOSE,
+)
+
+
+class CallDirectories(NamedTuple):
+    """All paths are absolute. `cwd` and `home` are None if they are unknown."""
+
+    cwd: str | None
+    prefix: str  # the working directory with a slash at its end
+    home: str | None
+    root: str  # of the repository
+    data: tuple[str, ...]  # of the server
+    on_windows: bool
+    cwd_is_ordinary: bool  # as in a repository, a path below `cwd` has a class only because of its name or a link
+    cwd_may_be_secret: bool  # so any path below `cwd` may have a class, whatever its name
+
+    def is_ordinary_entry(self, path: str) -> bool:
+        """Whether a path certainly has no class, if it contains no link. This is cheap, and true for most paths."""
+        return (
+            self.cwd_is_ordinary
+            and path.startswith(self.prefix)
+            and GLOB_CHARS.isdisjoint(path)
+            and not may_be_secret(path)
+        )
+
+    def server_data_classes(self, path: str) -> frozenset[PathClass]:
+        """Return the classes of a path that is in or above a data directory of the server. It can contain globs."""
+        if self.cwd_is_ordinary and path.startswith(self.prefix):
+            return NO_CLASSES
+        has_glob = not GLOB_CHARS.isdisjoint(path)
+        for directory in self.data:
+            if f"{path}/".startswith(f"{directory}/"):
+                return SERVER_DATA
+            if directory.startswith(path) and directory[len(path)] == "/":
+                return SERVER_DATA_PARENT
+            if not has_glob:
+                continue
+            parts, data_parts = path.split("/"), directory.split("/")
+            if all(globs_of((part,)).match(name) for part, name in zip(parts, data_parts, strict=False)):
+                return SERVER_DATA if len(parts) > len(data_parts) else SERVER_DATA_PARENT
+        return NO_CLASSES
+
+
+@lru_cache(maxsize=CACHED_PATHS_MAX)  # an agent rarely changes its directory
+def call_directories(cwd: str, home: str, root: str, own_directories: tuple[str, ...]) -> CallDirectories:
+    """Return the directories of a call. If `home` is unknown, it is the home that contains `cwd`."""
+    cwd, home, root = map(_normalised, (cwd, home, root))
+    known_cwd = cwd if cwd[:1] == "/" else None
+    known_home = home if home[:1] == "/" else None
+    if known_home is None and (found := HOMES.match(known_cwd or "")) and not ALL_HOMES.fullmatch(found[0]):
+        known_home = found[0]
+    prefix = (known_cwd or "/").rstrip("/") + "/"
+    data = (*own_directories, *[f"{known_home or '~'}/{name}" for name in DEFAULT_DATA_DIRS])
+    return CallDirectories(
+        known_cwd,
+        prefix,
+        known_home,
+        (root or known_cwd or "").rstrip("/"),
+        data,
+        on_windows=cwd.find(":") > 0 and DRIVE.match(cwd[1:]) is not None,
+        cwd_is_ordinary=_is_ordinary(prefix, known_home, data),
+        cwd_may_be_secret=_may_be_secret(f"{known_cwd}/", data),
+    )
+
+
+def _normalised(directory: str) -> str:
+    """Return `/srv/shop` for `/srv/shop/` and `//srv/shop`. A path that is not absolute stays."""
+    path = from_windows(directory)
+    return normalise(path) if path[:1] == "/" else path
+
+
+def _is_ordinary(prefix: str, home: str | None, data: tuple[str, ...]) -> bool:
+    folder = prefix[:-1]
+    return (
+        folder.count("/") > 1
+        and classes_of(folder, folder, home) == {"workdir"}
+        and not f"{home}/".startswith(prefix)
+        and not _overlaps(prefix, data)
+    )
+
+
+def _may_be_secret(prefix: str, data: tuple[str, ...]) -> bool:
+    return not GLOB_CHARS.isdisjoint(prefix) or may_be_secret(prefix) or _overlaps(prefix, data)
+
+
+def _overlaps(prefix: str, data: tuple[str, ...]) -> bool:
+    """Whether a directory contains one of the data directories, or is in one."""
+    return any(f"{directory}/".startswith(prefix) or prefix.startswith(f"{directory}/") for directory in data)
 
 
 class PathClassifier:
@@ -195,3 +309,15 @@ class PathClassifier:
 
     def _resolve(self, path: str) -> str:
         return path if self.cwd is None else self._links.resolve(path)
+
+
+def find_missing_directory(line: str, paths: PathClassifier) -> tuple[str, str] | None:
+    """Return the missing directory of a `cd` at the start of the line, and the commands that run nevertheless."""
+    match = _FIRST_CD.match(line)
+    if match is None or not match[4] or paths.cwd is None:
+        return None
+    directory = match[1] or match[2] or match[3]
+    path = paths.absolute(directory)
+    # If the working directory is missing too, the call runs on another machine. `Path.is_dir` can raise errors.
+    is_missing = path.startswith("/") and not isdir(path) and isdir(paths.cwd)  # noqa: PTH112
+    return (directory, match[4]) if is_missing else None

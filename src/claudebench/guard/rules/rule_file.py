@@ -2,10 +2,13 @@
 
 mode          "standard" or "strict"
 packs         names of rule packs that apply, such as "aws"
-[[rule]]      a rule, see `rules.py`
+[[rule]]      a rule, see `rule.py`
 [[override]]  another action for a rule of an outer file, "off" included
 [[exception]] commands that a rule of an outer file does not apply to, see `exceptions.py`
 [[hook]]      enables or disables a hook by name
+
+A file can come from an untrusted repository. The time of `tomli` grows with the square of the parts of a dotted key,
+and each part takes memory. So keys, values and tables are counted first, in a copy without strings and comments.
 """
 
 from __future__ import annotations
@@ -24,7 +27,6 @@ from claudebench.guard.conditions.rule_tables import CallMatch, CommandMatch, Fi
 from claudebench.guard.model import FailMode, Mode, Severity
 from claudebench.guard.paths import globs
 from claudebench.guard.paths.path_classes import PATH_CLASSES
-from claudebench.guard.rules import bounded_toml
 from claudebench.guard.rules.exceptions import RuleException
 from claudebench.guard.rules.rule import Rule, RuleAction, SharedScope
 
@@ -48,6 +50,21 @@ RESERVED_IDS = frozenset([  # of decisions that no rule makes
 _ID = re.compile(r"[\w.-]{1,100}")
 _TABLES = (("command", CommandMatch), ("file", FileMatch), ("call", CallMatch))
 _CHOICES = {"severity": Severity, "action": RuleAction, "fail_mode": FailMode, "mode": Mode, "shared": SharedScope}
+
+KEY_PARTS_MAX = 4  # `rule.command` has two
+MARKS_MAX = 16_384  # keys, values and tables together
+
+# Takes linear time: no alternative can fail after its first character, and the quantifiers do not backtrack.
+_STRINGS_AND_COMMENTS = re.compile(
+    r'"""(?>(?:[^"\\]|\\.|"(?!""))*)(?:"{3,5})?'
+    r"|'''(?>(?:[^']|'(?!''))*)(?:'{3,5})?"
+    r'|"(?>(?:[^"\\\n]|\\[^\n])*)"?'
+    r"|'[^'\n]*+'?"
+    r"|\#[^\n]*+",
+    re.DOTALL,
+)
+_MARKS = re.compile(r"[=,.\[{]")
+_LONG_KEY = re.compile(rf"(?<![\w-])[\w-]++(?:[ \t]*+\.[ \t]*+[\w-]++){{{KEY_PARTS_MAX}}}")
 
 
 class Override(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -83,7 +100,7 @@ def parse_rule_file(text: str, file: str) -> RuleFile:
         SettingsError: names the file, the entry and the wrong key, and the most similar valid one.
     """
     try:
-        table = bounded_toml.loads(text)
+        table = loads(text)
     except ValueError as error:
         raise SettingsError(f"{file}: {error}") from error
     _check_keys(table, ("mode", "packs", "rule", "override", "exception", "hook"), file)
@@ -289,3 +306,25 @@ def _compiled_size(pattern: str, where: str) -> int:
     except ValueError as error:
         quoted = pattern if len(pattern) <= QUOTED_MAX else f"{pattern[:QUOTED_MAX]}..."
         raise SettingsError(f"{where}: {quoted!r} is not a valid regular expression (RE2 syntax): {error}") from None
+
+
+def loads(text: str) -> dict[str, Any]:
+    """Parse a TOML document.
+
+    Raises:
+        ValueError: the text is invalid or too complex.
+    """
+    code = _STRINGS_AND_COMMENTS.sub("_", text.replace("\r\n", "\n"))
+    long_key = _LONG_KEY.search(code)
+    if long_key:
+        line = code.count("\n", 0, long_key.start()) + 1
+        raise ValueError(f"a key has more than {KEY_PARTS_MAX} parts (near line {line}); use a shorter key")
+    if len(_MARKS.findall(code)) > MARKS_MAX:
+        raise ValueError(f"the file has more than {MARKS_MAX} keys, values and tables; remove some")
+    try:
+        return tomli.loads(text)
+    except tomli.TOMLDecodeError as error:
+        hint = "; text needs quotes" if str(error).startswith("Invalid value") else ""
+        raise ValueError(f"{error}{hint}") from None
+    except RecursionError:
+        raise ValueError("arrays or tables are nested too deeply") from None

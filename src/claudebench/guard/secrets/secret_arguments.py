@@ -228,15 +228,15 @@ def _names_secret(word: str) -> bool:
     return not word.startswith("-") and any(map(is_secret_name, _NAME_PARTS.split(word)))
 
 
-class _Word(NamedTuple):
+class _Argument(NamedTuple):
     text: str  # without its outer quotes
     start: int
     end: int
 
 
 class _TextCommand(NamedTuple):
-    words: list[_Word]
-    inputs: list[_Word]  # here-strings and heredocs
+    words: list[_Argument]
+    inputs: list[_Argument]  # here-strings and heredocs
     is_piped: bool
 
 
@@ -287,7 +287,7 @@ def _secret_spans(line: str, offset: int = 0, depth: int = 1) -> Iterator[tuple[
                 yield from _secret_spans(text, offset + start, depth + 1)
 
 
-def _printed_by(command: _TextCommand) -> list[_Word]:
+def _printed_by(command: _TextCommand) -> list[_Argument]:
     """Return the words that `echo` and the like write to their output."""
     printer = next((at for at, word in enumerate(command.words) if program_name(word.text) in PRINTERS), None)
     words = [] if printer is None else [word for word in command.words[printer + 1 :] if word.text[:1] != "-"]
@@ -313,16 +313,16 @@ def _read_commands(line: str) -> list[_TextCommand]:
     return commands
 
 
-def _heredoc(line: str, position: int, delimiter: str) -> _Word:
+def _heredoc(line: str, position: int, delimiter: str) -> _Argument:
     start = line.find("\n", position) + 1 or len(line)
     end = line.find(f"\n{delimiter}", start)
-    return _Word("", start, len(line) if end < 0 else end)
+    return _Argument("", start, len(line) if end < 0 else end)
 
 
-def _without_quotes(token: re.Match[str]) -> _Word:
+def _without_quotes(token: re.Match[str]) -> _Argument:
     text, start, end = token[0], token.start(), token.end()
     if '"' not in text and "'" not in text:
-        return _Word(text, start, end)
+        return _Argument(text, start, end)
     for quote in ('"', "'", '\\"'):
         if text.startswith(quote):
             start += len(quote)
@@ -330,4 +330,4 @@ def _without_quotes(token: re.Match[str]) -> _Word:
             break
     else:
         end -= 2 if text.endswith('\\"') else 0
-    return _Word(token.string[start:end], start, end)
+    return _Argument(token.string[start:end], start, end)

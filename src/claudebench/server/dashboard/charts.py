@@ -27,7 +27,7 @@ TREND_MIN = 0.25
 MINUTE_MS = 60_000
 
 
-class Span(Protocol):
+class StateSpan(Protocol):
     """A time in one of the states of `SPANS`, in Unix milliseconds."""
 
     @property
@@ -77,7 +77,7 @@ def _trend(values: Sequence[float]) -> str:
 
 
 def lane(  # noqa: PLR0917 - called from templates
-    spans: Iterable[Span], begin_ms: int, end_ms: int, label: str, idle_ms: int = 0, silent_ms: int = 0
+    spans: Iterable[StateSpan], begin_ms: int, end_ms: int, label: str, idle_ms: int = 0, silent_ms: int = 0
 ) -> Markup:
     """Return a time axis from `begin_ms` to `end_ms` with the states of an agent.
 

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from dataclasses import dataclass, field
 from time import time
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlencode
 
+from claudebench.core.log.stream import EventLog
+from claudebench.core.record.queries import RecordQueries
 from claudebench.core.rpc.context import Caller
 from claudebench.core.store.workspaces import Workspaces
+from claudebench.errors import TimedOut, Unavailable
 from claudebench.server.transports.http import encode_json
 
 if TYPE_CHECKING:
@@ -26,6 +30,8 @@ SECTIONS = (
     ("health", "Health", "/health"),
 )
 """The pages of the navigation: name, title and path. `g` and the first letter of the name open one."""
+
+WAIT_MS = 300
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,3 +107,15 @@ class PageRequest:
     async def all_workspaces(self) -> list[str]:
         """Return the 50 workspaces that changed last, also if the page covers only one."""
         return await self.app.services[Workspaces].recently_changed()
+
+
+async def read_record(page: PageRequest, command: str, workspace: str, **params: Any) -> Any:
+    """Return the result of a query that accepts `after`, with all changes up to now.
+
+    Returns None if the server has no SQL record, or the record does not answer or is further behind than WAIT_MS.
+    """
+    if page.app.services[RecordQueries].projector is None:
+        return None
+    position, _ = await page.app.services[EventLog].position(workspace)
+    with suppress(TimedOut, Unavailable):
+        return await page.read(command, workspace, after=position, timeoutMs=WAIT_MS, **params)

@@ -7,7 +7,7 @@ Only the store is always current. A copy lags behind while a process is slow, pa
 from __future__ import annotations
 
 from time import monotonic
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from claudebench.core.cluster.halts import Halts
 from claudebench.core.cluster.servers import Servers
@@ -23,13 +23,25 @@ from claudebench.domains.resilience.limits import LimitOverrides
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from claudebench.server.app import App
+    from claudebench.core.delivery.subscriber_service import SubscriberService
+    from claudebench.core.domain import Services
+    from claudebench.server.health.backlog import BacklogMonitor
+    from claudebench.server.record import ServerRecord
 
 RECORD_BOUND_S = HEALTHY_LAG_MAX_MS / 1000
 OVERLOADED = "This server or the store is overloaded, or the connection between them is interrupted."
 
 PolledService = Halts | LimitOverrides | Servers
 """Services that read the store at an interval. `read_at_s` is when their last successful read began."""
+
+
+class ViewOwner(Protocol):
+    """The parts of a running `App` that keep copies."""
+
+    services: Services
+    record: ServerRecord
+    subscriber_service: SubscriberService
+    backlog: BacklogMonitor
 
 
 class DerivedView(NamedTuple):
@@ -41,11 +53,11 @@ class DerivedView(NamedTuple):
     name: str
     content: str
     bound_s: float
-    lag_s: Callable[[App], float]
-    advise: Callable[[App], str] = lambda _: OVERLOADED
+    lag_s: Callable[[ViewOwner], float]
+    advise: Callable[[ViewOwner], str] = lambda _: OVERLOADED
 
 
-def _poll_lag_s(service: type[PolledService]) -> Callable[[App], float]:
+def _poll_lag_s(service: type[PolledService]) -> Callable[[ViewOwner], float]:
     return lambda app: monotonic() - app.services[service].read_at_s
 
 
@@ -57,7 +69,7 @@ class SlowGroup(NamedTuple):
     name: str
 
 
-def _slowest_group(app: App, is_wanted: Callable[[str, str], bool]) -> SlowGroup:
+def _slowest_group(app: ViewOwner, is_wanted: Callable[[str, str], bool]) -> SlowGroup:
     """Return the slowest of the consumer groups for which `is_wanted(workspace, group)` is true."""
     groups = ((workspace, each) for workspace, backlog in app.backlog.measured.items() for each in backlog.groups)
     wanted = (
@@ -66,7 +78,7 @@ def _slowest_group(app: App, is_wanted: Callable[[str, str], bool]) -> SlowGroup
     return max(wanted, default=SlowGroup(0.0, "", ""))
 
 
-def _slowest_served(app: App, *, webhooks: bool) -> SlowGroup:
+def _slowest_served(app: ViewOwner, *, webhooks: bool) -> SlowGroup:
     """Return the slowest of the groups that this server serves. It serves none while deliveries are paused."""
     served = {
         (workspace, each.group)
@@ -78,20 +90,20 @@ def _slowest_served(app: App, *, webhooks: bool) -> SlowGroup:
 
 
 def _consumer_view(name: str, content: str, bound_s: float, *, webhooks: bool) -> DerivedView:
-    def advise(app: App) -> str:
+    def advise(app: ViewOwner) -> str:
         group = _slowest_served(app, webhooks=webhooks)
         return f"To see why, run `claudebench event lag --workspace {group.workspace} --group {group.name}`."
 
     return DerivedView(name, content, bound_s, lambda app: _slowest_served(app, webhooks=webhooks).lag_s, advise)
 
 
-def _circuits_lag_s(app: App) -> float:
+def _circuits_lag_s(app: ViewOwner) -> float:
     copies = (active.strategy.circuits for active in app.services[ResilienceService].workspaces.values())
     outdated_s = [each.outdated_since_s for each in copies if each.outdated_since_s]
     return monotonic() - min(outdated_s) if outdated_s else 0.0
 
 
-def _gossip_lag_s(app: App) -> float:
+def _gossip_lag_s(app: ViewOwner) -> float:
     probes = app.services[ServerProbes]
     return monotonic() - probes.read_at_s if probes.others else 0.0
 
@@ -134,13 +146,13 @@ class ViewLag(NamedTuple):
         return self.lag_s > self.view.bound_s
 
 
-def measure_views(app: App) -> list[ViewLag]:
+def measure_views(app: ViewOwner) -> list[ViewLag]:
     """Return the lag of each view on this server."""
     views = (*RECORD_VIEWS, *VIEWS) if app.record.projector else VIEWS
     return [ViewLag(view, view.lag_s(app), view.advise(app)) for view in views]
 
 
-def find_late_views(app: App) -> str:
+def find_late_views(app: ViewOwner) -> str:
     """Return which views exceed their bound, and what to do; or ''. The record has a check of its own."""
     late = [each for each in measure_views(app) if each.is_late and each.view not in RECORD_VIEWS]
     if not (late and app.services.connection.is_up):

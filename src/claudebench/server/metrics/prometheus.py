@@ -1,4 +1,4 @@
-"""`GET /metrics`: the values of all metrics in the catalogue."""
+"""`GET /metrics`: the values of all metrics in the catalogue, in the text format 0.0.4 of Prometheus."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from claudebench.core.cluster.leadership import Leadership
 from claudebench.core.cluster.servers import Servers
 from claudebench.core.delivery.bus import COMPONENT
 from claudebench.core.log.spool import Spool
-from claudebench.core.resilience.refusals import REASONS
+from claudebench.core.resilience.circuit import CircuitState
+from claudebench.core.resilience.enforcement import REASONS
 from claudebench.core.resilience.resilience_service import ResilienceService
-from claudebench.core.resilience.strategy import CircuitState
 from claudebench.domains.hooks.chain import HookChain
 from claudebench.domains.system.metrics import MetricsCollector
 from claudebench.domains.tasks.waiting_claims import WaitingClaims
@@ -25,23 +25,70 @@ from claudebench.domains.webhooks.delivery import WebhookSubscriptions
 from claudebench.errors import Internal, TimedOut, Unavailable
 from claudebench.server.health.derived_views import measure_views
 from claudebench.server.metrics import catalogue
-from claudebench.server.metrics.text_format import CONTENT_TYPE, MetricSamples
+from claudebench.server.metrics.catalogue import CATALOGUE
 from claudebench.server.transports.http import HttpResponse
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Mapping, Sequence
 
     from claudebench.core.delivery.subscriber_service import SubscriberService
+    from claudebench.core.telemetry.histogram import Histogram
     from claudebench.server.app import App
+    from claudebench.server.metrics.catalogue import Metric
     from claudebench.server.transports.connections import HttpConnections, StreamConnections
 
     ConnectionsByKind = Mapping[str, HttpConnections | StreamConnections]
+
+CONTENT_TYPE = b"text/plain; version=0.0.4; charset=utf-8"
+BUCKETS_US = tuple(2**power for power in (9, 10, 11, 12, 14, 16, 18, 20, 22, 24))  # half a millisecond to 17 seconds
+_BUCKET_LABELS = [f'le="{edge_us / 1e6}"}}' for edge_us in BUCKETS_US]
 
 CIRCUITS_SHOWN = 20  # an app can have a circuit for each host that it calls
 # Counters that begin at 0, because Prometheus cannot calculate a rate from the first value of a series.
 SERVER_ERRORS = {error.code: 0 for error in (Internal, Unavailable, TimedOut)}
 NO_REFUSALS = dict.fromkeys(sorted(REASONS), 0)
 STARTED_S = psutil.Process().create_time()  # later calls follow changes of the clock
+
+
+class MetricSamples:
+    """The values of declared metrics. Series without a value are left out."""
+
+    def __init__(self) -> None:
+        self._lines: dict[Metric, list[str]] = {metric: [] for metric in CATALOGUE}
+
+    def add(self, metric: Metric, value: float, *labels: str) -> None:
+        """Add the value of a metric; `labels` are the values of its labels in their order."""
+        self._lines[metric].append(f"{metric.name}{_labels(metric, labels)} {value}")
+
+    def add_histogram(self, metric: Metric, histogram: Histogram, *labels: str) -> None:
+        """Add a histogram, unless it is empty."""
+        if not histogram.count:
+            return
+        lines, own_labels = self._lines[metric], _labels(metric, labels)
+        bucket = f"{metric.name}_bucket{own_labels[:-1]}," if own_labels else f"{metric.name}_bucket{{"
+        counts = zip(_BUCKET_LABELS, histogram.counts_below(BUCKETS_US), strict=True)
+        lines += [f"{bucket}{edge} {count}" for edge, count in counts]
+        lines.append(f'{bucket}le="+Inf"}} {histogram.count}')
+        lines.append(f"{metric.name}_sum{own_labels} {histogram.total_us / 1e6}")
+        lines.append(f"{metric.name}_count{own_labels} {histogram.count}")
+
+    def text(self) -> str:
+        """Return all metrics with their descriptions."""
+        return "".join(
+            "\n".join((f"# HELP {metric.name} {metric.help}", f"# TYPE {metric.name} {metric.kind}", *lines, ""))
+            for metric, lines in self._lines.items()
+        )
+
+
+def _labels(metric: Metric, values: Sequence[str]) -> str:
+    if len(metric.labels) != len(values):
+        raise ValueError(f"{metric.name} has the labels {metric.labels}, but the values are {values}")
+    pairs = [f'{name}="{_escape(value)}"' for name, value in zip(metric.labels, values, strict=True)]
+    return f"{{{','.join(pairs)}}}" if pairs else ""
+
+
+def _escape(value: str) -> str:
+    return value.replace("\\", r"\\").replace('"', r"\"").replace("\n", r"\n")
 
 
 def answer(app: App, connections: ConnectionsByKind) -> HttpResponse:

@@ -21,8 +21,7 @@ from claudebench.domains.sessions.activity import is_own_tool
 from claudebench.errors import ClaudeBenchError, InvalidParams, NotFound, ParseError, nearest
 from claudebench.guard.facts.tools import kind_of
 from claudebench.known_agents import KNOWN_AGENTS
-from claudebench.guard.facts.tools import kind_of
-from claudebench.server.transports import client_headers
+from claudebench.server.transports import headers as client_headers
 from claudebench.server.transports.http import CLOSE_HEADER, JSON_HEADER, HttpResponse, Refused, encode_json
 
 if TYPE_CHECKING:

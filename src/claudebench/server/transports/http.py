@@ -13,7 +13,6 @@ from typing import Any
 import msgspec
 
 from claudebench.errors import ClaudeBenchError, InvalidRequest, Unauthorized
-from claudebench.server.transports.uvicorn_http import RESPONSE_EXTENSION
 
 Header = tuple[bytes, bytes]
 Scope = MutableMapping[str, Any]
@@ -21,6 +20,7 @@ AsgiMessage = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[AsgiMessage]]
 Send = Callable[[MutableMapping[str, Any]], Awaitable[None]]
 
+RESPONSE_EXTENSION = "claudebench.response"
 JSON_HEADER = (b"content-type", b"application/json")
 PROBLEM_HEADER = (b"content-type", b"application/problem+json")
 CLOSE_HEADER = (b"connection", b"close")

@@ -15,9 +15,8 @@ from claudebench.core.rpc.context import BatchTurn
 from claudebench.core.rpc.dispatcher import log_internal_error
 from claudebench.core.telemetry.tracing import record_error
 from claudebench.errors import ClaudeBenchError, InvalidRequest, LimitReached
-from claudebench.server.transports.client_headers import find_caller
+from claudebench.server.transports.headers import IDEMPOTENCY_KEY, find_caller, read_metadata
 from claudebench.server.transports.http import HttpResponse, encode_json, result_headers
-from claudebench.server.transports.metadata_headers import IDEMPOTENCY_KEY, read_metadata
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

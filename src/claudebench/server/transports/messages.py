@@ -93,7 +93,7 @@ class EventMessage(_ServerMessage, tag="event"):
     event: dict[str, Any]
 
 
-class Response(_ServerMessage):
+class ResponseMessage(_ServerMessage):
     """The reply to `execute`, in the format of `POST /rpc`."""
 
     response: dict[str, Any] | list[dict[str, Any]]
@@ -126,7 +126,7 @@ class Error(_ServerMessage):
 
 
 CLIENT_MESSAGES = (Subscribe, Unsubscribe, Execute, Ping)
-SERVER_MESSAGES = (Welcome, Subscribed, EventMessage, Response, Pong, Gap, Lagged, Error)
+SERVER_MESSAGES = (Welcome, Subscribed, EventMessage, ResponseMessage, Pong, Gap, Lagged, Error)
 ClientMessage = Subscribe | Unsubscribe | Execute | Ping
 
 

@@ -11,9 +11,8 @@ from typing import TYPE_CHECKING
 from claudebench.core.rpc import envelope
 from claudebench.core.rpc.command import http_path
 from claudebench.errors import UnknownCommand
-from claudebench.server.transports.client_headers import find_caller
+from claudebench.server.transports.headers import find_caller, read_metadata
 from claudebench.server.transports.http import JSON_HEADER, HttpResponse, encode_json, result_headers
-from claudebench.server.transports.metadata_headers import read_metadata
 
 if TYPE_CHECKING:
     from claudebench.core.rpc.openrpc import ApiDescription

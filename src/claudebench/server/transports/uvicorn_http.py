@@ -16,6 +16,7 @@ from uvicorn.protocols.http.httptools_impl import STATUS_LINE, HttpToolsProtocol
 from claudebench.core.rpc.context import ClientConnection
 from claudebench.machine.peer_user import PEER_USER, find_peer_user
 from claudebench.server.transports.connections import CONNECTION
+from claudebench.server.transports.http import RESPONSE_EXTENSION
 from claudebench.server.transports.uvicorn_websocket import CLOSE_WITHIN_S, limit_send_buffer
 
 if TYPE_CHECKING:
@@ -31,7 +32,6 @@ if TYPE_CHECKING:
 HEAD_BYTES_MAX = 65_536
 HEADERS_MAX = 128  # like the websockets library; 16,000 short ones would block the event loop for 17 ms
 PIPELINED_MAX = 16
-RESPONSE_EXTENSION = "claudebench.response"
 STREAM_EXTENSION = "claudebench.stream"
 
 

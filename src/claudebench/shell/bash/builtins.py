@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING
 from claudebench.shell.bash.assignments import assign, assign_operands, check_subscripts
 from claudebench.shell.bash.commands import add_command
 from claudebench.shell.bash.words import expand_word
+from claudebench.shell.bash.written_files import resolve_link
 from claudebench.shell.command_builder import CommandBuilder, ExpandedWord
 from claudebench.shell.model import UNKNOWN, resolve_directory
 from claudebench.shell.scope import UNKNOWN_VALUE
 from claudebench.shell.unparsed import has_adjacent_words, has_substitution, spans_lines
-from claudebench.shell.written_files import resolve_link
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

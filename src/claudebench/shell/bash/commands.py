@@ -16,11 +16,7 @@ from claudebench.shell.bash.nested_shells import SHELLS, code_from, shell
 from claudebench.shell.bash.redirects import REDIRECTS, add_redirect
 from claudebench.shell.bash.task_files import follow_tasks
 from claudebench.shell.bash.words import expand_dollar, expand_word, is_plain
-from claudebench.shell.command_builder import CommandBuilder, ExpandedWord, Stdin, substitutions_of
-from claudebench.shell.limits import COMMANDS_MAX
-from claudebench.shell.model import EMPTY_RANGE, UNKNOWN, UNKNOWN_NONEMPTY, ShellCommand
-from claudebench.shell.unparsed import spans_lines
-from claudebench.shell.written_files import (
+from claudebench.shell.bash.written_files import (
     interpreters_of,
     is_program,
     note_output,
@@ -28,6 +24,10 @@ from claudebench.shell.written_files import (
     resolve_link,
     texts_of,
 )
+from claudebench.shell.command_builder import CommandBuilder, ExpandedWord, Stdin, substitutions_of
+from claudebench.shell.limits import COMMANDS_MAX
+from claudebench.shell.model import EMPTY_RANGE, UNKNOWN, UNKNOWN_NONEMPTY, ShellCommand
+from claudebench.shell.unparsed import spans_lines
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

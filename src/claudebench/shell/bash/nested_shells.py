@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from claudebench.shell.bash.written_files import texts_of
 from claudebench.shell.command_builder import CommandBuilder, ExpandedWord, Stdin, substitutions_of
 from claudebench.shell.limits import LINE_BYTES_MAX, NESTED_MAX, SOURCE_BYTES_MAX
 from claudebench.shell.model import EMPTY_RANGE, UNKNOWN, UNKNOWN_NONEMPTY, IndexRange, ShellCommand, has_unknown
@@ -17,7 +18,6 @@ from claudebench.shell.translators.cmd_code import cmd_to_bash
 from claudebench.shell.translators.fish_code import fish_to_bash
 from claudebench.shell.translators.nushell_code import nushell_to_bash
 from claudebench.shell.visitor import Visitor
-from claudebench.shell.written_files import texts_of
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

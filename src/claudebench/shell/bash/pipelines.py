@@ -13,9 +13,9 @@ from msgspec.structs import replace
 from claudebench.shell.bash.commands import follow_command, visit_simple_command
 from claudebench.shell.bash.redirects import REDIRECTS, add_redirect
 from claudebench.shell.bash.stdout import piped_input
+from claudebench.shell.bash.written_files import note_output
 from claudebench.shell.command_builder import CommandBuilder
 from claudebench.shell.model import resolve_directory
-from claudebench.shell.written_files import note_output
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from claudebench.shell.bash.nested_shells import visit_nested_script
-from claudebench.shell.written_files import texts_of
+from claudebench.shell.bash.written_files import texts_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

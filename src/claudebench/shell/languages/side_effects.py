@@ -12,9 +12,9 @@ from claudebench.known_agents import KNOWN_AGENTS
 from claudebench.shell.bash.commands import add_command
 from claudebench.shell.bash.nested_shells import visit_nested_script
 from claudebench.shell.bash.unwrap import follow_wrapped_command
+from claudebench.shell.bash.written_files import write_file
 from claudebench.shell.command_builder import CommandBuilder, ExpandedWord, Stdin
 from claudebench.shell.model import UNKNOWN, UNKNOWN_NONEMPTY, Redirect, has_unknown
-from claudebench.shell.written_files import write_file
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

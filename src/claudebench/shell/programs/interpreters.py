@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from claudebench.shell.bash.unwrap import follow_wrapped_command
+from claudebench.shell.bash.written_files import texts_of
 from claudebench.shell.languages.awk_code import read_awk
 from claudebench.shell.languages.python_code import read_python
 from claudebench.shell.languages.script_code import read_script
 from claudebench.shell.languages.side_effects import SideEffects
 from claudebench.shell.model import EMPTY_RANGE, UNKNOWN, UNKNOWN_NONEMPTY
-from claudebench.shell.written_files import texts_of
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

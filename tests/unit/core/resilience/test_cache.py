@@ -9,9 +9,9 @@ import pytest
 
 from claudebench.core.resilience import cache as cache_module
 from claudebench.core.resilience.cache import OwnChanges, ResultCache
-from claudebench.core.resilience.enforcement import PolicyCall, PolicyEnforcer
+from claudebench.core.resilience.enforcement import PolicyEnforcer
 from claudebench.core.resilience.local import LocalStrategy
-from claudebench.core.resilience.policy import Breaker, Cache, Policy
+from claudebench.core.resilience.policy import Breaker, Cache, Policy, PolicyCall
 from claudebench.errors import ClaudeBenchError, TimedOut, Unavailable
 from claudebench.testing import eventually
 

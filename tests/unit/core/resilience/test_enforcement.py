@@ -8,11 +8,10 @@ from typing import Any
 
 import pytest
 
-from claudebench.core.resilience.call_demand import KEY_MAX
-from claudebench.core.resilience.enforcement import PolicyCall, PolicyEnforcer
+from claudebench.core.resilience.centralized import QuotaRequest, decode, encode
+from claudebench.core.resilience.enforcement import KEY_MAX, PolicyEnforcer
 from claudebench.core.resilience.local import LocalStrategy
-from claudebench.core.resilience.policy import Breaker, Policy, RateLimit, Retry
-from claudebench.core.resilience.quota_messages import QuotaRequest, decode, encode
+from claudebench.core.resilience.policy import Breaker, Policy, PolicyCall, RateLimit, Retry
 from claudebench.core.resilience.resilience_service import ResilienceService
 from claudebench.domains.apps.runner import AppHandlerError
 from claudebench.errors import Conflict, RateLimited, TimedOut, Unavailable

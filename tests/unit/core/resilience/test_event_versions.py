@@ -9,9 +9,8 @@ import pytest
 
 from claudebench.core.feed.fanout import FeedGap
 from claudebench.core.resilience.cache import ResultCache
-from claudebench.core.resilience.enforcement import PolicyCall
 from claudebench.core.resilience.event_versions import EventVersions
-from claudebench.core.resilience.policy import Cache
+from claudebench.core.resilience.policy import Cache, PolicyCall
 from claudebench.errors import InvalidParams
 from claudebench.server.app import CATALOGUE
 from claudebench.testing import eventually

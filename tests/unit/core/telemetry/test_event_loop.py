@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 
-from claudebench.core.telemetry.event_loop import STALL_NS, TICK_NS, EventLoopMonitor, Stall
+from claudebench.core.telemetry.pauses import STALL_NS, TICK_NS, EventLoopMonitor, Stall
 
 
 async def test_a_blocked_event_loop_is_noticed_while_it_is_blocked() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import gc
 
-from claudebench.core.telemetry.garbage_collector import GarbageCollectorMonitor
+from claudebench.core.telemetry.pauses import GarbageCollectorMonitor
 
 
 async def test_collections_are_measured_while_the_monitor_runs() -> None:

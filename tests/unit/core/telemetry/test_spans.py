@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING
 import pytest
 
 from claudebench.core.telemetry import tracing
-from claudebench.core.telemetry.event_loop import EventLoopMonitor, Stall
-from claudebench.core.telemetry.trace_buffer import TraceBuffer
+from claudebench.core.telemetry.pauses import EventLoopMonitor, Stall
 from claudebench.core.telemetry.tracing import (
     QUICK_SPANS_MAX,
     SLOW_NS,
     SPANS_PER_TRACE_MAX,
     Span,
+    TraceBuffer,
     Tracer,
     begin_command,
     begin_span,

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from claudebench.server.dashboard.pages.log_reads import read_log
+from claudebench.server.dashboard.pages.events import read_log
 
 EVENTS = 150
 

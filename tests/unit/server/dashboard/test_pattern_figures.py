@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from claudebench.server.dashboard.pages.pattern_charts import round_up
+from claudebench.server.dashboard.pages.patterns import round_up
 from claudebench.server.dashboard.pattern_figures import FILE_NAME, load_figures
 
 if TYPE_CHECKING:

@@ -8,7 +8,7 @@ import msgspec
 
 from claudebench.core.log.event import Event
 from claudebench.core.telemetry.timestamps import iso
-from claudebench.server.dashboard.pages.task_history import Attempt, describe_events, read_attempts, read_path
+from claudebench.server.dashboard.pages.task import Attempt, describe_events, read_attempts, read_path
 
 HOLDER = {"assignedTo": "claude-1"}
 EVENTS: list[tuple[str, dict[str, Any]]] = [

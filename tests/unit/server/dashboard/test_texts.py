@@ -7,7 +7,7 @@ import msgspec
 from claudebench.core.log.event import Event
 from claudebench.domains.hooks.hooks import HookDecided
 from claudebench.server.app import CATALOGUE
-from claudebench.server.dashboard.pages.event_text import describe_event
+from claudebench.server.dashboard.pages.events import describe_event
 from claudebench.server.dashboard.rendering import format_command
 
 

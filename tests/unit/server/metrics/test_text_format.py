@@ -7,7 +7,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from claudebench.core.telemetry.histogram import Histogram
 from claudebench.server.metrics import catalogue
-from claudebench.server.metrics.text_format import BUCKETS_US, MetricSamples
+from claudebench.server.metrics.prometheus import BUCKETS_US, MetricSamples
 
 
 def test_values_and_labels_survive() -> None:

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from claudebench.core.resilience.circuit import circuit_open
-from claudebench.core.resilience.rate_limit import rate_limited
+from claudebench.core.resilience.local import rate_limited
 from claudebench.core.rpc.loop_detection import LOOP_DETECTED
 from claudebench.errors import ClaudeBenchError, RateLimited, Unavailable
-from claudebench.server.transports.mcp_tools import tool_error
+from claudebench.server.transports.mcp import tool_error
 
 
 @pytest.mark.parametrize(

@@ -8,29 +8,40 @@ from __future__ import annotations
 
 import asyncio
 import re
+import shlex
+from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
+from claudebench.core.log.event import APP_PREFIX
 from claudebench.core.log.kinds import DENIED_TEXT, KINDS
 from claudebench.core.log.position import parse_position
 from claudebench.core.log.stream import EventLog
 from claudebench.core.record.queries import RecordQueries
 from claudebench.core.telemetry.timestamps import unix_ms
+from claudebench.domains.hooks.hooks import HookDecided
 from claudebench.domains.traces.summary import trace_id_of
 from claudebench.errors import InvalidParams, NotFound
 from claudebench.machine.workspace import is_workspace
+from claudebench.server.dashboard.formats import begin_sentence, describe_value
 from claudebench.server.dashboard.page import PageContent
-from claudebench.server.dashboard.pages.event_text import describe_event, explain_command, explain_decision
-from claudebench.server.dashboard.pages.log_reads import LogRows, WorkspaceEvent, read_log
 from claudebench.server.dashboard.search_text import parse_search
 
 if TYPE_CHECKING:
-    from claudebench.core.log.event import Event
+    from claudebench.core.log.event import Catalogue, Event
     from claudebench.server.dashboard.page import PageRequest
-    from claudebench.server.dashboard.pages.event_text import EventText
     from claudebench.server.dashboard.search_text import SearchText
+
+DECISIONS = {"allow": "Allowed", "deny": "Denied", "ask": "Asks you:", "rewrite": "Rewrote"}
+CODE_FIELDS = ("paths", "question", "tool", "command", "key")
+TEXT_FIELDS = ("text", "message", "note", "error", "reason", "name", "decision", "instanceId", "group")
+"""The fields of a payload that describe an event. The first one that exists is shown."""
+
+EVENTS_PER_READ_MIN = 20  # a page needs few events of each workspace if there are many
+ROUNDS_MAX = 10
+"""A round reads about 2,000 events of a workspace, so a search covers its newest 20,000 events at least."""
 
 _POSITION = re.compile(r"[0-9]{1,13}-[0-9]{1,13}")  # its milliseconds are a valid time
 FIELDS = ("type", "subject", "by", "repo")
@@ -46,6 +57,150 @@ KIND_NAMES = {
     "operator": "Operator",
 }
 FAILURES = frozenset({"task.failed", "event.dead", "webhook.disabled", "security.access_denied", "circuit.opened"})
+
+
+class EventText(NamedTuple):
+    """What happened, with the command or the files as `code`, and a `detail` such as an error."""
+
+    words: str
+    code: str = ""
+    detail: str = ""
+
+
+def describe_event(event: Event, catalogue: Catalogue, task_text: str) -> EventText:
+    """Return what happened. `task_text` is that of the task with this subject, or ''."""
+    if event.type == "hook.decided":
+        return _describe_decision(msgspec.json.decode(event.payload, type=HookDecided))
+    payload = event.data
+    if event.type.startswith(APP_PREFIX) or not isinstance(payload, dict):
+        return EventText("", describe_value(payload))
+    code = "" if event.type.startswith("task.") else _first(payload, CODE_FIELDS)
+    detail = "" if code else _first(payload, TEXT_FIELDS)
+    if event.type.startswith("task.") and (text := task_text or payload.get("doc", {}).get("text")):
+        return EventText(describe_value(text), "", detail)
+    words = catalogue.types[event.type].description if event.type in catalogue.types else event.type
+    return EventText(begin_sentence(words) + (":" if code else ""), code, detail)
+
+
+def explain_decision(event: Event) -> str:
+    """Return why the guard decided on a tool call as it did."""
+    call = msgspec.json.decode(event.payload, type=HookDecided)
+    took = f"It took {call.took_us / 1000:.1f} ms with the rules {call.rules_version}."
+    if not call.rule_id:
+        return f"No rule of the guard matches this call. {took}"
+    return f"The rule {call.rule_id} ({call.severity}) matches this call: {call.reason} {took}"
+
+
+def explain_command(event: Event) -> str:
+    """Return the command that shows how the guard reads a command line, or '' for other tool calls."""
+    call = msgspec.json.decode(event.payload, type=HookDecided)
+    return f"claudebench guard explain {shlex.quote(call.command)}" if call.command else ""
+
+
+def _describe_decision(call: HookDecided) -> EventText:
+    paths = " ".join(path.removeprefix(f"{call.cwd}/") for path in call.paths or ())
+    what = describe_value(call.command or f"{call.tool} {paths or call.input or ''}")
+    return EventText(DECISIONS[call.decision], what, describe_value(call.reason or ""))
+
+
+def _first(payload: dict[str, Any], names: tuple[str, ...]) -> str:
+    value = next((payload[name] for name in names if payload.get(name)), "")
+    if isinstance(value, dict) and "call" in value:  # the call of a question
+        value = value["call"]
+    if isinstance(value, list):
+        value = " ".join(map(str, value))
+    return describe_value(value)
+
+
+class WorkspaceEvent(NamedTuple):
+    workspace: str
+    event: Event
+
+
+class LogGap(NamedTuple):
+    """Events after `begin`, up to `end`, are not in the log: it was trimmed, or the store has lost them."""
+
+    workspace: str
+    begin: str
+    end: str
+    is_trimmed: bool
+
+
+class LogRows(NamedTuple):
+    """Events, newest first. `positions` is where each workspace continues with newer ones.
+
+    Events before the position `searched_to` were not read; it is '' if there are none.
+    """
+
+    events: list[WorkspaceEvent]
+    gaps: list[LogGap]
+    positions: dict[str, str]
+    searched_to: str
+
+
+@dataclass(slots=True)
+class _WorkspaceLog:
+    """What was read from the log of a workspace so far, from its end back to `oldest`."""
+
+    name: str
+    after: str
+    oldest: str
+    newest: str = ""
+    has_more: bool = True
+    gap: str = ""
+    is_trimmed: bool = False
+    events: list[WorkspaceEvent] = field(default_factory=list)
+
+    async def read(self, page: PageRequest, filters: dict[str, Any], limit: int) -> None:
+        found = await page.read("event.search", self.name, after=self.after, before=self.oldest, limit=limit, **filters)
+        self.events += (WorkspaceEvent(self.name, event) for event in found.events)
+        self.newest = self.newest or found.next_after
+        self.oldest, self.has_more = found.next_before, found.has_more
+        self.gap, self.is_trimmed = found.trimmed or found.lost or "", bool(found.trimmed)
+
+
+async def read_log(
+    page: PageRequest,
+    workspaces: list[str],
+    filters: dict[str, Any],
+    limit: int,
+    *,
+    after: dict[str, str],
+    before: str = "",
+) -> LogRows:
+    """Return the newest events that match the filters of `event.search`.
+
+    Args:
+        page: the request that reads them.
+        workspaces: the names of the workspaces.
+        filters: parameters of `event.search`.
+        limit: the maximum number of events.
+        after: for each workspace, the position that the page has already read.
+        before: only events before this position.
+    """
+    logs = [_WorkspaceLog(name, after.get(name, ""), before) for name in workspaces]
+    unread = logs
+    per_read = min(max(2 * limit // max(len(logs), 1), EVENTS_PER_READ_MIN), limit)
+    for _ in range(ROUNDS_MAX):
+        await asyncio.gather(*(log.read(page, filters, per_read) for log in unread))
+        events = sorted((each for log in logs for each in log.events), key=_position, reverse=True)
+        last = _position(events[limit - 1]) if len(events) >= limit else (0, 0)
+        unread = [log for log in logs if log.has_more and parse_position(log.oldest) > last]
+        if not unread:
+            break
+    searched_to = max((log.oldest for log in unread), key=parse_position, default="")
+    if not searched_to and (len(events) > limit or any(log.has_more for log in logs)):
+        searched_to = events[limit - 1].event.id
+    return LogRows(
+        [each for each in events if _position(each) >= parse_position(searched_to)],
+        [LogGap(log.name, log.after, log.gap, log.is_trimmed) for log in logs if log.gap],
+        {log.name: log.newest for log in logs if log.newest},
+        searched_to,
+    )
+
+
+def _position(logged: WorkspaceEvent) -> tuple[int, int]:
+    return parse_position(logged.event.id)
 
 
 class EventRow(NamedTuple):

@@ -1,26 +1,35 @@
-"""The page that compares the three strategies of each component, and switches between them."""
+"""The page that compares the three strategies of each component, and switches between them.
+
+All three are drawn on the same scale. The tests in `tests/conformance` check the guarantees that the page states.
+"""
 
 from __future__ import annotations
 
 import asyncio
+from itertools import pairwise
+from math import floor, log10
 from typing import TYPE_CHECKING, NamedTuple
+
+from markupsafe import Markup
 
 from claudebench.errors import NotFound
 from claudebench.machine.workspace import without_hash
 from claudebench.server.dashboard.page import PageContent
 from claudebench.server.dashboard.pages.agents import read_workers
-from claudebench.server.dashboard.pages.pattern_charts import draw_latency, draw_map, draw_series, round_up
-from claudebench.server.dashboard.pages.pattern_facts import COMPONENTS, NAMES, PUBLISHED_MS, Fact
 from claudebench.server.dashboard.pattern_figures import PATTERNS, load_figures
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from markupsafe import Markup
-
     from claudebench.domains.system.model import ComponentStatus
     from claudebench.server.dashboard.page import PageRequest
     from claudebench.server.dashboard.pattern_figures import PatternFigures, StrategyFigures
+
+NODES, NAME_MAX = 3, 11
+BOX_WIDTH, BOX_HEIGHT, LEFT, MIDDLE, RIGHT = 76, 28, 1, 122, 243
+TOPS = (1, 52, 103)
+WIDTH, TOP, BOTTOM = 320, 8.5, 84.5
+SCALE_STEPS = (1, 1.2, 1.6, 2, 3, 4, 6, 8, 10)
 
 NAMES_SHOWN = 2
 FIGURES = (
@@ -33,6 +42,198 @@ FIGURES = (
     ("CPU per 1,000", "cpu_ms", "{:,.0f} ms"),
 )
 """Name, field of `StrategyFigures` and format. Less is better."""
+
+
+class Fact(NamedTuple):
+    """A row: a text for each of A, B and C, and the positions of the best ones."""
+
+    name: str
+    texts: Sequence[str]
+    best: Sequence[int] = ()
+
+
+class ComponentFacts(NamedTuple):
+    """A component that has three strategies.
+
+    Args:
+        title: its name on the page.
+        purpose: what it does, for people who do not know the term.
+        operation: what the benchmark counts, such as `Delivered`.
+        source: the first box of its pictures.
+        center: the one process on which A depends. In C, the leader of the scheduler exists too, but only suggests.
+        summaries: how A, B and C work.
+        guarantees: the rows without measurements.
+    """
+
+    title: str
+    purpose: str
+    operation: str
+    source: str
+    center: str
+    summaries: tuple[str, str, str]
+    guarantees: tuple[Fact, ...]
+
+
+NAMES = ("Centralized", "Distributed", "Hybrid")
+COMPONENTS = {
+    "events": ComponentFacts(
+        "Event delivery",
+        "How events reach the programs and webhooks that subscribe to them.",
+        "Delivered",
+        "log",
+        "notifier",
+        (
+            "One server reads the log and pushes each event.",
+            "Each event is published once. Who listens gets it.",
+            "Each server reads its own part of the log.",
+        ),
+        (
+            Fact("Order", ("Whole log", "Per task", "Per task"), (0,)),
+            Fact("A server is killed", ("All wait some seconds", "Its events are lost", "Its events come later"), (2,)),
+            Fact("After a crash", ("Can come twice", "Never twice", "Can come twice"), (1,)),
+            Fact("A handler fails", ("Tried again", "Not tried again", "Tried again"), (0, 2)),
+            Fact("Choose it when", ("Order matters most", "Only new events matter", "You are not sure")),
+        ),
+    ),
+    "scheduler": ComponentFacts(
+        "Scheduling",
+        "How tasks reach worker programs. Coding agents are not affected: they take a task when you ask them to.",
+        "Tasks started",
+        "queue",
+        "leader",
+        (
+            "The leader assigns tasks by the least load.",
+            "Each worker takes the next task itself.",
+            "The leader suggests tasks. Workers also take others.",
+        ),
+        (
+            Fact("Urgent tasks first", ("Not always", "Always", "Not always"), (1,)),
+            Fact("Even load", ("Yes", "No", "Yes"), (0, 2)),
+            Fact("The leader is killed", ("No task starts for some seconds", "No effect", "Workers go on"), (1, 2)),
+            Fact("Choose it when", ("Work must be spread evenly", "You are not sure", "Spread it, but never wait")),
+        ),
+    ),
+    "resilience": ComponentFacts(
+        "Limits and breakers",
+        "Who counts calls, so that no caller uses more than its rate limit, and commands that keep failing pause.",
+        "Decisions",
+        "limit",
+        "owner",
+        (
+            "One server decides for all.",
+            "Each decision is part of a script in the store.",
+            "Each server decides about a part of the limit.",
+        ),
+        (
+            Fact("Over the limit", ("Never", "Never", "Up to 5 % for each server"), (0, 1)),
+            Fact("Extra requests", ("One to the owner", "None for most commands", "None for most callers"), (1, 2)),
+            Fact("A server is killed", ("Another one takes over", "No effect", "No effect"), (1, 2)),
+            Fact("Choose it when", ("Only one server may count", "A limit must hold exactly", "You are not sure")),
+        ),
+    ),
+}
+PUBLISHED_MS = ((8, 25, 50), (15, 60, 120), (12, 45, 90))
+"""p50, p95 and p99 of A, B and C in the assessment of the 2025 system."""
+
+
+def draw_map(facts: ComponentFacts, column: int, nodes: Sequence[str]) -> Markup:
+    """Return how a strategy works with these servers or agents. If there are few, the others are drawn faintly."""
+    names = [each if len(each) <= NAME_MAX else f"{each[: NAME_MAX - 1]}…" for each in nodes[:NODES]]
+    if len(nodes) > NODES:
+        names[-1] = f"{len(nodes) - NODES + 1} more"
+    drawn = Markup().join(_edges(facts, column))
+    for at, top in enumerate(TOPS):
+        is_real = at < len(names)
+        drawn += _box(RIGHT, top, names[at] if is_real else "one more", "" if is_real else "ghost")
+    label = f"{facts.summaries[column]} Here: {', '.join(names)}"
+    return Markup('<svg class="map" viewBox="0 0 320 132" role="img" aria-label="{}">{}</svg>').format(label, drawn)
+
+
+def _edges(facts: ComponentFacts, column: int) -> list[Markup]:
+    """Return the left side of a picture. Dashed lines are suggestions, replacements, and events that can get lost."""
+    first, center, last = TOPS
+    if column == 0:
+        to_center = Markup('<path d="M{} {}H{}"/>').format(LEFT + BOX_WIDTH, center + BOX_HEIGHT / 2, MIDDLE)
+        edges = [to_center, *(_edge(MIDDLE, center, top) for top in TOPS)]
+        return [*edges, _box(LEFT, center, facts.source), _box(MIDDLE, center, facts.center, "main")]
+    if column == 1:
+        style = "dash" if facts.source == "log" else ""
+        return [*(_edge(LEFT, center, top, style) for top in TOPS), _box(LEFT, center, facts.source)]
+    if facts.center == "leader":
+        edges = [_edge(LEFT, last, top) for top in TOPS] + [_edge(LEFT, first, top, "dash") for top in TOPS]
+        return [*edges, _box(LEFT, first, facts.center), _box(LEFT, last, facts.source)]
+    edges = [_edge(LEFT, top, top) for top in TOPS] + [_edge(LEFT, top, below, "dash") for top, below in pairwise(TOPS)]
+    return [*edges, *(_box(LEFT, top, f"{facts.source} part {at}") for at, top in enumerate(TOPS, 1))]
+
+
+def _box(left: int, top: int, name: str, css_class: str = "") -> Markup:
+    return Markup(
+        '<g class="box {}"><rect x="{}" y="{}" width="{}" height="{}" rx="6"/><text x="{}" y="{}">{}</text></g>'
+    ).format(css_class, left, top, BOX_WIDTH, BOX_HEIGHT, left + BOX_WIDTH // 2, top + 18, name)
+
+
+def _edge(left: int, top: int, end_top: int, css_class: str = "") -> Markup:
+    """Return a curve from the box at `left` to one on the right side."""
+    begin, middle = left + BOX_WIDTH, (left + BOX_WIDTH + RIGHT) / 2
+    y, end_y = top + BOX_HEIGHT / 2, end_top + BOX_HEIGHT / 2
+    curve = f"M{begin} {y:g}C{middle:g} {y:g} {middle:g} {end_y:g} {RIGHT} {end_y:g}"
+    return Markup('<path class="{}" d="{}"/>').format(css_class, curve)
+
+
+def round_up(value: float) -> float:
+    """Return the next value at which a scale can end."""
+    if value <= 0:
+        return 1
+    power: float = 10.0 ** floor(log10(value))
+    return next(step * power for step in SCALE_STEPS if step * power >= value * 0.999)
+
+
+def draw_series(values: Sequence[float], highest: float, seconds: float, killed_s: float | None) -> Markup:
+    """Return the operations of each second. `highest` is the end of the scale."""
+    step = WIDTH / max(len(values) - 1, 1)
+    points = " ".join(
+        f"{at * step:.1f} {BOTTOM - (BOTTOM - TOP) * value / highest:.1f}" for at, value in enumerate(values)
+    )
+    killed = Markup()
+    if killed_s is not None:
+        x = WIDTH * killed_s / seconds
+        killed = Markup(
+            '<path class="kill" d="M{:.1f} 4v80"/><text class="axis" x="{:.1f}" y="95">server killed</text>'
+        ).format(x, x + 3)
+    label = f"Between {min(values):,.0f} and {max(values):,.0f} a second"
+    return Markup(
+        '<svg class="series" viewBox="0 -4 320 102" role="img" aria-label="{}">'
+        '<path class="grid" d="M0 8.5h320M0 46.5h320M0 84.5h320"/>{}<text class="axis" x="0" y="5">{:,.0f}</text>'
+        '<text class="axis end" x="320" y="95">{:g} s</text><path class="line" d="M{}"/></svg>'
+    ).format(label, killed, highest, seconds, points)
+
+
+def draw_latency(measured: Sequence[float], published: Sequence[float], highest: float) -> Markup:
+    """Return p50, p95 and p99 in milliseconds: the measured ones, and below them those of the assessment."""
+    x, claim = ([WIDTH * value / highest for value in values] for values in (measured, published))
+    dots = Markup().join(
+        Markup('<circle class="{}" cx="{:.1f}" cy="12" r="4"/>').format(name, at)
+        for name, at in zip(("p50", "p95", "p99"), x, strict=True)
+    )
+    ticks = "".join(f"M{at:.1f} 26v8" for at in claim)
+    names = "half within {:g}, 95 % within {:g}, 99 % within {:g} milliseconds"
+    return Markup(
+        '<svg class="range" viewBox="0 0 320 56" role="img" aria-label="Measured: {}. Published: {}.">'
+        '<path class="grid" d="M.5 0v40M80.5 0v40M160.5 0v40M240.5 0v40M319.5 0v40"/><text class="axis" x="0" y="54">0'
+        '</text><text class="axis mid" x="160" y="54">{:g}</text><text class="axis end" x="320" y="54">{:g} ms</text>'
+        '<path class="line" d="M{:.1f} 12H{:.1f}"/>{}<path class="claim" d="M{:.1f} 30H{:.1f}{}"/></svg>'
+    ).format(
+        names.format(*measured),
+        names.format(*published),
+        highest / 2,
+        highest,
+        x[0],
+        x[-1],
+        dots,
+        claim[0],
+        claim[-1],
+        ticks,
+    )
 
 
 class Column(NamedTuple):

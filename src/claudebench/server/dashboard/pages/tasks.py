@@ -3,19 +3,26 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from claudebench.server.dashboard.formats import format_count
-from claudebench.server.dashboard.page import PageContent
-from claudebench.server.dashboard.pages.task_detail import read_task
-from claudebench.server.dashboard.pages.task_groups import NEWEST, OLDEST, URGENT, count_tasks, read_group
-from claudebench.server.dashboard.pages.task_rows import STATES
+from claudebench.server.dashboard.page import PageContent, read_record
+from claudebench.server.dashboard.pages.task import STATES, TaskRow, read_task
 from claudebench.server.dashboard.search_text import parse_search
 
 if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from claudebench.domains.tasks.model import TaskPage
     from claudebench.server.dashboard.page import PageRequest
     from claudebench.server.dashboard.search_text import SearchText
+
+READS_MAX = 10
+"""Maximum number of pages that are read from the store, so a search covers 5,000 tasks of each status."""
+Counts = dict[str, dict[str, int]]
+"""The number of tasks by workspace and status."""
 
 FIELDS = ("state", "repo", "agent", "label")
 STATUSES = ("failed", "in_progress", "pending", "completed")
@@ -26,6 +33,80 @@ ROWS_MIN, ROWS_MAX = 100, 500
 ROWS = {str(rows): rows for rows in range(ROWS_MIN, ROWS_MAX + 1, ROWS_MIN)}
 GROUP_ROWS = 40
 CARDS = 20
+
+
+class TaskOrder(NamedTuple):
+    """The parameters of `task.list` for an order, and the same order for tasks of several workspaces."""
+
+    params: dict[str, str]
+    key: Callable[[TaskRow], Any]
+    is_reversed: bool = False
+
+
+NEWEST = TaskOrder({"orderBy": "updatedAt"}, lambda row: row.task.updated_at, is_reversed=True)
+OLDEST = TaskOrder({"orderBy": "createdAt", "order": "asc"}, lambda row: row.task.created_at)
+URGENT = TaskOrder({"orderBy": "priority"}, lambda row: (-row.task.priority, row.task.created_at))
+
+
+@dataclass(frozen=True, slots=True)
+class TaskGroup:
+    """The first tasks with one status. `count` is the number of all of them, or a lower bound unless `is_exact`."""
+
+    status: str
+    rows: list[TaskRow]
+    count: int
+    is_exact: bool
+
+
+async def count_tasks(page: PageRequest, names: Sequence[str]) -> Counts:
+    """Count the tasks of some workspaces."""
+    replies = await asyncio.gather(*(page.read("task.count", name) for name in names))
+    return {
+        name: {
+            "pending": reply.pending,
+            "in_progress": reply.in_progress,
+            "completed": reply.completed,
+            "failed": reply.failed,
+        }
+        for name, reply in zip(names, replies, strict=True)
+    }
+
+
+async def read_group(
+    page: PageRequest, counts: Counts, status: str, order: TaskOrder, limit: int, **filters: str
+) -> TaskGroup:
+    """Return the first `limit` tasks with a status of `task.list`. `filters` are further parameters of it."""
+    names = [name for name, numbers in counts.items() if numbers.get(status, numbers["pending"])]
+    params = {"status": status, "limit": limit, **order.params, **filters}
+    read = _search_tasks if filters else _read_tasks
+    pages = await asyncio.gather(*(read(page, name, params) for name in names))
+    rows = [TaskRow(name, task) for name, found in zip(names, pages, strict=True) for task in found.tasks]
+    return TaskGroup(
+        status,
+        sorted(rows, key=order.key, reverse=order.is_reversed)[:limit],
+        sum(found.total_count for found in pages),
+        all(found.total_count_exact for found in pages),
+    )
+
+
+async def _search_tasks(page: PageRequest, workspace: str, params: dict[str, Any]) -> TaskPage:
+    """Search all tasks in the SQL record, or the first ones in the store if the record is not up to date."""
+    found: TaskPage | None = await read_record(page, "task.list", workspace, archived=True, **params)
+    return found or await _read_tasks(page, workspace, params)
+
+
+async def _read_tasks(page: PageRequest, workspace: str, params: dict[str, Any]) -> TaskPage:
+    """Return tasks from the store, which reads at most 500 tasks or 1 MiB at a time."""
+    found: TaskPage = await page.read("task.list", workspace, **params)
+    for _ in range(READS_MAX - 1):
+        if not found.has_more or len(found.tasks) >= params["limit"]:
+            break
+        more: TaskPage = await page.read("task.list", workspace, cursor=found.next_cursor, **params)
+        found.tasks += more.tasks
+        found.has_more, found.next_cursor = more.has_more, more.next_cursor
+    if not found.total_count_exact:
+        found.total_count, found.total_count_exact = len(found.tasks), not found.has_more
+    return found
 
 
 async def read_tasks(page: PageRequest) -> PageContent:

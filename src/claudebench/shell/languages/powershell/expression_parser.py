@@ -12,7 +12,7 @@ from claudebench.shell.languages.powershell.syntax import (
     Expression,
     Hashtable,
     Index,
-    Member,
+    MemberAccess,
     Operation,
     ScriptBlock,
     Statement,
@@ -163,11 +163,11 @@ class ExpressionParser(TextReader, ABC):
                 named = self.take(_MEMBER_NAME)
                 name: Expression = Text((named[0].lower(),)) if named else self.primary()
                 if self.next() == "(":
-                    target = Member(target, name, self.arguments())
+                    target = MemberAccess(target, name, self.arguments())
                 elif self.next() == "{":
-                    target = Member(target, name, (self.block(),))
+                    target = MemberAccess(target, name, (self.block(),))
                 else:
-                    target = Member(target, name)
+                    target = MemberAccess(target, name)
             elif self.next() == "[":
                 self.position += 1
                 target = Index(target, self.expression())

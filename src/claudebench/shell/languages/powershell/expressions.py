@@ -11,7 +11,7 @@ from claudebench.shell.languages.powershell.syntax import (
     Cast,
     Hashtable,
     Index,
-    Member,
+    MemberAccess,
     Operation,
     ScriptBlock,
     Statements,
@@ -142,7 +142,7 @@ def _format(template: Value, values: Value) -> Value:
 # -- members
 
 
-def _member(shell: PowerShellVisitor, member: Member) -> Value:
+def _member(shell: PowerShellVisitor, member: MemberAccess) -> Value:
     name = shell.evaluate(member.name).text.lower()
     arguments = [shell.evaluate(argument) for argument in member.arguments or ()]
     if isinstance(member.target, TypeName):
@@ -414,5 +414,5 @@ _EVALUATORS: dict[type, Callable[..., Value]] = {
     Cast: _cast,
     Index: _index,
     Operation: _operation,
-    Member: _member,
+    MemberAccess: _member,
 }

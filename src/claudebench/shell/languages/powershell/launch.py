@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from claudebench.shell.bash.commands import add_command
+from claudebench.shell.bash.written_files import texts_of
 from claudebench.shell.command_builder import CommandBuilder
 from claudebench.shell.languages.powershell.arguments import Parameters
 from claudebench.shell.languages.powershell.visitor import PowerShellVisitor
 from claudebench.shell.limits import NESTED_MAX
 from claudebench.shell.model import EMPTY_RANGE, UNKNOWN, has_unknown
 from claudebench.shell.visitor import Visitor
-from claudebench.shell.written_files import texts_of
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

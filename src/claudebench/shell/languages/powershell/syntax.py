@@ -44,7 +44,7 @@ class Cast(msgspec.Struct, frozen=True):
     value: Expression
 
 
-class Member(msgspec.Struct, frozen=True):
+class MemberAccess(msgspec.Struct, frozen=True):
     """`target.name`, or a call if `arguments` is not None."""
 
     target: Expression
@@ -117,6 +117,6 @@ class Function(msgspec.Struct, frozen=True):
 
 
 Expression = (
-    Text | Variable | Array | Hashtable | ScriptBlock | Statements | TypeName | Cast | Member | Index | Operation
+    Text | Variable | Array | Hashtable | ScriptBlock | Statements | TypeName | Cast | MemberAccess | Index | Operation
 )
 Statement = Pipeline | Assignment | Compound | Foreach | Function

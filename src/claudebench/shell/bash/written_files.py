@@ -10,11 +10,9 @@ import re
 from posixpath import splitext
 from typing import TYPE_CHECKING
 
-import msgspec
-
 from claudebench.shell.bash.stdout import printed_text
 from claudebench.shell.limits import LINE_BYTES_MAX, WRITTEN_FILES_MAX, WRITTEN_TEXTS_MAX
-from claudebench.shell.model import UNKNOWN
+from claudebench.shell.model import UNKNOWN, WrittenFile
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -39,13 +37,6 @@ _INTERPRETERS = {
     ".bat": "cmd",
     ".cmd": "cmd",
 }
-
-
-class WrittenFile(msgspec.Struct):
-    texts: list[str] = []  # `UNKNOWN` replaces parts that are known only at run time
-    originals: list[str] = []  # files that it is a copy of, or a link to
-    executable: bool = False
-    target: str = ""  # of a link
 
 
 def name_of(path: str) -> str:

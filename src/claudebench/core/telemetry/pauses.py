@@ -1,4 +1,4 @@
-"""Measures how late the event loop runs its callbacks, and records when it was blocked.
+"""Measures the pauses of the process: how late the event loop runs its callbacks, and each garbage collection.
 
 The loop is late while a callback uses the CPU for long, or while more callbacks are ready than it can run.
 """
@@ -6,6 +6,7 @@ The loop is late while a callback uses the CPU for long, or while more callbacks
 from __future__ import annotations
 
 import asyncio
+import gc
 from collections import deque
 from time import perf_counter_ns
 from typing import TYPE_CHECKING, NamedTuple
@@ -13,7 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from claudebench.core.telemetry.histogram import Histogram
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Mapping
 
 TICK_NS = 100_000_000
 STALL_NS = 50_000_000
@@ -63,3 +64,26 @@ class EventLoopMonitor:
             if stall.begin_ns < end_ns:
                 found.append(Stall(max(stall.begin_ns, begin_ns), min(stall.end_ns, end_ns)))
         return found
+
+
+class GarbageCollectorMonitor:
+    """`pauses` has the duration of each collection."""
+
+    def __init__(self) -> None:
+        self.pauses = Histogram()
+        self._began_ns = 0
+
+    async def run(self) -> None:
+        """Measure until cancelled."""
+        gc.callbacks.append(self._record)
+        try:
+            await asyncio.Event().wait()
+        finally:
+            gc.callbacks.remove(self._record)
+
+    def _record(self, phase: str, _: Mapping[str, int]) -> None:
+        now_ns = perf_counter_ns()
+        if phase == "start":
+            self._began_ns = now_ns
+        elif self._began_ns:
+            self.pauses.record((now_ns - self._began_ns) // 1000)

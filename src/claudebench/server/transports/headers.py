@@ -1,4 +1,4 @@
-"""Headers in which the programs of ClaudeBench, and the http hooks of Claude Code, describe their agent session."""
+"""The HTTP headers that carry the metadata of a request, and those that describe an agent session."""
 
 from __future__ import annotations
 
@@ -9,7 +9,10 @@ from urllib.parse import unquote
 import msgspec
 
 from claudebench.agents.adapter import SessionClues
+from claudebench.core.rpc import envelope
 from claudebench.core.rpc.context import Caller
+from claudebench.errors import InvalidRequest
+from claudebench.trace_context import TRACEPARENT
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -25,6 +28,15 @@ _PID = re.compile(r"[1-9]\d{0,9}\Z", re.ASCII)
 _TASK = re.compile(r"t-[1-9]\d{0,13}\Z", re.ASCII)
 _WAIT_S = re.compile(r"\d{1,4}\Z", re.ASCII)
 _SOCKET = re.compile(r"/([1-9]\d{0,9})\.sock\Z", re.ASCII)  # Claude Code names its socket after its process
+
+IDEMPOTENCY_KEY = b"idempotency-key"
+HEADERS = {
+    IDEMPOTENCY_KEY: "idempotencyKey",
+    b"claudebench-instance": "instanceId",
+    b"claudebench-session": "sessionId",
+    b"traceparent": "traceparent",
+}
+HEADER_LABELS = {member: f"the header {header.decode().title()}" for header, member in HEADERS.items()}
 
 
 def read_clues(headers: Mapping[bytes, bytes]) -> SessionClues:
@@ -71,3 +83,24 @@ async def find_caller(
             metadata, instance_id=session.instance_id, session_id=session.session_id or metadata.session_id
         )
     return Caller(workspace, access.role, metadata, transport, access.address, access.connection)
+
+
+def read_metadata(
+    headers: Mapping[bytes, bytes], in_body: envelope.Metadata = envelope.NO_METADATA
+) -> envelope.Metadata:
+    """Return the metadata of a request; a member of `in_body` is used instead of its header.
+
+    An invalid `traceparent` is ignored.
+
+    Raises:
+        InvalidRequest: a header is invalid.
+    """
+    try:
+        found = {name: headers[header].decode() for header, name in HEADERS.items() if header in headers}
+    except UnicodeDecodeError:
+        raise InvalidRequest("a header is not valid UTF-8") from None
+    if "traceparent" in found and not TRACEPARENT.match(found["traceparent"]):
+        del found["traceparent"]
+    if not found:
+        return in_body
+    return envelope.read_metadata(found | msgspec.to_builtins(in_body), HEADER_LABELS)

@@ -1,0 +1,331 @@
+"""The page of one task: its attempts, its path through the states, and a line for each event."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
+
+from claudebench.core.telemetry.timestamps import unix_ms
+from claudebench.domains.tasks.history import LEFT_OUT
+from claudebench.errors import ClaudeBenchError, NotFound, Unavailable
+from claudebench.machine.workspace import is_workspace
+from claudebench.server.dashboard.formats import describe_json, describe_value
+from claudebench.server.dashboard.page import PageContent, read_record
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Sequence
+
+    from claudebench.core.log.event import Event
+    from claudebench.domains.sessions.model import SessionDetails
+    from claudebench.domains.tasks.history import TaskHistory
+    from claudebench.domains.tasks.model import Task
+    from claudebench.server.dashboard.page import PageRequest
+
+STATES = {
+    "failed": "Failed",
+    "in_progress": "In progress",
+    "pending": "Pending",
+    "completed": "Completed",
+    "blocked": "Blocked",
+    "reserved": "Reserved",
+    "cancelled": "Cancelled",
+}
+"""The name of each state. Blocked and reserved tasks are pending, cancelled ones have failed."""
+
+REASONS = {
+    "released": "gave it back",
+    "owner left": "left",
+    "session ended": "ended its session",
+    "owner died": "was silent for too long",
+    "owner restarted": "was restarted",
+    "lease over": "did not renew its lease",
+    "time limit": "exceeded the time limit",
+    "unassigned": "had to give it back",
+    "scheduler switched": "lost its reservation, since the scheduler changed",
+    "failed": "failed",
+}
+"""What the former holder did, by the `reason` of `task.released`."""
+OUTCOMES = {"task.completed": "Completed", "task.failed": "Failed", "task.released": "Released"}
+ICONS = {
+    "task.created": ("pending", "quiet"),
+    "task.claimed": ("in_progress", ""),
+    "task.assigned": ("reserved", ""),
+    "task.completed": ("completed", ""),
+    "task.failed": ("failed", "is-danger"),
+    "task.released": ("pending", "quiet"),
+    "task.reopened": ("pending", "quiet"),
+    "task.blocked": ("blocked", "is-danger"),
+}
+
+ATTEMPTS_SHOWN = 20
+EVENTS_MAX, EVENTS_SHOWN = 1000, 200
+SESSIONS_READ = 5
+SEARCHES_MAX = 10  # each reads 2,000 events
+OUTPUT_LINES = 40
+OUTPUT_PAGES = 8
+OUTPUT_WAIT_MS = 300
+AXIS_MIN_MS = 60_000
+
+
+class TaskRow(NamedTuple):
+    workspace: str
+    task: Task
+
+    @property
+    def state(self) -> str:
+        """The key of its state in `STATES`."""
+        if self.task.status == "pending":
+            return "reserved" if self.task.assigned_to else "blocked" if self.task.waits_for else "pending"
+        return "cancelled" if self.task.cancelled else self.task.status
+
+    @property
+    def state_name(self) -> str:
+        return STATES[self.state]
+
+    @property
+    def since_ms(self) -> int:
+        """When it ended, its attempt began, or it was created."""
+        return unix_ms(self.task.completed_at or self.task.started_at or self.task.created_at)
+
+    @property
+    def error(self) -> str:
+        return describe_json(self.task.error) if self.task.error else ""
+
+
+@dataclass(slots=True)
+class Attempt:
+    """A time in which an agent worked on the task, or somebody without an id: ''. `end_ms` is 0 while it lasts."""
+
+    agent: str
+    begin_ms: int
+    end_ms: int = 0
+    outcome: str = ""
+    reason: str = ""
+
+
+class TaskPath(NamedTuple):
+    """How often each change of state happened since the task was created or reopened."""
+
+    claimed: int
+    released: int
+    reserved: int
+
+
+class HistoryLine(NamedTuple):
+    """An event in words: `agent` did `text`. `note` is what it wrote."""
+
+    id: str
+    at_ms: int
+    icon: tuple[str, str]
+    agent: str
+    text: str
+    note: str
+
+
+def read_attempts(events: Sequence[Event]) -> list[Attempt]:
+    """Return all attempts, oldest first."""
+    attempts: list[Attempt] = []
+    for event in events:
+        if event.type == "task.claimed":
+            attempts.append(Attempt(event.data["assignedTo"], unix_ms(event.time)))
+        elif event.type in {"task.completed", "task.failed", "task.released"} and attempts and not attempts[-1].end_ms:
+            last, data = attempts[-1], event.data
+            last.end_ms = unix_ms(event.time)
+            has_failed = event.type == "task.failed" or "error" in data
+            last.outcome = OUTCOMES[event.type]
+            if has_failed:
+                last.outcome = "Cancelled" if data.get("reason") == "cancelled" else "Failed"
+            last.reason = describe_value(data["error"]) if has_failed else REASONS.get(data.get("reason", ""), "")
+    return attempts
+
+
+def read_path(events: Sequence[Event]) -> TaskPath:
+    """Return the path of a task through its states."""
+    types = [event.type for event in events]
+    last_start = max((at for at, type_ in enumerate(types) if type_ in {"task.created", "task.reopened"}), default=0)
+    types = types[last_start:]
+    return TaskPath(types.count("task.claimed"), types.count("task.released"), types.count("task.assigned"))
+
+
+def describe_events(events: Sequence[Event]) -> Iterator[HistoryLine]:
+    """Yield a line for each event, newest first."""
+    for event in reversed(events):
+        data = event.data
+        agent, text, note = DESCRIBE.get(event.type, _describe_other)(event, data)
+        icon = ICONS.get(event.type, ("events", "quiet"))
+        yield HistoryLine(event.id, unix_ms(event.time), icon, agent, text, note)
+
+
+def _actor(event: Event) -> str:
+    return event.actor or ("The operator" if event.role == "operator" else "Somebody")
+
+
+def _describe_end(event: Event, data: dict[str, Any]) -> tuple[str, str, str]:
+    agent = data.get("from") or data.get("assignedTo") or _actor(event)
+    error = describe_value(data["error"]) if "error" in data else ""
+    if data.get("reason") == "cancelled":
+        return _actor(event), "cancelled the task", error
+    if event.type == "task.completed":
+        return agent, "completed the task", describe_value(data["result"]) if data.get("result") else ""
+    reason = REASONS.get(data.get("reason", ""), "failed" if error else "gave it back")
+    return agent, reason + ("; the task is free again" if event.type == "task.released" else ""), error
+
+
+def _describe_dependency(_: Event, data: dict[str, Any]) -> tuple[str, str, str]:
+    status = data["dependencyStatus"].replace("_", " ")
+    return data["dependencyId"], f"is {'deleted' if status == 'gone' else status}; this task waits for it", ""
+
+
+def _describe_other(event: Event, _: dict[str, Any]) -> tuple[str, str, str]:
+    return _actor(event), event.type.removeprefix("task.").replace("_", " "), ""
+
+
+DESCRIBE: dict[str, Callable[[Event, dict[str, Any]], tuple[str, str, str]]] = {
+    "task.created": lambda event, _: (_actor(event), "created the task", ""),
+    "task.claimed": lambda event, data: (data["assignedTo"] or _actor(event), "claimed the task", ""),
+    "task.assigned": lambda _, data: (data["assignedTo"], "got a reservation", ""),
+    "task.completed": _describe_end,
+    "task.failed": _describe_end,
+    "task.released": _describe_end,
+    "task.reopened": lambda event, _: (_actor(event), "reopened the task", ""),
+    "task.updated": lambda event, data: (_actor(event), f"changed {', '.join(data.get('changed', ['the task']))}", ""),
+    "task.commented": lambda _, data: (data["by"], "left a note", data["text"]),
+    "task.blocked": _describe_dependency,
+    "task.dependency_updated": _describe_dependency,
+    "task.unblocked": lambda _, data: (data["dependencyId"], "is completed; this task can start", ""),
+    "task.delay_ended": lambda *_: ("Its delay", "ended", ""),
+}
+
+
+class AttemptSpan(NamedTuple):
+    """A part of an attempt in a chart, see `charts.lane`."""
+
+    state: str
+    from_ms: int
+    to_ms: int
+
+
+async def read_task(page: PageRequest) -> PageContent:
+    """Return the page `/tasks/WORKSPACE/ID`.
+
+    Raises:
+        NotFound: there is no such task.
+    """
+    _, _, workspace, id_, *rest = [*page.path.split("/"), ""]
+    if rest != [""] or not is_workspace(workspace):
+        raise NotFound(f"there is no page at {page.path[:100]}")
+    task = await _read_task(page, workspace, id_)
+    events, output = await asyncio.gather(_read_events(page, workspace, task), _read_output(page, workspace, task))
+    all_attempts = read_attempts(events)
+    attempts = all_attempts[-ATTEMPTS_SHOWN:]
+    agents = list(dict.fromkeys(each.agent for each in reversed(attempts) if each.agent))[:SESSIONS_READ]
+    sessions = await _read_sessions(page, workspace, agents)
+    holder = sessions.get(task.assigned_to or "") if task.status == "in_progress" else None
+    is_open = task.status in {"pending", "in_progress"}
+    values = {
+        "row": TaskRow(workspace, task),
+        "task": task,
+        "created_ms": unix_ms(task.created_at),
+        "why": await page.read("task.why", workspace, id=id_) if is_open else None,
+        "holder": holder.session if holder else None,
+        "path": read_path(events),
+        "attempts": attempts,
+        "first_attempt": len(all_attempts) - len(attempts) + 1,
+        "spans": _read_spans(page, attempts, holder),
+        "history": list(describe_events(events[-EVENTS_SHOWN:])),
+        "is_complete": bool(events) and events[-EVENTS_SHOWN:][0].type == "task.created",
+        "files": _find_files(page, attempts, sessions),
+        "output": output,
+        "result": describe_json(task.result) if task.result else "",
+    }
+    if attempts:
+        begin_ms, end_ms = attempts[0].begin_ms, attempts[-1].end_ms or page.now_ms
+        values["axis"] = (begin_ms, max(end_ms, begin_ms + AXIS_MIN_MS))
+    return PageContent("task.html", id_, values)
+
+
+async def _read_task(page: PageRequest, workspace: str, id_: str) -> Task:
+    """Return a task from the store, or from the SQL record if it has finished long ago."""
+    try:
+        return cast("Task", await page.read("task.get", workspace, id=id_))
+    except NotFound:
+        with suppress(Unavailable):
+            return cast("Task", await page.read("task.get", workspace, id=id_, archived=True))
+        raise
+
+
+async def _read_events(page: PageRequest, workspace: str, task: Task) -> list[Event]:
+    """Return the events of a task, oldest first, from the SQL record or else from the newest part of the log."""
+    history: TaskHistory | None = await read_record(page, "task.history", workspace, id=task.id, limit=EVENTS_MAX)
+    if history:
+        return history.events
+    events: list[Event] = []
+    search = {
+        "subject": task.id,
+        "types": ["task.*"],
+        "after": f"{unix_ms(task.created_at) - 1}-0",
+        "limit": EVENTS_MAX,
+    }
+    before = ""
+    for _ in range(SEARCHES_MAX):
+        found = await page.read("event.search", workspace, before=before, **search)
+        events += (event for event in found.events if event.type not in LEFT_OUT)
+        before = found.next_before
+        if not found.has_more:
+            break
+    return events[::-1]
+
+
+async def _read_output(page: PageRequest, workspace: str, task: Task) -> str:
+    """Return the last lines of the output."""
+    text, after = "", ""
+    if not task.attempts:
+        return text
+    with suppress(ClaudeBenchError):
+        for _ in range(OUTPUT_PAGES):
+            part = await page.read("task.output", workspace, id=task.id, after=after, timeoutMs=OUTPUT_WAIT_MS)
+            text, after = "\n".join((text + part.text).splitlines()[-OUTPUT_LINES:]), part.next_after
+            if not part.has_more:
+                break
+    return text
+
+
+async def _read_sessions(page: PageRequest, workspace: str, agents: Sequence[str]) -> dict[str, SessionDetails]:
+    async def read(agent: str) -> Any:
+        with suppress(NotFound):
+            return await page.read("session.get", workspace, id=agent)
+
+    found = await asyncio.gather(*map(read, agents))
+    return {agent: details for agent, details in zip(agents, found, strict=True) if details}
+
+
+def _read_spans(
+    page: PageRequest, attempts: Sequence[Attempt], holder: SessionDetails | None
+) -> list[list[AttemptSpan]]:
+    """Return the spans of each attempt: work, then a failure or the silence of the holder."""
+    spans = []
+    for each in attempts:
+        end_ms = each.end_ms or page.now_ms
+        work = AttemptSpan("working", each.begin_ms, end_ms)
+        if each.outcome == "Failed":
+            spans.append([work, AttemptSpan("denied", end_ms, end_ms)])
+        elif not each.end_ms and holder and holder.session.silent and holder.session.seen_ms:
+            seen_ms = max(page.now_ms - holder.session.seen_ms, each.begin_ms)
+            spans.append([work._replace(to_ms=seen_ms), AttemptSpan("silent", seen_ms, end_ms)])
+        else:
+            spans.append([work])
+    return spans
+
+
+def _find_files(page: PageRequest, attempts: Sequence[Attempt], sessions: dict[str, SessionDetails]) -> list[str]:
+    """Return the files that agents changed while they had the task, newest first."""
+    files = {
+        item.text: page.now_ms - item.ago_ms
+        for each in attempts
+        if each.agent in sessions
+        for item in sessions[each.agent].memory
+        if item.kind == "file" and each.begin_ms <= page.now_ms - item.ago_ms <= (each.end_ms or page.now_ms)
+    }
+    return sorted(files, key=files.__getitem__, reverse=True)
