@@ -1,4 +1,4 @@
-"""`claudebench bench compare` finds slowdowns that are planted in a clone: `pytest -m soak tests/soak -s`."""
+"""`python -m benchmarks.compare` finds slowdowns that are planted in a clone: `pytest -m soak tests/soak -s`."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ PLANTED = {
 
 def compare(clone: Path, *arguments: str) -> tuple[int, dict[str, Any]]:
     """Run the command in a clone. Return its exit code and report."""
-    command = (sys.executable, "-P", "-m", "claudebench", "bench", "compare", *arguments, "--quick", "--json")
+    command = (sys.executable, "-m", "benchmarks.compare", *arguments, "--quick", "--json")
     done = subprocess.run(command, cwd=clone, capture_output=True, text=True, check=False)
     assert done.stdout, done.stderr
     return done.returncode, json.loads(done.stdout)
@@ -80,7 +80,7 @@ def test_a_commit_is_not_slower_than_itself(clone: Path) -> None:
 
 def test_a_killed_comparison_leaves_no_server(clone: Path) -> None:
     """The servers and stores end when the command is killed, so that nothing has to be cleaned up by hand."""
-    command = (sys.executable, "-P", "-m", "claudebench", "bench", "compare", "HEAD", "HEAD")
+    command = (sys.executable, "-m", "benchmarks.compare", "HEAD", "HEAD")
     process = psutil.Popen(command, cwd=clone, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     try:
         started = wait_for_children(process, 4)

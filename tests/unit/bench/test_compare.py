@@ -8,13 +8,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from benchmarks.compare.commit import CommitNotRunnable, load_commit
+from benchmarks.compare.measured_server import ALL_COMMANDS, CostPart, Costs
+from benchmarks.compare.profiled_server import find_function
+from benchmarks.compare.run import run
+from benchmarks.compare.verdict import THOROUGH, Round, SlowdownRule, compare_commands, find_slower_layers
 from tests.support.git import create_repository, git
-
-from claudebench.bench.compare.commit import CommitNotRunnable, load_commit
-from claudebench.bench.compare.measured_server import ALL_COMMANDS, CostPart, Costs
-from claudebench.bench.compare.profiled_server import find_function
-from claudebench.bench.compare.run import run
-from claudebench.bench.compare.verdict import THOROUGH, Round, Rule, compare_commands, find_slower_layers
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -71,7 +70,9 @@ def test_a_common_reason_is_named_once() -> None:
         } | {CostPart(f"command-{number}", "server", "domain", ""): 1.0 for number in range(8)}
 
     rounds = [(sample(150), sample(190)) for _ in range(5)]
-    (slower,) = find_slower_layers(rounds, compare_commands(rounds), Rule(rounds=5, exceptions=5, increase_min=0))
+    (slower,) = find_slower_layers(
+        rounds, compare_commands(rounds), SlowdownRule(rounds=5, exceptions=5, increase_min=0)
+    )
 
     assert slower.layer == "tracing and metrics"
     assert len(slower.commands) == 8

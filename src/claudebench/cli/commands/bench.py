@@ -63,24 +63,6 @@ def recovery(
     raise typer.Exit(run_recovery(save=save, json=json))
 
 
-def compare(
-    before: Annotated[str, typer.Argument(metavar="COMMIT", help="The earlier commit.")],
-    after: Annotated[
-        str | None, typer.Argument(metavar="COMMIT", help="The later commit [default: your files as they are].")
-    ] = None,
-    quick: Annotated[bool, typer.Option("--quick", help="Find only increases of 10 % or more, in less time.")] = False,
-    json: Json = False,
-) -> None:
-    """Compare the CPU time of the same requests in two commits.
-
-    Run it in your clone, which is only read. Names the layer that became slower. Exits with 1 if there is one.
-    """
-    from claudebench.bench.compare.run import run as run_compare
-
-    clean_up_when_terminated()
-    raise typer.Exit(run_compare(before, after, quick=quick, json=json))
-
-
 def create_bench_app() -> typer.Typer:
     app = typer.Typer(
         rich_markup_mode=None,
@@ -89,5 +71,4 @@ def create_bench_app() -> typer.Typer:
     app.callback(invoke_without_command=True)(measure_server)
     app.command(epilog=example("claudebench bench patterns"))(patterns)
     app.command(epilog=example("claudebench bench recovery"))(recovery)
-    app.command(epilog=example("claudebench bench compare main~5"))(compare)
     return app

@@ -13,9 +13,9 @@ from statistics import fmean
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 import psutil
+from benchmarks.compare.layers import LUA, STORE, THREADS, find_layer
+from benchmarks.compare.workload import CONNECTIONS, Workload
 
-from claudebench.bench.compare.layers import LUA, STORE, THREADS, find_layer
-from claudebench.bench.compare.workload import CONNECTIONS, Workload
 from claudebench.bench.seed import StorePipeline
 
 if TYPE_CHECKING:

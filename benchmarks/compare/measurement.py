@@ -12,10 +12,11 @@ import sys
 from contextlib import AsyncExitStack, contextmanager
 from typing import TYPE_CHECKING
 
-from claudebench.bench.compare import profiled_server
-from claudebench.bench.compare.commit import CommitNotRunnable
-from claudebench.bench.compare.measured_server import Costs, MeasuredServer
-from claudebench.bench.compare.workload import COMMANDS, REPEATS
+from benchmarks.compare import profiled_server
+from benchmarks.compare.commit import CommitNotRunnable
+from benchmarks.compare.measured_server import Costs, MeasuredServer
+from benchmarks.compare.workload import COMMANDS, REPEATS
+
 from claudebench.bench.scenarios import WrongAnswer
 from claudebench.testing.server import serve
 
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
     from pathlib import Path
 
-    from claudebench.bench.compare.commit import CommitSource
+    from benchmarks.compare.commit import CommitSource
 
 CYCLES = 4  # in each round, after one that warms up the servers; even, so that each commit is first equally often
 

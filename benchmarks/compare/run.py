@@ -10,23 +10,23 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import msgspec
-from rich.console import Console
-from rich.table import Table
-
-from claudebench.bench.compare.commit import CommitNotRunnable, load_commit
-from claudebench.bench.compare.measured_server import PROCESSES
-from claudebench.bench.compare.measurement import CYCLES, measure_round
-from claudebench.bench.compare.verdict import (
+from benchmarks.compare.commit import CommitNotRunnable, load_commit
+from benchmarks.compare.measured_server import PROCESSES
+from benchmarks.compare.measurement import CYCLES, measure_round
+from benchmarks.compare.verdict import (
     QUICK,
     THOROUGH,
     Comparison,
     Round,
-    Rule,
+    SlowdownRule,
     SlowerLayer,
     compare_commands,
     find_slower_layers,
     noticed_increase,
 )
+from rich.console import Console
+from rich.table import Table
+
 from claudebench.bench.machine import Machine, describe_machine
 from claudebench.bench.progress import create_progress
 from claudebench.bench.scenarios import WrongAnswer
@@ -34,7 +34,7 @@ from claudebench.bench.scenarios import WrongAnswer
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from claudebench.bench.compare.commit import CommitSource
+    from benchmarks.compare.commit import CommitSource
 
 SLOWER = 1
 ROUNDS_MIN = 2  # the noise is the difference between rounds
@@ -62,7 +62,7 @@ def run(before: str, after: str | None, *, quick: bool = False, json: bool = Fal
     return SLOWER if slower else 0
 
 
-def _measure(before: str, after: str | None, rule: Rule) -> tuple[list[CommitSource], list[Round]]:
+def _measure(before: str, after: str | None, rule: SlowdownRule) -> tuple[list[CommitSource], list[Round]]:
     with tempfile.TemporaryDirectory(prefix="claudebench-compare-") as folder, create_progress() as progress:
         bar = progress.add_task("reading the commits", total=rule.rounds * (CYCLES + 1))
         commits = [
@@ -108,7 +108,7 @@ def _print_report(
     machine: Machine,
     comparisons: Sequence[Comparison],
     slower: Sequence[SlowerLayer],
-    rule: Rule,
+    rule: SlowdownRule,
 ) -> None:
     console = Console(highlight=False, markup=False) if sys.stdout.isatty() else Console(width=WIDTH)
     console.print(f"before  {commits[0]}\nafter   {commits[1]}\n", soft_wrap=True)

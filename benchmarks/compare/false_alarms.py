@@ -1,6 +1,6 @@
 """How often `claudebench bench compare` reports a difference between a commit and itself on this machine.
 
-    .venv/bin/python benchmarks/false_alarms.py --rounds 20
+    .venv/bin/python -m benchmarks.compare.false_alarms --rounds 20
 
 Measures rounds of equal commits. Then it draws comparisons from them at random, in which either side can be the earlier
 one, and counts those that report a slower command.
@@ -16,9 +16,10 @@ import tempfile
 from pathlib import Path
 from statistics import median, stdev
 
-from claudebench.bench.compare.commit import load_commit
-from claudebench.bench.compare.measurement import measure_round
-from claudebench.bench.compare.verdict import QUICK, THOROUGH, Round, Rule, compare_commands
+from benchmarks.compare.commit import load_commit
+from benchmarks.compare.measurement import measure_round
+from benchmarks.compare.verdict import QUICK, THOROUGH, Round, SlowdownRule, compare_commands
+
 from claudebench.bench.machine import describe_machine
 
 DRAWN = 20_000
@@ -35,7 +36,7 @@ def measure(rounds: int) -> list[Round]:
     return measured
 
 
-def alarm_rate(rounds: list[Round], rule: Rule) -> float:
+def alarm_rate(rounds: list[Round], rule: SlowdownRule) -> float:
     """Return the share of the drawn comparisons that report a slower command."""
     sides = [rounds, [(after, before) for before, after in rounds]]
     increases = [[[each.increases[0] for each in compare_commands([pair])] for pair in side] for side in sides]

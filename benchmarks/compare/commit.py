@@ -91,7 +91,7 @@ def _find_python(requirements: Path, folder: Path, report: Callable[[str], None]
 
 
 def _run(*command: str, error: str) -> None:
-    result = subprocess.run(command, capture_output=True, text=True, check=False)  # noqa: S603 - our own interpreter
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
     if result.returncode:
         raise CommitNotRunnable(
             f"the commit cannot be measured, because {error}: {(result.stdout + result.stderr)[-1000:]}"
@@ -99,7 +99,7 @@ def _run(*command: str, error: str) -> None:
 
 
 def _git(*arguments: str, error: str = "") -> str:
-    result = subprocess.run(("git", *arguments), capture_output=True, text=True, check=False)  # noqa: S603, S607
+    result = subprocess.run(("git", *arguments), capture_output=True, text=True, check=False)
     if result.returncode:
         raise CommitNotRunnable(error or result.stderr)
     return result.stdout.strip()

@@ -12,18 +12,18 @@ from collections import defaultdict
 from statistics import median, stdev
 from typing import TYPE_CHECKING, NamedTuple
 
-from claudebench.bench.compare.measured_server import ALL_COMMANDS
+from benchmarks.compare.measured_server import ALL_COMMANDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from claudebench.bench.compare.measured_server import CostPart, Costs, Process
+    from benchmarks.compare.measured_server import CostPart, Costs, Process
 
 NOTICED_DEVIATIONS = 1.7  # an increase this far above the limit is in eleven of twelve rounds, nine times in ten
 EXPLAINED_MIN = 0.1  # of the increase of a command; less can be chance
 
 
-class Rule(NamedTuple):
+class SlowdownRule(NamedTuple):
     """A command is slower if its CPU time has grown by `increase_min` in all rounds but `exceptions`."""
 
     rounds: int
@@ -31,8 +31,8 @@ class Rule(NamedTuple):
     increase_min: float
 
 
-THOROUGH = Rule(rounds=12, exceptions=1, increase_min=0.03)
-QUICK = Rule(rounds=5, exceptions=0, increase_min=0.1)
+THOROUGH = SlowdownRule(rounds=12, exceptions=1, increase_min=0.03)
+QUICK = SlowdownRule(rounds=5, exceptions=0, increase_min=0.1)
 
 Round = tuple["Costs", "Costs"]
 """The costs of the earlier and the later commit."""
@@ -58,7 +58,7 @@ class Comparison(NamedTuple):
     def increase_us(self) -> float:
         return self.before_us * self.increase
 
-    def may_be_slower(self, rule: Rule) -> bool:
+    def may_be_slower(self, rule: SlowdownRule) -> bool:
         """Whether the rounds so far allow that the later commit is slower."""
         return sum(increase < rule.increase_min for increase in self.increases) <= rule.exceptions
 
@@ -85,7 +85,9 @@ def compare_commands(rounds: Sequence[Round]) -> list[Comparison]:
     ]
 
 
-def find_slower_layers(rounds: Sequence[Round], comparisons: Sequence[Comparison], rule: Rule) -> list[SlowerLayer]:
+def find_slower_layers(
+    rounds: Sequence[Round], comparisons: Sequence[Comparison], rule: SlowdownRule
+) -> list[SlowerLayer]:
     """Return the reasons why commands are slower; nothing if none is."""
     slower = sorted((each for each in comparisons if each.may_be_slower(rule)), key=lambda each: each.increase_us)
     # If the server or the store is slower, the other one handles fewer calls at once and needs more CPU time for each.
@@ -154,7 +156,7 @@ def _add_parts(costs: Costs) -> dict[tuple[str, Process], float]:
     return totals
 
 
-def noticed_increase(comparisons: Sequence[Comparison], rule: Rule) -> float:
+def noticed_increase(comparisons: Sequence[Comparison], rule: SlowdownRule) -> float:
     """Return the smallest increase that this machine shows reliably, from the differences between the rounds."""
     deviation = median(stdev(comparison.increases) for comparison in comparisons)
     return rule.increase_min + NOTICED_DEVIATIONS * deviation
