@@ -1,44 +1,57 @@
-"""Checks the size habits: functions (median <= 8 lines, ninetieth percentile <= 25, none over 70).
+"""Checks the limits that keep `src` easy to navigate: the sizes of folders, files and functions, and their names.
 
-A function's lines are those of its body that are neither docstring nor blank.
+The lines of a function are those of its body that are neither docstring nor blank. Generated files are not checked.
 """
 
 from __future__ import annotations
 
 import ast
-import statistics
 import sys
+from collections import Counter, defaultdict
 from pathlib import Path
 
 SOURCE = Path("src/claudebench")
-MEDIAN_MAX, P90_MAX, LONGEST_MAX = 8, 25, 70
+FOLDER_FILES_MAX, FILE_LINES_MAX, FUNCTION_LINES_MAX = 25, 600, 70
 VAGUE = {"manager", "utils", "helpers", "common", "service", "misc", "core"}
 
 
-def functions(path: Path) -> list[tuple[int, str]]:
-    """Return the size and place of every function of a file."""
-    text = path.read_text(encoding="utf-8")
-    found = []
-    for node in ast.walk(ast.parse(text)):
-        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-            body = node.body[1:] if ast.get_docstring(node) and len(node.body) > 1 else node.body
-            lines = text.splitlines()[body[0].lineno - 1 : node.end_lineno]
-            found.append((sum(1 for line in lines if line.strip()), f"{path}:{node.lineno} {node.name}"))
-    return found
+def function_lines(function: ast.FunctionDef | ast.AsyncFunctionDef, lines: list[str]) -> int:
+    """Return the size of a function in the file with these lines."""
+    body = function.body[1:] if ast.get_docstring(function) and len(function.body) > 1 else function.body
+    return sum(1 for line in lines[body[0].lineno - 1 : function.end_lineno] if line.strip())
 
 
-def main() -> int:
-    """Print what is too long; return 1 if anything is."""
-    sizes = [each for path in sorted(SOURCE.rglob("*.py")) for each in functions(path)]
-    lengths = sorted(size for size, _ in sizes)
-    median, p90 = statistics.median(lengths), lengths[int(len(lengths) * 0.9)]
-    wrong = [f"{place}: {size} lines" for size, place in sizes if size > LONGEST_MAX]
-    wrong += [f"{path}: a name that says nothing" for path in SOURCE.rglob("*.py") if path.stem in VAGUE]
-    if median > MEDIAN_MAX or p90 > P90_MAX:
-        wrong.append(f"median {median} (at most {MEDIAN_MAX}), ninetieth percentile {p90} (at most {P90_MAX})")
-    print("\n".join(wrong) or f"sizes: {len(sizes)} functions, median {median:g}, p90 {p90}, longest {lengths[-1]}")
-    return bool(wrong)
+def find_problems(source: Path) -> list[str]:
+    """Return a sentence for each limit that the Python files below `source` exceed."""
+    paths = sorted(path for path in source.rglob("*.py") if path.parent.name != "generated")
+    problems = [
+        f"{folder} has {count} Python files, the limit is {FOLDER_FILES_MAX}; merge some or add a sub-package"
+        for folder, count in Counter(path.parent for path in paths).items()
+        if count > FOLDER_FILES_MAX
+    ]
+    classes = defaultdict(list)
+    for path in paths:
+        text = path.read_text(encoding="utf-8")
+        lines = text.splitlines()
+        if len(lines) > FILE_LINES_MAX:
+            problems.append(f"{path} has {len(lines)} lines, the limit is {FILE_LINES_MAX}; split it by subject")
+        if path.stem in VAGUE:
+            problems.append(f"{path} has a vague name; name it after its content")
+        for node in ast.walk(ast.parse(text)):
+            if isinstance(node, ast.ClassDef):
+                classes[node.name].append(f"{path}:{node.lineno}")
+            elif isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
+                size = function_lines(node, lines)
+                if size > FUNCTION_LINES_MAX:
+                    problems.append(
+                        f"{path}:{node.lineno} {node.name} has {size} lines, the limit is {FUNCTION_LINES_MAX}"
+                    )
+    return problems + [
+        f"the class name {name} is not unique; rename one of {', '.join(places)}"
+        for name, places in classes.items()
+        if len(places) > 1
+    ]
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit("\n".join(find_problems(SOURCE)) or None)
