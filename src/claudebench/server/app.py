@@ -62,7 +62,7 @@ if TYPE_CHECKING:
     from claudebench.core.telemetry.span_export import SpanExport
     from claudebench.domains.apps.loader import LoadedApps
     from claudebench.domains.system.model import Health
-    from claudebench.server.access.tokens import ServerTokens
+    from claudebench.server.transports.access_policy import ServerTokens
     from claudebench.settings import Settings
 
 DOMAINS: tuple[Domain, ...] = tuple(

@@ -15,11 +15,12 @@ from claudebench.core.rpc.event_waits import EventWaits
 from claudebench.domains.sessions.directory import SessionDirectory
 from claudebench.domains.tasks.waiting_claims import WaitingClaims
 from claudebench.errors import ClaudeBenchError, NotFound, Unauthorized, Unavailable, UnknownCommand
+from claudebench.server.access import sign_in_pages
 from claudebench.server.access.access_control import READ_METHODS, SESSION_PATH, AccessControl, client_address
-from claudebench.server.access.tokens import HOOKS_PREFIX, MCP_PATH, CallerAccess
 from claudebench.server.dashboard import assets, updates
 from claudebench.server.dashboard.page import PageRequest
-from claudebench.server.transports import hooks, http, jsonrpc, mcp, pages, rest, sse, websocket
+from claudebench.server.transports import hooks, http, jsonrpc, mcp, rest, sse, websocket
+from claudebench.server.transports.access_policy import HOOKS_PREFIX, MCP_PATH, CallerAccess
 from claudebench.server.transports.connections import CONNECTION, HttpLimits, StreamConnections
 from claudebench.server.transports.file_watches import FileWatches
 from claudebench.server.transports.http import HttpResponse, Refused, encode_json
@@ -28,8 +29,8 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from claudebench.core.rpc.context import Role
-    from claudebench.server.access.tokens import GrantAccess
     from claudebench.server.app import App
+    from claudebench.server.transports.access_policy import GrantAccess
     from claudebench.server.transports.http import Receive, Scope, Send
 
 STARTING_RETRY_MS = 250
@@ -226,7 +227,7 @@ class AsgiApp:
         try:
             page = self._page_request(scope, headers, _split_workspace(scope["path"])[0], path)
         except Unauthorized:
-            return pages.refused_page(headers)
+            return sign_in_pages.refused_page(headers)
         return await routes.answer(page)
 
     def _page_request(self, scope: Scope, headers: dict[bytes, bytes], workspace: str, path: str) -> PageRequest:
@@ -328,7 +329,7 @@ def _is_page(scope: Scope) -> bool:
 def _error_response(scope: Scope, error: ClaudeBenchError) -> HttpResponse:
     """Return an error as a page for browsers, and as JSON for programs."""
     problem = http.problem_response(error)
-    return pages.error_page(error.message, problem) if _is_page(scope) else problem
+    return sign_in_pages.error_page(error.message, problem) if _is_page(scope) else problem
 
 
 def _not_allowed(path: str, allow: str) -> Refused:

@@ -15,7 +15,7 @@ from claudebench.core.store.disk_reserve import DiskReserve
 from claudebench.core.store.schema_version import check_schema_version
 from claudebench.core.store.server import EmbeddedStore
 from claudebench.errors import SettingsError
-from claudebench.server.access.tokens import ServerTokens
+from claudebench.server.transports.access_policy import ServerTokens
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

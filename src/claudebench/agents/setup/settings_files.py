@@ -71,7 +71,7 @@ class Backup(msgspec.Struct):
     folders: list[str]
 
 
-class Change(NamedTuple):
+class SettingsChange(NamedTuple):
     """A change of one file. A text is None without a file. After a change without `backup`, nothing is left to undo."""
 
     path: Path
@@ -82,7 +82,7 @@ class Change(NamedTuple):
     backup: Backup | None
     folders: list[str]
 
-    def reversed(self) -> Change:
+    def reversed(self) -> SettingsChange:
         return self._replace(before=self.after, after=self.before, mode=self.mode_before)
 
 
@@ -107,7 +107,7 @@ class SettingsFiles:
         finally:
             os.close(fd)
 
-    def plan_additions(self, files: Iterable[SettingsFile]) -> list[Change]:
+    def plan_additions(self, files: Iterable[SettingsFile]) -> list[SettingsChange]:
         """Return the changes that add the entries of claudebench.
 
         Raises:
@@ -115,7 +115,7 @@ class SettingsFiles:
         """
         return [change for file in files if (change := self._plan_addition(file))]
 
-    def plan_removals(self, files: Iterable[SettingsFile]) -> list[Change]:
+    def plan_removals(self, files: Iterable[SettingsFile]) -> list[SettingsChange]:
         """Return the changes that restore the files or remove the entries of claudebench from them.
 
         Raises:
@@ -123,7 +123,7 @@ class SettingsFiles:
         """
         return [change for file in files if (change := self._plan_removal(file))]
 
-    def write(self, changes: list[Change]) -> None:
+    def write(self, changes: list[SettingsChange]) -> None:
         """Write all files. If one fails, those before it are written back.
 
         Raises:
@@ -132,7 +132,7 @@ class SettingsFiles:
         for change in changes:
             if change.backup:
                 replace_file(self._backup_path(change.path), msgspec.json.encode(change.backup), OWNER_ONLY)
-        done: list[Change] = []
+        done: list[SettingsChange] = []
         try:
             for change in changes:
                 done.append(change)
@@ -148,7 +148,7 @@ class SettingsFiles:
             if not change.backup:
                 self._backup_path(change.path).unlink(missing_ok=True)
 
-    def _plan_addition(self, file: SettingsFile) -> Change | None:
+    def _plan_addition(self, file: SettingsFile) -> SettingsChange | None:
         path, before, mode = _inspect(file)
         after = _edited(file, file.add, before).encode()
         new_mode = OWNER_ONLY if file.is_secret else mode
@@ -160,14 +160,14 @@ class SettingsFiles:
             backup = Backup(str(path), original, mode, [], [*map(str, _missing_folders(path))])
         hashes = [_digest(text) for text in (before, after) if text is not None]
         backup = msgspec.structs.replace(backup, written=hashes)
-        return Change(path, before, after, mode, new_mode, backup, backup.folders)
+        return SettingsChange(path, before, after, mode, new_mode, backup, backup.folders)
 
-    def _plan_removal(self, file: SettingsFile) -> Change | None:
+    def _plan_removal(self, file: SettingsFile) -> SettingsChange | None:
         path, before, mode = _inspect(file)
         backup = self._load(path)
         if backup and (before is None or _is_ours(backup, before)):
             after = None if before is None else backup.original
-            return Change(path, before, after, mode, backup.mode, None, backup.folders)
+            return SettingsChange(path, before, after, mode, backup.mode, None, backup.folders)
         if before is None:
             return None
         text = _edited(file, file.remove, before)
@@ -176,7 +176,7 @@ class SettingsFiles:
         if after == before and not backup:
             return None
         old_mode = backup.mode if backup and existed else mode
-        return Change(path, before, after, mode, old_mode, None, backup.folders if backup else [])
+        return SettingsChange(path, before, after, mode, old_mode, None, backup.folders if backup else [])
 
     def _backup_path(self, path: Path) -> Path:
         return self._folder / f"{_digest(os.fsencode(path))[:16]}.json"
@@ -239,7 +239,7 @@ def _missing_folders(path: Path) -> list[Path]:
     return [each for each in path.parents if not each.exists()]
 
 
-def _write(change: Change) -> None:
+def _write(change: SettingsChange) -> None:
     """Replace or delete a file.
 
     Raises:

@@ -29,7 +29,7 @@ from claudebench.settings import load
 
 if TYPE_CHECKING:
     from claudebench.agents.checks import AgentCheck
-    from claudebench.agents.setup.settings_files import Change, SettingsFile
+    from claudebench.agents.setup.settings_files import SettingsChange, SettingsFile
     from claudebench.agents.supported import Agent
 
 
@@ -50,7 +50,7 @@ class Setup(NamedTuple):
 
     agents: list[Agent]
     server: background.Started | None
-    changes: list[Change]
+    changes: list[SettingsChange]
     notes: list[str]
 
 
@@ -168,7 +168,7 @@ def _link(options: InitOptions, url: str) -> ServerLink:
     return ServerLink(options.server.rstrip("/"), token, token_file, options.scope)
 
 
-def show_changes(changes: list[Change], *, json: bool) -> None:
+def show_changes(changes: list[SettingsChange], *, json: bool) -> None:
     """Print the changes as a diff."""
     if json:
         paths = [{"path": str(change.path), "exists": change.before is not None} for change in changes]

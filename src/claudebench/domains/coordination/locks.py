@@ -170,7 +170,7 @@ class StoreLocks:
 
 
 @dataclass(slots=True)
-class _Place:
+class _PlaceInLine:
     """The place of an instance in the line of a lock: its waiting calls, usually one, and the timer that ends it."""
 
     calls: set[asyncio.Future[None]] = field(default_factory=set)
@@ -182,7 +182,7 @@ class LockQueues:
 
     def __init__(self) -> None:
         # by workspace and lock: instance -> its place, also for a short time without a call
-        self._queues: defaultdict[tuple[str, str], dict[str, _Place]] = defaultdict(dict)
+        self._queues: defaultdict[tuple[str, str], dict[str, _PlaceInLine]] = defaultdict(dict)
 
     def is_empty(self, workspace: str, lock: str) -> bool:
         """Whether no call waits for the lock."""
@@ -203,7 +203,7 @@ class LockQueues:
             )
         loop = asyncio.get_running_loop()
         turn: asyncio.Future[None] = loop.create_future()
-        place = queue.setdefault(instance, _Place())
+        place = queue.setdefault(instance, _PlaceInLine())
         place.calls.add(turn)
         _begin_first_turn(queue)
         try:
@@ -225,7 +225,7 @@ class LockQueues:
             del self._queues[key]
 
 
-def _begin_first_turn(queue: dict[str, _Place]) -> None:
+def _begin_first_turn(queue: dict[str, _PlaceInLine]) -> None:
     """Let the first instance try, with all its calls: each of them returns when the instance has the lock."""
     first = next((place.calls for place in queue.values() if place.calls), ())
     for turn in first:

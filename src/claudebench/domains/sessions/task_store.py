@@ -34,13 +34,13 @@ _encode = msgspec.json.Encoder().encode
 _pack = msgspec.msgpack.Encoder().encode
 
 
-class _Place(msgspec.Struct):
+class _SessionDirectory(msgspec.Struct):
     """The part of a session's details that has its directory."""
 
     directory: str = ""
 
 
-_decode_place = msgspec.json.Decoder(_Place).decode
+_decode_place = msgspec.json.Decoder(_SessionDirectory).decode
 
 
 class Handover(NamedTuple):

@@ -76,7 +76,7 @@ class TaskCompleted(TaskChanged):
     result_given: bool | UnsetType = UNSET
 
 
-class TaskFailed(TaskChanged):
+class TaskFailure(TaskChanged):
     """The error of the task.
 
     If the holder reported the failure, `fenced` is true if its request had an epoch. Otherwise `reason` is the cause,
@@ -123,7 +123,7 @@ EVENTS = (
     EventType("task.assigned", "a task was reserved for an instance", TaskChanged),
     EventType("task.claimed", "an attempt at a task was started", TaskChanged),
     EventType("task.completed", "a task was completed", TaskCompleted),
-    EventType("task.failed", "a task failed and will not be retried automatically", TaskFailed),
+    EventType("task.failed", "a task failed and will not be retried automatically", TaskFailure),
     EventType("task.released", "a task lost its holder and can be claimed again", TaskReleased),
     EventType("task.updated", "the text, description, priority, labels or metadata of a task changed", TaskUpdated),
     EventType("task.reopened", "a completed or failed task was reset to pending", TaskChanged),

@@ -11,9 +11,9 @@ from urllib.parse import parse_qsl
 
 from claudebench.errors import Unauthorized
 from claudebench.machine.peer_user import PEER_USER
+from claudebench.server.access import sign_in_pages
 from claudebench.server.access.browser_sessions import BrowserSessions, cookie_name
-from claudebench.server.access.tokens import AccessPolicy
-from claudebench.server.transports import pages
+from claudebench.server.transports.access_policy import AccessPolicy
 from claudebench.server.transports.http import HttpResponse, Refused, encode_json
 
 if TYPE_CHECKING:
@@ -88,8 +88,8 @@ class AccessControl:
             session = self._sessions.start(code, peer_user(scope))
         except Unauthorized as error:
             self.record_denied(error, "token", scope)
-            return pages.refused_page(headers, "This link has been used or is older than a minute.")
-        return pages.login_page(cookie_name(headers), session)
+            return sign_in_pages.refused_page(headers, "This link has been used or is older than a minute.")
+        return sign_in_pages.login_page(cookie_name(headers), session)
 
     def log_out(self, headers: dict[bytes, bytes]) -> HttpResponse:
         """Delete the cookie of the browser."""

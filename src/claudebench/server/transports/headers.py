@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from claudebench.core.rpc.envelope import Metadata
-    from claudebench.server.access.tokens import CallerAccess
+    from claudebench.server.transports.access_policy import CallerAccess
 
 SESSION_COMMANDS = "session."
 NAMING_COMMANDS = frozenset({"task.comment"})  # they store the name of the session if one sends them, but need none

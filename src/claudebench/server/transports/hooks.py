@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Mapping
 
     from claudebench.agents.adapter import Adapter, Json, SessionClues
-    from claudebench.server.access.tokens import CallerAccess, GrantAccess
+    from claudebench.server.transports.access_policy import CallerAccess, GrantAccess
     from claudebench.server.transports.file_watches import FileWatches
 
 _warn = ThrottledLog.to_log("warning")

@@ -21,7 +21,7 @@ from claudebench.server.transports.http import HttpResponse, encode_json, result
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from claudebench.server.access.tokens import CallerAccess, GrantAccess
+    from claudebench.server.transports.access_policy import CallerAccess, GrantAccess
 
 NO_CONTENT = HttpResponse(204, b"", ())
 NO_HEADERS: Mapping[bytes, bytes] = MappingProxyType({})

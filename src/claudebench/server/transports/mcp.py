@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
     from claudebench.agents.adapter import SessionClues
     from claudebench.core.rpc.command import CommandSpec
-    from claudebench.server.access.tokens import CallerAccess, GrantAccess
+    from claudebench.server.transports.access_policy import CallerAccess, GrantAccess
 
 Json = dict[str, Any]
 RESULT_UNKNOWN = "It is not known whether this took effect. Check before you repeat it."

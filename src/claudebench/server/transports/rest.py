@@ -17,7 +17,7 @@ from claudebench.server.transports.http import JSON_HEADER, HttpResponse, encode
 if TYPE_CHECKING:
     from claudebench.core.rpc.openrpc import ApiDescription
     from claudebench.core.rpc.registry import HandlerRegistry
-    from claudebench.server.access.tokens import GrantAccess
+    from claudebench.server.transports.access_policy import GrantAccess
 
 TRANSPORT = "http"
 REVALIDATE = (b"cache-control", b"no-cache")

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from claudebench.core.feed.tailer import Tailer
     from claudebench.core.log.event import Catalogue
     from claudebench.core.log.type_filter import TypeFilter
-    from claudebench.server.access.tokens import GrantAccess
+    from claudebench.server.transports.access_policy import GrantAccess
     from claudebench.server.transports.connections import ConnectionKind, StreamConnections
     from claudebench.server.transports.http import Receive, Scope, Send
     from claudebench.server.transports.uvicorn_http import ResponseStream

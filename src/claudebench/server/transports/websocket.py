@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from claudebench.core.feed.fanout import FeedGap, FeedListener
     from claudebench.core.feed.tailer import Tailer
     from claudebench.core.telemetry.tracing import Tracer
-    from claudebench.server.access.tokens import CallerAccess, GrantAccess
+    from claudebench.server.transports.access_policy import CallerAccess, GrantAccess
     from claudebench.server.transports.connections import ConnectionKind, StreamConnections
     from claudebench.server.transports.http import AsgiMessage, HttpResponse, Receive, Scope, Send
     from claudebench.server.transports.uvicorn_websocket import WebSocketProtocol

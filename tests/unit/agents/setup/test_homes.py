@@ -18,7 +18,7 @@ from claudebench.agents.supported import AGENTS, settings_files
 from claudebench.errors import SettingsError
 
 if TYPE_CHECKING:
-    from claudebench.agents.setup.settings_files import Change
+    from claudebench.agents.setup.settings_files import SettingsChange
 
 OWN_HOOK = {"type": "command", "command": "notify-send done"}
 OWN_SETTINGS = {
@@ -45,7 +45,7 @@ class Setup:
         self.home, self.backups = home, SettingsFiles(data)
         self.files = settings_files(AGENTS.values(), ServerLink(url), home, None)
 
-    def add(self) -> list[Change]:
+    def add(self) -> list[SettingsChange]:
         """Run the part of `init` that writes settings."""
         with self.backups.locked():
             changes = self.backups.plan_additions(self.files)

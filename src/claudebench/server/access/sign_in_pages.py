@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 from claudebench.errors import TimedOut, Unavailable
 from claudebench.server.access.browser_sessions import COOKIE_ATTRIBUTES
-from claudebench.server.access.tokens import host_name
 from claudebench.server.dashboard.formats import begin_sentence
+from claudebench.server.transports.access_policy import host_name
 from claudebench.server.transports.http import PROBLEM_HEADER, HttpResponse
 from claudebench.settings import LOOPBACK
 
