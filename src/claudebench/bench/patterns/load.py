@@ -45,7 +45,7 @@ _encode = msgspec.json.Encoder().encode
 _decode = msgspec.json.Decoder().decode
 
 
-class CommandConnection(AsyncConnection):
+class RpcConnection(AsyncConnection):
     """Sends one command at a time to a server. `transferred` counts the bytes in both directions."""
 
     def __init__(self, host: str) -> None:
@@ -84,15 +84,15 @@ class Clients:
 
     def __init__(self, urls: Sequence[str]) -> None:
         self._urls = list(urls)
-        self._idle: dict[str, list[CommandConnection]] = defaultdict(list)
-        self._opened: list[CommandConnection] = []
+        self._idle: dict[str, list[RpcConnection]] = defaultdict(list)
+        self._opened: list[RpcConnection] = []
 
     @property
     def transferred(self) -> int:
         return sum(each.transferred for each in self._opened)
 
     async def call(self, number: int, method: str, caller: str, **params: Any) -> Any:
-        """Run a command on one of the servers, which `number` selects. Raises the errors of `CommandConnection.call`."""
+        """Run a command on one of the servers, which `number` selects. Raises the errors of `RpcConnection.call`."""
         url = self._urls[number % len(self._urls)]
         try:
             connection = self._idle[url].pop() if self._idle[url] else await self._connect(url)
@@ -105,10 +105,10 @@ class Clients:
                 self._urls.remove(url)
             raise
 
-    async def _connect(self, url: str) -> CommandConnection:
+    async def _connect(self, url: str) -> RpcConnection:
         address, loop = urlsplit(url), asyncio.get_running_loop()
         _, connection = await loop.create_connection(
-            lambda: CommandConnection(address.netloc), address.hostname or "", address.port or 0
+            lambda: RpcConnection(address.netloc), address.hostname or "", address.port or 0
         )
         self._opened.append(connection)
         return connection

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from tests.unit.server.test_backlog import backlog, monitor
+from tests.unit.server.health.test_backlog import backlog, monitor
 
 from claudebench.core.cluster.halts import Halts
 from claudebench.core.cluster.servers import Servers

@@ -17,7 +17,7 @@ from claudebench.guard.rules.rule_index import CommandIndex
 from claudebench.guard.rules.rule_layers import builtin_file
 from claudebench.shell import ShellCommand, ShellScript, parse
 
-CORPUS = tomllib.loads(Path(__file__).with_name("corpus.toml").read_text(encoding="utf-8"))
+CORPUS = tomllib.loads((Path(__file__).parents[1] / "corpus.toml").read_text(encoding="utf-8"))
 LINES = [case["line"] for cases in CORPUS.values() for case in cases][::5]
 TABLES = [(rule, match, conditions_of(match)) for rule in builtin_file().rules for match in rule.command]
 INDEX = CommandIndex((rule, match) for rule, match, _ in TABLES)
