@@ -174,6 +174,8 @@ def preload() -> None:
     main: Any = import_module("claudebench.cli.main")
     command_line = main.get_command(main.app)
     main.get_command = lambda _: command_line
+    if (coverage := sys.modules.get("coverage")) and (measurement := coverage.Coverage.current()):
+        measurement.save()  # or each forked process would write the lines of all imports again
     gc.freeze()
     gc.enable()
 
