@@ -1,0 +1,33 @@
+"""The choice of tests by `scripts/check`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from scripts.near_tests import READERS, ROOT, find_near_tests
+from tests.support.tables import for_each_row
+
+
+@for_each_row(
+    ("changed", "test"),
+    [
+        ("tests/unit/test_retry.py", "unit/test_retry.py"),
+        ("src/claudebench/retry.py", "unit/test_retry.py"),
+        ("src/claudebench/guard/engine.py", "unit/guard/test_engine.py"),
+        ("src/claudebench/domains/webhooks/new_feature.py", "unit/domains/webhooks/test_sender.py"),
+        ("src/claudebench/domains/tasks/scripts/claim.lua", "scripts/test_lua_claim.py"),
+        ("src/claudebench/core/ledger/new_part.lua", "model/test_ledger_machine.py"),
+        ("src/claudebench/guard/rulesets/builtin/git.toml", "unit/guard/test_builtin_rules.py"),
+        ("docs/how-to/events-live.md", "docs/test_page_live_events.py"),
+        ("tests/support/tables.py", "unit/test_tables.py"),
+        ("tests/unit/guard/corpus.toml", "unit/guard/test_engine.py"),
+    ],
+)
+def test_the_tests_of_a_file_come_first(changed: str, test: str) -> None:
+    """Each kind of file has its own tests among the five nearest."""
+    assert Path("tests", test) in find_near_tests(Path(changed))[:5]
+
+
+def test_the_readers_exist() -> None:
+    """A test file that moves is renamed in `READERS`, too."""
+    assert [name for names in READERS.values() for name in names if not (ROOT / "tests" / name).exists()] == []
