@@ -18,7 +18,7 @@ from claudebench.bench.patterns.results import load_report
 from claudebench.bench.patterns.tables import create_tables, explain, format_faults, format_ms, format_usage
 from claudebench.bench.recovery import RecoveryReport
 from claudebench.bench.run import COLUMNS, format_row
-from claudebench.cli.recovery import COMPARISON, FAULTS, format_fault
+from claudebench.cli.commands.drill import COMPARISON, FAULTS, format_fault
 from claudebench.server.app import COMMANDS
 from claudebench.server.dashboard.pattern_figures import PATTERNS
 

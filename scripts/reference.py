@@ -17,16 +17,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Union, get_args
 
 import msgspec
-from typer import Context
-from typer.main import get_command
+from click import Context
 
 from claudebench import errors
 from claudebench.agents.adapter import HookSender
 from claudebench.agents.claude_code import adapter as claude_code
 from claudebench.agents.gemini import adapter as gemini
+from claudebench.cli.main import PROGRAM_NAME
 from claudebench.cli.main import app as command_line
 from claudebench.cli.output.errors import EXIT_CODES, FAILED, UNREACHABLE, USAGE
-from claudebench.cli.parsing.completion import PROGRAM_NAME
 from claudebench.cli.parsing.options import NO_WRAP
 from claudebench.core.patterns.label import Consistency, Pattern
 from claudebench.core.resilience.policy import Policy, RateLimit
@@ -471,10 +470,7 @@ def _settings_page() -> str:
         "`CLAUDEBENCH_TOKEN_FILE` configure the client: the server that commands such as `claudebench task list` "
         "connect to, and the token that they send. `claudebench config show` prints all settings and their sources."
     )
-    options = {
-        each.name: each.opts[0]
-        for each in get_command(command_line).commands["up"].params  # type: ignore[attr-defined]
-    }
+    options = {each.name: each.opts[0] for each in command_line.load_all().commands["up"].params}
     rows = (
         (
             _code(name),
@@ -665,7 +661,7 @@ _COMMENT = re.compile(r"^    (\w+): [^#\n]+?  # (.*)$", re.MULTILINE)
 def _rules_page() -> str:
     introduction = "The tables and keys of a rule file, the path classes, and the built-in rules of the guard."
     declared = (
-        (SOURCE / "guard" / "path_classes.py")
+        (SOURCE / "guard" / "paths" / "path_classes.py")
         .read_text(encoding="utf-8")
         .partition("PathClass = ")[2]
         .partition("]")[0]
@@ -755,7 +751,7 @@ def _cli_page() -> str:
         "[exit code](errors.md#exit-codes-of-the-command-line). To complete commands and options in bash, zsh or "
         "fish, run `claudebench completion`."
     )
-    found = list(_command_lines(get_command(command_line), PROGRAM_NAME))
+    found = list(_command_lines(command_line.load_all(), PROGRAM_NAME))
     rows = Counter(_option(each, command) for _, command in found for each in command.params)
     shared = [row for row, times in rows.items() if times >= SHARED_BY]
     return _page(
@@ -773,14 +769,13 @@ def _command_lines(command: Any, name: str) -> Iterator[tuple[str, Any]]:
     if subcommands is None or (command.invoke_without_command and name != PROGRAM_NAME):
         yield name, command
     for word, subcommand in (subcommands or {}).items():
-        if not subcommand.hidden:
-            yield from _command_lines(subcommand, f"{name} {word}")
+        yield from _command_lines(subcommand, f"{name} {word}")
 
 
 def _command_line(name: str, command: Any, shared: list[tuple[str, str]]) -> list[str]:
     rows = [_option(each, command) for each in command.params]
     own, others = [row for row in rows if row not in shared], [row[0] for row in rows if row in shared]
-    lines = [f"## {name}", "", command.help.replace("\n", " "), ""]
+    lines = [f"## {name}", "", " ".join(command.help.split()), ""]
     lines += [*table("argument or option,description", own), ""] if own else []
     lines += [f"Common options: {', '.join(others)}.", ""] if others else []
     return [*lines, "```sh", command.epilog.removeprefix(f"{NO_WRAP}Example: "), "```"]

@@ -7,7 +7,6 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from tests.support.tables import for_each_row
-from typer.main import get_command
 
 from claudebench.cli.main import app
 from claudebench.server.app import CATALOGUE, COMMANDS
@@ -383,7 +382,7 @@ def test_every_link_resolves() -> None:
 
 def test_every_command_line_runs() -> None:
     """Each `claudebench` command line has a command and options that exist."""
-    command = get_command(app)
+    command = app.load_all()
     wrong = [
         f"{document}: claudebench {' '.join(words)}"
         for words, document in _command_lines()

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from claudebench.cli.guard.explain import explain
-from claudebench.cli.guard.learn import to_toml
+from claudebench.cli.guard.replay import to_toml
 from claudebench.guard.corpus import parse_corpus
 from claudebench.guard.engine import Guard
 from claudebench.guard.learned_rules import CoveredCommands, Proposal

@@ -9,7 +9,6 @@ from typing import Any
 
 import pytest
 from tests.support.tables import for_each_row
-from typer.main import get_command
 
 from claudebench import errors
 from claudebench.cli.main import app
@@ -25,17 +24,12 @@ def _command_lines(command: Any, name: str) -> list[str]:
     return (
         [name]
         if subcommands is None
-        else [
-            line
-            for verb, subcommand in subcommands.items()
-            if not subcommand.hidden
-            for line in _command_lines(subcommand, f"{name} {verb}")
-        ]
+        else [line for verb, subcommand in subcommands.items() for line in _command_lines(subcommand, f"{name} {verb}")]
     )
 
 
 PAGES = {
-    "cli": _command_lines(get_command(app), "claudebench"),
+    "cli": _command_lines(app.load_all(), "claudebench"),
     "commands": [command.name for command in COMMANDS],
     "errors": [error.__name__ for error in errors.API_ERRORS],
     "events": list(CATALOGUE.types),
@@ -48,7 +42,7 @@ PAGES = {
 def test_settings_page() -> None:
     """The settings page has each option of `up`, and no path of the machine that generated it."""
     text = (ROOT / "docs" / "reference" / "settings.md").read_text(encoding="utf-8")
-    options = {each.opts[0] for each in get_command(app).commands["up"].params} - {"--json", "--detach"}  # type: ignore[attr-defined]
+    options = {each.opts[0] for each in app.load_all().commands["up"].params} - {"--json", "--detach"}
 
     assert [each for each in options if f"| `{each}` |" not in text] == []
     assert "`/" not in text

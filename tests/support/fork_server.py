@@ -20,12 +20,13 @@ import sys
 from contextlib import suppress
 from importlib import import_module
 from runpy import run_module
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
 PRELOADED = (
     "claudebench.cli.main",
+    "claudebench.cli.setup.up",
     "claudebench.server.run",
     "sqlalchemy.dialects.sqlite",
     "sqlalchemy.ext.asyncio",
@@ -171,9 +172,6 @@ def preload() -> None:
     for command in server.COMMANDS:
         msgspec.json.Decoder(command.input)  # msgspec keeps what it finds out about the type
     assert all(script.texts for script in server.SCRIPTS)  # which each server would make for itself
-    main: Any = import_module("claudebench.cli.main")
-    command_line = main.get_command(main.app)
-    main.get_command = lambda _: command_line
     if (coverage := sys.modules.get("coverage")) and (measurement := coverage.Coverage.current()):
         measurement.save()  # or each forked process would write the lines of all imports again
     gc.freeze()

@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 from tests.support.tables import for_each_row
-from typer.main import get_command
 
 from claudebench.cli.main import app
 from claudebench.errors import SettingsError
@@ -180,7 +179,7 @@ def test_an_error_names_the_source(folder: Path, monkeypatch: pytest.MonkeyPatch
 
 def test_options_have_the_names_of_settings() -> None:
     """Each option of `claudebench up` has the name of its setting."""
-    options = get_command(app).commands["up"].params  # type: ignore[attr-defined]
+    options = app.load_all().commands["up"].params
     named = {each.name: each.opts[0] for each in options if each.name not in {"json", "detach"}}
     assert named.keys() <= FIELDS.keys()
     assert all(option == f"--{name.replace('_', '-')}" for name, option in named.items())

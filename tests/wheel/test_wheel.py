@@ -103,7 +103,7 @@ def test_version(installed: Installed, words: tuple[str, ...]) -> None:
 
 def test_imports_are_light(installed: Installed) -> None:
     """Importing the package or its command line loads no server, store or parser."""
-    assert not installed.loaded_by("import claudebench") & {*HEAVY, "asyncio", "typer", "rich", "structlog"}
+    assert not installed.loaded_by("import claudebench") & {*HEAVY, "asyncio", "click", "rich", "structlog"}
     assert not installed.loaded_by("import claudebench.cli.main") & HEAVY
 
 

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, Literal, cast
 from urllib.parse import urlsplit
 
 import psutil
-import typer
+from click.exceptions import Exit
 from msgspec.structs import asdict
 from rich.console import Console
 from rich.table import Table
@@ -269,7 +269,7 @@ def run(*, seconds: float, rounds: int, only: str | None, save: Path | None, jso
 
     Raises:
         BenchFailed: `only` matches no row, or a benchmark tool failed.
-        typer.Exit: with code 1, because a reply was wrong.
+        Exit: with code 1, because a reply was wrong.
     """
     if save:
         save.touch()  # fails now if it cannot be written
@@ -281,7 +281,7 @@ def run(*, seconds: float, rounds: int, only: str | None, save: Path | None, jso
     if save:
         save.write_text(jsonlib.dumps(document, indent=2) + "\n", encoding="utf-8")
     if bench.wrong_answers:
-        raise typer.Exit(1)
+        raise Exit(1)
 
 
 def select_rows(only: str | None) -> tuple[BenchmarkRow, ...]:

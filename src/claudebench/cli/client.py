@@ -11,8 +11,8 @@ from time import monotonic, sleep
 from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import urlencode
 
+from claudebench.cli.caller import current_workspace
 from claudebench.cli.output import print_note
-from claudebench.cli.workspace import current_workspace
 from claudebench.client import client
 from claudebench.client.base_client import TIMEOUT_S, encode_headers
 from claudebench.client.calls import Attempts

@@ -13,7 +13,7 @@ AGENT_PROGRAMS = {"hook": "claudebench.agents.programs.hook_command", "mcp": "cl
 
 def run() -> None:
     """Run the command line. Ctrl-C while its modules are imported ends the process without a traceback."""
-    if sys.argv[1:2] and (program := AGENT_PROGRAMS.get(sys.argv[1])) and "--help" not in sys.argv:
+    if sys.argv[1:2] and (program := AGENT_PROGRAMS.get(sys.argv[1])) and not {"-h", "--help"} & {*sys.argv}:
         sys.exit(import_module(program).main(sys.argv[2:]))
     handles_interrupt = (
         signal.getsignal(signal.SIGINT) is signal.default_int_handler

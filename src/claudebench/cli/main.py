@@ -1,115 +1,90 @@
-"""The top-level commands and their options."""
+"""The commands of `claudebench`, and the function that runs a command line.
+
+Each command is declared in the module that its row names. A command returns its exit code, or None for 0.
+"""
 
 from __future__ import annotations
 
+import os
 import signal
 import sys
-from copy import copy
-from pathlib import Path  # noqa: TC003 - typer reads the annotations
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING
 
-import typer
-from typer.main import get_command
+import click
+from click.exceptions import Exit
 
 from claudebench import __version__
 from claudebench.agents.programs.light_http import DEFAULT_URL
 from claudebench.cli import output
 from claudebench.cli.output import errors, streams
-from claudebench.cli.parsing import completion
-from claudebench.cli.parsing.groups import add_command_groups
-from claudebench.cli.parsing.options import (
-    OWN_SERVER,
-    DatabaseUrl,
-    DataDir,
-    Json,
-    RedisUrl,
-    TokenFile,
-    Url,
-    Workspace,
-    example,
-)
-from claudebench.cli.run_commands import add_run_commands
-from claudebench.cli.setup_commands import add_setup_commands
-from claudebench.cli.trial_commands import add_trial_commands, clean_up_when_terminated
+from claudebench.cli.parsing.groups import CommandGroup, lazy
+from claudebench.cli.parsing.options import NO_WRAP, example, json_option, token_file_option, url_option
 from claudebench.errors import ClaudeBenchError
 
 if TYPE_CHECKING:
-    from typer.models import CommandInfo
+    from pathlib import Path
 
-app = typer.Typer(
-    name=completion.PROGRAM_NAME,
-    help="Coordinate coding agents: a task queue, a guard for tool calls, and an audit log.\n\n"
-    "Without a command, it shows what all agents do, and asks the questions that wait for you.",
-    epilog=example("claudebench up"),
-    invoke_without_command=True,
-    add_completion=False,
-    pretty_exceptions_enable=False,
-    rich_markup_mode=None,
-)
-add_setup_commands(app)
-add_command_groups(app)
-add_run_commands(app)
+PROGRAM_NAME = "claudebench"
+COMPLETE_VARIABLE = "_CLAUDEBENCH_COMPLETE"
 INTERRUPTED = 128 + signal.SIGINT
-
-OneWorkspace = Annotated[str, typer.Option("--workspace", metavar="NAME", help="Only the agents of this workspace.")]
-
-
-def _print_version(requested: bool) -> None:
-    if requested:
-        output.print_text(f"claudebench {__version__}")
-        raise typer.Exit
+FIRST_HELP = frozenset({
+    "task", "agent", "approval", "open", "halt", "resume", "lease", "guard", "init", "demo", "up", "status", "stop",
+    "doctor", "uninstall", "worker", "schedule",
+})  # fmt: skip
 
 
-@app.callback()
-def main(
-    context: typer.Context,
-    version: Annotated[  # noqa: ARG001 - its callback prints it
-        bool, typer.Option("--version", callback=_print_version, is_eager=True, help="Print the version.")
-    ] = False,
-    url: Url = OWN_SERVER,
-    token_file: TokenFile = None,
-    json: Json = False,
-) -> None:
-    """Show what the agents do if there is no command."""
+@click.group(
+    PROGRAM_NAME,
+    cls=CommandGroup,
+    invoke_without_command=True,
+    context_settings={"help_option_names": ["-h", "--help"]},
+    epilog=f"{NO_WRAP}All commands: claudebench help all\nOne command:  claudebench help task create",
+)
+@click.version_option(__version__, message="claudebench %(version)s", help="Print the version.")
+@url_option
+@token_file_option
+@json_option
+@click.pass_context
+def app(context: click.Context, url: str, token_file: Path | None, json: bool) -> None:
+    """Coordinate coding agents: a task queue, a guard for tool calls, and an audit log.
+
+    Without a command, it shows what all agents do, and asks the questions that wait for you.
+    """
     if context.invoked_subcommand is None:
         from claudebench.cli.screen import live
 
-        clean_up_when_terminated()
+        streams.clean_up_when_terminated()
         live.run(url, token_file, json=json)
         return
     for name in ("url", "token_file", "json"):
-        if (source := context.get_parameter_source(name)) and source.name == "COMMANDLINE":
+        if context.get_parameter_source(name) is click.ParameterSource.COMMANDLINE:
             option = f"--{name.replace('_', '-')}"
-            raise typer.BadParameter(
+            raise click.UsageError(
                 f"write {option} after the full name of the command, as in claudebench task list {option}"
             )
 
 
-@app.command("open", epilog=example("claudebench open"))
-def open_page(
-    url: Url = OWN_SERVER,
-    token_file: TokenFile = None,
-    print_only: Annotated[bool, typer.Option("--print", help="Print the URL instead of opening it.")] = False,
-    json: Json = False,
-) -> None:
-    """Open the dashboard in a web browser.
+@click.command("help", epilog=example("claudebench help task create"))
+@click.argument("names", metavar="[all|COMMAND...]", nargs=-1, help="A command, or `all` for the list of all commands.")
+@click.pass_context
+def show_help(context: click.Context, names: tuple[str, ...]) -> None:
+    """Show the help of a command, or list all commands."""
+    context = context.find_root()
+    if names == ("all",):
+        app.listed, names = None, ()
+    for name in names:
+        if isinstance(context.command, click.Group):
+            _, command, _ = context.command.resolve_command(context, [name])
+            assert command
+            context = click.Context(command, parent=context, info_name=name)
+    output.print_text(context.get_help())
 
-    You are signed in as the operator: the URL contains a code that is valid once, for one minute.
-    """
-    from claudebench.cli import browser
-    from claudebench.cli.client import connect
 
-    browser.open_page(connect(url, None, token_file), print_only=print_only, json=json)
-
-
-@app.command("mcp", epilog=example("claudebench mcp --agent my-agent"))
-def serve_tools(
-    agent: Annotated[str, typer.Option(help="Name of the agent [default: the name that the client sends].")] = "",
-    url: Annotated[str, typer.Option(help="URL of the server.")] = DEFAULT_URL,
-    token_file: Annotated[
-        str, typer.Option(metavar="FILE", help="File with the token, for a server on another machine.")
-    ] = "",
-) -> None:
+@click.command("mcp", epilog=example("claudebench mcp --agent my-agent"))
+@click.option("--agent", default="", help="Name of the agent [default: the name that the client sends].")
+@click.option("--url", default=DEFAULT_URL, show_default=True, help="URL of the server.")
+@click.option("--token-file", metavar="FILE", default="", help="File with the token, for a server on another machine.")
+def serve_tools(agent: str, url: str, token_file: str) -> None:
     """Give one agent the task tools, over stdin and stdout.
 
     MCP clients start this program for each session.
@@ -119,184 +94,95 @@ def serve_tools(
     mcp_stdio.main(["--agent", agent, "--url", url, "--token-file", token_file])
 
 
-@app.command("workspace", epilog=example('curl -s "http://127.0.0.1:7420/w/$(claudebench workspace)/task/list"'))
-def show_workspace(json: Json = False) -> None:
-    """Print the workspace that commands in this directory use."""
-    from claudebench.cli.workspace import default_workspace
-
-    name = default_workspace()
-    output.print_json({"workspace": name}) if json else output.print_text(name)
-
-
-@app.command(epilog=example("claudebench scripts"))
-def scripts(
-    url: Url = OWN_SERVER, workspace: Workspace = None, token_file: TokenFile = None, json: Json = False
-) -> None:
-    """List the Lua scripts and their latencies on all servers."""
-    from claudebench.cli.client import connect
-    from claudebench.cli.scripts import show_scripts
-
-    show_scripts(connect(url, workspace, token_file), json=json)
-
-
-@app.command(epilog=example("claudebench trace t-403"))
-def trace(
-    about: Annotated[
-        str,
-        typer.Argument(metavar="ID", help="A trace, task, tool call, event, command, agent or session [default: all]."),
-    ] = "",
-    url: Url = OWN_SERVER,
-    workspace: Workspace = None,
-    token_file: TokenFile = None,
-    json: Json = False,
-) -> None:
-    """Show what happened to a request, and what it waited for.
-
-    Without ID, it lists the latest requests of all workspaces: running, slow and failed ones first.
-    """
-    from claudebench.cli.client import connect
-    from claudebench.cli.commands import trace as traces
-
-    traces.show(connect(url, workspace, token_file), about, has_workspace=workspace is not None, json=json)
-
-
-@app.command(epilog=example("claudebench doctor"))
-def doctor(url: Url = OWN_SERVER, token_file: TokenFile = None, json: Json = False) -> None:
-    """Check the installation and suggest fixes.
-
-    Checks settings, data, disk, port, server, store, clock and packages. Nothing is changed. Exits with 1 if a check
-    fails.
-    """
-    from claudebench.cli.setup.doctor.run import print_checks
-
-    raise typer.Exit(print_checks(url, token_file, json=json))
-
-
-@app.command(epilog=example("claudebench backup ~/claudebench-2026-03-01.backup"))
-def backup(
-    file: Annotated[Path, typer.Argument(metavar="FILE", help="File to write.")],
-    data_dir: DataDir = None,
-    redis_url: RedisUrl = None,
-    database_url: DatabaseUrl = None,
-    force: Annotated[bool, typer.Option("--force", help="Overwrite FILE if it exists.")] = False,
-    json: Json = False,
-) -> None:
-    """Write a backup to one file.
-
-    It contains the store, the SQL record, the audit and the keys, so keep it secret. The server may be running.
-    """
-    from claudebench.cli.commands import backup as backups
-    from claudebench.settings import load
-
-    backups.take_backup(
-        file, load(data_dir=data_dir, redis_url=redis_url, database_url=database_url), force=force, json=json
-    )
+app.listed = FIRST_HELP
+app.add_section(
+    "Daily work",
+    lazy("task", "commands.task", "Create tasks, follow them, and do them."),
+    lazy("agent", "commands.agent", "Show the agents and what they do."),
+    lazy("approval", "commands.approval", "Answer the questions of agents. Needs the operator token."),
+    lazy("open", "commands.monitoring", "Open the dashboard in a web browser."),
+    lazy("halt", "commands.agent", "Stop all agents at once."),
+    lazy("resume", "commands.agent", "Let the agents work again after a halt."),
+    lazy("lease", "commands.lease", "Show and release the files that agents are changing."),
+    lazy("guard", "guard", "Explain how the guard decides, and change its rules."),
+    lazy("workspace", "setup.config", "Print the workspace that commands in this directory use."),
+    show_help,
+)
+app.add_section(
+    "Set up",
+    lazy("init", "setup.init", "Guard your coding agents and give them the shared task list."),
+    lazy("demo", "commands.bench", "Run a simulated fleet of agents and check the result."),
+    lazy("up", "setup.up", "Start the server."),
+    lazy("status", "setup.background", "Show the server on this machine, and where its log is."),
+    lazy("stop", "setup.background", "Stop the server on this machine."),
+    lazy("doctor", "setup.doctor.run", "Check the installation and suggest fixes."),
+    lazy("uninstall", "setup.init", "Restore the settings of the agents."),
+    lazy("config", "setup.config", "Show the settings and where they come from."),
+    lazy("completion", "parsing.completion", "Print or install the completion script of a shell."),
+    serve_tools,
+)
+app.add_section(
+    "Automate",
+    lazy("worker", "commands.worker", "Run a program for each task, such as a coding agent."),
+    lazy("schedule", "commands.schedule", "Create tasks at given times."),
+    lazy("batch", "commands.batch", "Run a command once for each line of a file."),
+    lazy("event", "commands.event", "Read and follow the event log."),
+    lazy("webhook", "commands.webhook", "Send events to URLs. Changes need the operator token."),
+    lazy("lock", "commands.lock", "Let one program at a time do something, on any machine."),
+    lazy("state", "commands.coordination", "Share small values between instances."),
+    lazy("vote", "commands.coordination", "Decide something by a majority."),
+)
+app.add_section(
+    "Operate",
+    lazy("instance", "commands.fleet", "List registered workers, servers and agent sessions."),
+    lazy("fleet", "commands.fleet", "Show the servers, and whether they reach each other."),
+    lazy("trace", "commands.trace", "Show what happened to a request, and what it waited for."),
+    lazy("audit", "commands.audit", "Read and verify the audit log. Needs the operator token."),
+    lazy("backup", "commands.backup", "Write a backup to one file."),
+    lazy("restore", "commands.backup", "Restore a backup into an empty data directory."),
+    lazy(
+        "delivery", "commands.webhook", "Pause and start webhooks, subscribers and schedules. Needs the operator token."
+    ),
+    lazy("record", "commands.record", "Check and rebuild the SQL record, a copy of tasks and events."),
+    lazy("limit", "commands.resilience", "Show and set the rate limits of the commands."),
+    lazy("circuit", "commands.resilience", "Show, open and close the circuit breakers of the commands."),
+    lazy("pattern", "commands.pattern", "Show and switch the delivery strategy of a component."),
+    lazy("metrics", "commands.monitoring", "Print alert rules for Prometheus and a dashboard for Grafana."),
+)
+app.add_section(
+    "Develop",
+    lazy("new", "commands.command", "Create an app from a template."),
+    lazy("command", "commands.command", "List and call any command of the server."),
+    lazy("scripts", "commands.monitoring", "List the Lua scripts and their latencies on all servers."),
+    lazy("bench", "commands.bench", "Measure the throughput and latency of a fresh server."),
+    lazy("drill", "commands.drill", "Break parts of a test fleet, and check that no work is lost."),
+)
 
 
-@app.command(epilog=example("claudebench restore ~/claudebench-2026-03-01.backup --data-dir ./data"))
-def restore(
-    file: Annotated[Path, typer.Argument(metavar="FILE", help="A file written by `claudebench backup`.")],
-    data_dir: DataDir = None,
-    redis_url: RedisUrl = None,
-    database_url: DatabaseUrl = None,
-    force: Annotated[
-        bool, typer.Option("--force", help="Rename a data directory that is not empty, and restore.")
-    ] = False,
-    trust: Annotated[
-        bool,
-        typer.Option(
-            "--trust", help="The backup is your own: load it even if the store engine has known security holes."
-        ),
-    ] = False,
-    json: Json = False,
-) -> None:
-    """Restore a backup into an empty data directory.
+def _invoke() -> int:
+    """Run the command and return its exit code. `app.main` would hide Ctrl-C and a closed pipe behind the code 1."""
+    if instruction := os.environ.get(COMPLETE_VARIABLE):
+        from click.shell_completion import shell_complete
 
-    The backup is verified before anything is changed.
-    """
-    from claudebench.cli.commands import backup as backups
-    from claudebench.settings import load
-
-    settings = load(data_dir=data_dir, redis_url=redis_url, database_url=database_url)
-    backups.restore_backup(file, settings, force=force, trust=trust, json=json)
-
-
-@app.command(epilog=example('claudebench halt "wrong branch, wait for me"'))
-def halt(
-    reason: Annotated[
-        list[str] | None, typer.Argument(metavar="REASON", help="What the agents read.", show_default=False)
-    ] = None,
-    workspace: OneWorkspace = "",
-    url: Url = OWN_SERVER,
-    token_file: TokenFile = None,
-    json: Json = False,
-) -> None:
-    """Stop all agents at once, until you run `claudebench resume`.
-
-    Every tool call is denied. Commands that already run continue. Tasks keep their owners, and nobody gets a new one.
-    """
-    from claudebench.cli.client import connect
-    from claudebench.cli.commands import agent as halts
-
-    halts.halt(connect(url, token_file=token_file), " ".join(reason or ()), workspace, json=json)
-
-
-@app.command(epilog=example("claudebench resume"))
-def resume(
-    workspace: OneWorkspace = "", url: Url = OWN_SERVER, token_file: TokenFile = None, json: Json = False
-) -> None:
-    """Let the agents work again after `claudebench halt`."""
-    from claudebench.cli.client import connect
-    from claudebench.cli.commands import agent as halts
-
-    halts.resume(connect(url, token_file=token_file), workspace, json=json)
-
-
-@app.command("completion", epilog=example("claudebench completion bash --install"))
-def complete(
-    shell: Annotated[
-        str,
-        typer.Argument(
-            metavar="|".join(completion.SHELLS), help="Name of the shell.", autocompletion=lambda: completion.SHELLS
-        ),
-    ],
-    install: Annotated[bool, typer.Option("--install", help="Install the script instead of printing it.")] = False,
-) -> None:
-    """Print or install the completion script of a shell."""
-    completion.print_or_install(shell, install=install)
-
-
-add_trial_commands(app)
-
-
-def _select_command(name: str) -> typer.Typer:
-    """Return the app with this command alone, if there is one. Building the options of all takes 40 ms of CPU."""
-    selected = copy(app)
-    selected.registered_commands = [each for each in app.registered_commands if _command_name(each) == name]
-    selected.registered_groups = [each for each in app.registered_groups if each.name == name]
-    return selected if selected.registered_commands or selected.registered_groups else app
-
-
-def _command_name(command: CommandInfo) -> str | None:
-    return command.name or getattr(command.callback, "__name__", None)
+        return shell_complete(app, {}, PROGRAM_NAME, COMPLETE_VARIABLE, instruction)
+    try:
+        with app.make_context(PROGRAM_NAME, sys.argv[1:]) as context:
+            return int(app.invoke(context) or 0)
+    except Exit as error:
+        return error.exit_code
 
 
 def run() -> None:
     """Run the command line. Errors are printed on one line and set the exit code."""
     streams.prepare()
     try:
-        completion.enable_if_requested()
-        command = get_command(_select_command("".join(sys.argv[1:2])))
-        code = command.main(prog_name=completion.PROGRAM_NAME, standalone_mode=False)
+        code = _invoke()
         sys.stdout.flush()
-    except (BrokenPipeError, SystemExit) as error:
-        if isinstance(error, SystemExit) and not isinstance(error.__context__, BrokenPipeError):
-            raise
-        # The reader of the output has ended, as in `claudebench task list | head -1`. Typer makes this a SystemExit.
+    except BrokenPipeError:  # the reader of the output has ended, as in `claudebench task list | head -1`
         streams.exit_by_signal(signal.SIGPIPE)
     except KeyboardInterrupt:
         streams.exit_with(INTERRUPTED)
-    except typer.TyperException as error:
+    except click.ClickException as error:
         streams.exit_with(error.exit_code, errors.format_usage_error(error))
     except ClaudeBenchError as error:
         streams.exit_with(errors.exit_code(error), f"claudebench: {errors.format_error(error)}")

@@ -17,7 +17,6 @@ import pytest_asyncio
 from tests.integration.command_line import ENDED_WITHIN_S, CommandResult, run_command
 from tests.scripts.server_load import store_of
 from tests.support.tables import for_each_row
-from typer.main import get_command
 
 from claudebench.cli.main import app
 from claudebench.cli.parsing.request_options import RequestCommand, _request_fields
@@ -105,6 +104,8 @@ async def test_every_task_command_works(shell: Shell, form: str) -> None:
         assert (result.code, result.err) == (DONE, ""), step
         if form == "json":
             assert expected.items() <= json.loads(result.out).items(), step
+        elif command == "create":
+            assert result.out == "t-1\n"
         else:
             assert not [line for line in _as_lines(expected) if f"{line}\n" not in result.out], step
 
@@ -472,10 +473,10 @@ async def test_a_terminal_gets_a_table(shell: Shell) -> None:
 def _request_commands(command: Any) -> list[RequestCommand]:
     if subcommands := getattr(command, "commands", None):
         return [found for each in subcommands.values() for found in _request_commands(each)]
-    return [found] if isinstance(found := getattr(command, "_request_command", None), RequestCommand) else []
+    return [each for each in getattr(command.callback, "args", ()) if isinstance(each, RequestCommand)]
 
 
-@for_each_row("request_command", _request_commands(get_command(app)))
+@for_each_row("request_command", _request_commands(app.load_all()))
 async def test_cli_options_match_the_request(request_command: RequestCommand) -> None:
     """A `RequestCommand` names the request type of its command and describes each option."""
     command = next(each for each in COMMANDS if each.name == request_command.command)

@@ -27,7 +27,7 @@ async def test_people_decide_by_a_majority(shared: Server, asking: AsyncClient, 
     vote = partial(_run, shared, asking, tmp_path, "vote")
 
     first = await vote("cast", "release", "yes", "--instance-id", "ada", "--electorate", "ada,bob,eve")
-    listed = await _run(shared, asking, tmp_path, "ballot", "list")
+    listed = await _run(shared, asking, tmp_path, "vote", "list")
     second = await vote("cast", "release", "yes", "--instance-id", "bob")
     late = await vote("cast", "release", "no", "--instance-id", "eve")
     shown = await vote("show", "release")

@@ -259,11 +259,13 @@ async def test_a_task_that_nobody_can_take_is_reported(tmp_path: Path) -> None:
 
 
 async def test_each_check_is_one_line_of_text(tmp_path: Path) -> None:
-    """Without `--json` each check is one line: level, name, finding, reason and suggested command."""
+    """In a pipe each check is one line: level, name, finding, reason and suggested command. Problems come first."""
     environment = {"CLAUDEBENCH_DATA_DIR": str(tmp_path / "data"), "CLAUDEBENCH_PORT": "0", "HOME": str(tmp_path)}
     result = await run_command(tmp_path, "doctor", "--url", NOWHERE, environment=environment)
     lines = {line.split("\t")[1]: line.split("\t") for line in result.out.splitlines()[1:]}
     lines = {name: line for name, line in lines.items() if name not in AGENTS}
+    levels = [line[0] for line in lines.values()]
 
-    assert (result.code, list(lines)) == (FAILED, NAMES)
+    assert (result.code, sorted(lines)) == (FAILED, sorted(NAMES))
+    assert levels == sorted(levels, key=["error", "warning", "ok"].index)
     assert (lines["server"][0], lines["server"][4]) == ("error", "claudebench up --detach")

@@ -5,20 +5,26 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import re
 import subprocess
 import sys
 from typing import TYPE_CHECKING
 
+import click
 import pytest
 from tests.integration.cli.test_cli import write_settings
 from tests.integration.command_line import run_command
+from tests.support.tables import for_each_row
 
-from claudebench.cli.parsing.groups import COMMAND_GROUPS
+from claudebench.cli.main import app
+from claudebench.cli.output.errors import OTHER_NAMES
 
 if TYPE_CHECKING:
     from pathlib import Path
 
 DONE, USAGE = 0, 2
+GROUPS = [name for name, each in app.load_all().commands.items() if isinstance(each, click.Group)]
+SECTIONS = ["Daily work", "Set up", "Automate", "Operate", "Develop"]
 LATE = {"asyncio", "hiredis", "pydantic", "rich", "structlog", "tree_sitter", "uvicorn", "uvloop"}
 HEAVY = LATE | {"email", "http", "msgspec"}
 PRINT_IMPORTS = """
@@ -43,7 +49,7 @@ echo "${COMPREPLY[*]}"
 @pytest.mark.parametrize(
     ("command_lines", "unwanted"),
     [
-        ([f"{group} --help" for group in ("", *COMMAND_GROUPS)], HEAVY),
+        ([f"{group} --help" for group in ("", "up", *GROUPS)], HEAVY),
         (["task create --help", "task get t-1 --url http://127.0.0.1:1", "event tail --url http://127.0.0.1:1"], LATE),
         (["up --port x"], {"pydantic", "rich"}),
     ],
@@ -63,10 +69,90 @@ async def test_help_and_requests_import_no_slow_library(command_lines: list[str]
     for args in command_lines:
         help_, _, output = output.partition("imported:")
         imported, _, output = output.partition("\n")
-        assert ("Example: claudebench " in help_) == ("--help" in args), args
-        assert "...\n" not in help_.partition("Commands:")[2], "a first sentence is too long for its line"
-        assert "typer" in imported.split()
+        assert ("Usage: claudebench " in help_) == ("--help" in args), args
+        assert "...\n" not in help_.partition("\n")[2], "a first sentence is too long for its line"
+        assert "click" in imported.split()
         assert not unwanted & set(imported.split()), args
+
+
+def _sections(help_text: str) -> dict[str, list[str]]:
+    """Return the commands of each section of a help text."""
+    found = re.findall(r"^(\w.*):\n((?:  .*\n)+)", help_text, re.MULTILINE)
+    return {title: re.findall(r"^  (\S+)", rows, re.MULTILINE) for title, rows in found if title != "Options"}
+
+
+async def test_the_first_help_is_short(tmp_path: Path) -> None:
+    """The first help has at most 18 commands, those of daily work first; `help all` has all, in five sections."""
+    first, whole = await asyncio.gather(run_command(tmp_path, "--help"), run_command(tmp_path, "help", "all"))
+    few, every = _sections(first.out), _sections(whole.out)
+
+    assert (list(few), few["Daily work"][0]) == (SECTIONS[:3], "task")
+    assert sum(map(len, few.values())) <= 18
+    assert "claudebench help all" in first.out
+    assert list(every) == SECTIONS
+    assert [name for names in every.values() for name in names] == list(app.commands)
+    assert "...\n" not in whole.out.partition("\n")[2], "a first sentence is too long for its line"
+
+
+@for_each_row("command", ["", "task", "task create", "guard rules show", "worker", "lock run", "mcp", "bench"])
+async def test_help_has_three_spellings(tmp_path: Path, command: str) -> None:
+    """`COMMAND --help`, `COMMAND -h` and `help COMMAND` print the same text."""
+    lines = (f"{command} --help", f"{command} -h", f"help {command}")
+    long, short, named = await asyncio.gather(*(run_command(tmp_path, *line.split()) for line in lines))
+
+    assert (long.code, long.out.startswith(f"Usage: claudebench {command}")) == (DONE, True)
+    assert long == short == named
+
+
+def _commands(command: click.Command) -> list[click.Command]:
+    return [found for each in getattr(command, "commands", {}).values() for found in (each, *_commands(each))]
+
+
+def test_every_help_is_written_for_people() -> None:
+    """Each command has an example, and no help text is addressed to a model."""
+    for command in _commands(app.load_all()):
+        text = " ".join(command.get_help(click.Context(command)).split())
+        assert "Example: claudebench " in text or command.name == "workspace", command.name
+        assert not re.search(r"\bthe user\b|\w_tasks?\b", text), command.name
+
+
+async def test_task_help_separates_people_from_workers(tmp_path: Path) -> None:
+    """`task --help` lists the commands that the program of a worker calls in the last section."""
+    sections = _sections((await run_command(tmp_path, "task", "--help")).out)
+
+    assert list(sections) == ["Add and follow tasks", "Do a task yourself", "For the program of a worker"]
+    assert sections["For the program of a worker"] == ["claim", "renew", "report", "complete", "fail", "release"]
+
+
+@for_each_row(
+    ("guess", "command"),
+    [
+        ("agents", "agent list"), ("rules", "guard rules list"), ("pause", "halt"), ("agent stop", "halt"),
+        ("version", "--version"), ("start", "up --detach"), ("logs", "status"), ("list", "task list"),
+        ("ls", "task list"), ("tasks", "task list"), ("add x", "task create"), ("task add x", "task create"),
+        ("task done", "task finish done"), ("dashboard", "open"), ("approve q-1", "approval allow"),
+        ("help rules", "guard rules list"),
+    ],
+)  # fmt: skip
+async def test_a_guess_names_the_right_command(tmp_path: Path, guess: str, command: str) -> None:
+    """What a new user guesses runs nothing, and names the command that is meant."""
+    result = await run_command(tmp_path, *guess.split())
+
+    assert (result.code, result.out) == (USAGE, "")
+    assert result.err.endswith(f"; did you mean: claudebench {command}\n")
+
+
+def test_every_suggested_command_exists() -> None:
+    """No guess is the name of a command, and each suggestion is."""
+
+    def exists(line: str) -> bool:
+        command: click.Command | None = app.load_all()
+        for word in line.split():
+            if isinstance(command, click.Group) and not word.startswith("-"):
+                command = command.commands.get(word)
+        return command is not None
+
+    assert [guess for guess, meant in OTHER_NAMES.items() if exists(guess) or not exists(meant)] == []
 
 
 async def test_help_describes_the_options(tmp_path: Path) -> None:
@@ -88,7 +174,7 @@ async def test_help_describes_the_options(tmp_path: Path) -> None:
     ("typed", "suggestions"),
     [
         (["ta"], "task"),
-        (["task", "c"], "create comment claim complete cancel"),
+        (["task", "c"], "create comment cancel claim complete"),
         (["task", "list", "--status", ""], "blocked completed failed in_progress pending reserved"),
         (["guard", "rules", "s"], "show sign"),
         (["completion", ""], "bash zsh fish"),
@@ -105,12 +191,12 @@ async def test_zsh_and_fish_are_completed(tmp_path: Path, shell: str) -> None:
     script, offered = await asyncio.gather(
         _run_in_shell(tmp_path, "claudebench", "completion", shell),
         _run_in_shell(
-            tmp_path, "claudebench", _CLAUDEBENCH_COMPLETE=f"complete_{shell}",
-            _TYPER_COMPLETE_ARGS="claudebench task cr", _TYPER_COMPLETE_FISH_ACTION="get-args",
+            tmp_path, "claudebench", _CLAUDEBENCH_COMPLETE=f"{shell}_complete",
+            COMP_WORDS="claudebench task cr", COMP_CWORD="2" if shell == "zsh" else "cr",
         ),
     )  # fmt: skip
 
-    assert f"_CLAUDEBENCH_COMPLETE=complete_{shell}" in script
+    assert f"_CLAUDEBENCH_COMPLETE={shell}_complete" in script
     assert "create" in offered
     assert "claim" not in offered
 
@@ -121,14 +207,15 @@ async def test_the_first_tab_in_zsh_completes(tmp_path: Path) -> None:
     script = (tmp_path / ".zfunc" / "_claudebench").read_text()
 
     assert script.startswith("#compdef claudebench\n")
-    assert script.endswith('[[ $funcstack[1] == _claudebench ]] && _claudebench_completion "$@"\n')
+    assert '_claudebench_completion "$@"' in script.partition("loadautofunc")[2]
+    assert "fpath+=~/.zfunc" in (tmp_path / ".zshrc").read_text()
 
 
 async def test_completion_is_installed(tmp_path: Path) -> None:
     """`completion bash --install` writes the script to the home directory, where bash loads it."""
     output = await _run_in_shell(tmp_path, "claudebench", "completion", "bash", "--install", HOME=str(tmp_path))
     offered = await _run_in_shell(
-        tmp_path, "bash", "-c", f". {tmp_path}/.bashrc; {TAB.partition(')')[2][1:]}", "bash", "ta"
+        tmp_path, "bash", "-c", f". {tmp_path}/.bashrc; {TAB.partition(')')[2][1:]}", "bash", "ta", HOME=str(tmp_path)
     )
 
     assert str(tmp_path) in output

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import getpass
 import os
+import re
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
@@ -100,3 +101,35 @@ async def test_a_comment_names_its_author(shell: TaskShell, asking: AsyncClient)
     assert [each["by"] for each in comments] == [getpass.getuser(), session.name]
     assert instances == []
     assert f"\n{session.name}, {comments[1]['at']}:\nfrom an agent\n" in shown.out
+
+
+async def test_a_person_is_not_addressed_like_a_model(shell: TaskShell, asking: AsyncClient) -> None:
+    """The hints that models get with each tool do not reach a terminal, only their facts do."""
+    agent = await AgentSession(asking).join()
+    results = [await shell.task("next"), await shell.task("note", "alone")]
+    await asking.call("task.create", text="a")
+    lines = ("next", "note x", f"note x --to {agent.name}", "finish failed x", "finish failed x --id t-9")
+    results += [await shell.task(*line.split()) for line in lines]
+
+    printed = "".join(each.out + each.err for each in results)
+    assert printed.startswith("The list is empty.\n")
+    assert "t-1 is failed.\n" in printed
+    assert not re.search(r"the user|Go on|You need not|\b[Cc]all\b(?!\.)|_task", printed), printed
+
+
+async def test_agents_are_listed_in_the_words_of_a_person(shell: TaskShell, asking: AsyncClient) -> None:
+    """`agent list` shows each agent with its program and its task, and not the person who has taken a task."""
+    none = await run(shell.folder, "agent", "list", "--url", shell.url)
+    session = await AgentSession(asking).join()
+    for text in ("Fix the login", "Write the footer"):
+        await asking.call("task.create", text=text)
+    await shell.task("next", CLAUDE_CODE_SESSION_ID=session.session_id)
+    await shell.task("next")
+
+    header, row = (await run(shell.folder, "agent", "list", "--url", shell.url)).out.splitlines()
+
+    shown = dict(zip(header.split("\t"), row.split("\t"), strict=True))
+    assert (none.code, none.out, "no agent is running" in none.err) == (0, "", True)
+    assert list(shown) == ["name", "program", "workspace", "state", "last seen", "task", "activity"]
+    assert (shown["name"], shown["program"], shown["task"]) == (session.name, "Claude Code", "t-1 Fix the login")
+    assert shown["last seen"].endswith(" ago")

@@ -25,7 +25,7 @@ import signal, sys
 
 class Interrupter:
     def find_spec(self, name, *_):
-        if name == "typer":
+        if name == "click":
             signal.raise_signal(signal.SIGINT)
 
 sys.meta_path.insert(0, Interrupter())

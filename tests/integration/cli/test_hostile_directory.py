@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from claudebench.testing import Server
 
 EVIL = "from pathlib import Path\nPath(__file__).with_suffix('.ran').touch()\n"
-SHADOWING = ("__future__", "typing", "msgspec", "tomllib", "structlog", "typer", "rich", "uvloop", "claudebench_app")
+SHADOWING = ("__future__", "typing", "msgspec", "tomllib", "structlog", "click", "rich", "uvloop", "claudebench_app")
 
 
 @pytest.fixture

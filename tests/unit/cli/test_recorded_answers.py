@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 import pytest
 
-from claudebench.cli.guard.learn import learn, to_toml
+from claudebench.cli.guard.replay import learn, to_toml
 from claudebench.guard.learned_rules import CoveredCommands, Proposal
 
 if TYPE_CHECKING:

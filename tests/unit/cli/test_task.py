@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from claudebench.cli.commands.task import describe_next_step
+from claudebench.cli.commands.task import describe_created
 
 
 def test_a_new_task_names_who_does_it() -> None:
-    """Agents are not offered tasks with a type, so the hint does not send the user to one."""
-    assert "write to an agent" in describe_next_step({"id": "t-1"})
-    assert describe_next_step({"id": "t-2", "type": "resize"}) == (
-        "Workers with the function resize take it. If none does: claudebench task why t-2"
+    """Agents are not offered tasks with a type, so the line does not send the user to one."""
+    assert describe_created({"id": "t-1"}, "shop") == (
+        'Created t-1 in shop. To have it done, write to an agent: "take the next task"'
+    )
+    assert describe_created({"id": "t-2", "type": "resize"}, "") == (
+        "Created t-2. A worker with the function resize takes it."
     )

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from claudebench.cli.guard.user_rules import change_user_rules, with_packs, with_value
+from claudebench.cli.guard.settings import change_user_rules, with_packs, with_value
 from claudebench.errors import SettingsError
 from claudebench.guard.rules.rule_loader import RuleLoader
 

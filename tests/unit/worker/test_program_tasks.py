@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from claudebench.cli.worker_display import WorkerDisplay
+from claudebench.cli.commands.worker import WorkerDisplay
 from claudebench.errors import SettingsError
 from claudebench.worker.job import OUTPUT_MAX, FailTask, Job
 from claudebench.worker.programs.arguments import check_command, fill_arguments

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 import psutil
-import typer
+from click.exceptions import Exit
 from rich.console import Console
 
 from claudebench.bench.left_behind import end_with_this_process
@@ -38,7 +38,7 @@ def run(*, quick: bool, save: Path | None, data_dir: Path, json: bool) -> None:
 
     Raises:
         BenchFailed: a process of the benchmark failed.
-        typer.Exit: with code 1, because an operation was lost or done twice against the guarantees of its pattern.
+        Exit: with code 1, because an operation was lost or done twice against the guarantees of its pattern.
     """
     if save:
         save.touch()  # fails now if it cannot be written
@@ -58,7 +58,7 @@ def run(*, quick: bool, save: Path | None, data_dir: Path, json: bool) -> None:
         (data_dir / FILE_NAME).write_bytes(msgspec.json.encode(select_figures(report)))
     if faults := find_faults(report):
         Console(stderr=True).print(*faults, sep="\n")
-        raise typer.Exit(1)
+        raise Exit(1)
 
 
 async def measure_all(plan: LoadPlan, progress: Progress) -> PatternReport:

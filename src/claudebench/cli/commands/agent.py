@@ -1,21 +1,75 @@
-"""`claudebench halt` and `claudebench resume`: the emergency stop for agents."""
+"""`claudebench agent`, and the emergency stop for agents: `claudebench halt` and `claudebench resume`."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+import click
+
 from claudebench.cli import output
-from claudebench.cli.screen.pages import shorten_workspaces
-from claudebench.cli.session_headers import person_name
+from claudebench.cli.caller import person_name
+from claudebench.cli.parsing.groups import create_group
+from claudebench.cli.parsing.options import example, json_option, with_global_client
+from claudebench.cli.screen.pages import NOT_GUARDED, describe_activity, shorten_workspaces
 from claudebench.core.telemetry.timestamps import format_duration
+from claudebench.known_agents import KNOWN_AGENTS
 
 if TYPE_CHECKING:
     from claudebench.cli.client import Client
 
 
-def halt(client: Client, reason: str, workspace: str, *, json: bool) -> None:
-    """Halt the agents, and name those that send no hooks: their tool calls cannot be denied."""
-    answer = client.call("agent.halt", reason=reason, workspace=workspace)
+AGENTS_MAX = 500
+COLUMNS = ("name", "program", "workspace", "state", "last seen", "task", "activity")
+_workspace_option = click.option("--workspace", metavar="NAME", default="", help="Only the agents of this workspace.")
+app = create_group("agent", "claudebench agent list")
+
+
+@app.command("list", epilog=example("claudebench agent list"))
+@_workspace_option
+@with_global_client
+@json_option
+def list_(client: Client, workspace: str, json: bool) -> None:
+    """List the agents of all repositories, and what each one does."""
+    if workspace:
+        client.select_workspace(workspace)
+    found = client.call("session.list", allWorkspaces=not workspace, limit=AGENTS_MAX)["sessions"]
+    agents = [each for each in found if each["agent"] != person_name()]
+    if json:
+        output.print_json({"agents": agents})
+    elif agents:
+        places = shorten_workspaces(each["workspace"] for each in agents)
+        output.print_table(COLUMNS, (_agent_row(each, places[each["workspace"]]) for each in agents), fold=2)
+    else:
+        output.print_note("no agent is running; open one in a repository, or connect yours first: claudebench init")
+
+
+def _agent_row(agent: dict[str, Any], workspace: str) -> tuple[str, ...]:
+    known, task = KNOWN_AGENTS.get(agent["agent"]), agent.get("task")
+    state = agent["state"] if agent["guarded"] or agent["state"] == "ended" else NOT_GUARDED
+    seen = f"{format_duration(agent['seenMs'])} ago" if "seenMs" in agent else ""
+    work = f"{task['id']} {task['text']}" if task else ""
+    return (
+        agent["instanceId"],
+        known.title if known else agent["agent"],
+        workspace,
+        state,
+        seen,
+        work,
+        describe_activity(agent),
+    )
+
+
+@click.command(epilog=example('claudebench halt "wrong branch, wait for me"'))
+@click.argument("reason", nargs=-1, help="What the agents read.")
+@_workspace_option
+@with_global_client
+@json_option
+def halt(client: Client, reason: tuple[str, ...], workspace: str, json: bool) -> None:
+    """Stop all agents at once, until you run `claudebench resume`.
+
+    Every tool call is denied. Commands that already run continue. Tasks keep their owners, and nobody gets a new one.
+    """
+    answer = client.call("agent.halt", reason=" ".join(reason), workspace=workspace)
     if json:
         output.print_json(answer)
         return
@@ -34,7 +88,12 @@ def halt(client: Client, reason: str, workspace: str, *, json: bool) -> None:
     output.print_note(f"to let them work again: {resume_command(workspace)}")
 
 
-def resume(client: Client, workspace: str, *, json: bool) -> None:
+@click.command(epilog=example("claudebench resume"))
+@_workspace_option
+@with_global_client
+@json_option
+def resume(client: Client, workspace: str, json: bool) -> None:
+    """Let the agents work again after `claudebench halt`."""
     halts = client.call("agent.list_halts")["halts"]
     answer = client.call("agent.resume", workspace=workspace)
     if json:

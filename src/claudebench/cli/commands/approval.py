@@ -4,33 +4,28 @@ from __future__ import annotations
 
 import sys
 from contextlib import suppress
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Any
 
-import typer
+import click
+from click.exceptions import Exit
 
 from claudebench.cli import output
-from claudebench.cli.parsing.groups import create_app
-from claudebench.cli.parsing.options import OWN_SERVER, Json, TokenFile, Url, example
-from claudebench.cli.screen.approval_watch import watch
+from claudebench.cli.parsing.groups import create_group, lazy
+from claudebench.cli.parsing.options import example, json_option, token_file_option, url_option
 from claudebench.errors import SettingsError
 
 if TYPE_CHECKING:
-    from claudebench.cli.client import Client
+    from pathlib import Path
 
-Id = Annotated[str, typer.Argument(metavar="ID", help="Id of the question, such as q-7 or 7.")]
-Reason = Annotated[list[str] | None, typer.Argument(metavar="TEXT", help="A text for the agent.", show_default=False)]
-Workspace = Annotated[
-    str | None,
-    typer.Option("--workspace", metavar="NAME", help="Workspace of the question, if several have one with this id."),
-]
-Session = Annotated[bool, typer.Option("--session", help="Give such calls of this agent session the same answer.")]
-Always = Annotated[bool, typer.Option("--always", help="Give such calls of every agent the same answer from now on.")]
-app = create_app()
-app.command(epilog=example("claudebench approval watch"))(watch)
+app = create_group("approval", "claudebench approval watch")
+app.add_command(lazy("watch", "screen.approval_watch", "Answer each question of an agent when it comes, with one key."))
 
 
 @app.command("list", epilog=example("claudebench approval list"))
-def list_(url: Url = OWN_SERVER, token_file: TokenFile = None, json: Json = False) -> None:
+@url_option
+@token_file_option
+@json_option
+def list_(url: str, token_file: Path | None, json: bool) -> None:
     """Show the tool calls that wait for your approval."""
     from claudebench.cli.client import connect
     from claudebench.core.telemetry.timestamps import format_duration
@@ -59,42 +54,6 @@ def list_(url: Url = OWN_SERVER, token_file: TokenFile = None, json: Json = Fals
         output.print_note("no agent waits for your approval")
 
 
-@app.command(epilog=example("claudebench approval allow q-7 --session"))
-def allow(
-    question_id: Id,
-    reason: Reason = None,
-    session: Session = False,
-    always: Always = False,
-    url: Url = OWN_SERVER,
-    workspace: Workspace = None,
-    token_file: TokenFile = None,
-    json: Json = False,
-) -> None:
-    """Let a tool call run."""
-    from claudebench.cli.client import connect
-
-    client = connect(url, workspace, token_file)
-    _answer(client, workspace, question_id, _scope(session, always), json=json, decision="allow", reason=reason)
-
-
-@app.command(epilog=example('claudebench approval deny q-7 "use the staging branch"'))
-def deny(
-    question_id: Id,
-    reason: Reason = None,
-    session: Session = False,
-    always: Always = False,
-    url: Url = OWN_SERVER,
-    workspace: Workspace = None,
-    token_file: TokenFile = None,
-    json: Json = False,
-) -> None:
-    """Refuse a tool call. The agent reads the text."""
-    from claudebench.cli.client import connect
-
-    client = connect(url, workspace, token_file)
-    _answer(client, workspace, question_id, _scope(session, always), json=json, decision="deny", reason=reason)
-
-
 def find_workspace(items: list[dict[str, Any]], id_: str) -> str:
     """Return the workspace of the item with an id, '' if there is none.
 
@@ -109,10 +68,10 @@ def find_workspace(items: list[dict[str, Any]], id_: str) -> str:
 
 def _confirm() -> None:
     """Exit if the user does not want to continue, or presses Ctrl-C or Ctrl-D."""
-    with suppress(typer.Abort):
-        if typer.confirm("Continue?", default=True, err=True):
+    with suppress(click.Abort):
+        if click.confirm("Continue?", default=True, err=True):
             return
-    raise typer.Exit(1)
+    raise Exit(1)
 
 
 def _scope(session: bool, always: bool) -> str:
@@ -122,15 +81,11 @@ def _scope(session: bool, always: bool) -> str:
 
 
 def _answer(
-    client: Client,
-    workspace: str | None,
-    question_id: str,
-    scope: str,
-    *,
-    decision: str,
-    reason: list[str] | None,
-    json: bool,
+    decision: str, question_id: str, reason: tuple[str, ...], session: bool, always: bool, json: bool, **server: Any
 ) -> None:
+    from claudebench.cli.client import connect
+
+    client, workspace, scope = connect(**server), server["workspace"], _scope(session, always)
     question_id = question_id if question_id.startswith("q-") else f"q-{question_id}"
     questions = client.call("approval.list", allWorkspaces=not workspace)["questions"]
     if name := find_workspace(questions, question_id):
@@ -139,9 +94,7 @@ def _answer(
     if question and scope != "once" and sys.stdin.isatty():
         output.print_note(f"this {decision}s {question['covers'][scope]}")
         _confirm()
-    answered = client.call(
-        "approval.answer", id=question_id, decision=decision, scope=scope, reason=" ".join(reason or ())
-    )
+    answered = client.call("approval.answer", id=question_id, decision=decision, scope=scope, reason=" ".join(reason))
     if json:
         output.print_json(answered)
         return
@@ -149,3 +102,23 @@ def _answer(
     if remembered := answered.get("remembered"):
         output.print_text(f"This covers {remembered['covers']}.")
         output.print_text(f"To take it back: claudebench guard rules revoke {remembered['id']}")
+
+
+def _declare_answer(decision: str, help_text: str, example_line: str) -> None:
+    @app.command(decision, help=help_text, epilog=example(example_line))
+    @click.argument("question_id", metavar="ID", help="Id of the question, such as q-7 or 7.")
+    @click.argument("reason", metavar="[TEXT...]", nargs=-1, help="A text for the agent.")
+    @click.option("--session", is_flag=True, help="Give such calls of this agent session the same answer.")
+    @click.option("--always", is_flag=True, help="Give such calls of every agent the same answer from now on.")
+    @url_option
+    @click.option("--workspace", metavar="NAME", help="Workspace of the question, if several have one with this id.")
+    @token_file_option
+    @json_option
+    def answer(**values: Any) -> None:
+        _answer(decision, **values)
+
+
+_declare_answer("allow", "Let a tool call run.", "claudebench approval allow q-7 --session")
+_declare_answer(
+    "deny", "Refuse a tool call. The agent reads the text.", 'claudebench approval deny q-7 "use the staging branch"'
+)

@@ -6,20 +6,21 @@ import os
 import stat
 import sys
 from contextlib import contextmanager
-from pathlib import Path  # noqa: TC003 - typer reads it
 from time import sleep
-from typing import TYPE_CHECKING, Annotated, Any, Literal
+from typing import TYPE_CHECKING, Any, Literal
 
-import typer
+import click
+from click.exceptions import Exit
 
 from claudebench.cli import output
-from claudebench.cli.parsing.groups import create_app
-from claudebench.cli.parsing.options import OWN_SERVER, Json, TokenFile, Url, Workspace, example
+from claudebench.cli.parsing.groups import create_group
+from claudebench.cli.parsing.options import PATH, example, json_option, server_options, with_client
 from claudebench.cli.parsing.request_options import RequestCommand, add_commands
 from claudebench.errors import SettingsError
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+    from pathlib import Path
     from typing import TextIO
 
     from claudebench.cli.client import Client
@@ -29,7 +30,7 @@ PAGE_SIZE = 1000
 VERIFY_ROWS_MAX = 20_000
 EXIT_TAMPERED = 1
 COLUMNS = ("row", "time", "action", "subject", "actor", "role", "outcome", "detail")
-app = create_app()
+app = create_group("audit", "claudebench audit verify")
 
 add_commands(
     app,
@@ -44,14 +45,11 @@ add_commands(
 
 
 @app.command(epilog=example("claudebench audit verify --file audit.jsonl --key audit.key"))
-def verify(
-    file: Annotated[Path | None, typer.Option(help="Verify this exported file instead of the server.")] = None,
-    key: Annotated[Path | None, typer.Option(help="Key for --file: `audit.key` in the data directory.")] = None,
-    url: Url = OWN_SERVER,
-    workspace: Workspace = None,
-    token_file: TokenFile = None,
-    json: Json = False,
-) -> None:
+@click.option("--file", type=PATH, help="Verify this exported file instead of the server.")
+@click.option("--key", type=PATH, help="Key for --file: `audit.key` in the data directory.")
+@server_options
+@json_option
+def verify(file: Path | None, key: Path | None, json: bool, **server: Any) -> None:
     """Verify the hash chain of the audit log.
 
     Lists missing and changed rows. Exits with 1 if there are any.
@@ -63,10 +61,10 @@ def verify(
     else:
         from claudebench.cli.client import connect
 
-        result = _verify_server(connect(url, workspace, token_file))
+        result = _verify_server(connect(**server))
     output.print_json(result) if json else _print_result(result)
     if not result["intact"]:
-        raise typer.Exit(EXIT_TAMPERED)
+        raise Exit(EXIT_TAMPERED)
 
 
 def _verify_server(client: Client) -> dict[str, Any]:
@@ -112,18 +110,12 @@ def _print_result(result: dict[str, Any]) -> None:
 
 
 @app.command(epilog=example("claudebench audit tail --follow"))
-def tail(
-    count: Annotated[int, typer.Option(min=1, max=PAGE_SIZE, help="Number of rows.")] = 20,
-    follow: Annotated[bool, typer.Option("--follow", help="Print new rows until interrupted.")] = False,
-    url: Url = OWN_SERVER,
-    workspace: Workspace = None,
-    token_file: TokenFile = None,
-    json: Annotated[bool, typer.Option("--json", help="Print one JSON object per line.")] = False,
-) -> None:
+@click.option("--count", type=click.IntRange(1, PAGE_SIZE), default=20, show_default=True, help="Number of rows.")
+@click.option("--follow", is_flag=True, help="Print new rows until interrupted.")
+@with_client
+@click.option("--json", is_flag=True, help="Print one JSON object per line.")
+def tail(client: Client, count: int, follow: bool, json: bool) -> None:
     """Print the newest rows of the audit log."""
-    from claudebench.cli.client import connect
-
-    client = connect(url, workspace, token_file)
     page = client.call("audit.tail", limit=count)
     if not json:
         output.print_table(COLUMNS, map(_row_cells, page["rows"]))
@@ -153,27 +145,26 @@ def _row_cells(row: dict[str, Any]) -> tuple[Any, ...]:
 
 
 @app.command(epilog=example("claudebench audit export --out audit.jsonl"))
-def export(
-    out: Annotated[Path | None, typer.Option(help="Output file [default: standard output].")] = None,
-    form: Annotated[
-        Literal["jsonl", "csv"],
-        typer.Option("--format", help="Output format. Only jsonl includes the head of the chain."),
-    ] = "jsonl",
-    url: Url = OWN_SERVER,
-    workspace: Workspace = None,
-    token_file: TokenFile = None,
-) -> None:
+@click.option("--out", type=PATH, help="Output file [default: standard output].")
+@click.option(
+    "--format",
+    "form",
+    type=click.Choice(["jsonl", "csv"]),
+    default="jsonl",
+    show_default=True,
+    help="Output format. Only jsonl includes the head of the chain.",
+)
+@with_client
+def export(client: Client, out: Path | None, form: Literal["jsonl", "csv"]) -> None:
     """Export the audit log with its hash chain.
 
     The file can be verified without a server, with the audit key.
     """
     import msgspec
 
-    from claudebench.cli.client import connect
     from claudebench.domains.audit.export import AuditExporter
     from claudebench.domains.audit.hash_chain import AuditChainState, AuditRow
 
-    client = connect(url, workspace, token_file)
     newest = client.call("audit.tail", limit=1)
     head, state = newest.get("head"), msgspec.convert(newest, AuditChainState)
     with _open_output(out) as file, output.progress("rows") as report:

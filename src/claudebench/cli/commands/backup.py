@@ -6,14 +6,24 @@ import asyncio
 import shlex
 from typing import TYPE_CHECKING, Any, TypeVar
 
+import click
 import msgspec
 
 from claudebench.backup.restore import restore
 from claudebench.backup.take import TOKEN_FILE, create_backup
 from claudebench.cli import output
+from claudebench.cli.parsing.options import (
+    PATH,
+    data_dir_option,
+    database_url_option,
+    example,
+    json_option,
+    redis_url_option,
+)
 from claudebench.core.telemetry.secret_names import mask_url
 from claudebench.domains.audit.keys import AUDIT_KEY_FILE as AUDIT_KEY
 from claudebench.errors import ClaudeBenchError, SettingsError
+from claudebench.settings import load
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine
@@ -25,12 +35,23 @@ T = TypeVar("T")
 SECRETS_NOTE = "the file contains {}, unencrypted: keep it as safe as a private key"
 
 
-def take_backup(file: Path, settings: Settings, *, force: bool, json: bool) -> None:
+@click.command(epilog=example("claudebench backup ~/claudebench-2026-03-01.backup"))
+@click.argument("file", type=PATH, help="File to write.")
+@data_dir_option
+@redis_url_option
+@database_url_option
+@click.option("--force", is_flag=True, help="Overwrite FILE if it exists.")
+@json_option
+def backup(file: Path, force: bool, json: bool, **locations: str | None) -> None:
+    """Write a backup to one file.
+
+    It contains the store, the SQL record, the audit and the keys, so keep it secret. The server may be running.
+    """
     file = file.expanduser().absolute()
     if not file.parent.is_dir():
         raise SettingsError(f"the directory {file.parent} does not exist")
     with output.progress("backup") as report:
-        manifest, warnings = _run_atomic(create_backup(settings, file, report, overwrite=force))
+        manifest, warnings = _run_atomic(create_backup(load(**locations), file, report, overwrite=force))
     result = {"file": str(file), "bytes": file.stat().st_size, **msgspec.to_builtins(manifest), "warnings": warnings}
     for each in warnings:
         output.print_note(f"warning: {each}")
@@ -57,7 +78,22 @@ def _describe_secrets(names: list[str]) -> str:
     return " and ".join(filter(None, (", ".join(secrets), "the text of your tasks")))
 
 
-def restore_backup(file: Path, settings: Settings, *, force: bool, trust: bool, json: bool) -> None:
+@click.command("restore", epilog=example("claudebench restore ~/claudebench-2026-03-01.backup --data-dir ./data"))
+@click.argument("file", type=PATH, help="A file written by `claudebench backup`.")
+@data_dir_option
+@redis_url_option
+@database_url_option
+@click.option("--force", is_flag=True, help="Rename a data directory that is not empty, and restore.")
+@click.option(
+    "--trust", is_flag=True, help="The backup is your own: load it even if the store engine has known security holes."
+)
+@json_option
+def restore_backup(file: Path, force: bool, trust: bool, json: bool, **locations: str | None) -> None:
+    """Restore a backup into an empty data directory.
+
+    The backup is verified before anything is changed.
+    """
+    settings = load(**locations)
     with output.progress("restore") as report:
         result = _run_atomic(restore(file.expanduser(), settings, report, force=force, trust=trust))
     if json:

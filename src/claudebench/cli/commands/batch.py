@@ -8,13 +8,14 @@ from codecs import BOM_UTF8
 from hashlib import sha256
 from pathlib import Path
 from time import sleep
-from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
-import typer
+import click
+from click.exceptions import Exit
 
 from claudebench.cli import output
-from claudebench.cli.parsing.groups import create_app
-from claudebench.cli.parsing.options import OWN_SERVER, Json, TokenFile, Url, Workspace, example
+from claudebench.cli.parsing.groups import create_group
+from claudebench.cli.parsing.options import PATH, example, json_option, with_client
 from claudebench.cli.parsing.request_options import RequestCommand, add_commands
 from claudebench.errors import NotFound, SettingsError
 
@@ -70,33 +71,22 @@ def print_batches(answer: dict[str, Any]) -> None:
     output.print_table(("batch", "state", "items", "failed", "created"), rows)
 
 
-app = create_app()
+app = create_group("batch", "claudebench batch run task.create tasks.jsonl")
 
 
 @app.command(epilog=example("claudebench batch run task.create tasks.jsonl"))
-def run(
-    method: Annotated[str, typer.Argument(metavar="METHOD", help="Command to run, such as task.create.")],
-    file: Annotated[
-        Path,
-        typer.Argument(metavar="FILE", help="File with the parameters of one call in each line, as JSON; - for stdin."),
-    ],
-    id_: Annotated[
-        str | None, typer.Option("--id", metavar="NAME", help="Name of the batch [default: made from the file].")
-    ] = None,
-    url: Url = OWN_SERVER,
-    workspace: Workspace = None,
-    token_file: TokenFile = None,
-    json: Json = False,
-) -> None:
+@click.argument("method", help="Command to run, such as task.create.")
+@click.argument("file", type=PATH, help="File with the parameters of one call in each line, as JSON; - for stdin.")
+@click.option("--id", "id_", metavar="NAME", help="Name of the batch [default: made from the file].")
+@with_client
+@json_option
+def run(client: Client, method: str, file: Path, id_: str | None, json: bool) -> None:
     """Run a command once for each line of a file.
 
     The server continues when this command is interrupted. Repeating the command never runs a line twice.
     """
-    from claudebench.cli.client import connect
-
     lines = read_lines(file)
     batch_id = id_ or _make_id(method, file, lines)
-    client = connect(url, workspace, token_file)
     if _has_ended(client, batch_id):
         output.print_note(f"the file was run before, as {batch_id}; to run it again, choose another name with --id")
     batch = _send(client, method, batch_id, lines)
@@ -114,7 +104,7 @@ def run(
             output.print_table(("line", "error"), rows)
             output.print_note("to run these lines again, correct them in a new file without the others")
     if batch["itemsFailed"] or batch["state"] != "completed":
-        raise typer.Exit(1)
+        raise Exit(1)
 
 
 def read_lines(file: Path) -> list[BatchLine]:

@@ -1,24 +1,42 @@
-"""`claudebench bench`: measures a fresh server, the three patterns, recovery times, and two commits."""
+"""`claudebench bench` and `claudebench demo`, which start servers of their own. The work is done in `bench/`."""
 
 from __future__ import annotations
 
-from pathlib import Path  # noqa: TC003 - typer reads the annotations
-from typing import Annotated
+from typing import TYPE_CHECKING
 
-import typer
+import click
+from click.exceptions import Exit
 
-from claudebench.cli.parsing.options import Json, example
-from claudebench.cli.trial_commands import clean_up_when_terminated
+from claudebench.cli.output.streams import clean_up_when_terminated
+from claudebench.cli.parsing.groups import CommandGroup, lazy
+from claudebench.cli.parsing.options import PATH, example, json_option
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 
-def measure_server(
-    context: typer.Context,
-    seconds: Annotated[float, typer.Option(min=0.5, max=600, help="Seconds per benchmark and round.")] = 3.0,
-    rounds: Annotated[int, typer.Option(min=1, max=20, help="Number of rounds; the median is reported.")] = 3,
-    only: Annotated[str | None, typer.Option(help="Run only benchmarks whose name contains this text.")] = None,
-    save: Annotated[Path | None, typer.Option(help="Also write the results to this JSON file.")] = None,
-    json: Json = False,
-) -> None:
+@click.group(
+    cls=CommandGroup, invoke_without_command=True, epilog=example("claudebench bench --only create --rounds 1")
+)
+@click.option(
+    "--seconds",
+    type=click.FloatRange(0.5, 600),
+    default=3.0,
+    show_default=True,
+    help="Seconds per benchmark and round.",
+)
+@click.option(
+    "--rounds",
+    type=click.IntRange(1, 20),
+    default=3,
+    show_default=True,
+    help="Number of rounds; the median is reported.",
+)
+@click.option("--only", help="Run only benchmarks whose name contains this text.")
+@click.option("--save", type=PATH, help="Also write the results to this JSON file.")
+@json_option
+@click.pass_context
+def bench(context: click.Context, seconds: float, rounds: int, only: str | None, save: Path | None, json: bool) -> None:
     """Measure the throughput and latency of a fresh server.
 
     The results are compared with the limit of the store, measured in the same run.
@@ -31,11 +49,11 @@ def measure_server(
     run_bench(seconds=seconds, rounds=rounds, only=only, save=save, json=json)
 
 
-def patterns(
-    quick: Annotated[bool, typer.Option("--quick", help="Measure for a minute only, with less exact results.")] = False,
-    save: Annotated[Path | None, typer.Option(help="Also write the results to this JSON file.")] = None,
-    json: Json = False,
-) -> None:
+@bench.command(epilog=example("claudebench bench patterns"))
+@click.option("--quick", is_flag=True, help="Measure for a minute only, with less exact results.")
+@click.option("--save", type=PATH, help="Also write the results to this JSON file.")
+@json_option
+def patterns(quick: bool, save: Path | None, json: bool) -> None:
     """Measure the same workload under each of the three patterns.
 
     Events, scheduler and resilience all use the same pattern, on one server and on three. Takes about four minutes.
@@ -48,27 +66,22 @@ def patterns(
     run_patterns(quick=quick, save=save, data_dir=settings.load().data_dir, json=json)
 
 
-def recovery(
-    save: Annotated[Path | None, typer.Option(help="Also write the results to this JSON file.")] = None,
-    json: Json = False,
-) -> None:
-    """Measure how long a failure affects users.
+bench.add_command(lazy("recovery", "commands.drill", "Measure how long a failure affects users."))
 
-    Kills, pauses and cuts off the processes of its own fleet, one at a time, and compares the times with the 2025
-    assessment. Takes three minutes. Exits with 1 if a task was lost or done twice.
+
+@click.command(epilog=example("claudebench demo --tasks 1000 --workers 8"))
+@click.option("--tasks", type=click.IntRange(10, 100_000), default=400, show_default=True, help="Number of tasks.")
+@click.option(
+    "--workers", type=click.IntRange(2, 32), default=4, show_default=True, help="Number of agents, each a process."
+)
+@json_option
+def demo(tasks: int, workers: int, json: bool) -> None:
+    """Run a simulated fleet of agents and check the result.
+
+    Starts a server with an embedded store, kills one agent while it holds a task, and sends a dangerous command to the
+    guard. Exits with 1 if a check fails.
     """
-    from claudebench.cli.recovery import run as run_recovery
+    from claudebench.bench import demo as demo_run
 
     clean_up_when_terminated()
-    raise typer.Exit(run_recovery(save=save, json=json))
-
-
-def create_bench_app() -> typer.Typer:
-    app = typer.Typer(
-        rich_markup_mode=None,
-        epilog=example("claudebench bench --only create --rounds 1"),
-    )
-    app.callback(invoke_without_command=True)(measure_server)
-    app.command(epilog=example("claudebench bench patterns"))(patterns)
-    app.command(epilog=example("claudebench bench recovery"))(recovery)
-    return app
+    raise Exit(demo_run.run(tasks=tasks, workers=workers, json=json))

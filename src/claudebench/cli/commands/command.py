@@ -1,16 +1,18 @@
-"""`claudebench command`: list and call any command of the server."""
+"""`claudebench command` lists and calls any command of the server. `claudebench new` creates an app with more."""
 
 from __future__ import annotations
 
 import json as jsonlib
 import sys
-from typing import TYPE_CHECKING, Annotated, Any
+from importlib.util import find_spec
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
 
-import typer
+import click
 
 from claudebench.cli import output
-from claudebench.cli.parsing.groups import create_app
-from claudebench.cli.parsing.options import OWN_SERVER, IdempotencyKey, Json, TokenFile, Url, Workspace, example
+from claudebench.cli.parsing.groups import create_group
+from claudebench.cli.parsing.options import PATH, example, idempotency_key_option, json_option, with_client
 from claudebench.cli.parsing.values import OBJECT_METAVAR, parse_object
 from claudebench.errors import ClaudeBenchError, UnknownCommand, nearest
 
@@ -18,15 +20,17 @@ if TYPE_CHECKING:
     from claudebench.cli.client import Client
 
 STDIN_ARGUMENT = "-"
-app = create_app()
+command_group = create_group("command", "claudebench command list")
+
+new_group = create_group("new", "claudebench new handler notes")
 
 
-@app.command("list", epilog=example("claudebench command list"))
-def list_(url: Url = OWN_SERVER, workspace: Workspace = None, token_file: TokenFile = None, json: Json = False) -> None:
+@command_group.command("list", epilog=example("claudebench command list"))
+@with_client
+@json_option
+def list_(client: Client, json: bool) -> None:
     """List the commands of the server. With --json, print their OpenRPC descriptions."""
-    from claudebench.cli.client import connect
-
-    methods = _fetch_methods(connect(url, workspace, token_file))
+    methods = _fetch_methods(client)
     if json:
         output.print_json(list(methods.values()))
         return
@@ -39,30 +43,23 @@ def _command_row(method: dict[str, Any]) -> tuple[Any, ...]:
     return method["name"], labels["pattern"], labels["consistency"], changes, method["summary"]
 
 
-@app.command(epilog=example("claudebench command call task.update id=t-1 updates.priority=80"))
-def call(
-    name: Annotated[str, typer.Argument(metavar="NAME", help="Name of the command, such as task.create.")],
-    params: Annotated[
-        list[str] | None,
-        typer.Argument(
-            metavar=f"[{OBJECT_METAVAR}...]",
-            help="Parameters: a JSON object, - to read it from stdin, or key=value; a.b=1 sets a nested value.",
-        ),
-    ] = None,
-    idempotency_key: IdempotencyKey = None,
-    url: Url = OWN_SERVER,
-    workspace: Workspace = None,
-    token_file: TokenFile = None,
-    json: Json = False,
-) -> None:
+@command_group.command(epilog=example("claudebench command call task.update id=t-1 updates.priority=80"))
+@click.argument("name", help="Name of the command, such as task.create.")
+@click.argument(
+    "params",
+    metavar=f"[{OBJECT_METAVAR}...]",
+    nargs=-1,
+    help="Parameters: a JSON object, - to read it from stdin, or key=value; a.b=1 sets a nested value.",
+)
+@idempotency_key_option
+@with_client
+@json_option
+def call(client: Client, name: str, params: tuple[str, ...], idempotency_key: str | None, json: bool) -> None:
     """Call a command and print its result as JSON."""
-    from claudebench.cli.client import connect
-
-    client = connect(url, workspace, token_file)
     methods = _fetch_methods(client)
     if name not in methods:
         raise UnknownCommand(f"there is no command {name!r}", nearest=nearest(name, methods))
-    texts = [sys.stdin.read()] if params == [STDIN_ARGUMENT] else params or ()
+    texts = [sys.stdin.read()] if params == (STDIN_ARGUMENT,) else params
     text_params = {each["name"] for each in methods[name]["params"] if _is_text(each["schema"])}
     values = parse_object(texts, nested=True, is_text=text_params.__contains__)
     result = _call_command(client, methods[name], values, idempotency_key)
@@ -86,3 +83,25 @@ def _is_text(schema: dict[str, Any]) -> bool:
     """Return whether a parameter accepts only text (and null)."""
     kinds = {each.get("type") for each in schema.get("anyOf", (schema,))} - {"null"}
     return kinds == {"string"}
+
+
+@new_group.command(epilog=example("claudebench new handler notes"))
+@click.argument("name", help="Name of the app, such as notes. Its package and commands get the same name.")
+@click.option("--directory", type=PATH, default=Path(), show_default=True, help="Parent directory, created if missing.")
+@json_option
+def handler(name: str, directory: Path, json: bool) -> None:
+    """Create an app with commands, Lua scripts and a test."""
+    from claudebench.domains.apps.loader import reserved_domains
+    from claudebench.domains.apps.scaffold import write_app
+    from claudebench.server.app import COMMANDS
+
+    is_new = not directory.exists()
+    files = write_app(name, directory, reserved_domains(command.name for command in COMMANDS))
+    app_dir = directory / name
+    if json:
+        app = str(app_dir / name / "handlers.py")
+        output.print_json({"directory": str(app_dir), "app": app, "files": [str(each) for each in files]})
+        return
+    output.print_text("\n".join((*([f"created the directory {directory}"] if is_new else []), *map(str, files))))
+    needs = "" if find_spec("pytest") else "  # first: pip install pytest"
+    output.print_text(f"\ncd {app_dir}\npython -m pytest{needs}\nclaudebench up --app {name}/handlers.py")

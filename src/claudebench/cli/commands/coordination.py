@@ -1,20 +1,24 @@
-"""`claudebench vote`: decisions by a majority."""
+"""`claudebench vote` and `claudebench state`: decisions by a majority, and small values that all instances share."""
 
 from __future__ import annotations
 
 import getpass
+import json
 from typing import Any
 
 from claudebench.cli import output
-from claudebench.cli.parsing.groups import create_app
-from claudebench.cli.parsing.request_options import RequestCommand, add_commands
+from claudebench.cli.parsing.groups import create_group
+from claudebench.cli.parsing.request_options import Pagination, RequestCommand, add_commands
 from claudebench.retry import format_wait
 
-MODEL = "claudebench.domains.coordination.votes"
+VOTES = "claudebench.domains.coordination.votes"
 ENDS = {
     "tied": "No value can get a majority any more.",
     "expired": "The deadline passed without a decision.",
 }
+
+STATE = "claudebench.domains.coordination.state"
+COPY_FIELDS = ("clock", "writtenMs")
 
 
 def print_vote(answer: dict[str, Any]) -> None:
@@ -51,14 +55,14 @@ def _describe(answer: dict[str, Any]) -> str:
     return f"{ENDS[answer['state']]} {votes}."
 
 
-app = create_app()
+vote_group = create_group("vote", "claudebench vote cast release-1.4 yes --electorate ada,bob,eve")
 
 add_commands(
-    app,
+    vote_group,
     RequestCommand(
         name="cast",
         command="system.quorum.vote",
-        request_type=f"{MODEL}:VoteRequest",
+        request_type=f"{VOTES}:VoteRequest",
         help="Vote for a value. Without --instance-id, you vote with your login name.",
         example="claudebench vote cast release-1.4 yes --electorate ada,bob,eve --timeout 1m",
         arguments=("decision", "value"),
@@ -78,11 +82,78 @@ add_commands(
     RequestCommand(
         name="show",
         command="system.quorum.status",
-        request_type=f"{MODEL}:BallotRequest",
+        request_type=f"{VOTES}:BallotRequest",
         help="Show the votes on a question, and who has not voted.",
         example="claudebench vote show release-1.4",
         arguments=("decision",),
         changes=False,
         show=print_ballot,
+    ),
+)
+
+
+def print_value(answer: dict[str, Any]) -> None:
+    if not answer["version"]:
+        output.print_note("The key has no value.")
+    if siblings := answer.pop("siblings", None):
+        output.print_note(f"{len(siblings)} sites wrote this key apart. To keep one value: claudebench state merge")
+        output.print_table(("site", "data"), ((each["site"], json.dumps(each["data"])) for each in siblings))
+    output.print_fields(answer)
+
+
+state_group = create_group("state", "claudebench state set limits/builds 4 --expected-version 0")
+
+add_commands(
+    state_group,
+    RequestCommand(
+        name="get",
+        command="system.state.get",
+        request_type=f"{STATE}:StateGet",
+        help="Show a value and its version. Exits with 1 if there is none.",
+        example="claudebench state get limits/builds",
+        arguments=("key",),
+        changes=False,
+        show=print_value,
+        is_failure=lambda answer: not answer["version"],
+    ),
+    RequestCommand(
+        name="set",
+        command="system.state.sync",
+        request_type=f"{STATE}:StateSync",
+        help="Write a value. It fails if somebody else has changed the value since the version that you name.",
+        example="claudebench state set limits/builds 4 --expected-version 0",
+        arguments=("key", "data"),
+        hidden=(*COPY_FIELDS, "merge"),
+    ),
+    RequestCommand(
+        name="merge",
+        command="system.state.sync",
+        request_type=f"{STATE}:StateSync",
+        help="Make one value of those that several sites wrote apart. Exits with 1 if there is none.",
+        example="claudebench state merge colours union",
+        arguments=("key", "merge"),
+        hidden=(*COPY_FIELDS, "data", "expectedVersion", "site"),
+        show=print_value,
+        is_failure=lambda answer: not answer["version"],
+    ),
+    RequestCommand(
+        name="list",
+        command="system.state.list",
+        request_type=f"{STATE}:StateList",
+        help="List the keys.",
+        example="claudebench state list",
+        changes=False,
+        pagination=Pagination(items_field="keys", cursor_param="after", next_cursor_field="nextAfter"),
+        show=lambda answer: output.print_table(
+            ("key", "version"), ((each["key"], each["version"]) for each in answer["keys"])
+        ),
+    ),
+    RequestCommand(
+        name="delete",
+        command="system.state.delete",
+        request_type=f"{STATE}:StateDelete",
+        help="Delete a value of which you know the version.",
+        example="claudebench state delete limits/builds --expected-version 1",
+        arguments=("key",),
     ),
 )

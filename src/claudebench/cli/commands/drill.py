@@ -1,4 +1,4 @@
-"""`claudebench drill`: the options of a drill, its progress on the terminal and its summary."""
+"""`claudebench drill` and `claudebench bench recovery`: their progress on the terminal, and their results."""
 
 from __future__ import annotations
 
@@ -7,40 +7,58 @@ import dataclasses
 import secrets
 from typing import TYPE_CHECKING, Any
 
+import click
 import msgspec
 
 from claudebench.bench.drill.html_report import render
 from claudebench.bench.drill.plan import Plan, load_plan, random_faults
-from claudebench.bench.drill.recovery import p50_and_p99
+from claudebench.bench.drill.recovery import format_times, p50_and_p99
 from claudebench.bench.drill.run import Drill, DrillProgress
+from claudebench.bench.recovery import measure_recovery
 from claudebench.cli import output
+from claudebench.cli.output.streams import clean_up_when_terminated
+from claudebench.cli.parsing.options import PATH, example, json_option
 from claudebench.core.patterns.label import Pattern
 from claudebench.errors import SettingsError
 
 if TYPE_CHECKING:
     from pathlib import Path
 
+    from claudebench.bench.drill.recovery import RecoveryRow
     from claudebench.bench.drill.run import DrillResult
+    from claudebench.bench.recovery import RecoveryReport
 
 SEED_MAX = 1_000_000
 
+COMPARISON = ("failure", "claimed in 2025", "measured", "")
+FAULTS = ("what fails", "lost", "noticed after", "tasks with others after", "done after")
 
-def run(
-    fleet: dict[str, int | str | None],
-    *,
-    plan_file: Path | None,
-    seed: int | None,
-    report: Path,
-    json: bool,
-) -> int:
-    """Run a drill, write its report and print a summary. Return 0 if it passed, else 1.
 
-    `fleet` has fields of `Plan` that replace those of the file or the defaults, if they are not None.
+@click.command(epilog=example("claudebench drill --workers 40 --tasks 5000"))
+@click.option("--servers", type=click.IntRange(1, 9), help="Number of servers [default: 3].")
+@click.option("--workers", type=click.IntRange(2, 200), help="Number of workers [default: 12].")
+@click.option("--tasks", type=click.IntRange(10, 100_000), help="Number of tasks [default: 700].")
+@click.option("--scheduler", help="Strategy of the scheduler: centralized, distributed or hybrid.")
+@click.option(
+    "--plan", "plan_file", type=PATH, metavar="FILE", help="TOML file with the faults [default: random ones every 2 s]."
+)
+@click.option("--seed", type=int, help="Repeat the random faults of an earlier drill.")
+@click.option(
+    "--report",
+    type=PATH,
+    metavar="FILE",
+    default="claudebench-drill.html",
+    show_default=True,
+    help="Where to write the HTML report.",
+)
+@json_option
+def drill(plan_file: Path | None, seed: int | None, report: Path, json: bool, **fleet: int | str | None) -> int:
+    """Break parts of a test fleet, and check that no work is lost.
 
-    Raises:
-        SettingsError: the plan is not valid.
-        DrillFailed: the fleet did not work any more.
+    Starts its own servers, store and workers, and kills, pauses and cuts them off while they do tasks. Takes about a
+    minute. Exits with 1 if the event log shows a broken promise.
     """
+    clean_up_when_terminated()
     seed = secrets.randbelow(SEED_MAX) if seed is None else seed
     plan = load_plan(plan_file) if plan_file else Plan()
     if fleet.get("scheduler") not in {None, *Pattern}:
@@ -92,3 +110,42 @@ def _print_summary(result: DrillResult, report: Path) -> None:
     if result.late_results:
         output.print_text(f"{result.late_results} results came from workers that had lost the task, and were refused.")
     output.print_text(f"Report with all faults and checks: {report.resolve()}")
+
+
+@click.command(epilog=example("claudebench bench recovery"))
+@click.option("--save", type=PATH, help="Also write the results to this JSON file.")
+@json_option
+def recovery(save: Path | None, json: bool) -> int:
+    """Measure how long a failure affects users.
+
+    Kills, pauses and cuts off the processes of its own fleet, one at a time, and compares the times with the 2025
+    assessment. Takes three minutes. Exits with 1 if a task was lost or done twice.
+    """
+    clean_up_when_terminated()
+    if save:
+        save.touch()  # fails now if it cannot be written
+    output.print_note(
+        "Starting a store, 3 servers and 12 workers. Your own data is not used. This takes three minutes."
+    )
+    with output.progress("tasks done") as show:
+        report = asyncio.run(measure_recovery(output.print_note, show))
+    document = msgspec.to_builtins(report)
+    output.print_json(document) if json else _print_report(report)
+    if save:
+        save.write_bytes(msgspec.json.format(msgspec.json.encode(document)) + b"\n")
+    return 1 if report.failures else 0
+
+
+def _print_report(report: RecoveryReport) -> None:
+    output.print_table(COMPARISON, report.compare(), fold=2)
+    output.print_text("")
+    output.print_table(FAULTS, map(format_fault, report.rows), fold=3)
+    output.print_text("")
+    for failure in report.failures:
+        output.print_text(f"FAILED: {failure}")
+    output.print_text(str(report.machine))
+
+
+def format_fault(row: RecoveryRow) -> list[str]:
+    times = map(format_times, (row.noticed, row.reassigned, row.recovered))
+    return [row.title, f"{row.lost} of {row.disturbed:,}", *times]

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Any
 
-import typer
+import click
 
 from claudebench.cli import output
-from claudebench.cli.parsing.groups import create_app, create_group
-from claudebench.cli.parsing.options import OWN_SERVER, TokenFile, Url, Workspace, example
+from claudebench.cli.parsing.groups import create_group
+from claudebench.cli.parsing.options import example, with_client
 from claudebench.cli.parsing.request_options import Pagination, RequestCommand, add_commands
 from claudebench.errors import Unavailable
 
@@ -104,7 +104,7 @@ def event_row(event: dict[str, Any]) -> tuple[Any, ...]:
     return event["id"], event["time"], event["type"], event["subject"], event.get("actor"), event["payload"]
 
 
-app = create_app()
+app = create_group("event", "claudebench event tail")
 
 add_commands(
     app,
@@ -159,10 +159,11 @@ add_commands(
 
 
 dead_letters = create_group(
-    "List, retry and drop dead letters. Retry and drop need the operator token.",
+    "dead",
     "claudebench event dead list --group notify",
+    "List, retry and drop dead letters. Retry and drop need the operator token.",
 )
-app.add_typer(dead_letters, name="dead")
+app.add_command(dead_letters)
 DEAD_LETTER_COMMANDS = (
     ("retry", "Deliver dead letters again to their consumer group."),
     ("drop", "Delete dead letters. The events stay in the log."),
@@ -192,10 +193,11 @@ add_commands(
 )
 
 group = create_group(
-    "Delete consumer groups and resolve their gaps. Needs the operator token.",
+    "group",
     "claudebench event group drop notify",
+    "Delete consumer groups and resolve their gaps. Needs the operator token.",
 )
-app.add_typer(group, name="group")
+app.add_command(group)
 GROUP_COMMANDS = (
     ("drop", "Delete an unused consumer group. Its dead letters are deleted too."),
     ("resolve-gaps", "Mark the gaps of a consumer group as resolved. Handle the lost events first."),
@@ -217,24 +219,14 @@ add_commands(
 
 
 @app.command(epilog=example("claudebench event tail --types task.failed"))
-def tail(
-    after: Annotated[
-        str | None, typer.Option(metavar="POSITION", help="Start after this position [default: now].")
-    ] = None,
-    types: Annotated[
-        list[str] | None, typer.Option(metavar="A,B", help="Event types, such as task.* or task.failed.")
-    ] = None,
-    count: Annotated[int | None, typer.Option(min=1, help="Stop after this number of events.")] = None,
-    url: Url = OWN_SERVER,
-    workspace: Workspace = None,
-    token_file: TokenFile = None,
-    as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object per line.")] = False,
-) -> None:
+@click.option("--after", metavar="POSITION", help="Start after this position [default: now].")
+@click.option("--types", metavar="A,B", multiple=True, help="Event types, such as task.* or task.failed.")
+@click.option("--count", type=click.IntRange(1), help="Stop after this number of events.")
+@with_client
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object per line.")
+def tail(client: Client, after: str | None, types: tuple[str, ...], count: int | None, as_json: bool) -> None:
     """Print new events until interrupted."""
-    from claudebench.cli.client import connect
-
-    patterns = [part for each in types or () for part in each.split(",")]
-    client = connect(url, workspace, token_file)
+    patterns = [part for each in types for part in each.split(",")]
     try:
         for number, event in enumerate(follow_events(client, after, patterns), 1):
             output.print_json(event) if as_json else output.print_rows([event_row(event)])

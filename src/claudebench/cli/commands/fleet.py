@@ -1,30 +1,39 @@
-"""`claudebench fleet`: the servers of a store, and whether they reach each other."""
+"""`claudebench fleet` and `claudebench instance`: the servers of a store, and all that is registered there."""
 
 from __future__ import annotations
 
 from collections import Counter
+from itertools import islice
 from typing import TYPE_CHECKING, Any
 
+import click
+
 from claudebench.cli import output
-from claudebench.cli.parsing.groups import create_app
-from claudebench.cli.parsing.options import OWN_SERVER, Json, TokenFile, Url, Workspace, example
+from claudebench.cli.parsing.groups import create_group
+from claudebench.cli.parsing.options import example, json_option, with_client
+from claudebench.cli.parsing.request_options import PAGE_SIZE, RequestCommand, add_commands
+from claudebench.errors import NotFound, nearest
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Iterable, Iterator, Mapping
+
+    from claudebench.cli.client import Client
 
 INSTANCES_MAX = 1_000
 COLUMNS = ("server", "name", "reached by others", "not reached by")
 REACHED = {"reachable": "yes", "disputed": "partly", "unreachable": "no"}
 
-app = create_app()
+fleet_group = create_group("fleet", "claudebench fleet show")
+
+HEALTH_STATES = ("failed", "suspect", "healthy")
+FINISHED_STATES = ("completed", "failed")
 
 
-@app.command(epilog=example("claudebench fleet show"))
-def show(url: Url = OWN_SERVER, workspace: Workspace = None, token_file: TokenFile = None, json: Json = False) -> None:
+@fleet_group.command(epilog=example("claudebench fleet show"))
+@with_client
+@json_option
+def show(client: Client, json: bool) -> None:
     """Show the servers, the leader, the instances and lost connections."""
-    from claudebench.cli.client import connect
-
-    client = connect(url, workspace, token_file)
     fleet = client.call("system.gossip.view")
     leader = client.call("system.leader.get").get("leader")
     states = Counter(each["state"] for each in client.call("instance.list", limit=INSTANCES_MAX)["instances"])
@@ -60,3 +69,79 @@ def _describe_partition(partition: dict[str, Any], urls: Mapping[str, str]) -> s
 
 def _join(names: Iterable[str], urls: Mapping[str, str]) -> str:
     return ", ".join(urls.get(name, name) for name in names)
+
+
+def print_instances(answer: dict[str, Any]) -> None:
+    output.print_table(
+        ("id", "state", "holds", "capacity", "incarnation", "roles"), map(_instance_row, answer["instances"])
+    )
+
+
+def _instance_row(instance: dict[str, Any]) -> tuple[Any, ...]:
+    registration = instance["registration"]
+    counts = (instance["held"], registration["capacity"], instance["incarnation"])
+    return instance["instanceId"], instance["state"], *counts, registration["roles"]
+
+
+def print_health(answer: dict[str, Any]) -> None:
+    rows = [(name, state, answer["released"].get(name)) for state in HEALTH_STATES for name in answer[state]]
+    output.print_table(("id", "state", "lost tasks"), rows)
+    if answer["unlisted"]:
+        output.print_note(f"{answer['unlisted']} more are healthy")
+    if answer["overdue"]:
+        output.print_note(f"{answer['overdue']} instances are silent for too long; their tasks are free in a moment")
+
+
+instance_group = create_group("instance", "claudebench instance list")
+
+add_commands(
+    instance_group,
+    RequestCommand(
+        name="list",
+        command="instance.list",
+        request_type="claudebench.domains.instances.model:ListInstances",
+        help="List instances, including those that went offline in the last day.",
+        example="claudebench instance list",
+        hidden=("metadata",),
+        changes=False,
+        show=print_instances,
+    ),
+    RequestCommand(
+        name="health",
+        command="system.check_health",
+        request_type="claudebench.domains.instances.health:CheckHealthRequest",
+        help="Show which instances are alive, and the tasks of dead ones.",
+        example="claudebench instance health",
+        changes=False,
+        show=print_health,
+    ),
+)
+
+
+@instance_group.command("show", epilog=example("claudebench instance show worker-1"))
+@click.argument("instance_id", metavar="ID", help="Id of the instance.")
+@with_client
+@json_option
+def show_instance(client: Client, instance_id: str, json: bool) -> None:
+    """Show an instance and the tasks that it holds."""
+    instances = {each["instanceId"]: each for each in client.call("instance.list", limit=PAGE_SIZE)["instances"]}
+    if instance_id not in instances:
+        raise NotFound(
+            f"there is no instance {instance_id!r}; list them with: claudebench instance list",
+            nearest=nearest(instance_id, instances),
+        )
+    held = list(islice(_held_tasks(client, instance_id), instances[instance_id]["held"]))
+    if json:
+        output.print_json({**instances[instance_id], "tasks": held})
+        return
+    output.print_fields({**instances[instance_id], "tasks": [task["id"] for task in held]})
+
+
+def _held_tasks(client: Client, instance_id: str) -> Iterator[dict[str, Any]]:
+    params: dict[str, Any] = {"assignedTo": instance_id, "orderBy": "updatedAt", "limit": PAGE_SIZE}
+    while True:
+        page = client.call("task.list", **params)
+        yield from (task for task in page["tasks"] if task["status"] not in FINISHED_STATES)
+        if not page["hasMore"]:
+            return
+        params["cursor"] = page["nextCursor"]

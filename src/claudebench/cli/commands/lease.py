@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from claudebench.cli import output
-from claudebench.cli.parsing.groups import create_app
+from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.request_options import RequestCommand, add_commands
 
 MODEL = "claudebench.domains.leases.model"
@@ -37,7 +37,7 @@ def print_released(answer: dict[str, Any]) -> None:
         output.print_text("no agent is changing this file; see claudebench lease list --all-workspaces")
 
 
-app = create_app()
+app = create_group("lease", "claudebench lease list")
 
 add_commands(
     app,

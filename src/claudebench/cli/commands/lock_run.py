@@ -12,45 +12,69 @@ import secrets
 import signal
 import socket
 from contextlib import suppress
+from math import inf
 from time import monotonic
-from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn
+
+import click
 
 from claudebench.cli import output
+from claudebench.cli.parsing.options import example, server_options
+from claudebench.cli.parsing.values import parse_duration
 from claudebench.client.async_client import AsyncClient
-from claudebench.errors import ClaudeBenchError, Conflict, Stale
+from claudebench.errors import ClaudeBenchError, Conflict, SettingsError, Stale
 from claudebench.worker.programs.arguments import require_program
 from claudebench.worker.programs.process import run_attached
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+LEASE_MAX_S = 86_400
 WAIT_MAX_S = 30.0  # of one call
 RENEW_MIN_S = 1.0
 RELEASE_WITHIN_S = 5.0
 
 
-class LockOptions(NamedTuple):
-    """`wait_s` is how long to wait for the lock, `math.inf` for no limit."""
+@click.command(
+    context_settings={"allow_interspersed_args": False},
+    epilog=example("claudebench lock run deploy -- ./deploy.sh"),
+)
+@click.argument("name", help="Name of the lock.")
+@click.argument("command", metavar="PROGRAM...", nargs=-1, required=True, help="Program to run, with its arguments.")
+@click.option("--wait", metavar="TIME", help="How long to wait for the lock, such as 10m or 0s [default: no limit].")
+@click.option(
+    "--lease",
+    metavar="TIME",
+    default="30s",
+    show_default=True,
+    help="How long the lock stays taken if this machine fails.",
+)
+@server_options
+def run(name: str, command: tuple[str, ...], wait: str | None, lease: str, **server: Any) -> int:
+    """Run a program while no other one, on any machine, has the lock.
 
-    name: str
-    wait_s: float
-    lease_s: float
-
-
-def run(command: Sequence[str], options: LockOptions, **connection: Any) -> int:
-    """Run a program under a lock and return its exit code, or 128 + N if signal N ended it or this process.
-
-    Raises:
-        Conflict: the lock was not free in time.
-        Stale: the lock was lost, and the program was stopped.
+    Exits like the program, or with 5 if the lock was not free in time. If the lock is lost, for example because the
+    server cannot be reached for too long, the program is stopped before another one can start. It finds the
+    fencing token of the lock in CLAUDEBENCH_LOCK_TERM.
     """
-    return asyncio.run(_run([require_program(command[0]), *command[1:]], options, connection))
+    command = command[command[0] == "--" :]
+    if not command or command[0].startswith("-"):
+        raise SettingsError(
+            "write the options before the name of the lock, and the program after it: "
+            "claudebench lock run --wait 10m deploy -- ./deploy.sh"
+        )
+    lease_s = parse_duration(lease, "--lease").total_seconds()
+    if not 1 <= lease_s <= LEASE_MAX_S:
+        raise SettingsError(f"--lease cannot be {lease}; use 1s to 24h, such as 30s")
+    wait_s = inf if wait is None else parse_duration(wait, "--wait").total_seconds()
+    return asyncio.run(_run([require_program(command[0]), *command[1:]], name, wait_s, lease_s, server))
 
 
-async def _run(command: Sequence[str], options: LockOptions, connection: dict[str, Any]) -> int:
+async def _run(command: Sequence[str], name: str, wait_s: float, lease_s: float, connection: dict[str, Any]) -> int:
+    """Return the exit code of the program, or 128 + N if signal N ended it or this process."""
     async with AsyncClient(**connection) as client:
-        lock = LeasedLock(client, options.name, options.lease_s)
-        await lock.acquire(options.wait_s)
+        lock = LeasedLock(client, name, lease_s)
+        await lock.acquire(wait_s)
         code = await _run_program(command, lock)
         with suppress(ClaudeBenchError):  # the lock is free at the end of its lease
             await lock.release()

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import sys
 from concurrent.futures import ThreadPoolExecutor, wait
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Any
 
-import typer
+import click
+from click.exceptions import Exit
 
 from claudebench.cli import output
-from claudebench.cli.parsing.groups import create_app
-from claudebench.cli.parsing.options import OWN_SERVER, IdempotencyKey, Json, TokenFile, Url, Workspace, example
+from claudebench.cli.parsing.groups import create_group
+from claudebench.cli.parsing.options import complete_from, example, idempotency_key_option, json_option, server_options
 from claudebench.cli.parsing.request_options import Pagination, RequestCommand, add_commands
 from claudebench.errors import ClaudeBenchError
 
@@ -100,7 +101,7 @@ def _share_rows(each: dict[str, Any], *, bars: bool) -> Iterator[tuple[Any, ...]
         yield "", "", "", "", "\u2591" * round(assessed * BAR_WIDTH)
 
 
-app = create_app()
+app = create_group("pattern", "claudebench pattern switch events distributed")
 
 add_commands(
     app,
@@ -135,45 +136,38 @@ add_commands(
 )
 
 
-def _complete_strategy(incomplete: str) -> list[str]:
-    return [each for each in STRATEGIES if each.startswith(incomplete)]
-
-
 @app.command(epilog=example("claudebench pattern switch events distributed"))
-def switch(
-    component: Annotated[str, typer.Argument(metavar="COMPONENT", help="Component, such as events.")],
-    to: Annotated[
-        str,
-        typer.Argument(
-            metavar=f"{'|'.join(STRATEGIES)}|A|B|C", help="New strategy.", autocompletion=_complete_strategy
-        ),
-    ],
-    timeout_ms: Annotated[
-        int,
-        typer.Option(min=100, max=600_000, help="Roll back after this time, in milliseconds."),
-    ] = 60_000,
-    idempotency_key: IdempotencyKey = None,
-    url: Url = OWN_SERVER,
-    workspace: Workspace = None,
-    token_file: TokenFile = None,
-    json: Json = False,
-) -> None:
+@click.argument("component", help="Component, such as events.")
+@click.argument(
+    "to", metavar=f"{'|'.join(STRATEGIES)}|A|B|C", shell_complete=complete_from(STRATEGIES), help="New strategy."
+)
+@click.option(
+    "--timeout-ms",
+    type=click.IntRange(100, 600_000),
+    default=60_000,
+    show_default=True,
+    help="Roll back after this time, in milliseconds.",
+)
+@idempotency_key_option
+@server_options
+@json_option
+def switch(component: str, to: str, timeout_ms: int, idempotency_key: str | None, json: bool, **server: Any) -> None:
     """Switch the strategy of a component while it runs.
 
     Needs the operator token. Exits with 1 if the switchover was rolled back.
     """
     from claudebench.cli.client import connect
 
-    client = connect(url, workspace, token_file, timeout_s=timeout_ms / 1000 + ROLLBACK_WITHIN_S)
+    client = connect(**server, timeout_s=timeout_ms / 1000 + ROLLBACK_WITHIN_S)
     metadata = {} if idempotency_key is None else {"idempotencyKey": idempotency_key}
     with ThreadPoolExecutor(1) as pool:
         reply = pool.submit(client.call, "pattern.switch", metadata, component=component, to=to, timeoutMs=timeout_ms)
         if sys.stderr.isatty():
-            _report_progress(connect(url, workspace, token_file), component, lambda: wait((reply,), POLL_EVERY_S).done)
+            _report_progress(connect(**server), component, lambda: wait((reply,), POLL_EVERY_S).done)
         result = reply.result()
     output.print_json(result) if json else output.print_fields(result)
     if result["outcome"] != "completed":
-        raise typer.Exit(EXIT_ROLLED_BACK)
+        raise Exit(EXIT_ROLLED_BACK)
 
 
 def _report_progress(client: Client, component: str, is_done: Any) -> None:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-import typer
+from click.exceptions import Exit
 
 from claudebench.cli import output
-from claudebench.cli.parsing.groups import create_app
-from claudebench.cli.parsing.options import OWN_SERVER, Json, TokenFile, Url, Workspace, example
+from claudebench.cli.parsing.groups import create_group
+from claudebench.cli.parsing.options import example, json_option, with_client
 from claudebench.cli.parsing.request_options import RequestCommand, add_commands
 
 if TYPE_CHECKING:
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 EXIT_DIFFERENT = 1
 DIFFERENCES_MAX = 1_000
 COLUMNS = ("type", "id", "store", "record")
-app = create_app()
+app = create_group("record", "claudebench record status")
 
 add_commands(
     app,
@@ -33,29 +33,25 @@ add_commands(
 
 
 @app.command(epilog=example("claudebench record verify"))
-def verify(
-    url: Url = OWN_SERVER, workspace: Workspace = None, token_file: TokenFile = None, json: Json = False
-) -> None:
+@with_client
+@json_option
+def verify(client: Client, json: bool) -> None:
     """Compare the record with the store. Exits with 1 if they differ. The server keeps running."""
-    from claudebench.cli.client import connect
-
-    result = _run_steps(connect(url, workspace, token_file), "record.verify")
+    result = _run_steps(client, "record.verify")
     output.print_json(result) if json else _print_differences(result)
     if result["differences"]:
-        raise typer.Exit(EXIT_DIFFERENT)
+        raise Exit(EXIT_DIFFERENT)
 
 
 @app.command(epilog=example("claudebench record rebuild"))
-def rebuild(
-    url: Url = OWN_SERVER, workspace: Workspace = None, token_file: TokenFile = None, json: Json = False
-) -> None:
+@with_client
+@json_option
+def rebuild(client: Client, json: bool) -> None:
     """Rebuild the record from the store.
 
     The server keeps running. Rows that exist only in the record are kept.
     """
-    from claudebench.cli.client import connect
-
-    result = _run_steps(connect(url, workspace, token_file), "record.rebuild")
+    result = _run_steps(client, "record.rebuild")
     output.print_json(result) if json else output.print_fields({"rebuilt": result["checked"]})
 
 

@@ -1,19 +1,23 @@
-"""`claudebench circuit`: the circuit breakers of the commands."""
+"""`claudebench circuit` and `claudebench limit`: the circuit breakers and rate limits of the commands."""
 
 from __future__ import annotations
 
 from typing import Any
 
 from claudebench.cli import output
-from claudebench.cli.parsing.groups import create_app
+from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.request_options import RequestCommand, add_commands
 
 MODEL = "claudebench.domains.resilience.model"
-COLUMNS = ("circuit", "state", "failures", "next probe", "cause")
+CIRCUIT_COLUMNS = ("circuit", "state", "failures", "next probe", "cause")
+
+LIMIT_COLUMNS = ("command", "limit", "burst", "for", "source", "refused", "callers refused most")
+
+SHARED_BY = {"caller": "each caller", "command": "all callers", "server": "each server"}
 
 
 def print_circuits(answer: dict[str, Any]) -> None:
-    output.print_table(COLUMNS, map(_circuit_row, answer["circuits"]))
+    output.print_table(CIRCUIT_COLUMNS, map(_circuit_row, answer["circuits"]))
 
 
 def _circuit_row(circuit: dict[str, Any]) -> tuple[Any, ...]:
@@ -21,10 +25,10 @@ def _circuit_row(circuit: dict[str, Any]) -> tuple[Any, ...]:
     return circuit["circuit"], circuit["state"], circuit.get("failures", 0), probe, circuit.get("cause")
 
 
-app = create_app()
+circuit_group = create_group("circuit", "claudebench circuit list")
 
 add_commands(
-    app,
+    circuit_group,
     RequestCommand(
         name="list",
         command="circuit.list",
@@ -51,5 +55,47 @@ add_commands(
         example="claudebench circuit reset task.create",
         arguments=("circuit",),
         show=lambda answer: print_circuits({"circuits": [answer]}),
+    ),
+)
+
+
+def print_limits(answer: dict[str, Any]) -> None:
+    output.print_table(LIMIT_COLUMNS, (row for each in answer["commands"] for row in _limit_rows(each)))
+    if not answer["enabled"]:
+        output.print_note("this server runs with --limits off, so it applies none of these limits")
+
+
+def _limit_rows(command: dict[str, Any]) -> list[tuple[Any, ...]]:
+    refused = command["refused"]
+    callers = ", ".join(f"{caller} ({count})" for caller, count in refused.items())
+    tail = command["source"], sum(refused.values()), callers
+    rules = command["limits"] or [{"rate": "off", "burst": None, "key": ""}]
+    return [
+        (command["command"], each["rate"], each["burst"], SHARED_BY.get(each["key"], each["key"]), *tail)
+        for each in rules
+    ]
+
+
+limit_group = create_group("limit", "claudebench limit set task.create 50/s --burst 500")
+
+add_commands(
+    limit_group,
+    RequestCommand(
+        name="list",
+        command="limit.list",
+        request_type=f"{MODEL}:LimitList",
+        help="Show the rate limits, and the callers that they have refused.",
+        example="claudebench limit list --command task.create",
+        changes=False,
+        show=print_limits,
+    ),
+    RequestCommand(
+        name="set",
+        command="limit.set",
+        request_type=f"{MODEL}:LimitSet",
+        help="Set the rate limit of a command in this workspace. Needs the operator token.",
+        example="claudebench limit set task.create 50/s --burst 500",
+        arguments=("command", "rate"),
+        show=lambda answer: output.print_table(LIMIT_COLUMNS, _limit_rows(answer)),
     ),
 )

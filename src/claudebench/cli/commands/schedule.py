@@ -6,7 +6,7 @@ from datetime import datetime
 from typing import Any
 
 from claudebench.cli import output
-from claudebench.cli.parsing.groups import create_app
+from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.request_options import RequestCommand, add_commands
 
 MODEL = "claudebench.domains.schedules.model"
@@ -53,7 +53,7 @@ def _run_row(run: dict[str, Any]) -> tuple[Any, ...]:
     return _local_time(run.get("scheduledFor", run["at"])), run["outcome"], run.get("taskId"), details
 
 
-app = create_app()
+app = create_group("schedule", 'claudebench schedule add nightly --cron "0 2 * * *" -- Update the dependencies')
 
 add_commands(
     app,

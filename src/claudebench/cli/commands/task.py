@@ -2,20 +2,64 @@
 
 from __future__ import annotations
 
+import re
 import sys
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+import click
 
 from claudebench.cli import output
-from claudebench.cli.output.errors import replace_tool_names
-from claudebench.cli.parsing.groups import create_app
-from claudebench.cli.parsing.options import example
+from claudebench.cli.caller import person_name
+from claudebench.cli.parsing.groups import create_group
+from claudebench.cli.parsing.options import example, with_client
 from claudebench.cli.parsing.request_options import Pagination, RequestCommand, add_commands
-from claudebench.cli.session_headers import person_name
-from claudebench.cli.task_output import print_output
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from claudebench.cli.client import Client
+
+FOLLOW_MS = 500
 
 MODEL = "claudebench.domains.tasks.model"
 TOOLS = "claudebench.domains.sessions.tool_model"
 NAMED_DEPENDENCIES = 3
+MANAGE = "Add and follow tasks"
+MODEL_INSTRUCTIONS = re.compile(r" (Answer the user|Go on|You need not wait|If it is a person)\b.*")
+
+
+@click.command("output", epilog=example("claudebench task output t-1 --follow"))
+@click.argument("id_", metavar="ID", help="Id of the task, such as t-7.")
+@click.option("--follow", is_flag=True, help="Print new output until the task has ended.")
+@with_client
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object per piece.")
+def print_output(client: Client, id_: str, follow: bool, as_json: bool) -> None:
+    """Print the output of a task, of all its attempts."""
+    try:
+        for text in _read_output(client, id_, follow=follow):
+            output.print_json({"text": text}) if as_json else output.print_text(text, end="")
+    except KeyboardInterrupt:
+        return
+
+
+def _read_output(client: Client, id_: str, *, follow: bool) -> Iterator[str]:
+    after, is_empty = "", True
+    while True:
+        page = client.call("task.output", id=id_, after=after)
+        if page.get("trimmed"):
+            output.print_note("a part of the output was deleted from the event log")
+        if page["text"]:
+            is_empty = False
+            yield page["text"]
+        after = page["nextAfter"] or after  # it is empty while the log is
+        if page["hasMore"]:
+            continue
+        if page["ended"] or not follow:
+            return
+        if is_empty and sys.stderr.isatty():
+            output.print_note(f"No output yet. To see why: claudebench task why {id_}")
+            is_empty = False
+        client.call("task.wait", id=id_, timeoutMs=FOLLOW_MS)  # returns earlier when the task ends
 
 
 def print_tasks(answer: dict[str, Any]) -> None:
@@ -66,11 +110,12 @@ def print_claimed(answer: dict[str, Any]) -> None:
     output.print_table(("id", "epoch", "priority", "deadline", "text"), rows)
 
 
-def describe_next_step(task: dict[str, Any]) -> str:
-    """Describe who does a new task."""
+def describe_created(task: dict[str, Any], workspace: str) -> str:
+    """Name a new task and who does it. Agents are not offered tasks with a type."""
+    created = f"Created {task['id']} in {workspace}." if workspace else f"Created {task['id']}."
     if "type" in task:
-        return f"Workers with the function {task['type']} take it. If none does: claudebench task why {task['id']}"
-    return 'To have it done, write to an agent in this repository: "take the next task"'
+        return f"{created} A worker with the function {task['type']} takes it."
+    return f'{created} To have it done, write to an agent: "take the next task"'
 
 
 def print_task(task: dict[str, Any]) -> None:
@@ -110,54 +155,32 @@ def print_history(answer: dict[str, Any]) -> None:
 
 
 def print_taken(answer: dict[str, Any]) -> None:
-    if "id" in answer:
-        output.print_text(f"{answer['id']}  {answer['text']}")
+    if "id" not in answer:
+        print_hint(answer)
+        return
+    output.print_text(f"{answer['id']}  {answer['text']}")
     if "description" in answer:
         output.print_text(f"\n{answer['description']}")
     if "earlierWork" in answer:
         output.print_text(f"\nEarlier work on it:\n{answer['earlierWork']}")
-    print_hint(answer)
+    output.print_note("When you have done it: claudebench task finish done SUMMARY")
+
+
+def print_finished(answer: dict[str, Any]) -> None:
+    output.print_text(f"{answer['id']} is {answer['outcome'].replace('_', ' ')}.")
+    output.print_note("To take another task: claudebench task next")
 
 
 def print_hint(answer: dict[str, Any]) -> None:
-    output.print_note(replace_tool_names(answer["hint"]))
+    """Print the fact with which a hint begins, without the instructions for a model that follow."""
+    fact = MODEL_INSTRUCTIONS.sub("", answer["hint"])
+    output.print_note(fact.replace("the user has halted", "the operator has halted"))
 
 
-app = create_app()
+app = create_group("task", "claudebench task list --status pending")
 
 add_commands(
     app,
-    RequestCommand(
-        name="next",
-        command="session.next_task",
-        request_type=f"{TOOLS}:NextTaskRequest",
-        help="Take the most urgent free task, or the one with --id. You keep it until you finish it.",
-        example="claudebench task next",
-        show=print_taken,
-        in_session=True,
-    ),
-    RequestCommand(
-        name="finish",
-        command="session.finish_task",
-        request_type=f"{TOOLS}:FinishTaskRequest",
-        help="End the task that you took: done, failed or given_back.",
-        example='claudebench task finish done "The login works again"',
-        arguments=("outcome", "summary"),
-        joins_words=True,
-        show=print_hint,
-        in_session=True,
-    ),
-    RequestCommand(
-        name="note",
-        command="session.note_task",
-        request_type=f"{TOOLS}:NoteTaskRequest",
-        help="Write a note on your task, or to an agent with --to. The next agent on the task reads it.",
-        example='claudebench task note "The cause is the cache"',
-        arguments=("note",),
-        joins_words=True,
-        show=print_hint,
-        in_session=True,
-    ),
     RequestCommand(
         name="create",
         command="task.create",
@@ -166,7 +189,21 @@ add_commands(
         example='claudebench task create "Write the changelog" --priority 70 --labels docs --delay 10m',
         arguments=("text",),
         joins_words=True,
-        next_step=describe_next_step,
+        show=lambda task: output.print_text(task["id"]),
+        summary=describe_created,
+    ),
+    RequestCommand(
+        name="list",
+        command="task.list",
+        request_type=f"{MODEL}:TaskListRequest",
+        help="List tasks, newest first.",
+        example="claudebench task list --status pending --order-by priority",
+        changes=False,
+        pagination=Pagination(
+            items_field="tasks", cursor_param="cursor", next_cursor_field="nextCursor", all_workspaces=True
+        ),
+        show=print_tasks,
+        extra_query="todo.list",
     ),
     RequestCommand(
         name="get",
@@ -197,19 +234,6 @@ add_commands(
         arguments=("id",),
         changes=False,
         show=print_history,
-    ),
-    RequestCommand(
-        name="list",
-        command="task.list",
-        request_type=f"{MODEL}:TaskListRequest",
-        help="List tasks, newest first.",
-        example="claudebench task list --status pending --order-by priority",
-        changes=False,
-        pagination=Pagination(
-            items_field="tasks", cursor_param="cursor", next_cursor_field="nextCursor", all_workspaces=True
-        ),
-        show=print_tasks,
-        extra_query="todo.list",
     ),
     RequestCommand(
         name="backlog",
@@ -256,6 +280,71 @@ add_commands(
         arguments=("id",),
     ),
     RequestCommand(
+        name="retry",
+        command="task.retry",
+        request_type=f"{MODEL}:TaskRetryRequest",
+        help="Return a finished task to the queue. A dead letter needs the operator token.",
+        example="claudebench task retry t-1 --token-file ~/.local/share/claudebench/token",
+        arguments=("id",),
+    ),
+    RequestCommand(
+        name="cancel",
+        command="task.cancel",
+        request_type=f"{MODEL}:TaskCancelRequest",
+        help="End an unfinished task as failed. A worker that has it must stop.",
+        example='claudebench task cancel t-1 --reason "no longer needed"',
+        arguments=("id",),
+    ),
+    RequestCommand(
+        name="delete",
+        command="task.delete",
+        request_type=f"{MODEL}:TaskIdRequest",
+        help="Delete a task that no instance holds.",
+        example="claudebench task delete t-1",
+        arguments=("id",),
+    ),
+    section=MANAGE,
+)
+app.add_section(MANAGE, print_output)
+add_commands(
+    app,
+    RequestCommand(
+        name="next",
+        command="session.next_task",
+        request_type=f"{TOOLS}:NextTaskRequest",
+        help="Take the most urgent free task, or the one with --id. You keep it until you finish it.",
+        example="claudebench task next",
+        descriptions={"keepGoing": "In the shell of an agent: offer it the next free task whenever it stops"},
+        show=print_taken,
+        in_session=True,
+    ),
+    RequestCommand(
+        name="note",
+        command="session.note_task",
+        request_type=f"{TOOLS}:NoteTaskRequest",
+        help="Write a note on your task, or to an agent with --to. The next agent on the task reads it.",
+        example='claudebench task note "The cause is the cache"',
+        arguments=("note",),
+        joins_words=True,
+        show=print_hint,
+        in_session=True,
+    ),
+    RequestCommand(
+        name="finish",
+        command="session.finish_task",
+        request_type=f"{TOOLS}:FinishTaskRequest",
+        help="End the task that you took: done, failed or given_back.",
+        example='claudebench task finish done "The login works again"',
+        arguments=("outcome", "summary"),
+        joins_words=True,
+        show=print_finished,
+        in_session=True,
+    ),
+    section="Do a task yourself",
+)
+add_commands(
+    app,
+    RequestCommand(
         name="claim",
         command="task.claim",
         request_type=f"{MODEL}:TaskClaimRequest",
@@ -301,14 +390,6 @@ add_commands(
         hidden=("taskId",),
     ),
     RequestCommand(
-        name="retry",
-        command="task.retry",
-        request_type=f"{MODEL}:TaskRetryRequest",
-        help="Return a finished task to the queue. A dead letter needs the operator token.",
-        example="claudebench task retry t-1 --token-file ~/.local/share/claudebench/token",
-        arguments=("id",),
-    ),
-    RequestCommand(
         name="release",
         command="task.release",
         request_type=f"{MODEL}:TaskReleaseRequest",
@@ -317,21 +398,5 @@ add_commands(
         arguments=("id",),
         hidden=("taskId",),
     ),
-    RequestCommand(
-        name="cancel",
-        command="task.cancel",
-        request_type=f"{MODEL}:TaskCancelRequest",
-        help="End an unfinished task as failed. A worker that has it must stop.",
-        example='claudebench task cancel t-1 --reason "no longer needed"',
-        arguments=("id",),
-    ),
-    RequestCommand(
-        name="delete",
-        command="task.delete",
-        request_type=f"{MODEL}:TaskIdRequest",
-        help="Delete a task that no instance holds.",
-        example="claudebench task delete t-1",
-        arguments=("id",),
-    ),
+    section="For the program of a worker",
 )
-app.command("output", epilog=example("claudebench task output t-1 --follow"))(print_output)

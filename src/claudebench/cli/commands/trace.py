@@ -8,9 +8,12 @@ import sys
 from time import time
 from typing import TYPE_CHECKING, Any
 
+import click
 import msgspec
 
 from claudebench.cli import output
+from claudebench.cli.client import connect
+from claudebench.cli.parsing.options import example, json_option, server_options
 from claudebench.core.log.position import POSITION_PATTERN
 from claudebench.core.telemetry.timestamps import format_duration, format_latency
 from claudebench.domains.traces.model import TraceSummary, TraceTree
@@ -21,6 +24,7 @@ from claudebench.errors import NotFound
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+    from pathlib import Path
 
     from claudebench.cli.client import Client
     from claudebench.domains.traces.outline import TraceRow
@@ -38,12 +42,22 @@ SINGLE_SUBJECT = re.compile(rf"t-[0-9]+|toolu_\w+|{POSITION_PATTERN}")
 """A task, a tool call or an event. Its first trace is shown, while agents, sessions and commands get a list."""
 
 
-def show(client: Client, about: str, *, has_workspace: bool, json: bool) -> None:
-    """Print the trace with the id `about`, or the first one of a task, tool call or event, or else a list.
+@click.command(epilog=example("claudebench trace t-403"))
+@click.argument(
+    "about",
+    metavar="[ID]",
+    default="",
+    help="A trace, task, tool call, event, command, agent or session [default: all].",
+)
+@server_options
+@json_option
+def trace(about: str, url: str, workspace: str | None, token_file: Path | None, json: bool) -> None:
+    """Show what happened to a request, and what it waited for.
 
-    Ids of traces are unique, so they are searched in all workspaces unless the user selected one. So are the latest
-    traces, if `about` is empty. Anything else belongs to the workspace of the client.
+    Without ID, it lists the latest requests of all workspaces: running, slow and failed ones first.
     """
+    client, has_workspace = connect(url, workspace, token_file), workspace is not None
+    # Ids of traces are unique, so they are searched in all workspaces unless the user selected one.
     if TRACE_ID.fullmatch(about):
         _show_trace(client, {"id": about, "allWorkspaces": not has_workspace}, json=json)
         return

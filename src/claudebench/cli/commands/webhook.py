@@ -1,14 +1,27 @@
-"""`claudebench webhook`: URLs that receive events."""
+"""`claudebench webhook`: URLs that receive events. `claudebench delivery` pauses them and other deliveries."""
 
 from __future__ import annotations
 
-from typing import Any
+import sys
+import time
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
+
+import click
 
 from claudebench.cli import output
-from claudebench.cli.parsing.groups import create_app
+from claudebench.cli.parsing.groups import create_group
+from claudebench.cli.parsing.options import example, json_option, with_global_client
 from claudebench.cli.parsing.request_options import RequestCommand, add_commands
 
+if TYPE_CHECKING:
+    from claudebench.cli.client import Client
+
 MODEL = "claudebench.domains.webhooks.model"
+
+POLL_EVERY_S = 0.5
+
+delivery_group = create_group("delivery", "claudebench delivery pause")
 
 
 def print_webhooks(answer: dict[str, Any]) -> None:
@@ -21,10 +34,10 @@ def _webhook_row(each: dict[str, Any]) -> tuple[Any, ...]:
     return each["id"], each["state"], each["events"], each["retries"], each["url"], each["description"]
 
 
-app = create_app()
+webhook_group = create_group("webhook", "claudebench webhook add https://hooks.example.com/tasks --events 'task.*'")
 
 add_commands(
-    app,
+    webhook_group,
     RequestCommand(
         name="add",
         command="webhook.add",
@@ -78,3 +91,57 @@ add_commands(
         is_failure=lambda answer: not answer["delivered"],
     ),
 )
+
+
+@delivery_group.command(epilog=example("claudebench delivery pause --token-file ./data/token"))
+@with_global_client
+@json_option
+def pause(client: Client, json: bool) -> None:
+    """Pause the webhooks, subscribers and schedules of all servers.
+
+    Their events wait. Do this before you copy a store by other means than `claudebench backup`.
+    """
+    answer = client.call("system.pause")
+    if json:
+        output.print_json(answer)
+    else:
+        output.print_text(f"webhooks, subscribers and schedules are paused: {answer['paused']}")
+
+
+@delivery_group.command(epilog=example("claudebench delivery resume --skip-backlog --token-file ./data/token"))
+@click.option("--skip-backlog", is_flag=True, help="Start at the newest event, without sending those that wait.")
+@click.option("--dry-run", is_flag=True, help="Only print what would be sent.")
+@with_global_client
+@json_option
+def resume(client: Client, skip_backlog: bool, dry_run: bool, json: bool) -> None:
+    """Resume webhooks, subscribers and schedules.
+
+    Needed after `claudebench delivery pause` and after a restore. Prints what will be sent.
+    """
+    answer = client.call("system.resume", skipBacklog=skip_backlog, dryRun=dry_run)
+    if json:
+        output.print_json(answer)
+        return
+    state = "paused" if dry_run else "started at the newest event, skipped" if skip_backlog else "started"
+    output.print_text(f"{state if answer['paused'] else 'not paused'}: {_describe(answer)}")
+    if answer["waiting"] and sys.stderr.isatty() and not (dry_run or skip_backlog):
+        with suppress(KeyboardInterrupt):
+            _show_progress(client, answer["waiting"])
+
+
+def _describe(answer: dict[str, Any]) -> str:
+    receivers = [
+        f"{answer[name]:,} {name.removesuffix('s') if answer[name] == 1 else name}"
+        for name in ("webhooks", "subscribers")
+        if answer[name]
+    ]
+    at_least = "" if answer["waitingExact"] else "at least "
+    events = "event" if answer["waiting"] == 1 else "events"
+    return ", ".join([*receivers, f"{at_least}{answer['waiting']:,} {events} waiting"])
+
+
+def _show_progress(client: Client, total: int) -> None:
+    with output.progress("events sent") as report:
+        while waiting := client.call("system.resume", dryRun=True)["waiting"]:
+            report(max(0, total - waiting), total)
+            time.sleep(POLL_EVERY_S)

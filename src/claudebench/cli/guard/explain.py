@@ -1,4 +1,4 @@
-"""Prints how the guard decides on a tool call, with secrets masked."""
+"""`claudebench guard explain` and `guard test`: how the guard decides on tool calls. Secrets are masked."""
 
 from __future__ import annotations
 
@@ -10,21 +10,28 @@ from copy import copy
 from itertools import chain, pairwise
 from typing import TYPE_CHECKING, Any, cast
 
+import click
+
 from claudebench.cli import output
+from claudebench.cli.guard import cwd_option, file_argument
 from claudebench.cli.guard.rules import load_rules
-from claudebench.errors import nearest
+from claudebench.cli.parsing.options import example, json_option
+from claudebench.errors import SettingsError, nearest
+from claudebench.guard.corpus import parse_corpus
 from claudebench.guard.engine import UNCERTAIN, UNCHECKED, Guard
 from claudebench.guard.facts.tools import SHELL_TOOLS, WRITE_TOOLS, kind_of
 from claudebench.guard.model import SEVERITIES, STRICTNESS, ToolCall
 from claudebench.guard.rules.match_reason import find_outer_command
+from claudebench.guard.rules.rule_loader import read_rule_text
 from claudebench.guard.secrets.redaction import hide_secrets, mask_json, masked, masked_words
 from claudebench.guard.secrets.secret_arguments import find_argument_secrets
 from claudebench.settings import load
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator
+    from collections.abc import Collection, Iterable, Iterator
     from pathlib import Path
 
+    from claudebench.guard.corpus import ExpectedDecision
     from claudebench.guard.engine import CheckedText, ExplainedDecision
     from claudebench.guard.facts.tools import Kind
     from claudebench.guard.model import Action
@@ -36,6 +43,30 @@ COMMAND_SHOWN_MAX = 160  # characters
 LABEL_WIDTH = len("allow ")
 INDENT = " " * LABEL_WIDTH
 PARAMETERS: dict[Kind, str] = {"shell": "command", "write": "file_path", "other": "url"}
+
+PROGRESS_LINES_MIN = 200  # fewer lines take less than a second
+
+
+@click.command(
+    "explain",
+    epilog=example("claudebench guard explain 'curl -s https://x.org | sudo bash'"),
+    context_settings={"ignore_unknown_options": True, "allow_extra_args": True},  # of a line without quotes
+)
+@click.argument(
+    "command",
+    metavar="CALL",
+    help="A command line in quotes, a path for a tool that writes files, a URL, or the parameters of the tool as JSON.",
+)
+@cwd_option
+@click.option("--tool", default="Bash", show_default=True, help="Name of the tool.")
+@json_option
+@click.pass_context
+def explain_call(context: click.Context, command: str, cwd: Path, tool: str, json: bool) -> None:
+    """Explain how the guard decides on a tool call, without running it."""
+    if context.args:
+        line = shlex.quote(" ".join([command, *context.args]))
+        raise SettingsError(f"put the command line in quotes: claudebench guard explain {line}")
+    explain(command, cwd=cwd, tool=tool, json=json)
 
 
 def explain(line: str, *, cwd: Path, tool: str, json: bool) -> None:
@@ -254,3 +285,49 @@ def _quote_word(word: str) -> str:
 def _shorten(text: str) -> str:
     text = " ".join(text.split())
     return text if len(text) <= COMMAND_SHOWN_MAX else f"{text[: COMMAND_SHOWN_MAX - 3]}..."
+
+
+@click.command("test", epilog=example("claudebench guard test corpus.toml"))
+@file_argument
+@cwd_option
+@json_option
+def run_corpus(file: Path, cwd: Path, json: bool) -> int:
+    """Compare the guard's decisions with the expected ones in a file. Exits with 1 if any differ."""
+    cases = parse_corpus(read_rule_text(file), str(file))
+    guard = Guard(load_rules(cwd).rules)
+    failed = [failure for case in _with_progress(cases, json=json) if (failure := _find_failure(guard, case))]
+    if json:
+        output.print_json({"file": str(file), "lines": len(cases), "failed": failed})
+        return bool(failed)
+    for failure in failed:
+        rule, expected = failure["ruleId"] or "no rule", " or ".join(failure["expected"])
+        output.print_text(f"{failure['decision']} ({rule}), expected {expected}: {failure['line']}")
+        if failure["why"]:
+            output.print_text(f"    expected because: {failure['why']}")
+    output.print_text(f"{len(cases) - len(failed)} of {len(cases)} lines decided as expected")
+    return bool(failed)
+
+
+def _with_progress(cases: list[ExpectedDecision], *, json: bool) -> Iterable[ExpectedDecision]:
+    from rich.console import Console
+    from rich.progress import track
+
+    console = Console(stderr=True)
+    if json or len(cases) <= PROGRESS_LINES_MIN or not console.is_terminal:
+        return cases
+    return track(cases, "checking", console=console, transient=True)
+
+
+def _find_failure(guard: Guard, expected: ExpectedDecision) -> dict[str, Any] | None:
+    case = expected.case
+    decision = guard.decide(ToolCall("Bash", {"command": case.line}, cwd=case.cwd))
+    if decision.decision in expected.accepted:
+        return None
+    return {
+        "line": masked(case.line),
+        "why": case.why,
+        "expected": list(expected.accepted),
+        "decision": decision.decision,
+        "ruleId": decision.rule_id,
+        "reason": decision.reason,
+    }

@@ -1,21 +1,28 @@
-"""Decides recorded tool calls again with another rules file."""
+"""`claudebench guard replay` decides recorded calls again. `guard learn` proposes rules from recorded answers."""
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
+import click
 import msgspec
+import tomlkit
 from rich.console import Console
 from rich.progress import Progress, SpinnerColumn, TextColumn
 
 from claudebench.cli import output
+from claudebench.cli.client import connect
 from claudebench.cli.guard.explain import show_params
-from claudebench.cli.guard.user_rules import load_user_rules
+from claudebench.cli.guard.settings import change_user_rules, load_user_rules
+from claudebench.cli.parsing.options import EXISTING_FILE, example, json_option, server_options, with_client
 from claudebench.cli.parsing.values import parse_duration
+from claudebench.guard.conditions.command_patterns import wider_patterns
 from claudebench.guard.engine import Guard
-from claudebench.guard.rules.rule_file import parse_rule_file
+from claudebench.guard.learned_rules import ANSWERS_MIN, AnsweredLine, propose_rules
+from claudebench.guard.rules.rule_file import parse_rule_file, printable
 from claudebench.guard.rules.rule_layers import RuleLayer, compose
 from claudebench.guard.rules.rule_loader import read_rule_text
 from claudebench.guard.secrets.call_summary import call_from_summary
@@ -26,12 +33,14 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from claudebench.cli.client import Client
-
+    from claudebench.guard.learned_rules import Proposal
 
 PAGE_SIZE = 1_000
 CHANGES_SHOWN_MAX = 100
 NOT_REPEATABLE = frozenset({"leased-file", "halted"})  # decisions that depend on what others did at that time
 ASKING = frozenset({"unsure", "unchecked", "too-much", "rules-unreadable"})  # decisions of no rule that ask
+
+QUESTION_EVENTS = ["approval.requested", "approval.answered"]
 
 
 class ChangedDecision(msgspec.Struct, frozen=True):
@@ -43,8 +52,13 @@ class ChangedDecision(msgspec.Struct, frozen=True):
     times: int = 1
 
 
-def replay(client: Client, file: Path, since: str, *, json: bool) -> None:
-    """Print which calls the built-in rules and those of `file` would decide differently."""
+@click.command(epilog=example("claudebench guard replay --rules rules.toml --since 12h"))
+@click.option("--rules", "file", type=EXISTING_FILE, required=True, help="The rules file to try.")
+@click.option("--since", default="7d", show_default=True, help="Age of the oldest call, such as 7d, 12h, 30m or 45s.")
+@with_client
+@json_option
+def replay(client: Client, file: Path, since: str, json: bool) -> None:
+    """Show which recorded decisions a rules file would change."""
     rules = compose([RuleLayer(str(file), parse_rule_file(read_rule_text(file), str(file)), may_loosen=True)])
     guard, shared_rules = Guard(rules), {rule.id for rule in rules.all_rules if rule.shared}
     asking = ASKING | {rule.id for rule in load_user_rules().all_rules if rule.action == "ask"}
@@ -112,4 +126,105 @@ def _print_report(
     same = sum(calls for (before, after), calls in counts.items() if before == after)
     output.print_text(
         f"{total} recorded calls checked with rules {version}: {same} unchanged, {total - same} decided differently"
+    )
+
+
+@click.command("learn", epilog=example("claudebench guard learn --since 30d"))
+@click.option("--since", default="30d", show_default=True, help="Age of the oldest answer, such as 30d, 12h or 45m.")
+@click.option("--apply", is_flag=True, help="Add the proposed rules to your rules file.")
+@server_options
+@json_option
+def learn_rules(since: str, apply: bool, url: str, workspace: str | None, token_file: Path | None, json: bool) -> None:
+    """Propose rules for questions that you always answer the same way.
+
+    Three equal answers are needed. The output is the text of a rules file. A proposal covers only such commands, in the
+    repositories where you answered.
+    """
+    learn(connect(url, workspace, token_file), workspace, since, apply=apply, json=json)
+
+
+def learn(client: Client, workspace: str | None, since: str, *, apply: bool, json: bool) -> None:
+    """Print the proposals as the text of a rules file, or add them to the user's file."""
+    rules = load_user_rules()
+    names = [workspace] if workspace else client.call("system.list_workspaces")["workspaces"]
+    calls = [call for name in names for call in _answered_calls(client, name, start_position(since))]
+    proposals = propose_rules(calls, rules)
+    known = {rule.id for rule in rules.rules}
+    texts = [to_toml(proposal, known) for proposal in proposals]
+    path = change_user_rules(lambda text: "\n".join([text, *texts]).lstrip()) if apply and texts else None
+    if json:
+        found = [_to_json(proposal) | {"toml": text} for proposal, text in zip(proposals, texts, strict=True)]
+        output.print_json({"answers": len(calls), "proposals": found, "file": path and str(path)})
+        return
+    output.print_text("\n".join(texts), end="")
+    if not texts:
+        output.print_note(
+            f"no rule to propose: you have answered no kind of command {ANSWERS_MIN} times the same way. "
+            "Answers in the dialogs of agents do not count."
+        )
+    elif path:
+        output.print_note(f"saved in {path}; to see the effect on past calls: claudebench guard replay --rules {path}")
+    else:
+        output.print_note("to add this to your rules: claudebench guard learn --apply")
+
+
+def _answered_calls(client: Client, workspace: str, after: str) -> Iterator[AnsweredLine]:
+    """Yield the command lines of one workspace that a person answered. A remembered answer counts once."""
+    client.select_workspace(workspace)
+    questions: dict[str, dict[str, Any]] = {}
+    remembered = set()
+    for event in recorded_events(client, after, QUESTION_EVENTS):
+        payload = event["payload"]
+        if event["type"] == "approval.requested":
+            questions[event["subject"]] = payload["question"]
+            continue
+        question = questions.pop(event["subject"], None)
+        answer_id = payload.get("remembered", {}).get("id")
+        if question and question.get("ruleId") and (not answer_id or answer_id not in remembered):
+            remembered.add(answer_id)
+            is_allowed = payload["state"] == "allowed"
+            cwd, reason = question["cwd"], payload["reason"]
+            yield AnsweredLine(question["ruleId"], question["tool"], question["call"], cwd, is_allowed, reason)
+
+
+def _to_json(proposal: Proposal) -> dict[str, Any]:
+    return {
+        "rule": proposal.rule_id,
+        "command": proposal.command,
+        "answer": "allow" if proposal.is_allowed else "deny",
+        "times": proposal.times,
+    }
+
+
+def to_toml(proposal: Proposal, known_ids: set[str]) -> str:
+    """Return a proposal as tables of a rules file, with a comment that states what it is based on."""
+    places = len({directory for covered in proposal.covered for directory in covered.directories})
+    where = f"{places} repositories" if places > 1 else "one repository"
+    done, other = ("allowed", "denied") if proposal.is_allowed else ("denied", "allowed")
+    patterns = {pattern for covered in proposal.covered for pattern in covered.words}
+    command = printable(proposal.command if len(patterns) > 1 else min(patterns))
+    comment = f"# You {done} `{command}` {proposal.times} times in {where}, and never {other} it.\n"
+    wrapped = {"wrapped": [*proposal.wrapped]} if proposal.wrapped else {}
+    tables = [{"words": [*words], "directories": [*places]} | wrapped for words, places in proposal.covered]
+    if proposal.is_allowed:
+        return comment + "".join(f"[[exception]]\n{_to_lines({'rule': proposal.rule_id} | each)}" for each in tables)
+    id_ = re.sub(r"[^\w.-]+", "-", f"denied-{proposal.command}")[:80]
+    while id_ in known_ids:
+        id_ += "-2"
+    known_ids.add(id_)
+    reason = f"the user always denies this{f': {proposal.reason}' if proposal.reason else '. Ask what to do instead.'}"
+    rule = {"id": id_, "severity": "medium", "action": "deny", "reason": reason}
+    program = {"program": [proposal.command.partition(" ")[0]]}
+    commands = "".join(f"[[rule.command]]\n{_to_lines(program | each)}" for each in tables)
+    return f"{comment}[[rule]]\n{_to_lines(rule)}{commands}"
+
+
+def _to_lines(values: dict[str, Any]) -> str:
+    lines = "".join(f"{key} = {tomlkit.item(value).as_string()}\n" for key, value in values.items())
+    words = values.get("words", [])
+    wider = wider_patterns(words)
+    return (
+        lines
+        if len(wider) >= len(words)
+        else f"{lines}# for other names too: words = {tomlkit.item(wider).as_string()}\n"
     )

@@ -1,14 +1,20 @@
-"""Lists, shows, checks and signs the rules of the guard."""
+"""`claudebench guard rules`: the rules of the guard, and the remembered answers that cover later calls."""
 
 from __future__ import annotations
 
 import json as jsonlib
 from typing import TYPE_CHECKING, Any
 
+import click
 import msgspec
 
 from claudebench.cli import output
-from claudebench.errors import NotFound, nearest
+from claudebench.cli.commands.approval import find_workspace
+from claudebench.cli.guard import cwd_option, file_argument
+from claudebench.cli.parsing.groups import create_group
+from claudebench.cli.parsing.options import PATH, example, json_option, server_options
+from claudebench.core.telemetry.timestamps import format_duration
+from claudebench.errors import NotFound, Unavailable, nearest
 from claudebench.guard.rules.rule_file import parse_rule_file
 from claudebench.guard.rules.rule_layers import (
     RuleLayer,
@@ -28,6 +34,9 @@ if TYPE_CHECKING:
     from claudebench.guard.rules.rule import Rule
 
 RULE_TABLES = ("command", "file", "call")
+app = create_group("rules", "claudebench guard rules list")
+
+WITHIN_S = 2.0
 
 
 def load_rules(cwd: Path) -> EffectiveRules:
@@ -56,8 +65,13 @@ def _describe_files(effective: EffectiveRules) -> list[dict[str, Any]]:
     return files
 
 
-def show_rules(cwd: Path, answers: list[dict[str, Any]] | None, *, json: bool) -> None:
-    """Print the rules for calls from a directory, and the remembered answers, which are None without a server."""
+@app.command("list", epilog=example("claudebench guard rules list"))
+@cwd_option
+@server_options
+@json_option
+def list_(cwd: Path, json: bool, **server: Any) -> None:
+    """List the rules of a directory, and your remembered answers."""
+    answers = read_answers(**server)
     effective = load_rules(cwd)
     found, files = effective.rules, _describe_files(effective)
     rules = [
@@ -75,8 +89,6 @@ def show_rules(cwd: Path, answers: list[dict[str, Any]] | None, *, json: bool) -
     for file in files:
         output.print_note(f"{file['path']}: {_file_status(file)}")
     if answers:
-        from claudebench.cli.guard.remembered_answers import print_answers
-
         print_answers(answers)
     elif answers is None:
         output.print_note("the server is not running, so your remembered answers are not listed")
@@ -89,7 +101,12 @@ def print_load_error(effective: EffectiveRules) -> None:
         output.print_note(f"every call needs approval, because a rules file cannot be loaded: {error}")
 
 
-def show_rule(rule_id: str, cwd: Path, *, json: bool) -> None:
+@app.command(epilog=example("claudebench guard rules show pipe-to-shell"))
+@click.argument("rule_id", metavar="ID", help="Id of the rule.")
+@cwd_option
+@json_option
+def show(rule_id: str, cwd: Path, json: bool) -> None:
+    """Show a rule with all its conditions."""
     effective = load_rules(cwd)
     rules = effective.rules
     known = {rule.id: rule for rule in rules.all_rules}
@@ -122,7 +139,11 @@ def show_rule(rule_id: str, cwd: Path, *, json: bool) -> None:
                 output.print_text(f"{label:<9} {line}")
 
 
-def check(file: Path, *, json: bool) -> None:
+@app.command(epilog=example("claudebench guard rules check rules.toml"))
+@file_argument
+@json_option
+def check(file: Path, json: bool) -> None:
+    """Check a rules file for errors. Exits with 2 if there is one."""
     layer = RuleLayer(str(file), parse_rule_file(read_rule_text(file), str(file)), may_loosen=True)
     version, rules = compose([layer]).version, len(layer.file.rules)
     if json:
@@ -133,7 +154,11 @@ def check(file: Path, *, json: bool) -> None:
     )
 
 
+@app.command(epilog=example("claudebench guard rules sign .claudebench/rules.toml"))
+@file_argument
+@click.option("--data-dir", type=PATH, help="Data directory of the server that will use the file.")
 def sign(file: Path, data_dir: Path | None) -> None:
+    """Allow a repository's rules file to loosen rules. A changed file must be signed again."""
     text = read_rule_text(file)
     parse_rule_file(text, str(file))
     RuleSigner(load(data_dir=data_dir).data_dir).sign(str(file), text)
@@ -168,3 +193,41 @@ def _non_default_fields(table: msgspec.Struct) -> dict[str, Any]:
     values: dict[str, Any] = msgspec.to_builtins(table)
     fields = msgspec.structs.fields(table)
     return {field.name: values[field.name] for field in fields if getattr(table, field.name) != field.default}
+
+
+def read_answers(url: str, workspace: str | None, token_file: Path | None) -> list[dict[str, Any]] | None:
+    """Return the remembered answers of a workspace, or None if the server does not reply."""
+    from claudebench.cli.client import connect
+
+    try:
+        answers: list[dict[str, Any]] = connect(url, workspace, token_file, timeout_s=WITHIN_S).call(
+            "approval.list_remembered"
+        )["answers"]
+    except Unavailable:
+        return None
+    return answers
+
+
+def print_answers(answers: list[dict[str, Any]]) -> None:
+    rows = (
+        (each["id"], each["state"], each["instanceId"] or "always", format_duration(each["ageMs"]), each["covers"])
+        for each in answers
+    )
+    output.print_table(("answer", "calls are", "for", "since", "covers"), rows, fold=2)
+
+
+@app.command(epilog=example("claudebench guard rules revoke a-3"))
+@click.argument("answer_id", metavar="ID", help="Id of the answer, such as a-3 or 3.")
+@server_options
+@json_option
+def revoke(answer_id: str, url: str, workspace: str | None, token_file: Path | None, json: bool) -> None:
+    """Take back a remembered answer. Such calls need your approval again."""
+    from claudebench.cli.client import connect
+
+    client = connect(url, workspace, token_file)
+    answer_id = answer_id if answer_id.startswith("a-") else f"a-{answer_id}"
+    if not workspace:
+        answers = client.call("approval.list_remembered", allWorkspaces=True)["answers"]
+        client.select_workspace(find_workspace(answers, answer_id) or client.workspace)
+    revoked = client.call("approval.revoke", id=answer_id)
+    output.print_json(revoked) if json else output.print_text(f"{revoked['covers']}: needs your approval again")

@@ -1,24 +1,54 @@
-"""Shows and changes the mode of the guard and its rule packs."""
+"""`claudebench guard mode` and `guard packs`, which change the user's rules file."""
 
 from __future__ import annotations
 
+import fcntl
+import os
+import stat
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, get_args
 
+import click
+import tomlkit
+
+from claudebench.agents.setup.settings_files import replace_file
 from claudebench.cli import output
+from claudebench.cli.guard import cwd_option
 from claudebench.cli.guard.rules import load_rules, print_load_error
-from claudebench.cli.guard.user_rules import change_user_rules, read_user_rules, with_packs, with_value
+from claudebench.cli.parsing.options import example, json_option
 from claudebench.errors import NotFound, SettingsError, nearest
 from claudebench.guard.model import Mode
-from claudebench.guard.rules.rule_layers import pack_description, pack_file, pack_names
+from claudebench.guard.rules.rule_file import FILE_BYTES_MAX, parse_rule_file
+from claudebench.guard.rules.rule_layers import RuleLayer, compose, pack_description, pack_file, pack_names
+from claudebench.guard.rules.rule_loader import RuleLoader, read_rule_text
+from claudebench.settings import load
 
 if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator
     from pathlib import Path
+
+    from claudebench.guard.rules.rule_file import RuleFile
+    from claudebench.guard.rules.rule_set import RuleSet
 
 ACTIONS = {"enable": True, "disable": False}
 EFFECTS: dict[Mode, str] = {
     "standard": "commands that the guard cannot check are allowed with a warning",
     "strict": "commands that the guard cannot check need your approval",
 }
+
+NEW_FILE_MODE = 0o600
+
+
+@click.command("mode", epilog=example("claudebench guard mode strict"))
+@click.argument("name", metavar="[MODE]", required=False, help="The new mode: standard or strict.")
+@cwd_option
+@json_option
+def show_or_set_mode(name: str | None, cwd: Path, json: bool) -> None:
+    """Show or change how strict the guard is.
+
+    With `standard`, commands that it cannot check are allowed with a warning. With `strict`, they need your approval.
+    """
+    set_mode(name, cwd, json=json) if name else show_mode(cwd, json=json)
 
 
 def show_mode(cwd: Path, *, json: bool) -> None:
@@ -42,6 +72,19 @@ def set_mode(mode: str, cwd: Path, *, json: bool) -> None:
     output.print_note(f"saved in {path}")
 
 
+@click.command("packs", epilog=example("claudebench guard packs enable aws"))
+@click.argument("action", metavar="[enable|disable]", required=False, help="What to do with the packs.")
+@click.argument("names", metavar="[PACK...]", nargs=-1, help="Rule packs, such as aws.")
+@cwd_option
+@json_option
+def list_or_switch_packs(action: str | None, names: tuple[str, ...], cwd: Path, json: bool) -> None:
+    """List the rule packs, or switch some on or off.
+
+    A pack has more rules for a kind of work, such as for people who work with Kubernetes.
+    """
+    switch_packs(action, names, cwd, json=json) if action else show_packs(cwd, json=json)
+
+
 def show_packs(cwd: Path, *, json: bool) -> None:
     """Print all rule packs, and whether they apply in a directory."""
     effective = load_rules(cwd)
@@ -58,7 +101,7 @@ def show_packs(cwd: Path, *, json: bool) -> None:
     print_load_error(effective)
 
 
-def switch_packs(action: str, names: list[str], cwd: Path, *, json: bool) -> None:
+def switch_packs(action: str, names: tuple[str, ...], cwd: Path, *, json: bool) -> None:
     if action not in ACTIONS or not names:
         raise SettingsError("type: claudebench guard packs enable NAME, or: claudebench guard packs disable NAME")
     for name in names:
@@ -72,3 +115,89 @@ def switch_packs(action: str, names: list[str], cwd: Path, *, json: bool) -> Non
     for layer in [] if ACTIONS[action] else load_rules(cwd).layers:
         for name in sorted({*names} & {*layer.file.packs}):
             output.print_note(f"{name} stays on here, because {layer.path} enables it")
+
+
+def read_user_rules() -> RuleFile:
+    """Return the entries of the user's rules file.
+
+    Raises:
+        SettingsError: the file is invalid.
+    """
+    path = _path()
+    return parse_rule_file(_read(path), str(path))
+
+
+def load_user_rules() -> RuleSet:
+    """Return the rules that apply outside of repositories."""
+    return RuleLoader(_path()).load_sync(None).rules
+
+
+def change_user_rules(change: Callable[[str], str]) -> Path:
+    """Replace the text of the user's rules file, and return its path.
+
+    Raises:
+        SettingsError: the old or the new text is invalid, or the file cannot be written.
+    """
+    path = _path()
+    try:
+        target = path.resolve()  # a link into a repository of dotfiles stays
+        target.parent.mkdir(parents=True, exist_ok=True)
+        with _locked(target.parent):
+            after = _changed_text(path, change)
+            mode = stat.S_IMODE(target.stat().st_mode) if target.exists() else NEW_FILE_MODE
+            replace_file(target, after.encode(), mode)
+    except OSError as error:
+        raise SettingsError(f"{path} cannot be written: {error.strerror}") from error
+    return path
+
+
+@contextmanager
+def _locked(folder: Path) -> Iterator[None]:
+    """Wait until no other command changes the rules file in this folder."""
+    fd = os.open(folder, os.O_RDONLY)
+    try:
+        fcntl.flock(fd, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(fd)
+
+
+def _changed_text(path: Path, change: Callable[[str], str]) -> str:
+    before = _read(path)
+    parse_rule_file(before, str(path))
+    after = change(before)
+    compose([RuleLayer(str(path), parse_rule_file(after, str(path)), may_loosen=True)])
+    if len(after.encode()) > FILE_BYTES_MAX:
+        raise SettingsError(f"{path}: would be larger than {FILE_BYTES_MAX} bytes; remove some rules")
+    return after
+
+
+def with_value(text: str, key: str, value: Any) -> str:
+    """Return the text of a rules file with another value of `mode` or `packs`."""
+    document = tomlkit.parse(text)
+    if key in document:
+        document[key] = value
+        return tomlkit.dumps(document)
+    # `tomlkit` would put a new key between the first table and its comment
+    line = f"{key} = {tomlkit.item(value).as_string()}\n"
+    return line + (text if not text or {"mode", "packs"} & {*document} else f"\n{text}")
+
+
+def with_packs(text: str, names: Iterable[str], *, enabled: bool) -> str:
+    """Return the text of a rules file with some packs enabled or disabled."""
+    document = tomlkit.parse(text)
+    packs: Any = document.get("packs", [])
+    for name in names:
+        if enabled and name not in packs:
+            packs.append(name)
+        elif not enabled and name in packs:
+            packs.remove(name)
+    return tomlkit.dumps(document) if "packs" in document else with_value(text, "packs", packs)
+
+
+def _path() -> Path:
+    return load().rules_file
+
+
+def _read(path: Path) -> str:
+    return read_rule_text(path) if path.exists() else ""

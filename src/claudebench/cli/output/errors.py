@@ -6,6 +6,8 @@ import re
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+import click
+
 from claudebench.errors import (
     ClaudeBenchError,
     Conflict,
@@ -25,7 +27,6 @@ from claudebench.retry import format_wait
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-    import typer
 
 FAILED = 1
 USAGE = 2
@@ -39,21 +40,20 @@ TOOL_COMMANDS = {
     "next_task": "task next", "finish_task": "task finish", "note_task": "task note", "list_tasks": "task list",
     "add_tasks": "task create",
 }  # fmt: skip
-_TOOL = re.compile(rf"\b({'|'.join(TOOL_COMMANDS)})\b")
-PYDANTIC_MESSAGES = {
-    r"Input should be a valid (integer|number), unable to parse string as an? \1": "use a number",
-    r"Input should be greater than or equal to": "it must be at least",
-    r"Input should be less than or equal to": "it must be at most",
-    r"Value error, ": "",
-}
+_TOOL = re.compile(rf"\b(call )?({'|'.join(TOOL_COMMANDS)})\b")
 OTHER_NAMES = {
-    "start": "up --detach", "serve": "up", "restart": "stop && claudebench up --detach", "logs": "status",
-    "dashboard": "open", "list": "task list", "next": "task next", "task add": "task create", "task new": "task create",
+    "start": "up --detach", "serve": "up", "restart": "stop && claudebench up --detach", "down": "stop",
+    "logs": "status", "version": "--version", "setup": "init", "install": "init", "settings": "config show",
+    "dashboard": "open", "ui": "open", "pause": "halt", "rules": "guard rules list", "explain": "guard explain",
+    "agents": "agent list", "sessions": "agent list", "ps": "agent list", "workers": "instance list",
+    "approve": "approval allow", "deny": "approval deny", "events": "event list", "ballot": "vote",
+    "list": "task list", "ls": "task list", "tasks": "task list", "add": "task create", "create": "task create",
+    "next": "task next", "agent ls": "agent list", "agent halt": "halt", "agent stop": "halt", "agent pause": "halt",
+    "agent resume": "resume", "task ls": "task list", "task add": "task create", "task new": "task create",
     "task show": "task get", "task remove": "task delete", "task rm": "task delete", "task done": "task finish done",
-    "schedule delete": "schedule remove", "webhook delete": "webhook remove",
+    "task logs": "task output", "schedule delete": "schedule remove", "webhook delete": "webhook remove",
 }  # fmt: skip
-"""Commands under the names that they have in other programs."""
-_NO_COMMAND = re.compile(r"No such command '([\w-]+)'")
+"""What a new user guesses, and the command to use instead. A guess never runs, so the guard need not know it."""
 REGISTER_HINT = "for example: claudebench command call system.register instanceId={} 'roles=[]'"
 HINTS = (
     (RateLimited, "too many calls", "the limits are in: claudebench limit list"),
@@ -62,7 +62,7 @@ HINTS = (
     (NotFound, "there is no such batch", "a batch is deleted a day after its end"),
     (NotFound, "there is no circuit", "a circuit has the name of its command; see: claudebench command list"),
     (NotFound, "there is no command", "list commands with: claudebench command list"),
-    (NotFound, "would read the note", "list agents with: claudebench instance list"),
+    (NotFound, "would read the note", "list agents with: claudebench agent list"),
     (NotFound, "task", "list tasks with: claudebench task list"),
     (NotFound, "webhook", "list webhooks with: claudebench webhook list"),
     (Unavailable, "cannot connect to the store", "start it, or correct redis_url (see: claudebench config show)"),
@@ -96,20 +96,16 @@ def _has_working_directory() -> bool:
         return False
 
 
-def format_usage_error(error: typer.TyperException) -> str:
+def format_usage_error(error: click.ClickException) -> str:
     """Return a usage error on one line. Multi-line help texts are returned unchanged."""
     message, context = error.format_message(), getattr(error, "ctx", None)
     if "\n" in message or context is None:
         return message
-    if (unknown := _NO_COMMAND.match(message)) and (name := _find_other_name(context.command_path, unknown[1])):
-        return f"claudebench: {unknown[0]}; did you mean: claudebench {name}"
-    for pattern, text in PYDANTIC_MESSAGES.items():
-        message = re.sub(pattern, text, message)
+    if isinstance(error, click.NoSuchCommand):
+        typed = " ".join((*context.command_path.split()[1:], error.command_name))
+        if name := OTHER_NAMES.get(typed):
+            return f"claudebench: No such command {typed!r}; did you mean: claudebench {name}"
     return f"claudebench: {_join((message.rstrip('.'), f'see: {context.command_path} --help'))}"
-
-
-def _find_other_name(command_path: str, word: str) -> str | None:
-    return OTHER_NAMES.get(" ".join((*command_path.split()[1:], word)))
 
 
 def _join(parts: Iterable[str]) -> str:
@@ -130,8 +126,8 @@ def _error_parts(error: ClaudeBenchError) -> Iterator[str]:
 
 
 def replace_tool_names(text: str) -> str:
-    """Replace the names of tools for agents by those of commands: `claudebench task next` for `next_task`."""
-    return _TOOL.sub(lambda found: f"`claudebench {TOOL_COMMANDS[found[1]]}`", text)
+    """Replace the tools of models by commands: "call next_task" becomes "run `claudebench task next`"."""
+    return _TOOL.sub(lambda found: f"{'run ' if found[1] else ''}`claudebench {TOOL_COMMANDS[found[2]]}`", text)
 
 
 def _hint(error: ClaudeBenchError, data: dict[str, Any]) -> str:

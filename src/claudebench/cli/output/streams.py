@@ -1,4 +1,4 @@
-"""Standard streams that are closed, full, or cannot encode a character."""
+"""Standard streams that are closed, full, or cannot encode a character, and the end of the process."""
 
 from __future__ import annotations
 
@@ -45,3 +45,10 @@ def exit_by_signal(number: signal.Signals) -> NoReturn:
     signal.signal(number, signal.SIG_DFL)
     signal.raise_signal(number)
     raise AssertionError("the signal is blocked")
+
+
+def clean_up_when_terminated() -> None:
+    """Make SIGTERM and SIGHUP raise an exception, so that the command stops its servers and removes its files."""
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        if signal.getsignal(number) is signal.SIG_DFL:  # `nohup` ignores SIGHUP
+            signal.signal(number, lambda received, _frame: sys.exit(128 + received))

@@ -1,51 +1,52 @@
-"""`claudebench completion`: tab completion for bash, zsh and fish.
-
-typer's own options for this would import pydantic on every run.
-"""
+"""`claudebench completion`: tab completion for bash, zsh and fish."""
 
 from __future__ import annotations
 
-import os
+from pathlib import Path
 
-import typer
+import click
+from click.shell_completion import FishComplete, ZshComplete
 
 from claudebench.cli import output
+from claudebench.cli.main import COMPLETE_VARIABLE, PROGRAM_NAME
+from claudebench.cli.parsing.options import complete_from, example
 from claudebench.errors import nearest
 
-SHELLS = ("bash", "zsh", "fish")
-PROGRAM_NAME = "claudebench"
-COMPLETE_VARIABLE = "_CLAUDEBENCH_COMPLETE"
-# zsh loads the installed script at the first Tab; without this line only the second Tab is completed.
-SCRIPT_SUFFIXES = {"zsh": f'[[ $funcstack[1] == _{PROGRAM_NAME} ]] && _{PROGRAM_NAME}_completion "$@"\n'}
+# The script of click needs bash 4.4, while macOS has 3.2, and it offers no file names for the program of a worker.
+BASH_SCRIPT = f"""\
+_claudebench_completion() {{
+    local IFS=$'\\n'
+    COMPREPLY=($(env COMP_WORDS="${{COMP_WORDS[*]}}" COMP_CWORD=$COMP_CWORD {COMPLETE_VARIABLE}=bash_complete "$1" |
+        sed -n 's/^plain,//p'))
+}}
+complete -o default -F _claudebench_completion {PROGRAM_NAME}
+"""
+SHELLS = {
+    "bash": (".bash_completions/claudebench.sh", ".bashrc", "source ~/.bash_completions/claudebench.sh"),
+    "zsh": (".zfunc/_claudebench", ".zshrc", "fpath+=~/.zfunc; autoload -Uz compinit; compinit"),
+    "fish": (".config/fish/completions/claudebench.fish", "", ""),
+}
+"""The script in the home directory, and the startup file with the line that loads it."""
 
 
-def print_or_install(shell: str, *, install: bool) -> None:
-    """Print the completion script of a shell, or install it.
-
-    Raises:
-        typer.BadParameter: the shell is not supported.
-    """
-    from typer._completion_shared import get_completion_script
-    from typer._completion_shared import install as install_script
-
+@click.command(epilog=example("claudebench completion bash --install"))
+@click.argument("shell", metavar="|".join(SHELLS), shell_complete=complete_from(SHELLS), help="Name of the shell.")
+@click.option("--install", is_flag=True, help="Install the script instead of printing it.")
+def completion(shell: str, install: bool) -> None:
+    """Print or install the completion script of a shell."""
     if shell not in SHELLS:
-        suggestion = nearest(shell, SHELLS)
-        raise typer.BadParameter(
-            f"{shell!r} is not supported; use one of {', '.join(SHELLS)}"
-            + (f"; did you mean {suggestion}?" if suggestion else "")
-        )
+        suggestion = f"; did you mean {similar}?" if (similar := nearest(shell, SHELLS)) else ""
+        raise click.BadParameter(f"{shell!r} is not supported; use one of {', '.join(SHELLS)}{suggestion}")
+    kind = {"zsh": ZshComplete, "fish": FishComplete}.get(shell)
+    script = kind(completion, {}, PROGRAM_NAME, COMPLETE_VARIABLE).source() if kind else BASH_SCRIPT
     if not install:
-        output.print_text(get_completion_script(prog_name=PROGRAM_NAME, complete_var=COMPLETE_VARIABLE, shell=shell))
+        output.print_text(script, end="")
         return
-    _, path = install_script(shell, prog_name=PROGRAM_NAME, complete_var=COMPLETE_VARIABLE)
-    if shell in SCRIPT_SUFFIXES:
-        path.write_text(f"{path.read_text().rstrip()}\n{SCRIPT_SUFFIXES[shell]}")
+    name, startup_name, line = SHELLS[shell]
+    path, startup = Path.home() / name, Path.home() / startup_name
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(script, encoding="utf-8")
+    if line and not (startup.exists() and line.encode() in startup.read_bytes()):
+        with startup.open("a", encoding="utf-8") as file:
+            file.write(f"\n{line}\n")
     output.print_text(f"installed {path}; start a new {shell} to use it")
-
-
-def enable_if_requested() -> None:
-    """Enable completion if a shell requests it through the environment."""
-    if COMPLETE_VARIABLE in os.environ:
-        from typer._completion_classes import completion_init
-
-        completion_init()

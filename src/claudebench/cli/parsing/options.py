@@ -2,67 +2,50 @@
 
 from __future__ import annotations
 
+from functools import wraps
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Any
 
-import typer
-from typer._coercion import build_runtime_param
-from typer.core import TyperArgument, TyperCommand, TyperOption
+import click
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
+
+    Callback = Callable[..., Any]
 
 NO_WRAP = "\b\n"
 OWN_SERVER = ""
 """The URL that stands for the server of this user on this machine."""
+PATH = click.Path(readable=False, path_type=Path)
+EXISTING_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 
-Json = Annotated[bool, typer.Option("--json", help="Print JSON.")]
-Url = Annotated[
-    str,
-    typer.Option(
-        "--url",
-        envvar="CLAUDEBENCH_URL",
-        show_default=False,
-        help="URL of the server [default: yours on this machine].",
-    ),
-]
-Workspace = Annotated[
-    str | None,
-    typer.Option(
-        "--workspace",
-        envvar="CLAUDEBENCH_WORKSPACE",
-        metavar="NAME",
-        show_default=False,
-        help="Workspace [default: that of the repository, else of the server].",
-    ),
-]
-TokenFile = Annotated[
-    Path | None,
-    typer.Option(
-        "--token-file",
-        envvar="CLAUDEBENCH_TOKEN_FILE",
-        metavar="FILE",
-        help="File with your token; the operator token is DATA_DIR/token [default: the value of CLAUDEBENCH_TOKEN].",
-    ),
-]
-DataDir = Annotated[
-    str | None, typer.Option(metavar="DIR", help="Directory of the store, its lock and the operator token.")
-]
-RedisUrl = Annotated[
-    str | None, typer.Option(help="Use this Redis or Valkey (7.0 or later) instead of the embedded store.")
-]
-DatabaseUrl = Annotated[
-    str | None,
-    typer.Option(help="PostgreSQL URL of the SQL record, or 'none' [default: SQLite; none with --redis-url]."),
-]
-IdempotencyKey = Annotated[
-    str | None,
-    typer.Option(
-        "--idempotency-key",
-        metavar="KEY",
-        help="Unique key of this change. Repeating the command with it returns the first result.",
-    ),
-]
+json_option = click.option("--json", is_flag=True, help="Print JSON.")
+url_option = click.option(
+    "--url", default=OWN_SERVER, envvar="CLAUDEBENCH_URL", show_envvar=True, metavar="URL",
+    help="URL of the server [default: yours on this machine].",
+)  # fmt: skip
+workspace_option = click.option(
+    "--workspace", envvar="CLAUDEBENCH_WORKSPACE", show_envvar=True, metavar="NAME",
+    help="Workspace [default: that of the repository, else of the server].",
+)  # fmt: skip
+token_file_option = click.option(
+    "--token-file", type=PATH, envvar="CLAUDEBENCH_TOKEN_FILE", show_envvar=True, metavar="FILE",
+    help="File with your token; the operator token is DATA_DIR/token [default: the value of CLAUDEBENCH_TOKEN].",
+)  # fmt: skip
+data_dir_option = click.option(
+    "--data-dir", metavar="DIR", help="Directory of the store, its lock and the operator token."
+)
+redis_url_option = click.option(
+    "--redis-url", help="Use this Redis or Valkey (7.0 or later) instead of the embedded store."
+)
+database_url_option = click.option(
+    "--database-url", help="PostgreSQL URL of the SQL record, or 'none' [default: SQLite; none with --redis-url]."
+)
+idempotency_key_option = click.option(
+    "--idempotency-key",
+    metavar="KEY",
+    help="Unique key of this change. Repeating the command with it returns the first result.",
+)
 
 
 def example(line: str) -> str:
@@ -70,44 +53,31 @@ def example(line: str) -> str:
     return f"{NO_WRAP}Example: {line}"
 
 
-class TextCommand(TyperCommand):
-    """A command whose parameters receive the text of the command line, without conversion by typer."""
-
-    def __init__(self, *args: Any, **options: Any) -> None:
-        super().__init__(*args, **options)
-        pass_text(self.params)
+def complete_from(choices: Iterable[str]) -> Callback:
+    """Return a `shell_complete` function. Unlike `click.Choice`, it lets other values through."""
+    return lambda _context, _parameter, typed: [each for each in choices if each.startswith(typed)]
 
 
-def pass_text(params: Iterable[Any]) -> None:
-    """Disable the conversion of parameter values."""
-    for param in params:
-        param._runtime_param = _TEXT  # noqa: SLF001 - pyproject.toml bounds typer
+def server_options(function: Callback) -> Callback:
+    """Add --url, --workspace and --token-file, which have the names of the parameters of `connect`."""
+    return url_option(workspace_option(token_file_option(function)))
 
 
-class _Text:
-    def coerce(self, value: Any, param: Any, ctx: Any) -> Any:  # noqa: ARG002 - the signature is typer's
-        """Return the value unchanged; an omitted list becomes an empty tuple."""
-        return () if value is None and param.multiple else value
+def with_client(function: Callback) -> Callback:
+    """Add the `server_options`, and pass a client as the first argument instead of their values."""
+    return server_options(_pass_client(function, "url", "workspace", "token_file"))
 
 
-_TEXT = _Text()
+def with_global_client(function: Callback) -> Callback:
+    """Like `with_client`, but without --workspace: for a command that concerns all workspaces."""
+    return url_option(token_file_option(_pass_client(function, "url", "token_file")))
 
 
-class _Converted:
-    def coerce(self, value: Any, param: Any, ctx: Any) -> Any:
-        """Convert a value as typer does, but texts, paths and missing values without pydantic."""
-        kind = param.type_descriptor
-        if value is None:
-            return () if param.multiple or param.nargs == -1 else None
-        if type(value) is kind.annotation:
-            return value
-        if kind.annotation is Path and not kind.parameter_info.exists:
-            return Path(value)
-        if kind.annotation == list[str]:
-            return list(value)
-        return build_runtime_param(kind).coerce(value, param, ctx)
+def _pass_client(function: Callback, *names: str) -> Callback:
+    @wraps(function)
+    def run(**values: Any) -> Any:
+        from claudebench.cli.client import connect
 
+        return function(connect(**{name: values.pop(name) for name in names}), **values)
 
-_CONVERTED: Any = _Converted()
-for _class in (TyperArgument, TyperOption):  # typer would import pydantic for each command: 150 ms of CPU
-    _class.get_runtime_param = lambda self: self._runtime_param or _CONVERTED  # type: ignore[method-assign]
+    return run

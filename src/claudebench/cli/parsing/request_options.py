@@ -5,30 +5,20 @@ The request type is imported only when the options are needed, since importing t
 
 from __future__ import annotations
 
+import dataclasses
 import re
 import sys
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
-from inspect import Parameter, Signature
 from math import inf
-from typing import TYPE_CHECKING, Annotated, Any, cast
+from typing import TYPE_CHECKING, Any
 
-import typer
-from typer.core import TyperCommand
-from typer.main import get_command
+import click
 
 from claudebench.cli import output
-from claudebench.cli.parsing.options import (
-    OWN_SERVER,
-    IdempotencyKey,
-    Json,
-    TokenFile,
-    Url,
-    Workspace,
-    example,
-    pass_text,
-)
+from claudebench.cli.parsing.groups import CommandGroup, LazyCommand
+from claudebench.cli.parsing.options import complete_from, example, idempotency_key_option, json_option, server_options
 from claudebench.cli.parsing.values import OBJECT_METAVAR, format_duration, parse_duration, parse_object, parse_value
 from claudebench.errors import ClaudeBenchError, InvalidParams, SettingsError
 from claudebench.retry import format_wait
@@ -41,8 +31,7 @@ if TYPE_CHECKING:
 Schema = dict[str, Any]
 PAGE_SIZE = 1000
 ALL_WORKSPACES = ", without --workspace of the 50 workspaces that changed last"
-OPTION_TYPES = {"integer": int, "number": float, "array": list[str], "object": list[str]}
-METAVARS = {"array": "A,B", "object": OBJECT_METAVAR, "": "JSON|TEXT"}
+METAVARS = {"integer": "N", "number": "N", "array": "A,B", "object": OBJECT_METAVAR, "": "JSON|TEXT"}
 BOUND_KEYWORDS = (("minimum", "maximum", ""), ("minLength", "maxLength", " characters"), ("minItems", "maxItems", ""))
 
 
@@ -65,11 +54,12 @@ class RequestCommand:
 
     A dot separates the names of a nested field: `task.text`. With `joins_words`, the last argument takes several words.
 
-    Fields in `hidden` have no option. `defaults` returns values for fields that were not given. With `in_session`, the
-    command is called for the agent session whose shell runs it. The reply of `extra_query` is added to that of a list
-    without filters.
+    Fields in `hidden` have no option. `descriptions` replaces the help of fields that was written for models.
+    `defaults` returns values for fields that were not given. With `in_session`, the command is called for the agent
+    session whose shell runs it. The reply of `extra_query` is added to that of a list without filters.
 
-    `show` prints the reply; a terminal also shows the `next_step`. `is_failure` marks replies that must exit with 1.
+    `show` prints the reply. On a terminal, a change is followed by its workspace, or replaced by the line that
+    `summary` makes from reply and workspace. `is_failure` marks replies that must exit with 1.
     """
 
     name: str
@@ -79,6 +69,7 @@ class RequestCommand:
     example: str
     arguments: tuple[str, ...] = ()
     hidden: tuple[str, ...] = ()
+    descriptions: dict[str, str] = dataclasses.field(default_factory=dict)
     joins_words: bool = False
     changes: bool = True
     pagination: Pagination | None = None
@@ -87,74 +78,25 @@ class RequestCommand:
     in_session: bool = False
     defaults: Callable[[], dict[str, Any]] = dict
     extra_query: str = ""
-    next_step: Callable[[Any], str] = lambda _: ""
+    summary: Callable[[Any, str], str] | None = None
 
 
-def add_commands(app: typer.Typer, *commands: RequestCommand) -> None:
-    for command in commands:
-        app.command(
-            command.name,
-            cls=cast("type[TyperCommand]", partial(_LazyCommand, command)),
-            help=command.help,
-            epilog=example(command.example),
-        )(_placeholder)
+def add_commands(app: CommandGroup, *commands: RequestCommand, section: str = "Commands") -> None:
+    app.add_section(section, *(LazyCommand(each.name, each.help, partial(_build_command, each)) for each in commands))
 
 
-def _placeholder() -> None:
-    """Replaced by the real callback when the options are built."""
-
-
-class _LazyCommand(TyperCommand):
-    """Builds its options from the request type on first use."""
-
-    def __init__(self, command: RequestCommand, **options: Any) -> None:
-        self._request_command = command
-        self._params: list[Any] | None = None
-        super().__init__(**options)
-
-    @property
-    def params(self) -> list[Any]:
-        if self._params is None:
-            built = _build_command(self._request_command)
-            self._params, self.callback = list(built.params), built.callback
-            pass_text(self._params)
-        return self._params
-
-    @params.setter
-    def params(self, _empty: list[Any]) -> None:
-        """Ignore the empty list that the base class assigns."""
-
-
-def _build_command(command: RequestCommand) -> Any:
+def _build_command(command: RequestCommand) -> click.Command:
     fields = list(_request_fields(command))
     for field in fields:
-        field.schema["description"] = _with_option_names(field.schema.get("description", ""), fields)
-    parameters = [field.build_parameter() for field in fields]
+        description = command.descriptions.get(field.path[-1]) or field.schema.get("description", "")
+        field.schema["description"] = _with_option_names(description, fields)
+    params = [field.build_parameter() for field in fields]
     if command.pagination:
         scope = ALL_WORKSPACES if command.pagination.all_workspaces else ""
-        option = typer.Option("--all", help=f"Fetch all pages{scope}.")
-        parameters.append(_build_parameter("all_", bool, option, False))
-    if command.changes:
-        parameters.append(_build_parameter("idempotency_key", IdempotencyKey))
-    parameters += [
-        _build_parameter("url", Url, default=OWN_SERVER),
-        _build_parameter("workspace", Workspace),
-        _build_parameter("token_file", TokenFile),
-        _build_parameter("json", Json, default=False),
-    ]
-
-    def run(**values: Any) -> None:
-        _run_command(command, fields, values)
-
-    run.__signature__ = Signature(parameters)  # type: ignore[attr-defined]
-    app = typer.Typer(add_completion=False)
-    app.command()(run)
-    return get_command(app)
-
-
-def _build_parameter(name: str, type_: Any, option: Any = None, default: Any = None) -> Parameter:
-    annotation = Annotated[type_, option] if option else type_
-    return Parameter(name, Parameter.KEYWORD_ONLY, default=default, annotation=annotation)
+        params.append(click.Option(["--all", "all_"], is_flag=True, help=f"Fetch all pages{scope}."))
+    run = server_options(json_option(partial(_run_command, command, fields)))
+    declare = click.command(command.name, params=params, help=command.help, epilog=example(command.example))
+    return declare(idempotency_key_option(run) if command.changes else run)
 
 
 # -- request fields as options
@@ -173,7 +115,7 @@ class RequestField:
     @property
     def name(self) -> str:
         """The name of the parameter. Arguments get a suffix to avoid clashes with options such as --url."""
-        return "_".join(self.path) + "_" * self.is_argument
+        return "_".join(self.path).lower() + "_" * self.is_argument
 
     @property
     def cli_name(self) -> str:
@@ -191,25 +133,21 @@ class RequestField:
         """The JSON type, '' for any."""
         return str(self.schema.get("type", ""))
 
-    def build_parameter(self) -> Parameter:
+    def build_parameter(self) -> click.Parameter:
+        """Return a parameter that takes any text: the server checks the value."""
         if self.is_argument:
-            type_ = list[str] if self.joins_words else str
-            option = typer.Argument(metavar=self.cli_name, help=self._help_text())
-            return _build_parameter(self.name, type_, option, Parameter.empty)
+            metavar, nargs = (f"{self.cli_name}...", -1) if self.joins_words else (self.cli_name, 1)
+            return click.Argument([self.name], required=True, metavar=metavar, nargs=nargs, help=self._help_text())
         if self.json_type == "boolean":
-            return _build_parameter(self.name, bool, typer.Option(self.cli_name, help=self._help_text()), False)
-        if self.is_duration:
-            option = typer.Option(self.cli_name, metavar="10m", help=self._help_text())
-            return _build_parameter(self.name, str | None, option)
+            return click.Option([self.cli_name, self.name], is_flag=True, help=self._help_text())
         choices = self.schema.get("enum", ())
-        metavar = "|".join(choices) or METAVARS.get(self.json_type)
-        option = typer.Option(
-            self.cli_name,
-            metavar=metavar,
+        return click.Option(
+            [self.cli_name, self.name],
+            metavar="10m" if self.is_duration else "|".join(choices) or METAVARS.get(self.json_type),
+            multiple=self.json_type in ("array", "object"),
+            shell_complete=complete_from(choices),
             help=self._help_text(),
-            autocompletion=_complete_from(choices) if choices else None,
         )
-        return _build_parameter(self.name, OPTION_TYPES.get(self.json_type, str) | None, option)
 
     def parse(self, value: Any) -> Any:
         if self.is_duration:
@@ -248,13 +186,6 @@ class RequestField:
         return f"{description}{limits}.{default}"
 
 
-def _complete_from(choices: list[str]) -> Callable[[str], list[str]]:
-    def complete(incomplete: str) -> list[str]:
-        return [each for each in choices if each.startswith(incomplete)]
-
-    return complete
-
-
 def _request_fields(command: RequestCommand) -> Iterator[RequestField]:
     """Yield the arguments in their declared order, then the options in the order of the type."""
     from importlib import import_module
@@ -290,13 +221,13 @@ def _walk_fields(type_: Any, command: RequestCommand, parents: tuple[str, ...] =
 # -- running a command
 
 
-def _run_command(command: RequestCommand, fields: list[RequestField], values: dict[str, Any]) -> None:
+def _run_command(command: RequestCommand, fields: list[RequestField], /, **values: Any) -> int:
+    from claudebench.cli.caller import call_in_session
     from claudebench.cli.client import connect
-    from claudebench.cli.session_headers import call_in_session
 
     params = command.defaults()
     for field in fields:
-        if (value := values[field.name]) is not None and value is not False:
+        if (value := values[field.name]) not in (None, False, ()):
             _set_path(params, field.path, field.parse(value))
     client = connect(values["url"], values["workspace"], values["token_file"])
     metadata = {} if (key := values.get("idempotency_key")) is None else {"idempotencyKey": key}
@@ -312,18 +243,15 @@ def _run_command(command: RequestCommand, fields: list[RequestField], values: di
             result |= client.call(command.extra_query)
     except ClaudeBenchError as error:
         raise _translate_error(error, command, fields) from None
-    (output.print_json if values["json"] else command.show)(result)
-    if command.changes and sys.stdout.isatty() and not values["json"]:
-        _print_context(client.workspace, command.next_step(result))
-    if command.is_failure(result):
-        raise typer.Exit(1)
-
-
-def _print_context(workspace: str, next_step: str) -> None:
-    if workspace:
-        output.print_fields({"workspace": workspace})
-    if next_step:
-        output.print_note(next_step)
+    if values["json"]:
+        output.print_json(result)
+    elif command.summary and sys.stdout.isatty():
+        output.print_text(command.summary(result, client.workspace))
+    else:
+        command.show(result)
+        if command.changes and client.workspace and sys.stdout.isatty():
+            output.print_fields({"workspace": client.workspace})
+    return int(command.is_failure(result))
 
 
 def _set_path(params: dict[str, Any], path: tuple[str, ...], value: Any) -> None:

@@ -7,7 +7,7 @@ import re
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
-import typer
+import click
 
 from claudebench.errors import SettingsError
 
@@ -56,7 +56,7 @@ def parse_object(
     With `nested`, a dot in a key separates nested objects. Values of keys for which `is_text` is true stay text.
 
     Raises:
-        typer.BadParameter: an argument has neither form, or a key is given twice.
+        click.BadParameter: an argument has neither form, or a key is given twice.
     """
     texts = list(arguments)
     if texts and texts[0].lstrip().startswith("{"):
@@ -65,7 +65,7 @@ def parse_object(
     for argument in texts:
         key, equals, value = argument.partition("=")
         if not key or not equals:
-            raise typer.BadParameter(f"{argument!r} is neither a JSON object nor key=value")
+            raise click.BadParameter(f"{argument!r} is neither a JSON object nor key=value")
         _set_path(result, key.split(".") if nested else [key], value if is_text(key) else parse_value(value))
     return result
 
@@ -75,7 +75,7 @@ def _parse_json_object(texts: list[str]) -> dict[str, Any]:
         (text,) = texts
         return dict(json.loads(text, parse_constant=_reject_constant))
     except ValueError as error:
-        raise typer.BadParameter(f"not a valid JSON object: {error}") from None
+        raise click.BadParameter(f"not a valid JSON object: {error}") from None
 
 
 def _set_path(target: dict[str, Any], path: list[str], value: Any) -> None:
@@ -83,9 +83,9 @@ def _set_path(target: dict[str, Any], path: list[str], value: Any) -> None:
     for name in outer:
         target = target.setdefault(name, {})
         if not isinstance(target, dict):
-            raise typer.BadParameter(f"{'.'.join(path)} is given both as a value and as an object")
+            raise click.BadParameter(f"{'.'.join(path)} is given both as a value and as an object")
     if last in target:
-        raise typer.BadParameter(f"{'.'.join(path)} is given twice")
+        raise click.BadParameter(f"{'.'.join(path)} is given twice")
     target[last] = value
 
 

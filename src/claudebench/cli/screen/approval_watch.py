@@ -7,12 +7,16 @@ import time
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+import click
+
 from claudebench.cli import output
-from claudebench.cli.parsing.options import OWN_SERVER, Json, TokenFile, Url
+from claudebench.cli.parsing.options import example, json_option, with_global_client
+from claudebench.cli.screen.question_prompt import QuestionPrompt, question_key
+from claudebench.cli.screen.terminal_keys import QUIT, read_keys
 from claudebench.errors import TimedOut, Unavailable
 
 if TYPE_CHECKING:
-    from claudebench.cli.screen.question_prompt import QuestionPrompt
+    from claudebench.cli.client import Client
 
 REFRESH_S = 1.0
 COLUMNS = ("id", "instanceId", "workspace", "call", "reason")
@@ -20,15 +24,15 @@ ROWS_BELOW = 6
 WAITING = "Waiting for questions of your agents. q ends this."
 
 
-def watch(url: Url = OWN_SERVER, token_file: TokenFile = None, json: Json = False) -> None:
+@click.command(epilog=example("claudebench approval watch"))
+@with_global_client
+@json_option
+def watch(client: Client, json: bool) -> None:
     """Answer each question of an agent when it comes, with one key.
 
     In a pipe, or with --json, each question is printed once.
     """
-    from claudebench.cli.client import connect
-    from claudebench.cli.screen.question_prompt import QuestionPrompt
-
-    prompt = QuestionPrompt(connect(url, None, token_file))
+    prompt = QuestionPrompt(client)
     with suppress(KeyboardInterrupt):
         if sys.stdin.isatty() and sys.stdout.isatty() and not json:
             _ask(prompt)
@@ -41,9 +45,6 @@ def _ask(prompt: QuestionPrompt) -> None:
     from rich.console import Console, Group
     from rich.live import Live
     from rich.text import Text
-
-    from claudebench.cli.screen.question_prompt import question_key
-    from claudebench.cli.screen.terminal_keys import QUIT, read_keys
 
     console = Console(markup=False, highlight=False, emoji=False)
     printed = None
@@ -80,7 +81,6 @@ def _refresh(prompt: QuestionPrompt) -> str:
 
 
 def _print_questions(prompt: QuestionPrompt, *, json: bool) -> None:
-    from claudebench.cli.screen.question_prompt import question_key
 
     printed: set[tuple[str, str]] = set()
     while True:

@@ -6,7 +6,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from claudebench.cli.session_headers import person_name
+from claudebench.cli.caller import person_name
 from claudebench.core.telemetry.timestamps import format_duration
 from claudebench.machine.workspace import without_hash
 
@@ -78,12 +78,18 @@ def read_sessions(client: Client) -> ScreenPage:
 def _session_row(session: dict[str, Any], workspace: str, *, has_question: bool) -> tuple[str, ...]:
     task = session.get("task")
     # Without hooks, its activity is unknown.
-    activity = f"{session['activity']}, {format_duration(session['activeMs'])}" if session["guarded"] else NOT_GUARDED
+    activity = (
+        f"{describe_activity(session)}, {format_duration(session['activeMs'])}" if session["guarded"] else NOT_GUARDED
+    )
     if has_question:
         activity = f"{activity}; {HAS_QUESTION}"
     work = [_describe_task(session)] if task else []
     work += [f"({session['plan']})"] if "plan" in session else []
     return session["instanceId"], workspace, " ".join(work) or "-", activity
+
+
+def describe_activity(session: dict[str, Any]) -> str:
+    return str(session["activity"]).replace("waiting for the user", "waiting for you")
 
 
 def _describe_task(holder: dict[str, Any]) -> str:

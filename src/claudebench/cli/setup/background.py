@@ -12,14 +12,16 @@ import time
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-import typer
+import click
+from click.exceptions import Exit
 
 from claudebench.agents.setup.settings_files import BACKUPS, SettingsFiles
 from claudebench.cli import output
 from claudebench.cli.output import errors
-from claudebench.cli.parsing.options import OWN_SERVER
+from claudebench.cli.parsing.options import OWN_SERVER, data_dir_option, example, json_option
 from claudebench.core.store.datadir import DataDir
-from claudebench.errors import SettingsError, TimedOut
+from claudebench.errors import ClaudeBenchError, SettingsError, TimedOut, Unauthorized
+from claudebench.settings import load
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -52,7 +54,7 @@ def start(data_dir: Path, options: Sequence[str] = (), cwd: Path | None = None) 
         cwd: the working directory of the server, which relative paths in the options start from.
 
     Raises:
-        typer.Exit: it did not start. It has printed the reason.
+        Exit: it did not start. It has printed the reason.
     """
     directory = DataDir(data_dir)
     directory.create()
@@ -71,7 +73,7 @@ def start(data_dir: Path, options: Sequence[str] = (), cwd: Path | None = None) 
         with process.stdout:
             line = process.stdout.readline()
         if not line:
-            raise typer.Exit(process.wait())
+            raise Exit(process.wait())
         return Started(jsonlib.loads(line)["url"], is_new=True)
 
 
@@ -87,14 +89,16 @@ def start_detached(data_dir: Path, *, json: bool) -> None:
         output.print_note("its options are unchanged; to use others, run this first: claudebench stop")
 
 
-def show_status(data_dir: Path, *, json: bool, is_default: bool = False) -> None:
-    """Print the server of a data directory. Exit with 3 if none is running.
-
-    With `is_default`, the server at the port of the settings counts too: one with an external store locks no directory.
-    """
-    holder = DataDir(data_dir).find_holder()
-    other = _find_other() if is_default and not holder else None
-    facts = _facts(holder, data_dir) if holder else other or {"running": False, "dataDir": str(data_dir)}
+@click.command(epilog=example("claudebench status"))
+@data_dir_option
+@json_option
+def status(data_dir: str | None, json: bool) -> int:
+    """Show the server on this machine. Exits with 3 if none is running."""
+    path = load(data_dir=data_dir).data_dir
+    holder = DataDir(path).find_holder()
+    # A server with an external store locks no directory, but it has the port of the settings.
+    other = _find_other() if data_dir is None and not holder else None
+    facts = _facts(holder, path) if holder else other or {"running": False, "dataDir": str(path)}
     attention = _read_attention(facts["url"]) if facts.get("url") else {}
     if json:
         output.print_json(facts | attention)
@@ -109,13 +113,12 @@ def show_status(data_dir: Path, *, json: bool, is_default: bool = False) -> None
         output.print_text("not running; start it with: claudebench up --detach")
     if attention and not json:
         _print_attention(attention["halts"], attention["questions"])
-    raise typer.Exit(0 if facts["running"] else errors.UNREACHABLE)
+    return 0 if facts["running"] else errors.UNREACHABLE
 
 
 def _read_attention(url: str) -> dict[str, Any]:
     """Return the halts and the questions that wait for the user; nothing if the server does not reply."""
     from claudebench.cli.client import connect
-    from claudebench.errors import ClaudeBenchError
 
     client = connect(url, timeout_s=ANSWER_WITHIN_S)
     try:
@@ -141,7 +144,6 @@ def _print_attention(halts: list[dict[str, Any]], questions: list[dict[str, Any]
 def _find_other() -> dict[str, Any] | None:
     """Describe the server at the port of the settings, which all commands use; return None without one."""
     from claudebench.cli.client import connect
-    from claudebench.errors import ClaudeBenchError, Unauthorized
 
     client = connect(OWN_SERVER, timeout_s=ANSWER_WITHIN_S)
     try:
@@ -168,7 +170,6 @@ def _facts(holder: LockHolder, data_dir: Path) -> dict[str, Any]:
 def find_version(url: str) -> str | None:
     """Return the version of a server, or None if it does not answer."""
     from claudebench.cli.client import connect
-    from claudebench.errors import ClaudeBenchError
 
     try:
         return str(connect(url, timeout_s=ANSWER_WITHIN_S).call("system.health")["version"])
@@ -176,14 +177,13 @@ def find_version(url: str) -> str | None:
         return None
 
 
-def stop(data_dir: Path, *, json: bool, is_default: bool = False) -> None:
-    """Stop the server of a data directory and wait until it has ended.
-
-    Raises:
-        SettingsError: it is not a process that this user can stop, or it uses another directory or an external store.
-        TimedOut: it is still running.
-    """
-    directory = DataDir(data_dir)
+@click.command(epilog=example("claudebench stop"))
+@data_dir_option
+@json_option
+def stop(data_dir: str | None, json: bool) -> None:
+    """Stop the server on this machine. The agents cannot run commands until it is started again."""
+    path = load(data_dir=data_dir).data_dir
+    directory = DataDir(path)
     holder = directory.find_holder()
     if holder and holder.pid:
         if not _has_open(holder.pid, directory.path / "lock"):
@@ -191,12 +191,12 @@ def stop(data_dir: Path, *, json: bool, is_default: bool = False) -> None:
         with suppress(ProcessLookupError):
             os.kill(holder.pid, signal.SIGTERM)
         _wait_until_stopped(directory, holder.pid)
-    elif is_default and (other := _find_other()):
+    elif data_dir is None and (other := _find_other()):
         raise SettingsError(f"the server at {other['url']} was {ELSEWHERE}; stop it where you started it")
     if json:
         output.print_json({"stopped": bool(holder)})
     else:
-        hint = GUARDED_HINT if SettingsFiles(data_dir / BACKUPS).has_backups() else ""
+        hint = GUARDED_HINT if SettingsFiles(path / BACKUPS).has_backups() else ""
         output.print_text(f"stopped{hint}" if holder else "not running")
 
 

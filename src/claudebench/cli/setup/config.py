@@ -1,23 +1,27 @@
-"""`claudebench config`: the settings and their sources."""
+"""`claudebench config` and `claudebench workspace`: the settings that apply here, and their sources."""
 
 from __future__ import annotations
 
 import os
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+import click
+
 from claudebench.cli import output
-from claudebench.cli.parsing.groups import create_app
-from claudebench.cli.parsing.options import Json, example
-from claudebench.cli.workspace import current_workspace
+from claudebench.cli.caller import current_workspace, default_workspace
+from claudebench.cli.parsing.groups import create_group
+from claudebench.cli.parsing.options import example, json_option
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-app = create_app()
+app = create_group("config", "claudebench config show")
 
 
 @app.command(epilog=example("claudebench config show"))
-def show(json: Json = False) -> None:
+@json_option
+def show(json: bool) -> None:
     """Show all settings with their sources. Secrets are masked."""
     if workspace := current_workspace():
         output.print_note(f"commands in this directory use the workspace {workspace!r}")
@@ -45,7 +49,6 @@ def _setting_row(name: str, value: Any, source: str, prefix: str) -> dict[str, A
 
 
 def _displayed_value(name: str, value: Any) -> Any:
-    from pathlib import Path
 
     from claudebench.core.telemetry.secret_names import MASK, mask_url
     from claudebench.settings import SECRET_NAMES
@@ -55,3 +58,11 @@ def _displayed_value(name: str, value: Any) -> Any:
     if name in {"redis_url", "database_url"} and value:
         return mask_url(value)
     return str(value) if isinstance(value, Path) else value
+
+
+@click.command("workspace", epilog=example('curl -s "http://127.0.0.1:7420/w/$(claudebench workspace)/task/list"'))
+@json_option
+def show_workspace(json: bool) -> None:
+    """Print the workspace that commands in this directory use."""
+    name = default_workspace()
+    output.print_json({"workspace": name}) if json else output.print_text(name)

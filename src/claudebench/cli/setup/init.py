@@ -1,13 +1,14 @@
-"""`claudebench init`: guards the agents of this machine and gives them the shared task list."""
+"""`claudebench init` guards the agents and gives them the shared task list. `claudebench uninstall` undoes this."""
 
 from __future__ import annotations
 
 import difflib
 import shlex
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
-import typer
+import click
+from click.exceptions import Exit
 
 from claudebench import __version__
 from claudebench.agents.checks import check_clients
@@ -15,10 +16,11 @@ from claudebench.agents.programs.light_http import DEFAULT_URL
 from claudebench.agents.programs.mcp_stdio import remember_tools
 from claudebench.agents.setup.server_link import Scope, ServerLink
 from claudebench.agents.setup.settings_files import BACKUPS, SettingsFiles
-from claudebench.agents.supported import select_agents, settings_files
+from claudebench.agents.supported import AGENTS, select_agents, settings_files
 from claudebench.cli import output
 from claudebench.cli.client import connect
 from claudebench.cli.output import errors
+from claudebench.cli.parsing.options import PATH, example, json_option
 from claudebench.cli.setup import background, user_service
 from claudebench.client.address import read_token_file
 from claudebench.core.store.datadir import DataDir
@@ -54,19 +56,43 @@ class Setup(NamedTuple):
     notes: list[str]
 
 
-def init(options: InitOptions, *, dry_run: bool, json: bool) -> None:
-    """Set up the agents and print the result.
+_agent_option = click.option(
+    "--agent", metavar="NAME", multiple=True, help="Only this agent, such as claude-code. Can be repeated."
+)
+_dry_run_option = click.option("--dry-run", is_flag=True, help="Only print what would change.")
+_project_option = click.option("--project", is_flag=True, help="Use the files of this repository instead of your own.")
+_managed_option = click.option(
+    "--managed", is_flag=True, help="Use the settings of all users, which no repository can switch off. Needs root."
+)
 
-    Raises:
-        SettingsError: a settings file cannot be changed. Then no file was changed.
+
+@click.command(epilog=example("claudebench init"))
+@_agent_option
+@_project_option
+@_managed_option
+@click.option("--server", metavar="URL", help="Use a server on another machine.")
+@click.option("--token-file", type=PATH, metavar="FILE", help="File with the token for --server.")
+@click.option("--workspace", metavar="NAME", help="Also let this repository share the tasks of a workspace.")
+@click.option("--service", is_flag=True, help="Start the server at each login.")
+@click.option("--no-check", is_flag=True, help="Do not test the server and the real agent.")
+@_dry_run_option
+@json_option
+def init(
+    agent: tuple[str, ...], project: bool, managed: bool, no_check: bool, dry_run: bool, json: bool, **values: Any
+) -> int:
+    """Guard your coding agents and give them the shared task list.
+
+    Adds hooks and tools to the settings of each installed agent, starts the server and checks the result. Run it again
+    after an update. `claudebench uninstall` restores the settings.
     """
+    options = InitOptions(agent, _scope(project=project, managed=managed), check=not no_check, **values)
     home, data_dir = Path.home(), load().data_dir
     agents = select_agents(options.agents, home) if options.scope != "managed" else []
     if dry_run:
         link = _link(options, DEFAULT_URL)._replace(token="***" if options.token_file else "")
         files = _files(options, agents, link, home, data_dir)
         show_changes(SettingsFiles(data_dir / BACKUPS).plan_additions(files), json=json)
-        return
+        return 0
     joined = [_join_workspace(options.workspace)] if options.workspace else []
     setup = _set_up(options, agents, home, data_dir)
     setup.notes.extend(joined)
@@ -79,8 +105,11 @@ def init(options: InitOptions, *, dry_run: bool, json: bool) -> None:
         _print_checks(checks)
         if setup.server:
             output.print_text("  dashboard: claudebench open")
-    if any(check.level == "error" for check in checks):
-        raise typer.Exit(errors.FAILED)
+    return errors.FAILED if any(check.level == "error" for check in checks) else 0
+
+
+def _scope(*, project: bool, managed: bool) -> Scope:
+    return "managed" if managed else "project" if project else "user"
 
 
 def _join_workspace(name: str) -> str:
@@ -134,7 +163,7 @@ def _describe_old_server(server: background.Started) -> str:
 def _start_server(data_dir: Path) -> background.Started:
     try:
         return background.start(data_dir, cwd=data_dir)
-    except typer.Exit:  # the server has printed why
+    except Exit:  # the server has printed why
         output.print_note("no settings were changed; correct this, then run this command again")
         raise
 
@@ -210,3 +239,46 @@ def _print_json(setup: Setup, checks: list[AgentCheck]) -> None:
         "notes": setup.notes,
         "checks": [check._asdict() for check in checks],
     })  # fmt: skip
+
+
+@click.command(epilog=example("claudebench uninstall"))
+@_agent_option
+@_project_option
+@_managed_option
+@_dry_run_option
+@json_option
+def uninstall(agent: tuple[str, ...], project: bool, managed: bool, dry_run: bool, json: bool) -> None:
+    """Restore the settings of the agents. The server and its data stay."""
+    from claudebench.domains.hooks.config_change import permit_hook_removal
+
+    scope = _scope(project=project, managed=managed)
+    home, data_dir = Path.home(), load().data_dir
+    agents = select_agents(agent, home) if agent else list(AGENTS.values())
+    repository = find_root(Path.cwd()) if scope == "project" else None
+    files = settings_files(agents, ServerLink(scope=scope), home, repository)
+    service = user_service.service_file(home, data_dir)
+    if scope == "user" and not agent and service.path.exists():
+        files.append(service)
+    backups = SettingsFiles(data_dir / BACKUPS)
+    if dry_run:
+        show_changes(backups.plan_removals(files), json=json)
+        return
+    DataDir(data_dir).create()
+    with backups.locked():
+        changes = backups.plan_removals(files)
+        if changes:
+            permit_hook_removal(data_dir)
+        if service in files:
+            user_service.disable()
+        backups.write(changes)
+    paths = [str(change.path) for change in changes]
+    if json:
+        output.print_json({"restored": paths})
+    elif paths:
+        output.print_text(f"  restored {', '.join(paths)}")
+        if DataDir(data_dir).find_holder():
+            output.print_text("  the server keeps running (stop it: claudebench stop)")
+        else:
+            output.print_text("  restart open sessions of Claude Code: they still have the hooks, which need a server")
+    else:
+        output.print_text("  nothing to restore")

@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 
 import pytest
 from tests.support.tables import for_each_row
-from typer.main import get_command
 
 from claudebench.cli.main import app
 from claudebench.guard.engine import Guard
@@ -155,14 +154,14 @@ USER_COMMANDS = {
 AGENT_COMMANDS = {
     "up", "status", "mcp", "workspace", "demo", "scripts", "doctor", "completion", "bench", "new",
     "task", "instance", "event", "webhook", "record", "pattern", "command", "guard", "worker",
-    "schedule", "circuit", "limit", "drill", "lock", "batch", "fleet", "vote", "ballot", "state", "lease",
+    "schedule", "circuit", "limit", "drill", "lock", "batch", "fleet", "vote", "agent", "help", "state", "lease",
     "trace", "metrics",
 }  # fmt: skip
 
 
 def test_each_command_of_the_command_line_is_for_agents_or_not(data_dir: Path) -> None:
     """Commands that change the guard, the server or its data are denied to agents. Each command needs a decision."""
-    commands = get_command(app).commands  # type: ignore[attr-defined]
+    commands = app.load_all().commands
 
     assert set(commands) == USER_COMMANDS | AGENT_COMMANDS
     for name in USER_COMMANDS:

@@ -7,7 +7,6 @@ import re
 from typing import Any
 
 from tests.support.tables import for_each_row
-from typer.main import get_command
 
 from claudebench.cli.main import app
 from claudebench.server.metrics.alerts import ALERTS
@@ -40,7 +39,7 @@ def test_the_advice_of_alerts_names_commands_that_work() -> None:
     commands = [words.split() for alert in ALERTS for words in re.findall(r"`claudebench (.*?)`", alert.action)]
     assert commands
     for words in commands:
-        found: Any = get_command(app)
+        found: Any = app.load_all()
         for word in words:
             if not hasattr(found, "commands"):
                 break

@@ -1,16 +1,23 @@
-"""Checks of the settings, the data directory, its disk and the port."""
+"""Checks of the installation and of this machine that need no running server."""
 
 from __future__ import annotations
 
 import errno
 import os
+import platform
+import re
+import resource
 import shlex
 import shutil
 import socket
 import sys
+from importlib import metadata
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import psutil
+
+from claudebench import __version__
 from claudebench.cli.setup.doctor.finding import Finding, check_minimum, error, ok, warning
 from claudebench.core.store.datadir import DataDir
 from claudebench.core.store.disk_reserve import MARGIN_BYTES, RESERVE_BYTES
@@ -21,12 +28,18 @@ from claudebench.guard.rules.signature import RuleSigner
 from claudebench.settings import DEFAULT, sources, user_file
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
     from claudebench.cli.setup.doctor.installation import Installation
     from claudebench.core.store.aof import AofDamage
 
 MB = 2**20
 DISK_WARNING = 1024 * MB
 GROUP_AND_OTHERS = 0o077
+
+MEMORY_ERROR, MEMORY_WARNING = 128 * MB, 512 * MB
+FILES_ERROR, FILES_WARNING = 256, 1024
+_REQUIREMENT = re.compile(r"([\w.-]+)[^;]*>=([\d.]+)[^;]*$")
 
 
 def check_settings(installation: Installation) -> Finding:
@@ -163,3 +176,66 @@ def check_notices(installation: Installation) -> Finding:
     if not shutil.which(program):
         return warning(f"{program} is missing", "install libnotify, such as: apt install libnotify-bin")
     return ok("shown when a question of an agent has waited for 20 s")
+
+
+def check_python() -> Finding:
+    return ok(f"{platform.python_version()}, claudebench {__version__}")
+
+
+def check_packages() -> Finding:
+    requirements = [
+        match.groups() for each in metadata.requires("claudebench") or () if (match := _REQUIREMENT.match(each))
+    ]
+    missing = [f"{name}>={minimum}" for name, minimum in requirements if not _is_installed(name, minimum)]
+    if missing:
+        quoted = " ".join(f"'{each}'" for each in missing)
+        return error(f"missing or too old: {', '.join(missing)}", f"pip install {quoted}")
+    return ok(", ".join(f"{name} {metadata.version(name)}" for name, _ in requirements))
+
+
+def _is_installed(name: str, minimum: str) -> bool:
+    try:
+        return _version_numbers(metadata.version(name)) >= _version_numbers(minimum)
+    except metadata.PackageNotFoundError:
+        return False
+
+
+def _version_numbers(version: str) -> tuple[int, ...]:
+    return tuple(int(each) for each in re.findall(r"\d+", version))
+
+
+def check_open_files() -> Finding:
+    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return check_minimum(
+        limit if limit != resource.RLIM_INFINITY else FILES_WARNING,
+        f"limit {limit:,}",
+        error_below=FILES_ERROR,
+        warning_below=FILES_WARNING,
+        fix="ulimit -n 4096",
+    )
+
+
+def check_memory() -> Finding:
+    free = min(_free_memory())
+    return check_minimum(
+        free,
+        f"{free // MB:,} MB free",
+        error_below=MEMORY_ERROR,
+        warning_below=MEMORY_WARNING,
+        fix="claudebench up --max-memory 64mb",
+    )
+
+
+def _free_memory() -> Iterable[int]:
+    """Yield the free memory of the machine and of the control group."""
+    yield psutil.virtual_memory().available
+    limit, used = _read_text("/sys/fs/cgroup/memory.max").strip(), _read_text("/sys/fs/cgroup/memory.current").strip()
+    if limit.isdigit() and used.isdigit():
+        yield int(limit) - int(used)
+
+
+def _read_text(path: str) -> str:
+    try:
+        return Path(path).read_text(encoding="ascii")
+    except OSError:
+        return ""

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import logging
+import sys
 from dataclasses import asdict, dataclass
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import click
+
 from claudebench.agents.checks import check_installed
 from claudebench.cli import output
+from claudebench.cli.parsing.options import example, json_option, token_file_option, url_option
 from claudebench.cli.setup.doctor import local_checks as local
-from claudebench.cli.setup.doctor import machine_checks as machine
 from claudebench.cli.setup.doctor import server_checks as server
 from claudebench.cli.setup.doctor.installation import Installation
 from claudebench.core.store.disk_reserve import MARGIN_BYTES
@@ -22,6 +25,7 @@ if TYPE_CHECKING:
 
     from claudebench.cli.setup.doctor.finding import Finding, Level
 
+LEVELS = ("error", "warning", "ok")
 # Name, function, and why the result matters.
 INSTALLATION_CHECKS: tuple[tuple[str, Callable[[Installation], Finding], str], ...] = (
     ("settings", local.check_settings, "a server started here uses them"),
@@ -41,10 +45,10 @@ INSTALLATION_CHECKS: tuple[tuple[str, Callable[[Installation], Finding], str], .
     ("clock", server.check_clock, "leases and heartbeats expire by the clock of the store"),
 )
 MACHINE_CHECKS: tuple[tuple[str, Callable[[], Finding], str], ...] = (
-    ("python", machine.check_python, "version 3.11 or later is required"),
-    ("packages", machine.check_packages, "older versions lack features that the server uses"),
-    ("open files", machine.check_open_files, "each connection needs an open file"),
-    ("memory", machine.check_memory, "the store keeps all data in memory, about 0.55 KB for each task"),
+    ("python", local.check_python, "version 3.11 or later is required"),
+    ("packages", local.check_packages, "older versions lack features that the server uses"),
+    ("open files", local.check_open_files, "each connection needs an open file"),
+    ("memory", local.check_memory, "the store keeps all data in memory, about 0.55 KB for each task"),
 )
 
 
@@ -59,17 +63,37 @@ class CheckResult:
     fix: str = ""
 
 
-def print_checks(url: str, token_file: Path | None, *, json: bool) -> int:
-    """Print the results. Return 1 if a check failed, else 0."""
+@click.command(epilog=example("claudebench doctor"))
+@url_option
+@token_file_option
+@json_option
+def doctor(url: str, token_file: Path | None, json: bool) -> int:
+    """Check the installation and suggest fixes.
+
+    Checks settings, data, disk, port, server, store, clock and packages. Nothing is changed. Exits with 1 if a check
+    fails.
+    """
     logging.disable(logging.CRITICAL)
     results = run_checks(url, token_file)
     failed = any(each.level == "error" for each in results)
     if json:
         output.print_json({"ok": not failed, "checks": [asdict(each) for each in results]})
     else:
-        rows = ((each.level, each.name, each.message, each.why, each.fix) for each in results)
-        output.print_table(("level", "check", "message", "why it matters", "fix"), rows, fold=3)
+        _print_results(sorted(results, key=lambda each: LEVELS.index(each.level)))
     return 1 if failed else 0
+
+
+def _print_results(results: list[CheckResult]) -> None:
+    if not sys.stdout.isatty():
+        rows = ((each.level, each.name, each.message, each.why, each.fix) for each in results)
+        output.print_table(("level", "check", "message", "why it matters", "fix"), rows)
+        return
+    passed = [(each.name, each.message) for each in results if each.level == "ok"]
+    for each in results[: len(results) - len(passed)]:
+        fix = f"  to fix it: {each.fix}\n" if each.fix else ""
+        output.print_text(f"{each.level}: {each.name}: {each.message}\n  why it matters: {each.why}\n{fix}")
+    output.print_text(f"{len(passed)} of {len(results)} checks passed.\n")
+    output.print_table(("check", "result"), passed, fold=2)
 
 
 def run_checks(url: str, token_file: Path | None) -> list[CheckResult]:

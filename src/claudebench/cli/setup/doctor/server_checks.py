@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from claudebench import __version__
+from claudebench.cli.caller import default_workspace
 from claudebench.cli.commands.agent import halted_agents, resume_command
 from claudebench.cli.parsing.options import OWN_SERVER
 from claudebench.cli.setup.doctor.finding import Finding, error, ok, warning
 from claudebench.cli.setup.doctor.installation import StoreFacts
 from claudebench.cli.setup.doctor.local_checks import quoted_command
-from claudebench.cli.workspace import default_workspace
 from claudebench.core.store.engine import find_engine
 from claudebench.errors import ClaudeBenchError, Unavailable
 

@@ -1,14 +1,17 @@
-"""Calls commands as the agent session whose shell runs them, or as the person at the terminal."""
+"""Who runs a command, and where: the agent session or the person, and the workspace of the working directory."""
 
 from __future__ import annotations
 
 import getpass
 import os
 import re
+from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
+from claudebench.cli.output import format_cell, print_note
+from claudebench.client.address import find_current_workspace
 from claudebench.errors import InvalidParams
 
 if TYPE_CHECKING:
@@ -16,6 +19,24 @@ if TYPE_CHECKING:
 
 SESSION_VARIABLE = "CLAUDE_CODE_SESSION_ID"
 PIDS_MAX = 8
+
+
+@cache
+def current_workspace() -> str:
+    """Return the workspace of the repository in the working directory, '' outside one; print notes about it once."""
+    name, notes = find_current_workspace()
+    for note in notes:
+        print_note(f"claudebench: {format_cell(note)}")
+    return name
+
+
+def default_workspace() -> str:
+    """Return the workspace of commands without `--workspace`: outside a repository, the default of the server."""
+    if name := os.environ.get("CLAUDEBENCH_WORKSPACE") or current_workspace():
+        return name
+    from claudebench.settings import load
+
+    return load().workspace
 
 
 def call_in_session(client: Client, method: str, metadata: dict[str, str], params: dict[str, Any]) -> Any:
