@@ -43,7 +43,9 @@ feast,zenml,sqlmesh,great_expectations,gx,openai,modal,lightning,ray,sky,vastai 
 runpodctl,kfp,sacctmgr,superset                                                         EXPERIMENTS
 patronictl,repmgr,pg_autoctl,stolonctl,srvctl,orchestrator-client,mysqlrpladmin         -c -f -h -D -d
 crm,crsctl,sentinelctl,tiup                                                             -c -f -h -D -d
-claudebench          --url --workspace --token-file --data-dir
+claudebench          --url --workspace --token-file --data-dir --redis-url --database-url --idempotency-key --agent
+claudebench          --server --cwd --since --file --key --out --format --count --reason --group --id --for --burst
+claudebench          --events --description --retries --keep-seconds --timeout-ms
 adb                  -s -t -H -P
 systemctl            -H --host -M --machine -s --signal -t
 pkill                -t -s -P -g -G -u -U --user --signal
