@@ -3,7 +3,7 @@
 -- KEYS  ballots openballots ballot votes
 
 -- Ends and deletes ballots.
--- Defines end_ballot(decision, state) -> the JSON members of its event; expire_ballot(decision); and
+-- Defines end_ballot(decision, state) -> the payload of its event; expire_ballot(decision); and
 -- end_overdue_ballots(), which expires ballots after their deadline and deletes those that ended BALLOT_KEPT_MS ago.
 local BALLOT_KEPT_MS, OVERDUE_MAX = 86400000, 10 -- OVERDUE_MAX per call
 local function end_ballot(decision, state)
@@ -11,11 +11,9 @@ local function end_ballot(decision, state)
   redis.call('ZADD', k_ballots, now_ms + BALLOT_KEPT_MS, decision)
   redis.call('ZREM', k_openballots, decision)
   local counts = redis.call('HMGET', k_ballot(decision), 'votes', 'voters')
-  return '"decision":"' .. decision .. '","votes":' .. counts[1] .. ',"voters":' .. counts[2]
+  return cjson.encode({decision = decision, votes = tonumber(counts[1]), voters = tonumber(counts[2])})
 end
-local function expire_ballot(decision)
-  emit('ballot.expired', decision, '{' .. end_ballot(decision, 'expired') .. '}')
-end
+local function expire_ballot(decision) emit('ballot.expired', decision, end_ballot(decision, 'expired')) end
 
 local function end_overdue_ballots()
   for _, decision in ipairs(redis.call('ZRANGEBYSCORE', k_ballots, '-inf', now_ms, 'LIMIT', 0, OVERDUE_MAX)) do

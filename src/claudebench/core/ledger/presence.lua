@@ -10,5 +10,5 @@ if record[2] then
   redis.call('HDEL', k_inst(actor), 'offline')
   redis.call('ZREM', k_offline, actor)
   local incarnation = redis.call('HINCRBY', k_inst(actor), 'incarnation', 1)
-  emit('instance.online', actor, '{"instanceId":"' .. actor .. '","incarnation":' .. incarnation .. '}')
+  emit('instance.online', actor, cjson.encode({instanceId = actor, incarnation = incarnation}))
 end

@@ -16,7 +16,7 @@ end
 if leader ~= server then term = term + 1 end
 redis.call('HSET', k_role('leader'), 'owner', server, 'term', term, 'untilMs', now_ms + lease_ms, 'leaseMs', lease_ms)
 if leader ~= server then
-  local previous = until_ms > 0 and ',"previousEndMs":' .. string.format('%d', until_ms) or ''
-  emit('leader.elected', server, '{"leader":"' .. server .. '","term":' .. term .. previous .. '}')
+  emit('leader.elected', server,
+    cjson.encode({leader = server, term = term, previousEndMs = until_ms > 0 and until_ms or nil}))
 end
 return {server, term, tonumber(lease_ms)}

@@ -27,7 +27,7 @@ if over > 0 then
   local reported_ms = tonumber(redis.call('HGET', k_lettermeta(group), 'toldMs') or 0)
   if now_ms - reported_ms >= REPORT_EVERY_MS or now_ms < reported_ms then
     redis.call('HSET', k_lettermeta(group), 'untold', 0, 'toldMs', now_ms)
-    emit('event.dead_dropped', group, '{"group":"' .. group .. '","count":' .. unreported .. ',"reason":"full"}')
+    emit('event.dead_dropped', group, cjson.encode({group = group, count = unreported, reason = 'full'}))
   end
 end
 return {event_position, 1}

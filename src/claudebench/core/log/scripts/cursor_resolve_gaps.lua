@@ -13,7 +13,7 @@ for partition = 0, math.max(1, partitions) - 1 do
   if redis.call('HDEL', k_gaps, group .. ':' .. partition) == 1 then gapped[#gapped + 1] = partition end
 end
 if #gapped == 0 then return {last_position(), 0} end
-local at = emit('event.gaps_resolved', group, '{"group":"' .. group .. '","gaps":' .. #gapped .. '}')
+local at = emit('event.gaps_resolved', group, cjson.encode({group = group, gaps = #gapped}))
 -- Read after the event is appended, because appending can trim the log.
 local trimmed = redis.call('HGET', k_evmeta, 'trimmed') or ''
 for _, partition in ipairs(gapped) do

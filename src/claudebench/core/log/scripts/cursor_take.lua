@@ -28,8 +28,8 @@ local function suspend(silent)
   redis.call('ZREM', k_holders(group), holder)
   redis.call('ZADD', k_suspended(group), now_ms + SUSPENDED_MS, holder)
   redis.call('PEXPIRE', k_suspended(group), SUSPENDED_MS)
-  emit('consumer.suspended', group, '{"group":"' .. group .. '","consumer":"' .. holder .. '","partitions":['
-    .. table.concat(silent, ',') .. '],"silentMs":' .. SILENT_MS .. '}')
+  emit('consumer.suspended', group,
+    cjson.encode({group = group, consumer = holder, partitions = silent, silentMs = SILENT_MS}))
 end
 
 local function is_suspended(partitions)

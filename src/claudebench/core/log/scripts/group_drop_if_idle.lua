@@ -21,5 +21,5 @@ if holder then return refuse(CONFLICT, 'the group is served by ' .. holder, 'gro
 
 local dead, retrying = redis.call('HLEN', k_letters(group)), redis.call('HLEN', k_retrying(group))
 end_group(group)
-local counts = '"partitions":' .. partitions .. ',"deadLetters":' .. dead .. ',"retrying":' .. retrying
-return {emit('event.group_dropped', group, '{"group":"' .. group .. '",' .. counts .. '}'), partitions, dead, retrying}
+local payload = cjson.encode({group = group, partitions = partitions, deadLetters = dead, retrying = retrying})
+return {emit('event.group_dropped', group, payload), partitions, dead, retrying}

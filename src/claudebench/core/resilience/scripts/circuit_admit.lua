@@ -16,7 +16,7 @@ if c.state == 'closed' then return {last_change(), 0, 0, ''} end
 if left_ms(c) > 0 then return {last_change(), 0, left_ms(c), name} end
 if c.state == 'open' then
   enter(c, 'half_open')
-  emit('circuit.half_opened', name, '{"name":' .. cjson.encode(name) .. '}')
+  emit('circuit.half_opened', name, cjson.encode({name = name}))
 end
 local running, first_ms = 0, time_ms + RETRY_MS
 for number, until_ms in pairs(c.probes) do

@@ -24,6 +24,7 @@ while has_more == 1 and #lines < EVENTS_MAX and bytes < BYTES_MAX do
   for _, entry in ipairs(chunk) do
     local type, actor, at, payload = entry[2][2], entry[2][6], entry[2][8], entry[2][10]
     local values = PATTERNS[type] and {string.match(payload, PATTERNS[type])} or {}
+    values[1] = values[1] and string.gsub(values[1], '\\/', '/') -- cjson escapes slashes
     local is_cancelled = type == 'task.failed' and string.find(payload, '"cancelled":true,"reason"', 1, true)
     lines[#lines + 1] = table.concat({at, is_cancelled and 'task.cancelled' or type, actor, unpack(values)}, ' ')
     bytes, last = bytes + #payload, entry[1]

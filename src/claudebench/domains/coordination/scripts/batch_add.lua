@@ -42,7 +42,7 @@ local position = ''
 if is_new then
   redis.call('HSET', k_batch(id), 'method', method, 'caller', caller, 'role', role, 'total', total,
     'state', 'receiving', 'createdMs', now_ms)
-  position = emit('batch.created', id, '{"batchId":"' .. id .. '","method":"' .. method .. '","items":' .. total .. '}')
+  position = emit('batch.created', id, cjson.encode({batchId = id, method = method, items = tonumber(total)}))
 end
 for i = 1, method == '' and 0 or #items, 1000 do
   redis.call('RPUSH', k_batchitems(id), unpack(items, i, math.min(i + 999, #items)))
@@ -57,7 +57,7 @@ if received < total then return position end
 if method == '' then
   end_batch(id, 'completed')
   return emit('batch.completed', id,
-    '{"batchId":"' .. id .. '","processorId":"' .. actor .. '","itemsProcessed":' .. total .. ',"itemsFailed":0}')
+    cjson.encode({batchId = id, processorId = actor, itemsProcessed = tonumber(total), itemsFailed = 0}))
 end
 redis.call('HSET', k_batch(id), 'state', 'processing')
 redis.call('ZADD', k_batches, 'inf', id)

@@ -14,4 +14,4 @@ if old[1] == 'completed' or old[1] == 'cancelled' then
   return refuse(CONFLICT, 'the batch is ' .. old[1], 'state', old[1])
 end
 end_batch(id, 'cancelled')
-return emit('batch.cancelled', id, '{"batchId":"' .. id .. '","itemsProcessed":' .. (old[3] or 0) .. '}')
+return emit('batch.cancelled', id, cjson.encode({batchId = id, itemsProcessed = tonumber(old[3] or 0)}))

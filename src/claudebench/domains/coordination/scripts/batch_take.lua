@@ -63,15 +63,17 @@ end
 local total, next_item, done, failed = unpack(redis.call('HMGET', k_batch(id), 'total', 'next', 'done', 'failed'))
 total, next_item = tonumber(total), tonumber(next_item or 0)
 redis.call('HSET', k_batch(id), 'processor', actor)
-local batch_and_actor = '{"batchId":"' .. id .. '","processorId":"' .. actor .. '"'
 if tonumber(done or 0) == total then
   end_batch(id, 'completed')
-  emit('batch.completed', id, batch_and_actor .. ',"itemsProcessed":' .. total .. ',"itemsFailed":' .. failed .. '}')
+  emit('batch.completed', id,
+    cjson.encode({batchId = id, processorId = actor, itemsProcessed = total, itemsFailed = tonumber(failed)}))
   return {}
 end
 local had_processor = tonumber(redis.call('ZSCORE', k_batchwork, id)) > now_ms
 redis.call('ZADD', k_batchwork, now_ms + LEASE_MS, id)
-if next_item > 0 and not had_processor then emit('batch.resumed', id, batch_and_actor .. '}') end
+if next_item > 0 and not had_processor then
+  emit('batch.resumed', id, cjson.encode({batchId = id, processorId = actor}))
+end
 
 -- An expired claim is repeated before further items are claimed.
 local first, last, since_ms = next_item, math.min(next_item + ITEMS_MAX, total) - 1, now_ms

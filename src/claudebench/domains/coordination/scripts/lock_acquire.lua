@@ -27,8 +27,6 @@ if not is_mine then lock.term = redis.call('HINCRBY', k_meta, 'lockTerm', 1) end
 redis.call('HSET', k_locks, name, actor .. ' ' .. lock.term .. ' ' .. lease_ms)
 redis.call('ZADD', k_lockage, now_ms + lease_ms, name)
 if is_mine then return {'', actor, lock.term, tonumber(lease_ms), is_repeatable = true} end
-local payload = '{"name":"' .. name .. '","holder":"' .. actor .. '","term":' .. lock.term .. ',"leaseMs":' .. lease_ms
-if lock.holder ~= '' then
-  payload = payload .. string.format(',"previousHolder":"%s","previousEndMs":%d', lock.holder, lock.until_ms)
-end
-return {emit('lock.acquired', name, payload .. '}'), actor, lock.term, tonumber(lease_ms)}
+local payload = {name = name, holder = actor, term = lock.term, leaseMs = tonumber(lease_ms)}
+if lock.holder ~= '' then payload.previousHolder, payload.previousEndMs = lock.holder, lock.until_ms end
+return {emit('lock.acquired', name, cjson.encode(payload)), actor, lock.term, tonumber(lease_ms)}

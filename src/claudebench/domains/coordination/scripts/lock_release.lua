@@ -7,5 +7,4 @@
 local lock = load_lock(name)
 if lock.holder ~= actor or (term ~= '' and lock.term ~= tonumber(term)) then return refuse_lost(lock) end
 delete_lock(name)
-return {emit('lock.released', name, '{"name":"' .. name .. '","holder":"' .. actor .. '","term":' .. lock.term .. '}'),
-  lock.term}
+return {emit('lock.released', name, cjson.encode({name = name, holder = actor, term = lock.term})), lock.term}

@@ -13,4 +13,4 @@ redis.call('UNLINK', k_state(key))
 redis.call('ZREM', k_statekeys, key)
 local deleted = math.max(version, tonumber(redis.call('HGET', k_meta, 'deletedVersion') or 0))
 redis.call('HSET', k_meta, 'deletedVersion', deleted)
-return {emit('state.deleted', key, '{"key":"' .. key .. '","version":' .. version .. '}')}
+return {emit('state.deleted', key, cjson.encode({key = key, version = version}))}

@@ -24,5 +24,5 @@ if version == 0 then
 end
 version = version + 1
 redis.call('HSET', k_state(key), 'version', version, 'document', document, 'siblings', siblings)
-return {emit('state.changed', key, '{"key":"' .. key .. '","version":' .. version .. ',"siblings":' .. siblings .. '}'),
+return {emit('state.changed', key, cjson.encode({key = key, version = version, siblings = tonumber(siblings)})),
   version}

@@ -40,7 +40,7 @@ local function open_ballot(decision, voters, deadline_ms)
   redis.call('HSET', k_ballot(decision), 'state', 'open', 'votes', 0, 'most', 0, 'voters', #voters)
   redis.call('ZADD', k_ballots, now_ms + deadline_ms, decision)
   redis.call('ZADD', k_openballots, now_ms + deadline_ms, decision)
-  emit('ballot.opened', decision, '{"decision":"' .. decision .. '","voters":' .. #voters .. '}')
+  emit('ballot.opened', decision, cjson.encode({decision = decision, voters = #voters}))
 end
 
 local function count_vote()
@@ -54,10 +54,10 @@ local function count_vote()
   redis.call('HSET', k_ballot(decision), 'most', most)
   if same >= majority then
     redis.call('HSET', k_ballot(decision), 'value', value)
-    return emit('ballot.decided', decision, '{' .. end_ballot(decision, 'decided') .. ',"value":' .. value .. '}')
+    return emit('ballot.decided', decision, '{"value":' .. value .. ',' .. end_ballot(decision, 'decided'):sub(2))
   end
   if most + counts[2] - votes < majority then
-    return emit('ballot.tied', decision, '{' .. end_ballot(decision, 'tied') .. '}')
+    return emit('ballot.tied', decision, end_ballot(decision, 'tied'))
   end
   return position
 end

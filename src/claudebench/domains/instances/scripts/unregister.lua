@@ -19,5 +19,5 @@ redis.call('DEL', k_inst(instance))
 redis.call('ZREM', k_alive, instance)
 redis.call('ZREM', k_offline, instance)
 release_all_paths(instance, 'session ended')
-reply[1] = emit('instance.unregistered', instance, '{"instanceId":"' .. instance .. '"}')
+reply[1] = emit('instance.unregistered', instance, cjson.encode({instanceId = instance}))
 return reply

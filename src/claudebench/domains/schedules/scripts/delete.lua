@@ -9,4 +9,4 @@ if redis.call('ZREM', k_schedules, name) == 0 then
   return refuse(NOT_FOUND, 'there is no schedule ' .. name, 'name', name)
 end
 redis.call('UNLINK', k_schedule(name), k_schedulehistory(name))
-return {emit('schedule.deleted', name, '{"name":"' .. name .. '"}')}
+return {emit('schedule.deleted', name, cjson.encode({name = name}))}

@@ -15,5 +15,5 @@ if (current == 'inf') == (next_ms == 'inf') then return {last_position()} end
 miss_due(name)
 plan_run(name, next_ms, read_ms)
 redis.call('HDEL', k_schedule(name), 'problem')
-if next_ms == 'inf' then return {emit('schedule.paused', name, '{"name":"' .. name .. '"}')} end
+if next_ms == 'inf' then return {emit('schedule.paused', name, cjson.encode({name = name}))} end
 return {emit('schedule.resumed', name, '{"name":"' .. name .. '","nextMs":' .. next_ms .. '}')}

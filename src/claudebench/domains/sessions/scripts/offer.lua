@@ -14,4 +14,4 @@ if is_idle then t, was_tried = pick_untried(actor, limits) end
 if not t or was_tried then return {last_position(), 0} end
 
 set_work(actor, 'offered', t.n)
-return {emit('session.task_offered', 't-' .. t.n, '{"taskId":"t-' .. t.n .. '"}'), t.n, unpack(stored(t.n))}
+return {emit('session.task_offered', 't-' .. t.n, cjson.encode({taskId = 't-' .. t.n})), t.n, unpack(stored(t.n))}

@@ -15,4 +15,4 @@ withdraw(t, '')
 remove_ready(t)
 forget({t})
 settle(t.n)
-return {emit('task.deleted', 't-' .. t.n, '{"id":"t-' .. t.n .. '","status":"' .. t.status .. '"}')}
+return {emit('task.deleted', 't-' .. t.n, cjson.encode({id = 't-' .. t.n, status = t.status}))}

@@ -8,6 +8,6 @@
 if redis.call('ZREM', k_webhooks, id) == 0 then return refuse(NOT_FOUND, 'there is no such webhook', 'id', id) end
 redis.call('UNLINK', k_webhook(id))
 end_group('webhook.' .. id)
-local position = emit('webhook.removed', id, '{"id":"' .. id .. '"}')
+local position = emit('webhook.removed', id, cjson.encode({id = id}))
 redis.call('HSET', k_webhookmeta, 'version', position)
 return {position}

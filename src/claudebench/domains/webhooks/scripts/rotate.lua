@@ -8,6 +8,6 @@ local former = redis.call('HGET', k_webhook(id), 'secret')
 if not former then return refuse(NOT_FOUND, 'there is no such webhook', 'id', id) end
 local until_ms = now_ms + keep_ms
 redis.call('HSET', k_webhook(id), 'secret', secret, 'former', former, 'formerMs', until_ms)
-local position = emit('webhook.rotated', id, '{"id":"' .. id .. '","formerSecretUntilMs":' .. until_ms .. '}')
+local position = emit('webhook.rotated', id, cjson.encode({id = id, formerSecretUntilMs = until_ms}))
 redis.call('HSET', k_webhookmeta, 'version', position)
 return {position, until_ms}

@@ -19,8 +19,7 @@ local function remove_dead_letter(group, id)
 end
 
 local function dead_letters_payload(group, id, count)
-  local id_member = id ~= '' and ',"id":"' .. id .. '"' or ''
-  return '{"group":"' .. group .. '","count":' .. count .. ',"reason":"operator"' .. id_member .. '}'
+  return cjson.encode({group = group, count = count, reason = 'operator', id = id ~= '' and id or nil})
 end
 
 local function count_dead_letters(group)

@@ -45,7 +45,6 @@ local function record_gap(group, partition, from, to)
   if existing then from = string.match(existing, '^%S+') end
   redis.call('HSET', k_gaps, field, from .. ' ' .. to)
   if not existing then
-    emit('cursor.gap', group,
-      '{"group":"' .. group .. '","partition":' .. partition .. ',"from":"' .. from .. '","to":"' .. to .. '"}')
+    emit('cursor.gap', group, cjson.encode({group = group, partition = tonumber(partition), from = from, to = to}))
   end
 end

@@ -63,9 +63,8 @@ end
 local function enter_phase(desired, increment)
   expire_members()
   desired.epoch = desired.epoch + increment
-  local why = desired.reason ~= '' and ',"reason":' .. cjson.encode(desired.reason) or ''
-  local payload = '{"component":"' .. component .. '","from":"' .. desired.former .. '","to":"' .. desired.target
-    .. '","epoch":' .. desired.epoch .. why .. '}'
+  local payload = cjson.encode({component = component, from = desired.former, to = desired.target,
+    epoch = desired.epoch, reason = desired.reason ~= '' and desired.reason or nil})
   if desired.phase == 'steady' then desired.target, desired.former = '', '' end
   redis.call('HSET', k_component(component), 'strategy', desired.strategy, 'epoch', desired.epoch,
     'phase', desired.phase, 'target', desired.target, 'former', desired.former, 'reason', desired.reason,

@@ -40,7 +40,7 @@ local function announce(c)
 end
 
 local function emit_closed(c, reason)
-  return emit('circuit.closed', c.name, '{"name":' .. cjson.encode(c.name) .. ',"reason":"' .. reason .. '"}')
+  return emit('circuit.closed', c.name, cjson.encode({name = c.name, reason = reason}))
 end
 
 local function store_circuit(c)
@@ -65,8 +65,8 @@ end
 local function open(c, ms, reason)
   c.until_ms, c.reason = time_ms + math.floor(ms), reason
   enter(c, 'open')
-  return emit('circuit.opened', c.name, string.format('{"name":%s,"reason":"%s","openMs":%d,"untilMs":%d}',
-    cjson.encode(c.name), reason, ms, now_ms + ms))
+  return emit('circuit.opened', c.name,
+    cjson.encode({name = c.name, reason = reason, openMs = math.floor(ms), untilMs = now_ms + math.floor(ms)}))
 end
 
 local function close(c, reason)
