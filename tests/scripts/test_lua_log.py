@@ -159,3 +159,11 @@ async def test_a_search_matches_all_texts_in_any_case(log: WorkspaceLog) -> None
 
     found = await log.log.search(log.ledger.workspace, EventSearch(words=["RELEASE-7-Ä", "x.test"]), 20)
     assert [event.id for event in found.events] == [position]
+
+
+async def test_a_search_finds_a_slash_that_is_escaped(log: WorkspaceLog) -> None:
+    """A path is found in a payload that a script has encoded with cjson."""
+    (position,) = await log.log.append(log.ledger.origin(), TYPE, "-", rb'{"holder":"team\/ada"}')
+
+    found = await log.log.search(log.ledger.workspace, EventSearch(words=["team/ada"]), 20)
+    assert [event.id for event in found.events] == [position.decode()]

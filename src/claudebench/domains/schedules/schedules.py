@@ -212,12 +212,9 @@ class ScheduleStore:
         """
         schedule = record.schedule
         occurrence = {} if plan.run_ms is None else {"scheduledFor": schedule.format_time(plan.run_ms)}
-        times = (plan.due_ms, plan.run_ms or "", plan.next_ms, plan.missed_ms or "")
+        run = (schedule.name, schedule.version, _pack(plan._asdict()), schedule.spec.overlap)
         task = self._task_arguments(record, occurrence)
-        _, is_handled = await self.connection.change(
-            RUN, origin, lease.owner, lease.term, schedule.name, schedule.version, *times, schedule.spec.overlap,
-            *task,
-        )  # fmt: skip
+        _, is_handled = await self.connection.change(RUN, origin, lease.owner, lease.term, *run, *task)
         return bool(is_handled)
 
     async def replan(self, workspace: str, schedules: Iterable[StoredSchedule], due: DueSchedules) -> int:

@@ -74,6 +74,45 @@ class TaskQueue(NamedTuple):
     is_served: bool
 
 
+class TaskListQuery(msgspec.Struct, omit_defaults=True):
+    """The argument of list.lua. It merges the indexes of `statuses` by `order`, between the scores `low` and `high`.
+
+    The fields after the cursor are filters. `status` can also be `reserved` or `blocked`, which are kinds of `pending`.
+    `prefix` is the beginning of a JSON string, `words` the inside of one.
+    """
+
+    statuses: str
+    order: str
+    descending: bool
+    limit: int
+    low: str
+    high: str
+    cursor_score: str | None = None
+    cursor_n: str | None = None
+    status: str | None = None
+    owner: str | None = None
+    label: str | None = None
+    parent: str | None = None
+    type: str | None = None
+    prefix: str | None = None
+    words: str | None = None
+    priority_min: int | None = None
+    priority_max: int | None = None
+
+
+class TaskChanges(msgspec.Struct, omit_defaults=True):
+    """The argument of update.lua. Texts and the values of `metadata` are JSON; `changed` has members of the event."""
+
+    changed: str
+    is_operator: bool
+    status: str | None = None
+    priority: int | None = None
+    text: str | None = None
+    description: str | None = None
+    labels: list[str] | None = None
+    metadata: dict[str, str] | None = None
+
+
 class WaitingInstances(NamedTuple):
     """`ready` has the number of ready tasks by their required roles. If `is_assigned` is set, the leader assigns them.
 
@@ -173,11 +212,8 @@ class TaskStore:
     async def update(
         self, origin: Origin, n: int, updates: model.TaskUpdates, fence: tuple[str, str], *, operator: bool
     ) -> Change[model.Task]:
-        return _task_change(
-            await self.connection.change(
-                UPDATE, origin, n, updates.status or "", *fence, *_update_arguments(updates), int(operator)
-            )
-        )
+        changes = _pack(_changes(updates, is_operator=operator))
+        return _task_change(await self.connection.change(UPDATE, origin, n, *fence, changes))
 
     async def retry(self, origin: Origin, n: int, epoch: int | None = None, *, operator: bool) -> Change[model.Task]:
         return _task_change(
@@ -197,7 +233,7 @@ class TaskStore:
 
     async def list(self, workspace: str, request: model.TaskListRequest) -> model.TaskPage:
         query_hash = request.query_hash()
-        total, exact, more, score, last, *fields = await self.connection.run(LIST, workspace, *_list_arguments(request))
+        total, exact, more, score, last, *fields = await self.connection.run(LIST, workspace, _pack(_query(request)))
         rows = (fields[start : start + 9] for start in range(0, len(fields), 9))
         tasks = [
             read_task(int(n), StoredTask(*stored)._replace(progress=progress, waits_for=waits_for))
@@ -247,60 +283,55 @@ async def apply_aging(tasks: TaskStore, workspaces: Workspaces) -> None:
         await tasks.apply_aging(workspace)
 
 
-def _list_arguments(request: model.TaskListRequest) -> tuple[Argument, ...]:
-    """Return the arguments of list.lua: index, range of scores, cursor, limit and filters."""
-    order, status, owner = INDEXES[request.order_by], request.status or "", request.assigned_to or ""
+def _query(request: model.TaskListRequest) -> TaskListQuery:
+    order, status = INDEXES[request.order_by], request.status
     is_part_of_pending = status in {"blocked", "reserved"}  # without an index of its own
+    has_index = order == "created" and (request.assigned_to or request.label or request.parent_id)
+    query = TaskListQuery(
+        statuses="pending" if is_part_of_pending else status or STATUSES,
+        order=order,
+        descending=request.is_descending,
+        limit=request.limit,
+        low="-inf",
+        high="+inf",
+        status=status if has_index or is_part_of_pending else None,
+        owner=request.assigned_to or None,
+        label=request.label or None,
+        parent=str(model.task_number(request.parent_id)) if request.parent_id else None,
+        type=request.type or None,
+        prefix=None if request.text_prefix is None else _json(request.text_prefix)[:-1],
+        words=_json(request.text)[1:-1] if request.text else None,
+    )
+    if request.cursor:
+        _, query.cursor_score, query.cursor_n = request.cursor.split("-")
     highest = request.priority
     lowest = request.priority if request.priority_min is None else request.priority_min
-    low, high, priority_filter = "-inf", "+inf", ("", "")
     if order == "priority":
-        low = "-inf" if highest is None else str((100 - highest) * PRIORITY_STEP)
-        high = "+inf" if lowest is None else f"({(101 - lowest) * PRIORITY_STEP}"
+        query.low = "-inf" if highest is None else str((100 - highest) * PRIORITY_STEP)
+        query.high = "+inf" if lowest is None else f"({(101 - lowest) * PRIORITY_STEP}"
     elif lowest is not None:
-        priority_filter = (str(lowest), "100" if highest is None else str(highest))
-    has_index = order == "created" and (owner or request.label or request.parent_id)
-    _, cursor_score, cursor_n = (request.cursor or "--").split("-")
-    return (
-        "pending" if is_part_of_pending else status or STATUSES,
-        order,
-        owner,
-        int(request.is_descending),
-        low,
-        high,
-        cursor_score,
-        cursor_n,
-        request.limit,
-        status if has_index or is_part_of_pending else "",
-        *priority_filter,
-        "" if request.text_prefix is None else _encode(request.text_prefix)[:-1],
-        request.label or "",
-        model.task_number(request.parent_id) if request.parent_id else "",
-        request.type or "",
-        _encode(request.text or "")[1:-1],
-    )
+        query.priority_min, query.priority_max = lowest, 100 if highest is None else highest
+    return query
 
 
-def _update_arguments(updates: model.TaskUpdates) -> tuple[Argument, ...]:
-    """Return the arguments `priority text metadata description labels changed error` of update.lua."""
+def _changes(updates: model.TaskUpdates, *, is_operator: bool) -> TaskChanges:
     given = {name: value for name in UPDATED_FIELDS if (value := getattr(updates, name)) is not None}
-    text = b"" if updates.text is None else _encode(updates.text)
-    description = b"" if updates.description is None else _encode(updates.description)
-    labels = b"" if updates.labels is None else _pack(list(dict.fromkeys(updates.labels)))
-    metadata = b""
     if updates.metadata:
         check_size("metadata", _encode(updates.metadata), model.METADATA_MAX)
-        metadata = _pack({key: bytes(value).decode() for key, value in updates.metadata.items()})
-    changed = _encode({"changed": list(given), "patch": given})[1:-1] if given else b""
-    return (
-        "" if updates.priority is None else updates.priority,
-        text,
-        metadata,
-        description,
-        labels,
-        changed,
-        _encode("failed"),
+    return TaskChanges(
+        changed=_json({"changed": list(given), "patch": given})[1:-1],
+        is_operator=is_operator,
+        status=updates.status,
+        priority=updates.priority,
+        text=None if updates.text is None else _json(updates.text),
+        description=None if updates.description is None else _json(updates.description),
+        labels=None if updates.labels is None else list(dict.fromkeys(updates.labels)),
+        metadata={key: bytes(value).decode() for key, value in updates.metadata.items()} if updates.metadata else None,
     )
+
+
+def _json(value: object) -> str:
+    return _encode(value).decode()  # cmsgpack cannot read bytes
 
 
 def _unserved(queue: TaskQueue) -> model.UnservedTasks:

@@ -2,36 +2,35 @@
 --
 -- uses  term schedule new_task refuse
 -- KEYS  schedules schedule
--- ARGV  given_ms actor meta owner term name version due_ms run_ms next_ms missed_ms overlap task queue_max
--- ARGV  aging_setting
--- The occurrence of `run_ms` creates `task`, a `TaskToCreate` (MessagePack); those from `due_ms` to `missed_ms` are
--- left out. Either can be empty. Returns {position, 1}, or {position, 0} if the task cannot be created, for example
--- because the queue is full: the schedule stays due, with one event. Fails with STALE if the occurrence was handled or
--- the schedule was changed.
+-- ARGV  given_ms actor meta owner term name version run_plan overlap task queue_max aging_setting
+-- `run_plan` is a `RunPlan`, and `task` the `TaskToCreate` of its occurrence (both MessagePack).
+-- Returns {position, 1}, or {position, 0} if the task cannot be created, for example because the queue is full: the
+-- schedule stays due, with one event. Fails with STALE if the occurrence was handled or the schedule was changed.
+local plan = cmsgpack.unpack(run_plan)
 local holds, refusal = holds_term('leader', owner, term)
 if not holds then return refusal end
 local next_due = redis.call('ZSCORE', k_schedules, name)
-if not next_due or tonumber(next_due) ~= tonumber(due_ms)
-    or redis.call('HGET', k_schedule(name), 'version') ~= version then
+if not next_due or tonumber(next_due) ~= plan.due_ms or redis.call('HGET', k_schedule(name), 'version') ~= version then
   return refuse(STALE, 'the occurrence was handled, or the schedule was changed')
 end
-if now_ms < tonumber(run_ms ~= '' and run_ms or due_ms) then return refuse(CONFLICT, 'the schedule is not due') end
+if now_ms < (plan.run_ms or plan.due_ms) then return refuse(CONFLICT, 'the schedule is not due') end
 
-local busy, new = run_ms ~= '' and is_busy(name, overlap), cmsgpack.unpack(task)
-local problem = run_ms ~= '' and not busy and refuse_tasks({new}, queue_max)
+local busy, new = plan.run_ms and is_busy(name, overlap), cmsgpack.unpack(task)
+local problem = plan.run_ms and not busy and refuse_tasks({new}, queue_max)
 if problem then
   if redis.call('HGET', k_schedule(name), 'problem') == problem[2] then return {last_position(), 0} end
   redis.call('HSET', k_schedule(name), 'problem', problem[2])
-  local run = '"scheduledMs":' .. run_ms .. ',"reason":' .. cjson.encode(problem[2])
+  local run = '"scheduledMs":' .. plan.run_ms .. ',"reason":' .. cjson.encode(problem[2])
   return {emit('schedule.blocked', name, record_run(name, 'blocked', run)), 0}
 end
 
-plan_run(name, next_ms, now_ms)
+plan_run(name, plan.next_ms, now_ms)
 redis.call('HDEL', k_schedule(name), 'problem')
 local position
-if missed_ms ~= '' then position = miss(name, due_ms, missed_ms) end
+if plan.missed_ms then position = miss(name, plan.due_ms, plan.missed_ms) end
 if busy then
-  local run = '"scheduledMs":' .. run_ms .. ',"taskId":"t-' .. redis.call('HGET', k_schedule(name), 'last') .. '"'
+  local run = '"scheduledMs":' .. plan.run_ms
+    .. ',"taskId":"t-' .. redis.call('HGET', k_schedule(name), 'last') .. '"'
   position = emit('schedule.skipped', name, record_run(name, 'skipped', run))
-elseif run_ms ~= '' then position = start_task(name, run_ms, new, aging_setting) end
+elseif plan.run_ms then position = start_task(name, plan.run_ms, new, aging_setting) end
 return {position, 1}

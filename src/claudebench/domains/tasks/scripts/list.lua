@@ -2,16 +2,15 @@
 --
 -- uses  position wait_reasons
 -- KEYS  task ls own labelled children
--- ARGV  statuses order owner descending low high cursor_score cursor_n limit status priority_min priority_max prefix
--- ARGV  label parent task_type words
+-- ARGV  query
+-- `query` is a `TaskListQuery` (MessagePack).
 -- Returns {total, exact, more, score, n, doc, row, result, error, text, metadata, progress, open dependencies, ...}:
 -- `score` and the first `n` are those of the last entry that was read. It reads at most READS_MAX entries, so a
--- filtered page can be short. The indexes of all `statuses` are merged in order. `status` can also be `reserved` or
--- `blocked`, which are kinds of `pending`.
+-- filtered page can be short.
 
 -- Reads the entries of several indexes in one order, by score and member.
--- Defines add_source(sources, index, descending, low, high, score, n) -> the number of entries from low to high, and
--- next_entry(sources, descending) -> n, score, or nil at the end. Reading starts after (score, n) unless n is ''.
+-- Defines add_source(sources, index, q) -> the number of entries from q.low to q.high, and
+-- next_entry(sources, descending) -> n, score, or nil at the end. Reading starts after the cursor of the query q.
 local CHUNK = 50
 local function fetch(source, descending)
   local from = descending and math.max(source.first, source.last - CHUNK + 1) or source.first
@@ -22,14 +21,14 @@ local function fetch(source, descending)
   return chunk[source.at]
 end
 
-local function add_source(sources, index, descending, low, high, score, n)
-  local first = redis.call('ZCOUNT', index, '-inf', '(' .. low)
-  local count = redis.call('ZCOUNT', index, low, high)
+local function add_source(sources, index, q)
+  local first = redis.call('ZCOUNT', index, '-inf', '(' .. q.low)
+  local count = redis.call('ZCOUNT', index, q.low, q.high)
   local last = first + count - 1
-  if n ~= '' and descending then last = math.min(last, find_rank(index, score, n, false) - 1)
-  elseif n ~= '' then first = math.max(first, find_rank(index, score, n, true)) end
+  local at = q.cursor_n and find_rank(index, q.cursor_score, q.cursor_n, not q.descending)
+  if at and q.descending then last = math.min(last, at - 1) elseif at then first = math.max(first, at) end
   local source = {index = index, first = first, last = last}
-  if fetch(source, descending) then sources[#sources + 1] = source end
+  if fetch(source, q.descending) then sources[#sources + 1] = source end
   return count
 end
 
@@ -68,21 +67,17 @@ local function has_words(n, text, words)
 end
 
 local READS_MAX, PAGE_BYTES = 500, 1048576
-local indexes = {}
-if parent ~= '' then indexes[1] = k_children(parent) end
-if label ~= '' then indexes[#indexes + 1] = k_labelled(label) end
-if owner ~= '' then indexes[#indexes + 1] = k_own(owner) end
-local source = order == 'created' and table.remove(indexes, 1)
-local filtered = status ~= '' or prefix ~= '' or words ~= '' or priority_min ~= ''
-  or task_type ~= '' or indexes[1] ~= nil
+local q, indexes = cmsgpack.unpack(query), {}
+if q.parent then indexes[1] = k_children(q.parent) end
+if q.label then indexes[#indexes + 1] = k_labelled(q.label) end
+if q.owner then indexes[#indexes + 1] = k_own(q.owner) end
+local source = q.order == 'created' and table.remove(indexes, 1)
+local filtered = q.status or q.prefix or q.words or q.priority_min or q.type or indexes[1]
 local page, reads, bytes, sources = {0, filtered and 0 or 1, 0, '', ''}, 0, 0, {}
 
-local function open(index)
-  page[1] = page[1] + add_source(sources, index, descending == '1', low, high, cursor_score, cursor_n)
-end
-
+local function open(index) page[1] = page[1] + add_source(sources, index, q) end
 if source then open(source)
-else for name in string.gmatch(statuses, '%S+') do open(k_ls(name, order)) end end
+else for name in string.gmatch(q.statuses, '%S+') do open(k_ls(name, q.order)) end end
 
 -- `r` is a `TaskState`: 1 status, 2 priority, 3 owner, 7 sig, 16 waiting.
 local function kind(r) return r[3] ~= '' and 'reserved' or (r[16] or 0) > 0 and 'blocked' end
@@ -92,10 +87,10 @@ local function matches(n, fields)
     if not redis.call('ZSCORE', index, n) then return false end
   end
   local r, text = cmsgpack.unpack(fields[2]), fields[5] or string.sub(fields[1], 9)
-  return (status == '' or r[1] == status or r[1] == 'pending' and kind(r) == status)
-    and (task_type == '' or string.match(r[7], '^@([^,]+)') == task_type)
-    and (priority_min == '' or (r[2] >= tonumber(priority_min) and r[2] <= tonumber(priority_max)))
-    and (prefix == '' or string.sub(text, 1, #prefix) == prefix) and (words == '' or has_words(n, text, words))
+  return (not q.status or r[1] == q.status or r[1] == 'pending' and kind(r) == q.status)
+    and (not q.type or string.match(r[7], '^@([^,]+)') == q.type)
+    and (not q.priority_min or r[2] >= q.priority_min and r[2] <= q.priority_max)
+    and (not q.prefix or string.sub(text, 1, #q.prefix) == q.prefix) and (not q.words or has_words(n, text, q.words))
 end
 
 local function read(n, score)
@@ -110,15 +105,15 @@ local function read(n, score)
   page[#page + 1] = waits_for(n, fields[2], fields[8])
 end
 
-local function is_full() return (#page - 5) / 9 >= tonumber(limit) or reads >= READS_MAX or bytes > PAGE_BYTES end
+local function is_full() return (#page - 5) / 9 >= q.limit or reads >= READS_MAX or bytes > PAGE_BYTES end
 
-local n, score = next_entry(sources, descending == '1')
+local n, score = next_entry(sources, q.descending)
 while n do
   if is_full() then
     page[3] = 1
     break
   end
   read(n, score)
-  n, score = next_entry(sources, descending == '1')
+  n, score = next_entry(sources, q.descending)
 end
 return page

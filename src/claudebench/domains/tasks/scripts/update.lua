@@ -4,49 +4,37 @@
 -- flags  allow-oom
 -- uses  presence sweep transitions claiming task queue refuse ownership event
 -- KEYS  task held reserved ls
--- ARGV  given_ms actor meta n status instance epoch priority text metadata description labels changed error operator
--- It appends no event if nothing changes.
--- Returns {position, n, doc, row, result, error, text, metadata}. An empty argument leaves the value unchanged.
+-- ARGV  given_ms actor meta n instance epoch update
+-- `update` is a `TaskChanges` (MessagePack). It appends no event if nothing changes.
+-- Returns {position, n, doc, row, result, error, text, metadata}.
+local METADATA_MAX, UNOWNED_LEASE_MS = 65536, 900000
 
--- Changes the text, the priority and single metadata keys of a task.
--- Defines new_text(t, text), new_description, new_priority, new_labels and new_metadata, which return the value to
--- store, or '' if it is the present one; new_metadata can also return an error. patch(t, priority, text, metadata,
--- description, labels) returns the fields for store_task. Changed metadata keys are stored separately from `doc` and
--- merged on read.
-local METADATA_MAX = 65536
-local function new_metadata(t, metadata)
-  if metadata == '' then return '' end
+-- Returns all changed keys (MessagePack), or nil if none differs. They are stored beside `doc`, and merged on read.
+local function merge_metadata(t, metadata)
   local kept = redis.call('HGET', k_task(t.n), 'metadata')
   local all, differs = kept and cmsgpack.unpack(kept) or {}, false
-  for key, value in pairs(cmsgpack.unpack(metadata)) do
+  for key, value in pairs(metadata) do
     differs = differs or all[key] ~= value
     all[key] = value
   end
-  if not differs then return '' end
-  local packed = cmsgpack.pack(all)
-  return #packed <= METADATA_MAX and packed
-    or refuse(LIMIT, 'the metadata of the task are too large', 'reason', 'metadata', 'limit', METADATA_MAX)
+  return differs and cmsgpack.pack(all) or nil
 end
 
-local function new_text(t, text)
-  local kept, doc = unpack(redis.call('HMGET', k_task(t.n), 'text', 'doc'))
-  local same = kept and kept == text or not kept and doc:sub(1, #text + 8) == '{"text":' .. text
-  return same and '' or text
-end
-
-local function new_priority(t, priority) return tonumber(priority) == t.priority and '' or priority end
-
-local function new_description(t, description)
-  return (redis.call('HGET', k_task(t.n), 'description') or '""') == description and '' or description
-end
-
-local function new_labels(t, labels)
-  return labels ~= '' and cmsgpack.pack(t.options.labels or {}) == labels and '' or labels
+local function drop_unchanged(t, new)
+  if new.text then
+    local kept, doc = unpack(redis.call('HMGET', k_task(t.n), 'text', 'doc'))
+    if kept == new.text or not kept and doc:sub(1, #new.text + 8) == '{"text":' .. new.text then new.text = nil end
+  end
+  if new.description and new.description == (redis.call('HGET', k_task(t.n), 'description') or '""') then
+    new.description = nil
+  end
+  if new.labels and cmsgpack.pack(new.labels) == cmsgpack.pack(t.options.labels or {}) then new.labels = nil end
+  if new.priority == t.priority then new.priority = nil end
 end
 
 local function reprioritise(t, priority)
   remove_ready(t)
-  t.priority = tonumber(priority)
+  t.priority = priority
   add_ready(t)
   if t.owner ~= '' and not finished(t) then
     redis.call('ZADD', k_held(t.owner), 'XX', rank(t), t.n)
@@ -55,23 +43,25 @@ local function reprioritise(t, priority)
   redis.call('ZADD', k_ls(t.status, 'priority'), priority_rank(t), t.n)
 end
 
-local function patch(t, priority, text, metadata, description, labels)
+local function apply(t, new)
   local fields = {}
-  if labels ~= '' then relabel(t, cmsgpack.unpack(labels)) end
-  if description ~= '' then fields[1], fields[2] = 'description', description end
-  if priority ~= '' then reprioritise(t, priority) end
-  if text ~= '' then fields[#fields + 1], fields[#fields + 2] = 'text', text end
-  if metadata ~= '' then fields[#fields + 1], fields[#fields + 2] = 'metadata', metadata end
-  return fields
+  if new.labels then relabel(t, new.labels) end
+  if new.priority then reprioritise(t, new.priority) end
+  for _, name in ipairs({'description', 'text', 'metadata'}) do
+    if new[name] then fields[#fields + 1], fields[#fields + 2] = name, new[name] end
+  end
+  store_task(t, unpack(fields))
 end
 
-local UNOWNED_LEASE_MS = 900000
-local t = load_task(n)
+local t, new = load_task(n), cmsgpack.unpack(update)
 if not t then return refuse(NOT_FOUND, 'there is no such task') end
 if is_stale(t, epoch) then return stale(t, CHANGED_HANDS) end
-metadata = new_metadata(t, metadata)
-if type(metadata) == 'table' then return metadata end
-local changes_status = status ~= '' and status ~= t.status
+new.metadata = new.metadata and merge_metadata(t, new.metadata)
+if new.metadata and #new.metadata > METADATA_MAX then
+  return refuse(LIMIT, 'the metadata of the task are too large', 'reason', 'metadata', 'limit', METADATA_MAX)
+end
+local status = new.status
+local changes_status = status and status ~= t.status
 local caller = instance ~= '' and instance or actor
 local starts = status == 'in_progress' and (changes_status or caller ~= '' and caller ~= t.owner)
 local finishes = (status == 'completed' or status == 'failed')
@@ -79,18 +69,17 @@ local finishes = (status == 'completed' or status == 'failed')
 local refusal
 if changes_status and status == 'pending' then
   refusal = not finished(t) and refuse(CONFLICT, 'the task is in progress; release or unassign it', 'status', t.status)
-    or t.dead and operator ~= '1' and refuse(UNAUTHORIZED, 'retrying a dead letter needs the operator token')
+    or t.dead and not new.is_operator and refuse(UNAUTHORIZED, 'retrying a dead letter needs the operator token')
     or refuse_kind(t.sig)
 elseif starts then refusal = may_begin(t, caller)
 elseif finishes then refusal = may_end(t, instance, epoch, status) end
 if refusal then return refusal end
 
 local position
-text, priority = new_text(t, text), new_priority(t, priority)
-description, labels = new_description(t, description), new_labels(t, labels)
-if text .. priority .. metadata .. description .. labels ~= '' then
-  store_task(t, unpack(patch(t, priority, text, metadata, description, labels)))
-  position = emit('task.updated', 't-' .. t.n, '{' .. task_members(t) .. ',' .. changed .. '}')
+drop_unchanged(t, new)
+if new.text or new.priority or new.metadata or new.description or new.labels then
+  apply(t, new)
+  position = emit('task.updated', 't-' .. t.n, '{' .. task_members(t) .. ',' .. new.changed .. '}')
 end
 if changes_status and status == 'pending' then
   reopen(t)
@@ -102,9 +91,9 @@ elseif changes_status and status == 'in_progress' then
 elseif changes_status then
   withdraw(t, instance)
   local completed = status == 'completed'
-  finish(t, status, completed and 'result' or 'error', completed and '' or error)
+  finish(t, status, completed and 'result' or 'error', completed and '' or '"failed"')
   position = emit(completed and 'task.completed' or 'task.failed', 't-' .. t.n,
     '{' .. task_members(t) .. ',"fenced":' .. (epoch ~= '' and 'true' or 'false')
-    .. (completed and ',"result":null,"resultGiven":false}' or ',"error":' .. error .. '}'))
+    .. (completed and ',"result":null,"resultGiven":false}' or ',"error":"failed"}'))
 end
 return {position or last_position(), t.n, unpack(stored(n))}
