@@ -10,6 +10,7 @@ from tests.scripts.script_ledger import BEGINNING_MS, HOUR, MINUTE, SECOND, task
 
 from claudebench.core.store.keys import prefix
 from claudebench.core.telemetry.timestamps import iso
+from claudebench.domains.activity.log_summary import LogSummaries
 from claudebench.errors import LimitReached, NotFound, Stale
 
 if TYPE_CHECKING:
@@ -352,6 +353,15 @@ async def test_an_offline_instance_comes_back(ledger: Ledger, how: str) -> None:
     assert online == ["w"]
     with pytest.raises(Stale):
         await ledger.complete(n, "w", 1)
+
+
+async def test_a_slash_in_an_instance_id_reaches_the_summary(ledger: Ledger) -> None:
+    """The summary of the log has the same id for each event of an instance, although cjson escapes slashes."""
+    await ledger.register("team/ada")
+    await ledger.unregister("team/ada")
+
+    summary = await LogSummaries(ledger.connection, str).read(ledger.workspace, "0-0", 0)
+    assert [event.values for event in summary.events] == [["team/ada"], ["team/ada"]]
 
 
 async def test_a_task_without_a_lease_has_no_time_limit(ledger: Ledger) -> None:
