@@ -197,3 +197,17 @@ async def test_one_holder_per_term(connections: list[Connection], ledger: Ledger
 
     assert sorted(owners) == list(range(1, max(owners) + 1))
     assert len(set.union(*owners.values())) > 1
+
+
+async def test_the_lease_of_a_lone_owner_counts_from_the_first_competitor(roles: WorkspaceRoles) -> None:
+    """A lease that was renewed with `is_alone` ends one duration after another process first tries to take it."""
+    held = await roles.must_take("a")
+    assert await roles.leases.renew(held, is_alone=True)
+    roles.ledger.now_ms += HOUR
+    assert await roles.show() == ("a", 1, 10 * SECOND)
+    assert await roles.take("b") is None
+
+    roles.ledger.now_ms += 10 * SECOND
+
+    assert (await roles.must_take("b")).term == 2
+    assert not await roles.leases.renew(held, is_alone=True)

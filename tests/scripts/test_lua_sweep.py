@@ -274,3 +274,42 @@ async def test_a_pause_is_no_silence_of_a_working_instance(ledger: Ledger) -> No
     assert (await ledger.get(n)).assigned_to == "w"
     await ledger.advance(2 * MINUTE)
     assert (await ledger.check()).subjects("instance.offline") == ["w"]
+
+
+async def test_postponed_sweeps_are_no_outage(ledger: Ledger) -> None:
+    """An instance whose workspace was not swept for minutes still goes offline at its deadline."""
+    await ledger.register("w", dead_after_ms=20 * MINUTE)
+    for _ in range(20 * 30 - 1):
+        ledger.now_ms += 2 * SECOND
+        await ledger.instances.sweep(ledger.origin(), may_postpone=True)
+    assert (await ledger.read()).subjects("instance.offline") == []
+
+    await ledger.advance(3 * SECOND)
+
+    assert (await ledger.read()).subjects("instance.offline") == ["w"]
+
+
+async def test_an_outage_after_a_heartbeat_in_a_postponed_workspace_kills_nobody(ledger: Ledger) -> None:
+    """A heartbeat does not end the postponement, but its deadline is moved by an outage."""
+    await ledger.register("w")
+    await ledger.advance(10 * SECOND)
+    await ledger.instances.sweep(ledger.origin(), may_postpone=True)
+    await ledger.heartbeat("w")
+
+    ledger.now_ms += 30 * SECOND
+    await ledger.instances.sweep(ledger.origin(), may_postpone=True)
+
+    assert (await ledger.read()).subjects("instance.offline") == ["w"]  # only the first time
+
+
+@pytest.mark.parametrize("after_ms", [0, 4 * MINUTE])
+async def test_an_outage_right_after_postponed_sweeps_kills_nobody(ledger: Ledger, after_ms: int) -> None:
+    """A worker that registers while the sweeps are postponed survives an outage that follows at once."""
+    await ledger.instances.sweep(ledger.origin(), may_postpone=True)
+    ledger.now_ms += after_ms
+    await ledger.register("w")
+
+    ledger.now_ms += 30 * SECOND
+    await ledger.instances.sweep(ledger.origin(), may_postpone=True)
+
+    assert (await ledger.read()).subjects("instance.offline") == []

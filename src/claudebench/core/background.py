@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable, Mapping
 
     Loop = Callable[[], Awaitable[None]]
+    Sleep = Callable[[float], Awaitable[None]]
 
 log = structlog.get_logger("claudebench")
 RESTART_FIRST_S = 0.5
@@ -63,9 +64,18 @@ async def _stop(task: asyncio.Task[None]) -> None:
     await asyncio.wait((task,))
 
 
+async def every(seconds: float, step: Callable[[], Awaitable[object]], sleep: Sleep = asyncio.sleep) -> None:
+    """Run `step` until cancelled, with a pause after each run. An error of the store skips the run."""
+    while True:
+        with suppress(ClaudeBenchError):
+            await step()
+        await sleep(seconds)
+
+
 async def housekeep(
     workspaces: Callable[[], Iterable[str]],
     step: Callable[[str], Awaitable[object]],
+    sleep: Sleep = asyncio.sleep,
     pause_max_s: float = PAUSE_MAX_S,
 ) -> None:
     """Forever: call `step` for each workspace until it returns a false value, at most `STEPS_MAX` times; then pause.
@@ -80,4 +90,4 @@ async def housekeep(
                     if not await step(workspace):
                         break
         pause_s = max(ROUND_EVERY_S, PAUSE_FACTOR * (monotonic() - began_s))
-        await asyncio.sleep(min(pause_s, pause_max_s))
+        await sleep(min(pause_s, pause_max_s))

@@ -273,9 +273,10 @@ class App:
             background.start(domain.background(self.services))
         background.start(
             {
-                "event loop": self.event_loop.run,
+                "event loop": partial(self.event_loop.run, lambda: self.store.connection.idle.is_idle),
                 "garbage collector": self.garbage_collector.run,
                 "subscribers": self.subscriber_service.run,
+                "store": self.maintenance.watch_store,
                 "maintenance": self.maintenance.run,
                 "backlog": self.backlog.run,
                 "scripts": self.store.connection.prepare_scripts,

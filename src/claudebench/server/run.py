@@ -144,6 +144,21 @@ def _fit_file_limit(settings: Settings) -> Settings:
 class _UvicornServer(uvicorn.Server):
     """uvicorn without its signal handlers. They raise the signal again at the end, but `up` must exit with 0."""
 
+    def __init__(self, config: uvicorn.Config) -> None:
+        super().__init__(config)
+        self._stopping = asyncio.Event()
+
+    def stop(self) -> None:
+        self.should_exit = True
+        self._stopping.set()
+
+    async def main_loop(self) -> None:
+        """Update the header `Date` once a second until `stop`. uvicorn's own loop wakes ten times a second."""
+        while not await self.on_tick(0):
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(1):
+                    await self._stopping.wait()
+
     @contextlib.contextmanager
     def capture_signals(self) -> Iterator[None]:
         yield
@@ -173,7 +188,7 @@ async def _serve(settings: Settings, listener: socket.socket, log: LogStream, *,
                     log.move_to(settings.log_file)
             await serving
     finally:
-        server.should_exit = True
+        server.stop()
         starting.cancel()
         await asyncio.wait((serving, starting))
         await app.stop()
@@ -205,12 +220,12 @@ def _exit_after_timeout(code: int) -> None:
     timer.start()
 
 
-async def _drain_and_stop(asgi_app: AsgiApp, server: uvicorn.Server) -> None:
+async def _drain_and_stop(asgi_app: AsgiApp, server: _UvicornServer) -> None:
     """Close open streams, which never end on their own, then stop the server."""
     try:
         await asgi_app.drain()
     finally:
-        server.should_exit = True
+        server.stop()
 
 
 def _uvicorn_config(asgi_app: AsgiApp) -> uvicorn.Config:

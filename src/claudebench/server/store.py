@@ -49,6 +49,7 @@ class ServerStore:
         """
         address = await self._address(closing)
         self.connection, self.blocking = Connection(address, scripts), Connection(address, stream.SCRIPTS)
+        self.blocking.idle = self.connection.idle
         if self._embedded:
             reserve = self._embedded.reserve
             self.connection.is_disk_low = lambda: reserve.is_low

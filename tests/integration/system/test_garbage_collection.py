@@ -68,7 +68,7 @@ async def test_a_request_leaves_no_cycles(tmp_path: Path) -> None:
             await _send_requests(client)
             with count_garbage() as garbage:
                 await _send_requests(client)
-        server.should_exit = True
+        server.stop()
         await serving
     assert not garbage["RequestResponseCycle"], garbage
 

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Literal, TypeVar
 
 import msgspec
 
+from claudebench.core.background import every
 from claudebench.core.store.origin import Origin
 from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.core.store.script import LuaScript
@@ -174,13 +175,13 @@ class Halts:
 
     async def follow(self) -> None:
         """Apply changes whose message was lost, and write events that their server did not write, until cancelled."""
-        while True:
-            await asyncio.sleep(READ_EVERY_S)
-            with suppress(ClaudeBenchError):
-                began_s = monotonic()
-                await self.refresh()
-                self.read_at_s = began_s
-                await self._write_events()
+        await every(READ_EVERY_S, self._poll, self.connection.idle.sleep)
+
+    async def _poll(self) -> None:
+        began_s = monotonic()
+        await self.refresh()
+        self.read_at_s = began_s
+        await self._write_events()
 
     async def _change(
         self, step: Literal["halt", "resume"], workspace: str, event: HaltEvent, reason: str = ""

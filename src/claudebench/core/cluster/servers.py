@@ -1,8 +1,10 @@
 """The running servers of one store, and requests to all of them.
 
-Each server renews its entry in the store every second; an entry without renewal expires after `LEASE_MS`. Requests and
-replies travel over Pub/Sub, so they can get lost: `request` returns the replies that arrived in time. A server whose
-reply is missing can be dead, slow or cut off.
+Each server renews its entry in the store every second; an entry without renewal expires after `LEASE_MS`. That time
+begins when a second server starts, so a server that is alone writes nothing and can become idle.
+
+Requests and replies travel over Pub/Sub, so they can get lost: `request` returns the replies that arrived in time. A
+server whose reply is missing can be dead, slow or cut off.
 """
 
 from __future__ import annotations
@@ -16,6 +18,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
+from claudebench.core.background import every
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.core.store.script import LuaScript
@@ -139,10 +142,7 @@ class Servers:
         with suppress(Unavailable):
             await self.pubsub.subscribe(_channel(self.name), self._on_reply)
         try:
-            while True:
-                with suppress(ClaudeBenchError):
-                    await self.refresh()
-                await asyncio.sleep(ANNOUNCE_EVERY_S)
+            await every(ANNOUNCE_EVERY_S, self.refresh, self.connection.idle.sleep)
         finally:
             self.pubsub.unsubscribe(_channel("requests"))
             self.pubsub.unsubscribe(_channel(self.name))

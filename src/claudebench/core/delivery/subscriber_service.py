@@ -93,7 +93,7 @@ class SubscriberService:
             while True:
                 for workspace in dict.fromkeys((*self.workspaces, *self.workspaces_to_check())):
                     await self._try_to_serve(workspace)
-                await asyncio.sleep(SYNC_EVERY_S)
+                await self.components.connection.idle.sleep(SYNC_EVERY_S)
         finally:
             tasks = [served.task for served in self.workspaces.values()]
             for task in tasks:

@@ -75,7 +75,7 @@ end
 -- call. An outage of the store must not expire instances: after an unusual gap of more than SWEEP_GAP_MS, or if the
 -- clock was set back, each instance has the rest of its time, but at least min(GRACE_MS, its deadAfterMs), to send a
 -- heartbeat. Leases are extended by GRACE_MS. A gap is usual if the last one was half as long: a busy server sweeps
--- less often.
+-- less often. So is one that a server has announced by postponing the sweeps.
 local SWEEP_GAP_MS, GRACE_MS, OFFLINE_KEPT_MS = 2000, 5000, 86400000
 local INSTANCES_MAX, TASKS_MAX, PLACED_MAX = 10, 100, 1000
 
@@ -98,6 +98,10 @@ local function declare_dead(i, budget)
   return #held
 end
 
+local postponed_ms = gap_ms > SWEEP_GAP_MS and tonumber(redis.call('HGET', k_meta, 'postponed')) or 0
+local was_postponed = now_ms <= postponed_ms
+-- A heartbeat does not sweep, so it can have added an earlier deadline, and an outage can have followed.
+if was_postponed and redis.call('ZCOUNT', k_alive, '-inf', postponed_ms) == 0 then gap_ms = 0 end
 if gap_ms > math.max(SWEEP_GAP_MS, 2 * last_gap_ms) or gap_ms < 0 or now_ms < grace_from then
   grace_from = now_ms
   redis.call('HSET', k_meta, 'graceFrom', now_ms)
@@ -111,7 +115,7 @@ if gap_ms < 0 then
     withdraw(load_task(n), '')
   end
 end
-redis.call('HSET', k_meta, 'lastSweep', now_ms, 'lastGap', gap_ms)
+redis.call('HSET', k_meta, 'lastSweep', now_ms, 'lastGap', was_postponed and 0 or gap_ms, 'postponed', 0)
 local expired = redis.call('ZRANGEBYSCORE', k_offline, '-inf', now_ms - OFFLINE_KEPT_MS, 'LIMIT', 0, INSTANCES_MAX)
 for _, i in ipairs(expired[1] and may_expire() and expired or {}) do
   redis.call('ZREM', k_offline, i)

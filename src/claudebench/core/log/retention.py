@@ -37,7 +37,7 @@ class LogTrimmer:
     workspaces_with_gaps: set[str] = field(default_factory=set)
 
     async def run(self) -> None:
-        await housekeep(Rotation(self.workspaces), self.trim)
+        await housekeep(Rotation(self.workspaces), self.trim, self.connection.idle.sleep)
 
     async def trim(self, workspace: str) -> int:
         """Trim one batch of events and return its size."""

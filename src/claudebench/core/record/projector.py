@@ -53,6 +53,7 @@ LEASE_RETRY_S = 0.5
 BATCH_EVENTS_MAX = 1_000
 POLL_MIN_S = 0.05
 POLL_MAX_S = 1.0
+IDLE_POLL_S = 10.0  # so that an idle server reports a database that is down
 RETRY_MIN_S = 0.2
 RETRY_MAX_S = 2.0
 WAIT_POLL_S = 0.02
@@ -307,10 +308,11 @@ class Projector:
         expires_at_s = monotonic() + LEASE_MS / 1000
         while monotonic() < expires_at_s:
             with suppress(ClaudeBenchError):
-                if not await self.leases.renew(lease):
+                is_alone = not self.has_successor()
+                if not await self.leases.renew(lease, is_alone=is_alone):
                     return
-                expires_at_s = monotonic() + LEASE_MS / 1000
-            await asyncio.sleep(LEASE_RENEW_S)
+                expires_at_s = float("inf") if is_alone else monotonic() + LEASE_MS / 1000
+            await self.leases.connection.idle.sleep(LEASE_RENEW_S)
 
     async def _run_round(self) -> None:
         """Write one batch for every workspace that is due."""
@@ -332,7 +334,8 @@ class Projector:
             log.exception("the projector failed with an unexpected error and will retry")
             await self._handle_error(error)
         due = (self.progress[name].next_read_s for name in self.unread if name in self.progress)
-        await asyncio.sleep(min(max(0.0, min(due, default=float("inf")) - monotonic()), POLL_MIN_S))
+        pause_s = min(max(0.0, min(due, default=float("inf")) - monotonic()), POLL_MIN_S)
+        await self.leases.connection.idle.sleep(pause_s, 0.0 if self.unread or self.last_error else IDLE_POLL_S)
 
     async def _add_workspaces(self, new: list[str]) -> None:
         if new:

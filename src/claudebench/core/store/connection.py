@@ -19,6 +19,7 @@ from urllib.parse import unquote, urlsplit
 
 import hiredis
 
+from claudebench.core.store.idle import IdleState
 from claudebench.core.store.keys import prefix
 from claudebench.core.store.resp import RECONNECT_FIRST_S, RECONNECT_MAX_S, RETRY_AFTER_MS, RespProtocol
 from claudebench.core.store.running_clock import RunningClock
@@ -123,6 +124,7 @@ class Connection:
         self._silence_max_ns = int(silence_max_s * 1e9)
         self._calls_max = calls_max
         self.running = RunningClock()
+        self.idle = IdleState()
         self._protocol: RespProtocol | None = None
         self._reconnect_task: asyncio.Task[None] | None = None
         self._connected = asyncio.Event()
@@ -290,7 +292,9 @@ class Connection:
 
     async def _connect(self) -> RespProtocol:
         loop, address = asyncio.get_running_loop(), self.address
-        protocol = RespProtocol(loop, self._timeout_ns, self._silence_max_ns, self.on_full_disk, self.running)
+        protocol = RespProtocol(
+            loop, self._timeout_ns, self._silence_max_ns, self.on_full_disk, running=self.running, idle=self.idle
+        )
         try:
             async with asyncio.timeout(self._timeout_ns / 1e9):
                 if address.socket:
@@ -307,7 +311,7 @@ class Connection:
         try:
             for command in self.address.handshake_commands():
                 await protocol.send(command)
-            info = _parse_info(await protocol.send(("INFO", "server")))
+            info = parse_info(await protocol.send(("INFO", "server")))
         except Unavailable as error:
             if error.data.get("reason") == "login":
                 raise SettingsError(f"the store at {self.address} rejected the login: {error}") from None
@@ -342,7 +346,7 @@ async def _no_commands() -> list[Any]:
     return []
 
 
-def _parse_info(info: bytes) -> dict[str, str]:
+def parse_info(info: bytes) -> dict[str, str]:
     return dict(line.split(":", 1) for line in info.decode().splitlines() if ":" in line)
 
 

@@ -54,6 +54,7 @@ enable-debug-command no
 enable-module-command no
 enable-protected-configs no
 latency-tracking no
+hz 2
 """
 _SIZE = re.compile(r"(\d{1,15})\s*([kmgt]?)i?b?", re.IGNORECASE)
 _UNITS = {"": 1, "k": 2**10, "m": 2**20, "g": 2**30, "t": 2**40}

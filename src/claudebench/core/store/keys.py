@@ -50,7 +50,8 @@ KEYS: dict[str, Key] = {
             "meta",
             "meta6",
             "hash",
-            "seq, lastSweep, lastGap, graceFrom, expirySeen, expiryFrom, aging, reorder; schedulesMs: newest time "
+            "seq, lastSweep, lastGap, graceFrom, expirySeen, expiryFrom, aging, reorder; postponed: no sweep is "
+            "expected before this time; schedulesMs: newest time "
             "from which a run of a schedule was planned; lockTerm: the last term of a lock; questionSeq, answerSeq: "
             "the last question and remembered answer; answerSalt: of their hashes; batchBytes: size of all batches; "
             "deletedVersion: the highest version of deleted shared state; test: tests can set the clock",

@@ -46,11 +46,15 @@ class RoleLeases:
         term = await self.connection.run(TAKE, workspace, self.given_ms(), role, owner, lease_ms)
         return None if term is None else RoleLease(role, owner, term, lease_ms, workspace)
 
-    async def renew(self, lease: RoleLease) -> bool:
-        """Extend a lease by its duration; return False if another process has taken it."""
+    async def renew(self, lease: RoleLease, *, is_alone: bool = False) -> bool:
+        """Extend a lease by its duration; return False if another process has taken it.
+
+        With `is_alone`, the duration counts from the first attempt of another process, and repeating writes nothing.
+        """
+        lease_ms = 0 if is_alone else lease.lease_ms
         try:
             await self.connection.run(
-                RENEW, lease.workspace, self.given_ms(), lease.role, lease.owner, lease.term, lease.lease_ms
+                RENEW, lease.workspace, self.given_ms(), lease.role, lease.owner, lease.term, lease_ms
             )
         except Stale:
             return False

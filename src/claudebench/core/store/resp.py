@@ -25,6 +25,7 @@ from claudebench.errors import (
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from claudebench.core.store.idle import IdleState
     from claudebench.core.store.running_clock import RunningClock
     from claudebench.core.store.script import ScriptText
     from claudebench.core.telemetry.tracing import NoSpan, Span
@@ -83,10 +84,12 @@ class RespProtocol(asyncio.Protocol):
         timeout_ns: int,
         silence_max_ns: int,
         on_full_disk: Callable[[], None],
+        *,
         running: RunningClock,
+        idle: IdleState,
     ) -> None:
         self.loop = loop
-        self._running = running
+        self._running, self._idle = running, idle
         self._on_full_disk = on_full_disk
         self.closed: asyncio.Future[None] = loop.create_future()
         self.calls: deque[PendingCall] = deque()
@@ -154,6 +157,9 @@ class RespProtocol(asyncio.Protocol):
         if not self._flush_due:
             self._flush_due = True
             self.loop.call_soon(self._flush)
+            if self._timeout_handle is None:
+                self._running.resume()
+                self._timeout_handle = self.loop.call_later(CHECK_TIMEOUTS_EVERY_S, self._check_timeouts)
         return call.future
 
     def abort(self) -> None:
@@ -164,7 +170,6 @@ class RespProtocol(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
-        self._timeout_handle = self.loop.call_later(CHECK_TIMEOUTS_EVERY_S, self._check_timeouts)
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - the signature is asyncio's
         self._close()
@@ -232,6 +237,8 @@ class RespProtocol(asyncio.Protocol):
             _fail(call, TimedOut("the store did not reply in time", outcome="unknown", reason="store"))
         if self.is_unresponsive and now - max(self._last_reply_ns, self.calls[0].started_ns) > self._silence_max_ns:
             self.abort()
+        elif self._idle.is_idle and not self.calls:
+            self._timeout_handle = None  # until the next call
         else:
             self._timeout_handle = self.loop.call_later(CHECK_TIMEOUTS_EVERY_S, self._check_timeouts)
 

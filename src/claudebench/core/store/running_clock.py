@@ -28,5 +28,9 @@ class RunningClock:
         self.at_tick_s = self.now_s()
         self._ticked_s = self._clock()
 
+    def resume(self) -> None:
+        """Continue at the time of the last tick, after the timer was stopped."""
+        self._ticked_s = self._clock()
+
     def now_s(self) -> float:
         return self.at_tick_s + min(self._clock() - self._ticked_s, TURN_MAX_S)

@@ -307,6 +307,9 @@ class EmbeddedStore:
 
     async def _terminate(self) -> None:
         self._signal(signal.SIGTERM)
+        if self._is_alive():
+            with suppress(OSError, TimeoutError):  # the store looks for the signal only twice a second (`hz`)
+                await send_commands(self.socket_path, ("SHUTDOWN",), timeout_s=EXIT_POLL_S)
         try:
             await asyncio.wait_for(self._wait_for_exit(), STOP_WITHIN_S)
         except TimeoutError:

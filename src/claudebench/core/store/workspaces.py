@@ -62,6 +62,7 @@ class Workspaces:
         if self._active_until_s.get(name, 0.0) > now_s + ACTIVE_S / 2:
             return
         self._active_until_s[name] = self._known[name] = now_s + ACTIVE_S
+        self.connection.idle.wake(ACTIVE_S / 2)  # until a further change gets here
         self._unsaved.add(name)
         with suppress(ClaudeBenchError):
             self.connection.run(ADD, NO_WORKSPACE, name).add_done_callback(partial(self._on_saved, name))
@@ -110,6 +111,7 @@ class Workspaces:
         for name in (each.decode() for each in changed):
             self._active_until_s[name] = self._known[name] = monotonic() + ACTIVE_S
             self.on_foreign_change(name)
+        self.connection.idle.rotation_s = len(self._known) / IDLE_PER_S
         if monotonic() < self._refresh_at_s:
             return
         for name in list(self._unsaved):
@@ -138,7 +140,9 @@ class Rotation:
     def __call__(self) -> list[str]:
         if not self._idle:
             self._idle.extend(self.workspaces.known())
-        count = min(int((monotonic() - self._last_round_s) * IDLE_PER_S), IDLE_PER_S, len(self._idle))
+        count = min(int((monotonic() - self._last_round_s) * IDLE_PER_S), len(self._idle))
+        if not self.workspaces.connection.idle.is_idle:  # else the rounds are too rare for a limit
+            count = min(count, IDLE_PER_S)
         if count:
             self._last_round_s = monotonic()
         idle = [self._idle.popleft() for _ in range(count)]

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
 TICK_NS = 100_000_000
+IDLE_TICK_NS = 1_000_000_000
 STALL_NS = 50_000_000
 STALLS_MAX = 1_000
 
@@ -37,12 +38,13 @@ class EventLoopMonitor:
         self._clock = clock
         self._due_ns = 0  # 0 while the monitor does not run
 
-    async def run(self) -> None:
-        """Measure until cancelled."""
+    async def run(self, is_idle: Callable[[], bool] = bool) -> None:
+        """Measure until cancelled, once a second while the server is idle."""
         try:
             while True:
-                self._due_ns = self._clock() + TICK_NS
-                await asyncio.sleep(TICK_NS / 1e9)
+                tick_ns = IDLE_TICK_NS if is_idle() else TICK_NS
+                self._due_ns = self._clock() + tick_ns
+                await asyncio.sleep(tick_ns / 1e9)
                 self.record_tick()
         finally:
             self._due_ns = 0

@@ -6,12 +6,11 @@ import asyncio
 import html
 import sys
 from asyncio.subprocess import DEVNULL, PIPE
-from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from claudebench.core.background import every
 from claudebench.core.telemetry.throttled_log import ThrottledLog
-from claudebench.errors import ClaudeBenchError
 from claudebench.settings import NOTIFY_AFTER_MS
 
 if TYPE_CHECKING:
@@ -43,10 +42,7 @@ class DesktopNotices:
     _shown: set[tuple[str, str]] = field(default_factory=set)
 
     async def run(self) -> None:
-        while True:
-            with suppress(ClaudeBenchError):
-                await self.check()
-            await asyncio.sleep(CHECK_EVERY_S)
+        await every(CHECK_EVERY_S, self.check, self.workspaces.connection.idle.sleep)
 
     async def check(self) -> None:
         """Show a notification for the questions that are due since the last check."""
@@ -58,6 +54,8 @@ class DesktopNotices:
             for each in questions
             if each.age_ms >= NOTIFY_AFTER_MS
         }
+        if sum(map(len, listed)) > len(due):  # the others become due without a write
+            self.workspaces.connection.idle.wake()
         if new := [question for key, question in due.items() if key not in self._shown]:
             await show_notification(*describe_questions(new))
         self._shown = set(due)

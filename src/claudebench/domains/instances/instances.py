@@ -120,10 +120,10 @@ class InstanceStore:
             return model.HeartbeatResult(alive=False, held=[])
         return model.HeartbeatResult(alive=True, held=_held_tasks(fields), incarnation=incarnation)
 
-    async def sweep(self, origin: Origin) -> SweepResult:
+    async def sweep(self, origin: Origin, *, may_postpone: bool = False) -> SweepResult:
         """Release the tasks of dead instances."""
         remaining, has_too_many_keys, batch, is_scheduled = await self.connection.run(
-            SWEEP, origin.workspace, *origin.script_arguments
+            SWEEP, origin.workspace, *origin.script_arguments, int(may_postpone)
         )
         return SweepResult(not remaining, bool(has_too_many_keys), batch.decode(), bool(is_scheduled))
 

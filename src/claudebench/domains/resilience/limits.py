@@ -8,11 +8,11 @@ from __future__ import annotations
 import asyncio
 import re
 from collections import defaultdict
-from contextlib import suppress
 from dataclasses import dataclass, field
 from time import monotonic
 from typing import TYPE_CHECKING
 
+from claudebench.core.background import every
 from claudebench.core.patterns.label import Consistency
 from claudebench.core.resilience.policy import UNITS_S, UNLIMITED, RateLimit
 from claudebench.core.resilience.resilience_service import ResilienceService
@@ -23,7 +23,6 @@ from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.core.store.script import LuaScript
 from claudebench.domains.resilience import model
 from claudebench.errors import (
-    ClaudeBenchError,
     Conflict,
     InvalidParams,
     LimitReached,
@@ -102,12 +101,12 @@ class LimitOverrides:
 
     async def follow(self) -> None:
         """Apply changes that were made on any server, until cancelled."""
-        while True:
-            with suppress(ClaudeBenchError):
-                began_s = monotonic()
-                await self.refresh()
-                self.read_at_s = began_s
-            await asyncio.sleep(READ_EVERY_S)
+        await every(READ_EVERY_S, self._poll, self.connection.idle.sleep)
+
+    async def _poll(self) -> None:
+        began_s = monotonic()
+        await self.refresh()
+        self.read_at_s = began_s
 
 
 @handler("limit.list", consistency=Consistency.DERIVED, changes=False, policy=UNLIMITED)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import dataclass, field
+from math import inf
 from random import sample
 from time import monotonic
 from typing import TYPE_CHECKING
@@ -17,6 +18,7 @@ import structlog
 
 from claudebench.core.background import ROUND_EVERY_S, housekeep
 from claudebench.core.log.event import TraceContext
+from claudebench.core.store.idle import CLOCK_JUMP_S, IDLE_PAUSE_S
 from claudebench.core.store.origin import Origin
 from claudebench.core.store.workspaces import Rotation
 from claudebench.core.telemetry.throttled_log import ThrottledLog
@@ -39,7 +41,6 @@ if TYPE_CHECKING:
 
 RUNS_MAX = 100  # of one schedule after an outage
 RETRIES_MAX = 20  # of schedules that are blocked, in one round
-CLOCK_JUMP_S = 1.0
 SET_BACK_MS = 3_600_000
 _log_invalid = ThrottledLog.to_log("error")
 
@@ -63,7 +64,11 @@ class ScheduleRunner:
         self._rotation = Rotation(self.workspaces)
 
     async def run(self) -> None:
-        await housekeep(self._workspaces_to_check, self.check, pause_max_s=ROUND_EVERY_S)
+        await housekeep(self._workspaces_to_check, self.check, self._sleep, pause_max_s=ROUND_EVERY_S)
+
+    async def _sleep(self, seconds: float) -> None:
+        until_next_s = min(self._check_at_s.values(), default=inf) - monotonic()
+        await self.workspaces.connection.idle.sleep(seconds, min(until_next_s, IDLE_PAUSE_S))
 
     def problem(self) -> str:
         """Return the workspace and the name of a schedule that cannot run, and why; or ''."""

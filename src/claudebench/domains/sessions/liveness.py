@@ -127,7 +127,7 @@ class SessionLiveness:
         until_s = monotonic() + seconds
         while monotonic() < until_s and not self._has_news.is_set():
             with suppress(TimeoutError):
-                async with asyncio.timeout(POLL_EVERY_S):
+                async with asyncio.timeout(POLL_EVERY_S if self._watcher.polled else until_s - monotonic()):
                     await self._has_news.wait()
             self._watcher.poll()
 
@@ -147,7 +147,10 @@ class SessionLiveness:
     async def watch(self, session: Session, process: Process) -> None:
         """End a session as soon as its process has ended."""
         await self._store.save_process(session, process)
+        was_polling = bool(self._watcher.polled)
         self._watcher.watch(process)
+        if self._watcher.polled and not was_polling:
+            self._has_news.set()
 
     async def _end(self, session: Session, process: Process) -> None:
         origin = Origin(session.workspace)

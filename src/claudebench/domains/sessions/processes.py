@@ -157,9 +157,13 @@ class ProcessWatcher:
         if not is_running(process):  # it ended before the descriptor was open
             loop.call_soon(self._end, process)
 
+    @property
+    def polled(self) -> list[Process]:
+        """The processes whose end the system does not report, so that only `poll` finds it."""
+        return [each for each, descriptor in self._watched.items() if descriptor is None]
+
     def poll(self) -> None:
-        """Check the processes whose end the system does not report."""
-        for process in [each for each, descriptor in self._watched.items() if descriptor is None]:
+        for process in self.polled:
             if not is_running(process):
                 self._end(process)
 

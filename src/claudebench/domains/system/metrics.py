@@ -8,14 +8,17 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import dataclass, field
 from operator import attrgetter
+from time import monotonic
 from typing import TYPE_CHECKING
 
 import msgspec
 import structlog
 from msgspec import UNSET
 
+from claudebench.core.store.connection import parse_info
 from claudebench.core.telemetry.histogram import Histogram, HistogramCounts
 from claudebench.domains.system import model
+from claudebench.errors import ClaudeBenchError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -160,13 +163,18 @@ class MetricsCollector:
     _command_infos: list[model.CommandInfo] = field(default_factory=list)
 
     async def poll_store(self) -> None:
-        """Measure the store, and log a warning when its memory becomes low or normal again.
+        """Measure the store, find out whether it is idle, and log when its memory becomes low or normal again.
 
         Raises:
             ClaudeBenchError: the store does not answer.
         """
-        reply = (await self.connection.command("INFO", "memory", "persistence")).decode()
-        info = dict(line.split(":", 1) for line in reply.splitlines() if ":" in line)
+        requested_s = monotonic()
+        try:
+            info = parse_info(await self.connection.command("INFO", "server", "memory", "persistence", "stats"))
+        except ClaudeBenchError:
+            self.connection.idle.wake()
+            raise
+        self.connection.idle.observe(info, requested_s)
         was_low = self.is_memory_low
         self.memory_bytes, self.memory_max_bytes = int(info["used_memory"]), int(info.get("maxmemory", 0))
         self.has_aof = info.get("aof_enabled") == "1"

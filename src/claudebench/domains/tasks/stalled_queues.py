@@ -71,7 +71,7 @@ class StalledQueues:
     async def find(self, workspace: str) -> int:
         """Report the queues that all calls of the last minute found stalled. Return the number of stalled tasks."""
         origin = Origin(workspace, given_ms=self.given_ms())
-        stalled = int(await self.connection.run(STALLED_QUEUES, workspace, *origin.script_arguments))
-        if stalled:
+        stalled, events = await self.connection.run(STALLED_QUEUES, workspace, *origin.script_arguments)
+        if events:
             self.connection.on_change(workspace)
-        return stalled
+        return int(stalled)

@@ -362,4 +362,5 @@ class TaskRetention:
     given_ms: Callable[[], str] = str
 
     async def run(self) -> None:
-        await housekeep(Rotation(self.workspaces), lambda workspace: self.tasks.retire(workspace, self.given_ms()))
+        sleep = self.workspaces.connection.idle.sleep
+        await housekeep(Rotation(self.workspaces), lambda name: self.tasks.retire(name, self.given_ms()), sleep)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from dataclasses import dataclass, field
-from functools import reduce
+from functools import partial, reduce
 from heapq import nlargest
 from operator import attrgetter, itemgetter
 from time import monotonic
@@ -81,7 +81,8 @@ class BacklogMonitor:
     _next_full_round_s: float = 0.0
 
     async def run(self) -> None:
-        await housekeep(self._next_round, self._measure)
+        sleep = partial(self.workspaces.connection.idle.sleep, idle_s=AGES_EVERY_S)
+        await housekeep(self._next_round, self._measure, sleep)
 
     def _next_round(self) -> Iterator[str]:
         """Yield the workspaces that have changed. Now and then, yield all with unfinished work, because it ages."""

@@ -58,7 +58,7 @@ class DerivedView(NamedTuple):
 
 
 def _poll_lag_s(service: type[PolledService]) -> Callable[[ViewOwner], float]:
-    return lambda app: monotonic() - app.services[service].read_at_s
+    return lambda app: app.services.connection.idle.lag_s(app.services[service].read_at_s)
 
 
 class SlowGroup(NamedTuple):

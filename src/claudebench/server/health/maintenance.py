@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING
 
 import structlog
 
+from claudebench.core.background import every
 from claudebench.core.store.origin import Origin
 from claudebench.core.store.schema_version import find_newer_version, migrate_workspace
 from claudebench.core.store.workspaces import Rotation
@@ -26,6 +28,7 @@ if TYPE_CHECKING:
 
 log = structlog.get_logger("claudebench")
 EVERY_S = 0.5
+IDLE_EVERY_S = 1.0
 
 
 @dataclass(slots=True)
@@ -51,9 +54,12 @@ class Maintenance:
             with suppress(ClaudeBenchError):
                 await self._check_schema_version()
                 await self.workspaces.refresh()
-                await self.metrics.poll_store()
                 await asyncio.gather(*map(self._sweep, self.rotation()))
-            await asyncio.sleep(EVERY_S)
+            await self.connection.idle.sleep(EVERY_S)
+
+    async def watch_store(self) -> None:
+        """Measure the store until cancelled. This poll wakes an idle server after the writes of others."""
+        await every(EVERY_S, self.metrics.poll_store, partial(self.connection.idle.sleep, idle_s=IDLE_EVERY_S))
 
     async def _check_schema_version(self) -> None:
         self.newer_schema_version = await find_newer_version(self.connection)
@@ -65,7 +71,7 @@ class Maintenance:
 
     async def _sweep(self, workspace: str) -> None:
         try:
-            result = await self.instances.sweep(Origin(workspace, given_ms=self.given_ms()))
+            result = await self.instances.sweep(Origin(workspace, given_ms=self.given_ms()), may_postpone=True)
             if result.is_idle:
                 self.workspaces.mark_idle(workspace)
             else:

@@ -234,6 +234,23 @@ async def test_a_silent_store() -> None:
         assert [b"GET", b"refused"] not in store.received
 
 
+async def test_an_idle_connection_has_no_timer_until_the_next_call() -> None:
+    """The first call after an idle time can time out, and that time does not count as silence of the store."""
+    async with fake(timeout_s=0.1, silence_max_s=60) as (_, connection):
+        protocol = connection._protocol
+        assert protocol
+        connection.idle.is_idle = True
+        await eventually(lambda: protocol._timeout_handle is None)
+        connection.running._ticked_s -= 3_600
+        connection.running._clock = partial(float, monotonic())
+
+        reply = connection.command("GET", "slow")
+
+        assert not connection.is_silent(0)
+        connection.running._clock = monotonic
+        assert await outcome(reply) == (TimedOut, "unknown")
+
+
 async def test_a_silence_of_the_store_is_known_afterwards() -> None:
     """So a call that ends by its timeout just after the store is back is no failure of its command."""
     async with fake() as (store, connection):

@@ -6,6 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING, Any, cast
 
 from claudebench.core.store import workspaces as module
+from claudebench.core.store.idle import IdleState
 from claudebench.core.store.workspaces import ADD, IDLE_PER_S, Rotation, Workspaces
 
 if TYPE_CHECKING:
@@ -19,6 +20,9 @@ STORED = {f"w{number}" for number in range(95)}
 
 class StoredWorkspaces:
     """A connection to a store with 95 workspaces, of which no other server changes one."""
+
+    def __init__(self) -> None:
+        self.idle = IdleState()
 
     def run(self, script: LuaScript, _workspace: str, name: object) -> asyncio.Future[Any]:
         """Return the names, or the number of the newest change."""

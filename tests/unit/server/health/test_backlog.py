@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
+from claudebench.core.store.idle import IdleState
 from claudebench.domains.sessions.store import SessionCounts
 from claudebench.domains.tasks.model import TaskBacklog, UnservedTasks
 from claudebench.domains.tasks.store import TaskQueue
@@ -43,6 +45,7 @@ class StandInStores:
     def __init__(self) -> None:
         """Create the monitor of the workspaces."""
         stores: Any = self
+        self.connection = SimpleNamespace(idle=IdleState())
         self.monitor = BacklogMonitor(stores, stores, stores, stores, stores)
         self.read: list[tuple[str, bool]] = []
 

@@ -15,6 +15,7 @@ from claudebench.core.feed.tailer import Tailer
 from claudebench.core.log.cursors import AUDIT, GroupState
 from claudebench.core.record.projector import PROJECTOR_GROUP
 from claudebench.core.resilience.resilience_service import ResilienceService
+from claudebench.core.store.idle import IdleState
 from claudebench.domains.activity.activity import ActivityReader
 from claudebench.domains.fleet.probes import ServerProbes
 from claudebench.domains.resilience.limits import LimitOverrides
@@ -28,7 +29,7 @@ class StandInServices(dict[type, Any]):
         current: Any = SimpleNamespace(read_at_s=monotonic(), lag_s=0.0, others={}, workspaces={})
         kinds = (Halts, LimitOverrides, Servers, ServerProbes, Tailer, ActivityReader, ResilienceService)
         super().__init__(dict.fromkeys(kinds, current))
-        self.connection = SimpleNamespace(is_up=True)
+        self.connection = SimpleNamespace(is_up=True, idle=IdleState())
 
 
 @pytest.fixture

@@ -5,8 +5,12 @@
 -- KEYS  servers serverage
 -- ARGV  given_ms server document lease_ms
 -- Returns {document, ...}. If the clock was set back, the entries of other servers are shortened to their original
--- duration.
+-- duration. The entry of the only server has no end, so its renewal writes nothing; the next server shortens it too.
 local SERVERS_MAX = 1000
+if redis.call('HLEN', k_servers) == 1 and redis.call('HGET', k_servers, server) == document then
+  redis.call('ZADD', k_serverage, '+inf', server)
+  return {document}
+end
 local until_ms = now_ms + lease_ms
 local expired = redis.call('ZRANGEBYSCORE', k_serverage, '-inf', now_ms, 'LIMIT', 0, SERVERS_MAX)
 for _, each in ipairs(expired) do

@@ -3,7 +3,7 @@
 -- uses  clock event task wait_reasons
 -- KEYS  sigs ready placed held reserved own stalled offline session
 -- ARGV  given_ms actor meta
--- Returns the number of tasks in stalled queues. A queue is stalled if its first task has been ready for STALLED_MS,
+-- Returns {tasks in stalled queues, events}. A queue is stalled if its first task has been ready for STALLED_MS,
 -- and no live worker has its type or roles, or one ignores it: it can take the task, has taken some before, and works
 -- on none. Busy workers, agent sessions, and instances that only vote are no fault. Tasks without type and roles can
 -- wait for a person, unless a worker has died. Tasks that the scheduler reserves are ready. A queue is reported once in
@@ -36,7 +36,7 @@ local function report(t, cause)
     .. (redis.call('HGET', k_sigs, t.sig) or 1) .. ',"waitingMs":'
       .. now_ms - t.ready_ms .. ',"cause":"' .. cause .. '"}')
 end
-local firsts, stalled = {}, 0
+local firsts, stalled, events = {}, 0, 0
 for at, sig in ipairs(redis.call('HKEYS', k_sigs)) do
   if at > QUEUES_CHECKED then break end
   firsts[sig] = load_task(redis.call('ZRANGE', k_ready(sig), 0, 0)[1])
@@ -56,7 +56,8 @@ for sig, t in pairs(firsts) do
     else
       redis.call('SET', k_stalled(sig), 'reported', 'PX', AGAIN_MS)
       report(t, cause)
+      events = events + 1
     end
   end
 end
-return stalled
+return {stalled, events}

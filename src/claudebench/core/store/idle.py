@@ -1,0 +1,70 @@
+"""Detects that nothing is written to the store, so that the background loops of a server can pause.
+
+The server polls the store's own count of writes. It includes those of other servers and of any other client, so no
+notification can get lost. The server is idle when the count has not changed for so long that every loop has seen the
+last write. A write, an error reply, a restart or an outage of the store, or a jump of its clock ends this, and all
+loops run at their normal pace again.
+
+A loop may use `IdleState.sleep` only if it writes nothing without cause, and limits the pause to its next deadline.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from time import monotonic
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+IDLE_AFTER_S = 3.0  # longer than the normal pause of any loop that uses `sleep`
+IDLE_PAUSE_S = 60.0
+CLOCK_JUMP_S = 1.0
+WRITE_COUNT = "rdb_changes_since_last_save"  # a snapshot resets it, and so does a restart
+
+
+class IdleState:
+    """Whether this server is idle. `rotation_s` is the time that a loop needs to visit all workspaces."""
+
+    def __init__(self) -> None:
+        self.is_idle = False
+        self.rotation_s = 0.0
+        self._woken = asyncio.Event()
+        self._woken_s = self._busy_until_s = monotonic()
+        self._unchanged_s = (0.0, 0.0)  # the latest idle period, from the last write before it
+        self._version: tuple[str | None, ...] = ()
+        self._clock_offset_s = 0.0
+
+    def wake(self, for_s: float = 0.0) -> None:
+        """End the pauses of all loops, and do not become idle for at least `for_s` seconds."""
+        self._woken_s = monotonic()
+        self._busy_until_s = max(self._busy_until_s, self._woken_s + max(for_s, IDLE_AFTER_S + self.rotation_s))
+        if self.is_idle:
+            self.is_idle = False
+            self._woken.set()
+            self._woken = asyncio.Event()
+
+    def observe(self, info: Mapping[str, str], requested_s: float) -> None:
+        """Apply a reply to `INFO`. With a store that hides its count of writes, the server is never idle."""
+        version = tuple(map(info.get, (WRITE_COUNT, "rdb_last_save_time", "run_id", "total_error_replies")))
+        offset_s = int(info.get("server_time_usec", 0)) / 1e6 - monotonic()
+        if version != self._version or WRITE_COUNT not in info or abs(offset_s - self._clock_offset_s) > CLOCK_JUMP_S:
+            self._version, self._clock_offset_s = version, offset_s
+            self.wake()
+        elif requested_s >= self._busy_until_s:
+            self.is_idle, self._unchanged_s = True, (self._woken_s, requested_s)
+
+    async def sleep(self, seconds: float, idle_s: float = IDLE_PAUSE_S) -> None:
+        """Sleep for `seconds`, or for up to `idle_s` as long as the server stays idle."""
+        woken = self._woken if self.is_idle and idle_s > seconds else None
+        await asyncio.sleep(seconds)
+        if woken:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(idle_s - seconds):
+                    await woken.wait()
+
+    def lag_s(self, read_at_s: float) -> float:
+        """Return the age of the oldest write that a read of the store at this time may have missed."""
+        from_s, until_s = self._unchanged_s
+        return monotonic() - (until_s if from_s <= read_at_s <= until_s else read_at_s)
