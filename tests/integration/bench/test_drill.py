@@ -29,12 +29,15 @@ faults = [
 """
 
 
-def test_a_drill_injects_its_faults_and_passes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_drill_injects_its_faults_and_passes(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Each task is done once while a worker is paused, another one cut off and the store killed."""
     plan, report = tmp_path / "plan.toml", tmp_path / "report.html"
     plan.write_text(PLAN)
+    monkeypatch.setattr(drill, "clean_up_when_terminated", lambda: None)  # the signals belong to pytest
 
-    code = drill.run({}, plan_file=plan, seed=None, report=report, json=True)
+    code = drill.drill.main(["--plan", str(plan), "--report", str(report), "--json"], standalone_mode=False)
 
     printed = capsys.readouterr()
     result = json.loads(printed.out)

@@ -79,9 +79,7 @@ async def test_help_lists_the_main_commands(tmp_path: Path) -> None:
     result = await run(tmp_path, "--help")
 
     assert result.code == DONE
-    assert all(
-        re.search(rf"^\s+{command}\s", result.out, re.MULTILINE) for command in ("up", "demo", "scripts", "bench")
-    )
+    assert all(re.search(rf"^\s+{command}\s", result.out, re.MULTILINE) for command in ("task", "init", "up", "demo"))
 
 
 async def test_every_command_has_help(tmp_path: Path) -> None:
@@ -157,6 +155,7 @@ async def test_an_unknown_setting_in_the_file_offers_the_nearest(tmp_path: Path)
         (("task", "list", "--token-file", "/dev/zero"), "the token is not a single line of ASCII"),
         (("demo", "--tasks", "1"), "tasks"),
         (("demo", "--tasks", "x"), "Invalid value for '--tasks': use a number; see: claudebench demo --help"),
+        (("demo", "--tasks", "1"), "Invalid value for '--tasks': use a number from 10 to 100000; see: "),
     ],
 )
 async def test_invalid_values_are_usage_errors(tmp_path: Path, args: tuple[str, ...], message: str) -> None:

@@ -40,7 +40,7 @@ def _texts(code: CodeType, names: dict[str, Any], seen: set[CodeType]) -> Iterat
     """Yield the constants of a function, and of the functions of its module that it uses."""
     seen.add(code)
     yield from code.co_consts
-    used = [each.__code__ for name in code.co_names if getattr(each := names.get(name), "__globals__", None) is names]
+    used = [names[name].__code__ for name in code.co_names if getattr(names.get(name), "__globals__", None) is names]
     for each in {*used, *(const for const in code.co_consts if isinstance(const, CodeType))} - seen:
         yield from _texts(each, names, seen)
 

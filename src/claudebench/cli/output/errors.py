@@ -41,6 +41,12 @@ TOOL_COMMANDS = {
     "add_tasks": "task create",
 }  # fmt: skip
 _TOOL = re.compile(rf"\b(call )?({'|'.join(TOOL_COMMANDS)})\b")
+NUMBER_MESSAGES = {
+    r"'.*' is not a valid (integer|float)( range)?": "use a number",
+    r"\S+ is not in the range (\S+)<=x<=(\S+?)\.$": r"use a number from \1 to \2",
+    r"\S+ is not in the range x>=": "it must be at least ",
+}
+"""Messages of click, and plainer ones."""
 OTHER_NAMES = {
     "start": "up --detach", "serve": "up", "restart": "stop && claudebench up --detach", "down": "stop",
     "logs": "status", "version": "--version", "setup": "init", "install": "init", "settings": "config show",
@@ -105,6 +111,8 @@ def format_usage_error(error: click.ClickException) -> str:
         typed = " ".join((*context.command_path.split()[1:], error.command_name))
         if name := OTHER_NAMES.get(typed):
             return f"claudebench: No such command {typed!r}; did you mean: claudebench {name}"
+    for pattern, text in NUMBER_MESSAGES.items():
+        message = re.sub(f"(?<=: ){pattern}", text, message)
     return f"claudebench: {_join((message.rstrip('.'), f'see: {context.command_path} --help'))}"
 
 
