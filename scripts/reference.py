@@ -23,10 +23,9 @@ from claudebench import errors
 from claudebench.agents.adapter import HookSender
 from claudebench.agents.claude_code import adapter as claude_code
 from claudebench.agents.gemini import adapter as gemini
-from claudebench.cli.main import PROGRAM_NAME
 from claudebench.cli.main import app as command_line
 from claudebench.cli.output.errors import EXIT_CODES, FAILED, UNREACHABLE, USAGE
-from claudebench.cli.parsing.options import NO_WRAP
+from claudebench.cli.parsing.options import NO_WRAP, PROGRAM_NAME
 from claudebench.core.patterns.label import Consistency, Pattern
 from claudebench.core.resilience.policy import Policy, RateLimit
 from claudebench.core.rpc.command import BATCH_MAX

@@ -6,29 +6,33 @@ commands make many calls, and a script may not look at the exit status.
 
 from __future__ import annotations
 
+import getpass
 import json
+import os
+from pathlib import Path
 from time import monotonic, sleep
 from typing import TYPE_CHECKING, Any, TypeVar
-from urllib.parse import urlencode
+from urllib.parse import quote, urlencode
 
-from claudebench.cli.caller import current_workspace
+from claudebench.cli.caller import current_workspace, person_name
 from claudebench.cli.output import print_note
 from claudebench.client import client
 from claudebench.client.base_client import TIMEOUT_S, encode_headers
 from claudebench.client.calls import Attempts
 from claudebench.client.events import EventStream
-from claudebench.errors import RateLimited, SettingsError, from_wire
+from claudebench.errors import InvalidParams, RateLimited, SettingsError, from_wire
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
-    from pathlib import Path
 
 T = TypeVar("T")
+SESSION_VARIABLE = "CLAUDE_CODE_SESSION_ID"
+PIDS_MAX = 8
 
 
 def connect(
     url: str, workspace: str | None = None, token_file: Path | str | None = None, *, timeout_s: float = TIMEOUT_S
-) -> Client:
+) -> TerminalClient:
     """Return a client of the server at `url`, or of this user's own server if it is empty.
 
     Raises:
@@ -36,14 +40,14 @@ def connect(
     """
     if workspace == "":
         raise SettingsError("--workspace is empty; omit it to use the default workspace of the server")
-    return Client(url, workspace=workspace or current_workspace(), token_file=token_file, timeout_s=timeout_s)
+    return TerminalClient(url, workspace=workspace or current_workspace(), token_file=token_file, timeout_s=timeout_s)
 
 
 def _print_age(age_s: int) -> None:
     print_note(f"the server has no current result; this one is {age_s} s old")
 
 
-class Client(client.Client):
+class TerminalClient(client.Client):
     """A client that can change its workspace and headers."""
 
     def __init__(self, url: str, **options: Any) -> None:
@@ -87,7 +91,7 @@ class Client(client.Client):
             ClaudeBenchError: the token is missing or wrong, or the server cannot be reached.
         """
         until_s = monotonic() + self.timeout_s
-        own = Client(**self.options() | {"token": ""})  # `CLAUDEBENCH_TOKEN` can be the token of an agent
+        own = TerminalClient(**self.options() | {"token": ""})  # `CLAUDEBENCH_TOKEN` can be the token of an agent
         sender = own._find_operator(until_s) or self
         return self._read(sender._exchange(b"POST %b/session" % self._base, b"{}", until_s), self._login_url)  # noqa: SLF001
 
@@ -100,3 +104,41 @@ class Client(client.Client):
     def _forget_connections(self) -> None:
         self.close()
         self._begin_process()
+
+
+def call_in_session(client: TerminalClient, method: str, metadata: dict[str, str], params: dict[str, Any]) -> Any:
+    """Run a command for the agent session around this process. Without one, the person gets a session of their own."""
+    client.add_headers(_agent_headers())
+    try:
+        return client.call(method, metadata, **params)
+    except InvalidParams as error:
+        if error.data.get("reason") != "session":
+            raise
+    client.add_headers(_person_headers(client.workspace))
+    return client.call(method, metadata, **params)
+
+
+def _agent_headers() -> dict[str, str]:
+    import psutil
+
+    ancestors = psutil.Process().parents()[:PIDS_MAX]
+    headers = {"Claudebench-Pids": " ".join(str(each.pid) for each in ancestors), "Claudebench-Cwd": _directory()}
+    if session := os.environ.get(SESSION_VARIABLE):
+        headers |= {"Claudebench-Session": quote(session), "Claudebench-Agent": "claude-code"}
+    return headers
+
+
+def _person_headers(workspace: str) -> dict[str, str]:
+    # A session belongs to one workspace, but a person works in several.
+    return {
+        "Claudebench-Session": quote(f"{getpass.getuser()}@{os.uname().nodename} {workspace}".rstrip()),
+        "Claudebench-Agent": person_name(),
+        "Claudebench-Pids": "",
+    }
+
+
+def _directory() -> str:
+    try:
+        return quote(str(Path.cwd()))
+    except FileNotFoundError:  # the working directory was deleted
+        return ""

@@ -17,15 +17,21 @@ from claudebench import __version__
 from claudebench.agents.programs.light_http import DEFAULT_URL
 from claudebench.cli import output
 from claudebench.cli.output import errors, streams
-from claudebench.cli.parsing.groups import CommandGroup, lazy
-from claudebench.cli.parsing.options import NO_WRAP, example, json_option, token_file_option, url_option
+from claudebench.cli.parsing.groups import SectionedGroup, lazy
+from claudebench.cli.parsing.options import (
+    COMPLETE_VARIABLE,
+    NO_WRAP,
+    PROGRAM_NAME,
+    example,
+    json_option,
+    token_file_option,
+    url_option,
+)
 from claudebench.errors import ClaudeBenchError
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-PROGRAM_NAME = "claudebench"
-COMPLETE_VARIABLE = "_CLAUDEBENCH_COMPLETE"
 INTERRUPTED = 128 + signal.SIGINT
 FIRST_HELP = frozenset({
     "task", "agent", "approval", "open", "halt", "resume", "lease", "guard", "init", "demo", "up", "status", "stop",
@@ -35,7 +41,7 @@ FIRST_HELP = frozenset({
 
 @click.group(
     PROGRAM_NAME,
-    cls=CommandGroup,
+    cls=SectionedGroup,
     invoke_without_command=True,
     context_settings={"help_option_names": ["-h", "--help"]},
     epilog=f"{NO_WRAP}All commands: claudebench help all\nOne command:  claudebench help task create",

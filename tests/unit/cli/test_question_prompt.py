@@ -14,7 +14,7 @@ from claudebench.cli.screen.question_prompt import ANSWER_AFTER_S, QuestionPromp
 from claudebench.errors import Conflict, Unavailable
 
 if TYPE_CHECKING:
-    from claudebench.cli.client import Client
+    from claudebench.cli.client import TerminalClient
 
 COVERS = {"session": "exactly this", "always": "exactly this, by every agent"}
 
@@ -60,7 +60,7 @@ class User:
         """Show the prompt."""
         self.now_s = 100.0
         patch.setattr(question_prompt, "monotonic", lambda: self.now_s)
-        client: Client = server  # type: ignore[assignment]
+        client: TerminalClient = server  # type: ignore[assignment]
         self.prompt = QuestionPrompt(client)
         self.look()
 

@@ -13,7 +13,7 @@ from claudebench.guard.learned_rules import CoveredCommands, Proposal
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from claudebench.cli.client import Client
+    from claudebench.cli.client import TerminalClient
 
 Json = dict[str, Any]
 
@@ -66,7 +66,7 @@ def test_each_decision_of_a_person_counts_once(
     repository: Path, capsys: pytest.CaptureFixture[str], answers: list[Json], rule_id: str, exceptions: int
 ) -> None:
     """An answer that the server remembered counts once, and questions without a rule do not count."""
-    learn(cast("Client", EventLogClient(repository, answers, rule_id)), None, "1d", apply=False, json=False)
+    learn(cast("TerminalClient", EventLogClient(repository, answers, rule_id)), None, "1d", apply=False, json=False)
 
     assert capsys.readouterr().out.count("[[exception]]") == exceptions
 

@@ -10,12 +10,19 @@ from claudebench.cli import output
 from claudebench.cli.caller import person_name
 from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.options import example, json_option, with_global_client
-from claudebench.cli.screen.pages import NOT_GUARDED, describe_activity, shorten_workspaces
+from claudebench.cli.screen.pages import (
+    NOT_GUARDED,
+    describe_activity,
+    describe_halt,
+    halted_agents,
+    resume_command,
+    shorten_workspaces,
+)
 from claudebench.core.telemetry.timestamps import format_duration
 from claudebench.known_agents import KNOWN_AGENTS
 
 if TYPE_CHECKING:
-    from claudebench.cli.client import Client
+    from claudebench.cli.client import TerminalClient
 
 
 AGENTS_MAX = 500
@@ -28,7 +35,7 @@ app = create_group("agent", "claudebench agent list")
 @_workspace_option
 @with_global_client
 @json_option
-def list_(client: Client, workspace: str, json: bool) -> None:
+def list_(client: TerminalClient, workspace: str, json: bool) -> None:
     """List the agents of all repositories, and what each one does."""
     if workspace:
         client.select_workspace(workspace)
@@ -64,7 +71,7 @@ def _agent_row(agent: dict[str, Any], workspace: str) -> tuple[str, ...]:
 @_workspace_option
 @with_global_client
 @json_option
-def halt(client: Client, reason: tuple[str, ...], workspace: str, json: bool) -> None:
+def halt(client: TerminalClient, reason: tuple[str, ...], workspace: str, json: bool) -> None:
     """Stop all agents at once, until you run `claudebench resume`.
 
     Every tool call is denied. Commands that already run continue. Tasks keep their owners, and nobody gets a new one.
@@ -92,7 +99,7 @@ def halt(client: Client, reason: tuple[str, ...], workspace: str, json: bool) ->
 @_workspace_option
 @with_global_client
 @json_option
-def resume(client: Client, workspace: str, json: bool) -> None:
+def resume(client: TerminalClient, workspace: str, json: bool) -> None:
     """Let the agents work again after `claudebench halt`."""
     halts = client.call("agent.list_halts")["halts"]
     answer = client.call("agent.resume", workspace=workspace)
@@ -114,20 +121,6 @@ def resume(client: Client, workspace: str, json: bool) -> None:
         output.print_note(
             f"webhooks, subscribers and schedules are paused ({paused}); see: claudebench delivery resume"
         )
-
-
-def describe_halt(halt: dict[str, Any]) -> str:
-    """Return one line about a halt and how to end it."""
-    agents, since = halted_agents(halt["workspace"]), format_duration(halt["ageMs"])
-    return f"{agents} have been halted for {since}: {halt['reason']}; to end this: {resume_command(halt['workspace'])}"
-
-
-def halted_agents(workspace: str) -> str:
-    return f"the agents of {workspace}" if workspace else "all agents"
-
-
-def resume_command(workspace: str) -> str:
-    return f"claudebench resume --workspace {workspace}" if workspace else "claudebench resume"
 
 
 def _print_unconfirmed(answer: dict[str, Any]) -> None:

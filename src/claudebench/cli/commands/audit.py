@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from pathlib import Path
     from typing import TextIO
 
-    from claudebench.cli.client import Client
+    from claudebench.cli.client import TerminalClient
 
 POLL_EVERY_S = 0.5
 PAGE_SIZE = 1000
@@ -67,7 +67,7 @@ def verify(file: Path | None, key: Path | None, json: bool, **server: Any) -> No
         raise Exit(EXIT_TAMPERED)
 
 
-def _verify_server(client: Client) -> dict[str, Any]:
+def _verify_server(client: TerminalClient) -> dict[str, Any]:
     position: dict[str, Any] = {"afterSeq": 0, "mac": ""}
     rows, findings = 0, []
     with output.progress("rows") as report:
@@ -114,7 +114,7 @@ def _print_result(result: dict[str, Any]) -> None:
 @click.option("--follow", is_flag=True, help="Print new rows until interrupted.")
 @with_client
 @click.option("--json", is_flag=True, help="Print one JSON object per line.")
-def tail(client: Client, count: int, follow: bool, json: bool) -> None:
+def tail(client: TerminalClient, count: int, follow: bool, json: bool) -> None:
     """Print the newest rows of the audit log."""
     page = client.call("audit.tail", limit=count)
     if not json:
@@ -133,7 +133,7 @@ def tail(client: Client, count: int, follow: bool, json: bool) -> None:
             output.print_rows(map(_row_cells, page["rows"]))
 
 
-def _wait_for_rows(client: Client, after: int) -> dict[str, Any]:
+def _wait_for_rows(client: TerminalClient, after: int) -> dict[str, Any]:
     while not (page := client.call("audit.tail", afterSeq=after, limit=PAGE_SIZE))["rows"]:
         sleep(POLL_EVERY_S)
     return dict(page)
@@ -155,7 +155,7 @@ def _row_cells(row: dict[str, Any]) -> tuple[Any, ...]:
     help="Output format. Only jsonl includes the head of the chain.",
 )
 @with_client
-def export(client: Client, out: Path | None, form: Literal["jsonl", "csv"]) -> None:
+def export(client: TerminalClient, out: Path | None, form: Literal["jsonl", "csv"]) -> None:
     """Export the audit log with its hash chain.
 
     The file can be verified without a server, with the audit key.

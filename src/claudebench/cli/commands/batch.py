@@ -22,7 +22,7 @@ from claudebench.errors import NotFound, SettingsError
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from claudebench.cli.client import Client
+    from claudebench.cli.client import TerminalClient
 
 MODEL = "claudebench.domains.coordination.batches"
 ITEMS_MAX = 10_000
@@ -80,7 +80,7 @@ app = create_group("batch", "claudebench batch run task.create tasks.jsonl")
 @click.option("--id", "id_", metavar="NAME", help="Name of the batch [default: made from the file].")
 @with_client
 @json_option
-def run(client: Client, method: str, file: Path, id_: str | None, json: bool) -> None:
+def run(client: TerminalClient, method: str, file: Path, id_: str | None, json: bool) -> None:
     """Run a command once for each line of a file.
 
     The server continues when this command is interrupted. Repeating the command never runs a line twice.
@@ -140,14 +140,14 @@ def _make_id(method: str, file: Path, lines: list[BatchLine]) -> str:
     return f"{name or 'batch'}-{digest[:12]}"
 
 
-def _has_ended(client: Client, batch_id: str) -> bool:
+def _has_ended(client: TerminalClient, batch_id: str) -> bool:
     try:
         return client.call("system.batch.status", batchId=batch_id)["state"] in ENDED
     except NotFound:
         return False
 
 
-def _send(client: Client, method: str, batch_id: str, lines: list[BatchLine]) -> dict[str, Any]:
+def _send(client: TerminalClient, method: str, batch_id: str, lines: list[BatchLine]) -> dict[str, Any]:
     """Send the lines. The batch begins with the last one."""
     first = 0
     for items in _split(lines):
@@ -163,7 +163,7 @@ def _send(client: Client, method: str, batch_id: str, lines: list[BatchLine]) ->
     return dict(batch)
 
 
-def _wait(client: Client, batch: dict[str, Any]) -> dict[str, Any]:
+def _wait(client: TerminalClient, batch: dict[str, Any]) -> dict[str, Any]:
     """Wait for the end of a batch, and return it with all failures."""
     batch_id = batch["batchId"]
     with output.progress("items") as report:

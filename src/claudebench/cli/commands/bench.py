@@ -8,7 +8,7 @@ import click
 from click.exceptions import Exit
 
 from claudebench.cli.output.streams import clean_up_when_terminated
-from claudebench.cli.parsing.groups import CommandGroup, lazy
+from claudebench.cli.parsing.groups import SectionedGroup, lazy
 from claudebench.cli.parsing.options import PATH, example, json_option
 
 if TYPE_CHECKING:
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 @click.group(
-    cls=CommandGroup, invoke_without_command=True, epilog=example("claudebench bench --only create --rounds 1")
+    cls=SectionedGroup, invoke_without_command=True, epilog=example("claudebench bench --only create --rounds 1")
 )
 @click.option(
     "--seconds",

@@ -17,7 +17,7 @@ from claudebench.cli.parsing.values import OBJECT_METAVAR, parse_object
 from claudebench.errors import ClaudeBenchError, UnknownCommand, nearest
 
 if TYPE_CHECKING:
-    from claudebench.cli.client import Client
+    from claudebench.cli.client import TerminalClient
 
 STDIN_ARGUMENT = "-"
 command_group = create_group("command", "claudebench command list")
@@ -28,7 +28,7 @@ new_group = create_group("new", "claudebench new handler notes")
 @command_group.command("list", epilog=example("claudebench command list"))
 @with_client
 @json_option
-def list_(client: Client, json: bool) -> None:
+def list_(client: TerminalClient, json: bool) -> None:
     """List the commands of the server. With --json, print their OpenRPC descriptions."""
     methods = _fetch_methods(client)
     if json:
@@ -54,7 +54,7 @@ def _command_row(method: dict[str, Any]) -> tuple[Any, ...]:
 @idempotency_key_option
 @with_client
 @json_option
-def call(client: Client, name: str, params: tuple[str, ...], idempotency_key: str | None, json: bool) -> None:
+def call(client: TerminalClient, name: str, params: tuple[str, ...], idempotency_key: str | None, json: bool) -> None:
     """Call a command and print its result as JSON."""
     methods = _fetch_methods(client)
     if name not in methods:
@@ -66,7 +66,7 @@ def call(client: Client, name: str, params: tuple[str, ...], idempotency_key: st
     output.print_json(result) if json else output.print_text(jsonlib.dumps(result, indent=2, ensure_ascii=False))
 
 
-def _call_command(client: Client, method: dict[str, Any], params: dict[str, Any], key: str | None) -> Any:
+def _call_command(client: TerminalClient, method: dict[str, Any], params: dict[str, Any], key: str | None) -> Any:
     try:
         return client.call(method["name"], {} if key is None else {"idempotencyKey": key}, **params)
     except ClaudeBenchError as error:
@@ -75,7 +75,7 @@ def _call_command(client: Client, method: dict[str, Any], params: dict[str, Any]
         raise
 
 
-def _fetch_methods(client: Client) -> dict[str, dict[str, Any]]:
+def _fetch_methods(client: TerminalClient) -> dict[str, dict[str, Any]]:
     return {method["name"]: method for method in client.call("rpc.discover")["methods"]}
 
 

@@ -16,7 +16,7 @@ from claudebench.errors import Unavailable
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from claudebench.cli.client import Client
+    from claudebench.cli.client import TerminalClient
 
 MODEL = "claudebench.domains.events.model"
 EVENT_COLUMNS = ("position", "time", "type", "subject", "actor", "payload")
@@ -224,7 +224,7 @@ add_commands(
 @click.option("--count", type=click.IntRange(1), help="Stop after this number of events.")
 @with_client
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object per line.")
-def tail(client: Client, after: str | None, types: tuple[str, ...], count: int | None, as_json: bool) -> None:
+def tail(client: TerminalClient, after: str | None, types: tuple[str, ...], count: int | None, as_json: bool) -> None:
     """Print new events until interrupted."""
     patterns = [part for each in types for part in each.split(",")]
     try:
@@ -236,7 +236,7 @@ def tail(client: Client, after: str | None, types: tuple[str, ...], count: int |
         return
 
 
-def follow_events(client: Client, after: str | None, types: list[str]) -> Iterator[dict[str, Any]]:
+def follow_events(client: TerminalClient, after: str | None, types: list[str]) -> Iterator[dict[str, Any]]:
     """Yield events without end. The error of a lost connection names the position to resume from."""
     from claudebench.core.log.position import BEGINNING
 

@@ -17,7 +17,7 @@ from claudebench.errors import NotFound, nearest
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
 
-    from claudebench.cli.client import Client
+    from claudebench.cli.client import TerminalClient
 
 INSTANCES_MAX = 1_000
 COLUMNS = ("server", "name", "reached by others", "not reached by")
@@ -32,7 +32,7 @@ FINISHED_STATES = ("completed", "failed")
 @fleet_group.command(epilog=example("claudebench fleet show"))
 @with_client
 @json_option
-def show(client: Client, json: bool) -> None:
+def show(client: TerminalClient, json: bool) -> None:
     """Show the servers, the leader, the instances and lost connections."""
     fleet = client.call("system.gossip.view")
     leader = client.call("system.leader.get").get("leader")
@@ -122,7 +122,7 @@ add_commands(
 @click.argument("instance_id", metavar="ID", help="Id of the instance.")
 @with_client
 @json_option
-def show_instance(client: Client, instance_id: str, json: bool) -> None:
+def show_instance(client: TerminalClient, instance_id: str, json: bool) -> None:
     """Show an instance and the tasks that it holds."""
     instances = {each["instanceId"]: each for each in client.call("instance.list", limit=PAGE_SIZE)["instances"]}
     if instance_id not in instances:
@@ -137,7 +137,7 @@ def show_instance(client: Client, instance_id: str, json: bool) -> None:
     output.print_fields({**instances[instance_id], "tasks": [task["id"] for task in held]})
 
 
-def _held_tasks(client: Client, instance_id: str) -> Iterator[dict[str, Any]]:
+def _held_tasks(client: TerminalClient, instance_id: str) -> Iterator[dict[str, Any]]:
     params: dict[str, Any] = {"assignedTo": instance_id, "orderBy": "updatedAt", "limit": PAGE_SIZE}
     while True:
         page = client.call("task.list", **params)

@@ -12,7 +12,7 @@ from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.options import example, json_option, with_client, with_global_client
 
 if TYPE_CHECKING:
-    from claudebench.cli.client import Client
+    from claudebench.cli.client import TerminalClient
 
 app = create_group("metrics", "claudebench metrics alerts > claudebench.rules.yml")
 
@@ -21,7 +21,7 @@ app = create_group("metrics", "claudebench metrics alerts > claudebench.rules.ym
 @with_global_client
 @click.option("--print", "print_only", is_flag=True, help="Print the URL instead of opening it.")
 @json_option
-def open_page(client: Client, print_only: bool, json: bool) -> None:
+def open_page(client: TerminalClient, print_only: bool, json: bool) -> None:
     """Open the dashboard in a web browser.
 
     You are signed in as the operator: the URL contains a code that is valid once, for one minute.
@@ -57,7 +57,7 @@ def grafana() -> None:
 @click.command(epilog=example("claudebench scripts"))
 @with_client
 @json_option
-def scripts(client: Client, json: bool) -> None:
+def scripts(client: TerminalClient, json: bool) -> None:
     """List the Lua scripts and their latencies on all servers."""
     metrics = client.call("system.metrics", scope="fleet")
     scripts, missing = metrics["scripts"], metrics["fleet"]["missing"]

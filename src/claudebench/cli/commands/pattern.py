@@ -18,7 +18,7 @@ from claudebench.errors import ClaudeBenchError
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from claudebench.cli.client import Client
+    from claudebench.cli.client import TerminalClient
 
 MODEL = "claudebench.domains.system.model"
 EXIT_ROLLED_BACK = 1
@@ -170,7 +170,7 @@ def switch(component: str, to: str, timeout_ms: int, idempotency_key: str | None
         raise Exit(EXIT_ROLLED_BACK)
 
 
-def _report_progress(client: Client, component: str, is_done: Any) -> None:
+def _report_progress(client: TerminalClient, component: str, is_done: Any) -> None:
     """Print each new stage of a switchover until it ends."""
     printed = ""
     while not is_done():

@@ -12,7 +12,7 @@ from claudebench.cli.parsing.options import example, json_option, with_client
 from claudebench.cli.parsing.request_options import RequestCommand, add_commands
 
 if TYPE_CHECKING:
-    from claudebench.cli.client import Client
+    from claudebench.cli.client import TerminalClient
 
 EXIT_DIFFERENT = 1
 DIFFERENCES_MAX = 1_000
@@ -35,7 +35,7 @@ add_commands(
 @app.command(epilog=example("claudebench record verify"))
 @with_client
 @json_option
-def verify(client: Client, json: bool) -> None:
+def verify(client: TerminalClient, json: bool) -> None:
     """Compare the record with the store. Exits with 1 if they differ. The server keeps running."""
     result = _run_steps(client, "record.verify")
     output.print_json(result) if json else _print_differences(result)
@@ -46,7 +46,7 @@ def verify(client: Client, json: bool) -> None:
 @app.command(epilog=example("claudebench record rebuild"))
 @with_client
 @json_option
-def rebuild(client: Client, json: bool) -> None:
+def rebuild(client: TerminalClient, json: bool) -> None:
     """Rebuild the record from the store.
 
     The server keeps running. Rows that exist only in the record are kept.
@@ -55,7 +55,7 @@ def rebuild(client: Client, json: bool) -> None:
     output.print_json(result) if json else output.print_fields({"rebuilt": result["checked"]})
 
 
-def _run_steps(client: Client, command: str) -> dict[str, Any]:
+def _run_steps(client: TerminalClient, command: str) -> dict[str, Any]:
     checked: dict[str, int] = {}
     differences: list[Any] = []
     total = 0

@@ -17,7 +17,7 @@ from claudebench.cli.parsing.request_options import Pagination, RequestCommand, 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from claudebench.cli.client import Client
+    from claudebench.cli.client import TerminalClient
 
 FOLLOW_MS = 500
 
@@ -33,7 +33,7 @@ MODEL_INSTRUCTIONS = re.compile(r" (Answer the user|Go on|You need not wait|If i
 @click.option("--follow", is_flag=True, help="Print new output until the task has ended.")
 @with_client
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object per piece.")
-def print_output(client: Client, id_: str, follow: bool, as_json: bool) -> None:
+def print_output(client: TerminalClient, id_: str, follow: bool, as_json: bool) -> None:
     """Print the output of a task, of all its attempts."""
     try:
         for text in _read_output(client, id_, follow=follow):
@@ -42,7 +42,7 @@ def print_output(client: Client, id_: str, follow: bool, as_json: bool) -> None:
         return
 
 
-def _read_output(client: Client, id_: str, *, follow: bool) -> Iterator[str]:
+def _read_output(client: TerminalClient, id_: str, *, follow: bool) -> Iterator[str]:
     after, is_empty = "", True
     while True:
         page = client.call("task.output", id=id_, after=after)

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from claudebench.cli.client import Client
+    from claudebench.cli.client import TerminalClient
     from claudebench.domains.traces.outline import TraceRow
 
 BAR_WIDTH = 24
@@ -74,7 +74,7 @@ def trace(about: str, url: str, workspace: str | None, token_file: Path | None, 
         print_traces(traces, answer.get("missing", []))
 
 
-def _show_first_trace(client: Client, about: str, traces: list[TraceSummary], *, json: bool) -> None:
+def _show_first_trace(client: TerminalClient, about: str, traces: list[TraceSummary], *, json: bool) -> None:
     first, *others = sorted(traces, key=lambda trace: trace.begin_us)
     _show_trace(client, {"id": first.id, "around": f"{first.begin_us // 1000}-0"}, json=json)
     for other in () if json else others[:OTHERS_MAX]:
@@ -82,7 +82,7 @@ def _show_first_trace(client: Client, about: str, traces: list[TraceSummary], *,
         output.print_note(f"also about {about}: claudebench trace {other.id[:ID_LENGTH]}  ({what})")
 
 
-def _show_trace(client: Client, params: dict[str, Any], *, json: bool) -> None:
+def _show_trace(client: TerminalClient, params: dict[str, Any], *, json: bool) -> None:
     answer = client.call("trace.get", **params)
     if json:
         output.print_json(answer)

@@ -15,7 +15,7 @@ from claudebench.cli.parsing.options import example, json_option, with_global_cl
 from claudebench.cli.parsing.request_options import RequestCommand, add_commands
 
 if TYPE_CHECKING:
-    from claudebench.cli.client import Client
+    from claudebench.cli.client import TerminalClient
 
 MODEL = "claudebench.domains.webhooks.model"
 
@@ -96,7 +96,7 @@ add_commands(
 @delivery_group.command(epilog=example("claudebench delivery pause --token-file ./data/token"))
 @with_global_client
 @json_option
-def pause(client: Client, json: bool) -> None:
+def pause(client: TerminalClient, json: bool) -> None:
     """Pause the webhooks, subscribers and schedules of all servers.
 
     Their events wait. Do this before you copy a store by other means than `claudebench backup`.
@@ -113,7 +113,7 @@ def pause(client: Client, json: bool) -> None:
 @click.option("--dry-run", is_flag=True, help="Only print what would be sent.")
 @with_global_client
 @json_option
-def resume(client: Client, skip_backlog: bool, dry_run: bool, json: bool) -> None:
+def resume(client: TerminalClient, skip_backlog: bool, dry_run: bool, json: bool) -> None:
     """Resume webhooks, subscribers and schedules.
 
     Needed after `claudebench delivery pause` and after a restore. Prints what will be sent.
@@ -140,7 +140,7 @@ def _describe(answer: dict[str, Any]) -> str:
     return ", ".join([*receivers, f"{at_least}{answer['waiting']:,} {events} waiting"])
 
 
-def _show_progress(client: Client, total: int) -> None:
+def _show_progress(client: TerminalClient, total: int) -> None:
     with output.progress("events sent") as report:
         while waiting := client.call("system.resume", dryRun=True)["waiting"]:
             report(max(0, total - waiting), total)

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from claudebench.cli.client import Client
+    from claudebench.cli.client import TerminalClient
     from claudebench.guard.learned_rules import Proposal
 
 PAGE_SIZE = 1_000
@@ -57,7 +57,7 @@ class ChangedDecision(msgspec.Struct, frozen=True):
 @click.option("--since", default="7d", show_default=True, help="Age of the oldest call, such as 7d, 12h, 30m or 45s.")
 @with_client
 @json_option
-def replay(client: Client, file: Path, since: str, json: bool) -> None:
+def replay(client: TerminalClient, file: Path, since: str, json: bool) -> None:
     """Show which recorded decisions a rules file would change."""
     rules = compose([RuleLayer(str(file), parse_rule_file(read_rule_text(file), str(file)), may_loosen=True)])
     guard, shared_rules = Guard(rules), {rule.id for rule in rules.all_rules if rule.shared}
@@ -87,7 +87,7 @@ def start_position(since: str) -> str:
     return f"{max(0, int(start.timestamp() * 1000))}-0"
 
 
-def recorded_events(client: Client, after: str, types: list[str]) -> Iterator[dict[str, Any]]:
+def recorded_events(client: TerminalClient, after: str, types: list[str]) -> Iterator[dict[str, Any]]:
     """Yield the events of some types after a position, the oldest first."""
     more = True
     while more:
@@ -143,7 +143,7 @@ def learn_rules(since: str, apply: bool, url: str, workspace: str | None, token_
     learn(connect(url, workspace, token_file), workspace, since, apply=apply, json=json)
 
 
-def learn(client: Client, workspace: str | None, since: str, *, apply: bool, json: bool) -> None:
+def learn(client: TerminalClient, workspace: str | None, since: str, *, apply: bool, json: bool) -> None:
     """Print the proposals as the text of a rules file, or add them to the user's file."""
     rules = load_user_rules()
     names = [workspace] if workspace else client.call("system.list_workspaces")["workspaces"]
@@ -168,7 +168,7 @@ def learn(client: Client, workspace: str | None, since: str, *, apply: bool, jso
         output.print_note("to add this to your rules: claudebench guard learn --apply")
 
 
-def _answered_calls(client: Client, workspace: str, after: str) -> Iterator[AnsweredLine]:
+def _answered_calls(client: TerminalClient, workspace: str, after: str) -> Iterator[AnsweredLine]:
     """Yield the command lines of one workspace that a person answered. A remembered answer counts once."""
     client.select_workspace(workspace)
     questions: dict[str, dict[str, Any]] = {}

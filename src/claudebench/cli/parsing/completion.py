@@ -8,8 +8,7 @@ import click
 from click.shell_completion import FishComplete, ZshComplete
 
 from claudebench.cli import output
-from claudebench.cli.main import COMPLETE_VARIABLE, PROGRAM_NAME
-from claudebench.cli.parsing.options import complete_from, example
+from claudebench.cli.parsing.options import COMPLETE_VARIABLE, PROGRAM_NAME, complete_from, example
 from claudebench.errors import nearest
 
 # The script of click needs bash 4.4, while macOS has 3.2, and it offers no file names for the program of a worker.

@@ -33,7 +33,7 @@ def lazy(name: str, module: str, summary: str) -> LazyCommand:
     return LazyCommand(name, summary, load)
 
 
-class CommandGroup(click.Group):
+class SectionedGroup(click.Group):
     """A group whose commands keep their order. If `listed` is set, the help shows only those commands."""
 
     listed: Container[str] | None = None
@@ -51,7 +51,7 @@ class CommandGroup(click.Group):
         """Replace every lazy command by the real one, at all levels. This is for documentation and tests."""
         for name, each in self.commands.items():
             self.commands[name] = command = each.load() if isinstance(each, LazyCommand) else each
-            if isinstance(command, CommandGroup):
+            if isinstance(command, SectionedGroup):
                 command.load_all()
         return self
 
@@ -82,5 +82,5 @@ class CommandGroup(click.Group):
         click.Command.format_options(self, ctx, formatter)
 
 
-def create_group(name: str, example_line: str, help_text: str | None = None) -> CommandGroup:
-    return CommandGroup(name, help=help_text, epilog=example(example_line))
+def create_group(name: str, example_line: str, help_text: str | None = None) -> SectionedGroup:
+    return SectionedGroup(name, help=help_text, epilog=example(example_line))

@@ -13,6 +13,8 @@ if TYPE_CHECKING:
 
     Callback = Callable[..., Any]
 
+PROGRAM_NAME = "claudebench"
+COMPLETE_VARIABLE = "_CLAUDEBENCH_COMPLETE"
 NO_WRAP = "\b\n"
 OWN_SERVER = ""
 """The URL that stands for the server of this user on this machine."""

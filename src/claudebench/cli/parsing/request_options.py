@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from claudebench.cli import output
-from claudebench.cli.parsing.groups import CommandGroup, LazyCommand
+from claudebench.cli.parsing.groups import LazyCommand, SectionedGroup
 from claudebench.cli.parsing.options import complete_from, example, idempotency_key_option, json_option, server_options
 from claudebench.cli.parsing.values import OBJECT_METAVAR, format_duration, parse_duration, parse_object, parse_value
 from claudebench.errors import ClaudeBenchError, InvalidParams, SettingsError
@@ -26,7 +26,7 @@ from claudebench.retry import format_wait
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from claudebench.cli.client import Client
+    from claudebench.cli.client import TerminalClient
 
 Schema = dict[str, Any]
 PAGE_SIZE = 1000
@@ -81,7 +81,7 @@ class RequestCommand:
     summary: Callable[[Any, str], str] | None = None
 
 
-def add_commands(app: CommandGroup, *commands: RequestCommand, section: str = "Commands") -> None:
+def add_commands(app: SectionedGroup, *commands: RequestCommand, section: str = "Commands") -> None:
     app.add_section(section, *(LazyCommand(each.name, each.help, partial(_build_command, each)) for each in commands))
 
 
@@ -222,8 +222,7 @@ def _walk_fields(type_: Any, command: RequestCommand, parents: tuple[str, ...] =
 
 
 def _run_command(command: RequestCommand, fields: list[RequestField], /, **values: Any) -> int:
-    from claudebench.cli.caller import call_in_session
-    from claudebench.cli.client import connect
+    from claudebench.cli.client import call_in_session, connect
 
     params = command.defaults()
     for field in fields:
@@ -269,7 +268,7 @@ def _item_limit(fields: list[RequestField], params: dict[str, Any], *, fetch_all
 
 
 def _fetch_list(
-    client: Client, method: str, names: Pagination, params: dict[str, Any], limit: float, workspace: str | None
+    client: TerminalClient, method: str, names: Pagination, params: dict[str, Any], limit: float, workspace: str | None
 ) -> dict[str, Any]:
     """Fetch up to `limit` items, or all items of all workspaces, which then get the name of their workspace."""
     with output.progress(names.items_field) as report:
@@ -284,7 +283,7 @@ def _fetch_list(
 
 
 def _fetch_items(
-    client: Client,
+    client: TerminalClient,
     method: str,
     names: Pagination,
     params: dict[str, Any],

@@ -16,7 +16,7 @@ from claudebench.cli.screen.terminal_keys import QUIT, read_keys
 from claudebench.errors import TimedOut, Unavailable
 
 if TYPE_CHECKING:
-    from claudebench.cli.client import Client
+    from claudebench.cli.client import TerminalClient
 
 REFRESH_S = 1.0
 COLUMNS = ("id", "instanceId", "workspace", "call", "reason")
@@ -27,7 +27,7 @@ WAITING = "Waiting for questions of your agents. q ends this."
 @click.command(epilog=example("claudebench approval watch"))
 @with_global_client
 @json_option
-def watch(client: Client, json: bool) -> None:
+def watch(client: TerminalClient, json: bool) -> None:
     """Answer each question of an agent when it comes, with one key.
 
     In a pipe, or with --json, each question is printed once.

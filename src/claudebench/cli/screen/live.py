@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING
 
 from claudebench.cli import output
 from claudebench.cli.client import connect
-from claudebench.cli.commands.agent import describe_halt
 from claudebench.cli.screen.pages import (
     HAS_QUESTION,
     NOT_GUARDED,
     ScreenPage,
+    describe_halt,
     read_denied,
     read_files,
     read_sessions,
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
     from rich.console import Console, RenderableType
 
-    from claudebench.cli.client import Client
+    from claudebench.cli.client import TerminalClient
 
 REFRESH_S = 1.0
 REPLY_TIMEOUT_S = 5.0
@@ -68,7 +68,7 @@ def run(url: str, token_file: Path | None, *, json: bool) -> None:
             output.print_note(hint)
 
 
-def _show_live(client: Client) -> None:
+def _show_live(client: TerminalClient) -> None:
     from rich.console import Console
     from rich.live import Live
 
@@ -99,7 +99,7 @@ def _halt(prompt: QuestionPrompt, reason: str) -> None:
     prompt.run("agent.halt", reason=reason)
 
 
-def _read_page(client: Client, key: str, prompt: QuestionPrompt) -> ScreenPage:
+def _read_page(client: TerminalClient, key: str, prompt: QuestionPrompt) -> ScreenPage:
     try:
         prompt.refresh()
         alerts = [describe_halt(each) for each in client.call("agent.list_halts")["halts"]]

@@ -1,4 +1,4 @@
-"""The pages of the screen: what the sessions do, and the open tasks."""
+"""The pages of the screen: what the sessions do, the open tasks, and the halts."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from claudebench.machine.workspace import without_hash
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from claudebench.cli.client import Client
+    from claudebench.cli.client import TerminalClient
 
 NOT_GUARDED = "not guarded"
 HAS_QUESTION = "has a question for you"
@@ -54,7 +54,7 @@ class ScreenPage:
     alerts: list[str] = field(default_factory=list)
 
 
-def read_sessions(client: Client) -> ScreenPage:
+def read_sessions(client: TerminalClient) -> ScreenPage:
     """Return the page of all sessions, without those of the user in a terminal that have no task."""
     found = client.call("session.list", allWorkspaces=True)["sessions"]
     sessions = [each for each in found if each["agent"] != person_name() or "task" in each]
@@ -97,7 +97,7 @@ def _describe_task(holder: dict[str, Any]) -> str:
     return f"{task['id']} {task['text']}" if task else "-"
 
 
-def read_tasks(client: Client) -> ScreenPage:
+def read_tasks(client: TerminalClient) -> ScreenPage:
     tasks = _read_open_tasks(client)
     names = shorten_workspaces(each["workspace"] for each in tasks)
     rows = [
@@ -106,7 +106,7 @@ def read_tasks(client: Client) -> ScreenPage:
     return ScreenPage(("task", "workspace", "text", "assigned to"), rows, [] if rows else [*NO_TASKS])
 
 
-def read_files(client: Client) -> ScreenPage:
+def read_files(client: TerminalClient) -> ScreenPage:
     leases = client.call("lease.list", allWorkspaces=True)["leases"]
     names = shorten_workspaces(each["workspace"] for each in leases)
     rows = [
@@ -122,7 +122,7 @@ def read_files(client: Client) -> ScreenPage:
     return ScreenPage(("file", "workspace", "held by", "task", "since"), rows, [FILES if rows else NO_FILES])
 
 
-def read_denied(client: Client) -> ScreenPage:
+def read_denied(client: TerminalClient) -> ScreenPage:
     calls = client.call("session.list_denied")["calls"]
     names = shorten_workspaces(each["workspace"] for each in calls)
     rows = [
@@ -132,7 +132,7 @@ def read_denied(client: Client) -> ScreenPage:
     return ScreenPage(("session", "workspace", "time", "call"), rows, [EXPLAIN] if rows else [NONE_DENIED])
 
 
-def _read_open_tasks(client: Client) -> list[dict[str, Any]]:
+def _read_open_tasks(client: TerminalClient) -> list[dict[str, Any]]:
     """Return the tasks in progress and those that wait, of the workspaces that changed last."""
     found = []
     for workspace in client.call("system.list_workspaces")["workspaces"][:WORKSPACES_READ]:
@@ -148,3 +148,17 @@ def shorten_workspaces(names: Iterable[str]) -> dict[str, str]:
     short = {name: without_hash(name) for name in names}
     uses = Counter(short.values())
     return {name: each if uses[each] == 1 else name for name, each in short.items()}
+
+
+def describe_halt(halt: dict[str, Any]) -> str:
+    """Return one line about a halt and how to end it."""
+    agents, since = halted_agents(halt["workspace"]), format_duration(halt["ageMs"])
+    return f"{agents} have been halted for {since}: {halt['reason']}; to end this: {resume_command(halt['workspace'])}"
+
+
+def halted_agents(workspace: str) -> str:
+    return f"the agents of {workspace}" if workspace else "all agents"
+
+
+def resume_command(workspace: str) -> str:
+    return f"claudebench resume --workspace {workspace}" if workspace else "claudebench resume"

@@ -19,7 +19,7 @@ from claudebench.settings import NOTIFY_AFTER_MS, load
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from claudebench.cli.client import Client
+    from claudebench.cli.client import TerminalClient
 
 SCOPES = ("once", "session", "always")
 ANSWER_AFTER_S = 0.5
@@ -32,7 +32,7 @@ CALL_SHOWN = 60  # characters of an answered call
 class QuestionPrompt:
     """The questions in the order in which they are shown. `result` describes the last answer, or why it failed."""
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: TerminalClient) -> None:
         """Create a prompt for the questions of all workspaces."""
         self.result = ""
         self.questions: list[dict[str, Any]] = []

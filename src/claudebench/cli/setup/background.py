@@ -128,7 +128,7 @@ def _read_attention(url: str) -> dict[str, Any]:
 
 
 def _print_attention(halts: list[dict[str, Any]], questions: list[dict[str, Any]]) -> None:
-    from claudebench.cli.commands.agent import describe_halt
+    from claudebench.cli.screen.pages import describe_halt
     from claudebench.core.telemetry.timestamps import format_duration
 
     for halt in halts:

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING, Any
 
 from claudebench import __version__
 from claudebench.cli.caller import default_workspace
-from claudebench.cli.commands.agent import halted_agents, resume_command
 from claudebench.cli.parsing.options import OWN_SERVER
+from claudebench.cli.screen.pages import halted_agents, resume_command
 from claudebench.cli.setup.doctor.finding import Finding, error, ok, warning
 from claudebench.cli.setup.doctor.installation import StoreFacts
 from claudebench.cli.setup.doctor.local_checks import quoted_command
