@@ -75,7 +75,7 @@ async def run_batch(fleet: Fleet, processors: int, items: list[dict[str, Any]], 
         await clients[0].call("system.batch.process", batchId="b", instanceId="p-0", timeoutMs=0, **part)
     for number in range(1, processors):
         await clients[number % 2].call("system.batch.process", batchId="b", instanceId=f"p-{number}", timeoutMs=0)
-    while not (batch := await clients[1].call("system.batch.status", batchId="b"))["processed"]:
+    while not (batch := await clients[1].call("batch.get", batchId="b"))["processed"]:
         if kills and batch["itemsProcessed"] > len(items) / 3:
             fleet.kill_first()
             kills = False

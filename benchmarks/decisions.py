@@ -26,8 +26,8 @@ VOTERS = ["ada", "bob", "eve"]
 Call = tuple[str, dict[str, Any]]
 SERIES: dict[str, Callable[[int], Call]] = {
     "task.create": lambda n: ("task.create", {"text": f"task {n}"}),
-    "state.sync, a new key": lambda n: ("system.state.sync", {"key": f"k{n}", "data": n, "expectedVersion": 0}),
-    "state.get": lambda n: ("system.state.get", {"key": f"k{n}"}),
+    "state.sync, a new key": lambda n: ("state.sync", {"key": f"k{n}", "data": n, "expectedVersion": 0}),
+    "state.get": lambda n: ("state.get", {"key": f"k{n}"}),
     "quorum.vote, opens a ballot": lambda n: ("system.quorum.vote", _vote(n, "ada")),
     "quorum.vote, decides": lambda n: ("system.quorum.vote", _vote(n, "bob")),
 }

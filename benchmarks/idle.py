@@ -36,7 +36,7 @@ async def use(server: Server, workspace: str) -> None:
         for _ in range(3):
             (task,) = (await client.call("task.claim", instanceId="worker"))["tasks"]
             await client.call("task.complete", id=task["id"], instanceId="worker", epoch=task["epoch"])
-        await client.call("system.unregister", instanceId="worker")
+        await client.call("instance.unregister", instanceId="worker")
         for command in ("ls", "git status", "rm -rf /", f"echo {'long ' * 2_000}"):  # the last starts the guard process
             call = {"tool": "Bash", "params": {"command": command}, "cwd": "/work/project"}
             await client.call("hook.pre_tool", sessionId=f"session-{workspace}", **call)

@@ -189,7 +189,7 @@ async def switch(servers: list[Server], pattern: Pattern) -> None:
             assert outcome["outcome"] == "completed", outcome
 
         async def is_running() -> bool:
-            (view,) = (await operator.call("pattern.show", component="resilience"))["components"]
+            (view,) = (await operator.call("pattern.get", component="resilience"))["components"]
             return [each["state"] for each in view["members"]] == ["running"] * len(servers)
 
         await eventually(is_running)

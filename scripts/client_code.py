@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 
 Json = dict[str, Any]
 WIDTH = 120
+PLURALS = {"batch": "batches", "workspace": "workspaces"}  # a client has other attributes with these names
 NOTE = """
 Generated from the commands by `python scripts/reference.py`. Do not edit.
 \"\"\"
@@ -239,7 +240,8 @@ def commands_module(client: str) -> str:
     lines += ["", "", f"class {client}Commands:", f'    """The groups of commands of `{client}`."""']
     for group in groups:
         name = _group_name(group, client)
-        lines += ["", "    @property", f"    def {group}(self) -> {name}:", f'        """The commands `{group}.*`."""']
+        lines += ["", "    @property", f"    def {PLURALS.get(group, group)}(self) -> {name}:"]
+        lines += [f'        """The commands `{group}.*`."""']
         lines += [f"        return {name}(self)"]
     return "\n".join([*lines, ""])
 

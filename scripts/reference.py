@@ -149,7 +149,7 @@ def _commands_page() -> str:
     introduction = (
         f"The server has {len(ordered)} commands. Call them as methods of `POST /rpc` (JSON-RPC 2.0). A "
         f"request has at most 1 MiB and {VALUES_MAX:,} values, and a batch {BATCH_MAX:,} calls. The command "
-        "`system.discover` returns this list with JSON Schemas. Commands marked as *operator only* need the operator "
+        "`command.list` returns this list with JSON Schemas. Commands marked as *operator only* need the operator "
         "token."
     )
     labels = table(

@@ -88,7 +88,7 @@ async def test_a_person_switches_the_scheduler(program: AsyncClient, page: Page)
     await page.get_by_role("dialog").get_by_role("button", name="Switch to C").click()
 
     await expect(page.get_by_role("columnheader", name="Hybrid")).to_contain_text("In force")
-    (status,) = (await program.call("pattern.show", component="scheduler"))["components"]
+    (status,) = (await program.call("pattern.get", component="scheduler"))["components"]
     assert status["strategy"] == "hybrid"
 
 

@@ -87,7 +87,7 @@ class ContractClient:
 
     async def schemas(self, method: str) -> CommandSchemas:
         """Return the schemas of a command."""
-        commands = (await self.call("system.discover"))["commands"]
+        commands = (await self.call("command.list"))["commands"]
         (found,) = (each for each in commands if each["name"] == method)
         return CommandSchemas(method, found["input"], found["output"])
 

@@ -52,14 +52,14 @@ async def test_sites_copy_their_values(shared: Server, tmp_path: Path) -> None:
 
     async with shared.client(workspace=sites[0]) as lyon, shared.client(workspace=sites[1]) as oslo:
         for client, site in ((lyon, "lyon"), (oslo, "oslo")):
-            await client.call("system.state.sync", key="prices", data={site: 1}, expectedVersion=0, site=site)
+            await client.call("state.sync", key="prices", data={site: 1}, expectedVersion=0, site=site)
         await copy(*sites)
-        siblings = (await oslo.call("system.state.get", key="prices"))["siblings"]
+        siblings = (await oslo.call("state.get", key="prices"))["siblings"]
         assert {each["site"]: each["data"] for each in siblings} == {"lyon": {"lyon": 1}, "oslo": {"oslo": 1}}
-        await oslo.call("system.state.sync", key="prices", merge="union")
+        await oslo.call("state.sync", key="prices", merge="union")
         await copy(*sites)
         await copy(*reversed(sites))
-        values = [(await client.call("system.state.get", key="prices"))["data"] for client in (lyon, oslo)]
+        values = [(await client.call("state.get", key="prices"))["data"] for client in (lyon, oslo)]
         assert values == [{"lyon": 1, "oslo": 1}] * 2
 
 

@@ -111,8 +111,8 @@ async def report(case: CaseClient, *sides: str) -> Any:
             if observer in side
             for subject in "".join(sides)
         ]
-        await case.call("system.gossip.report", observer=observer, views=views)
-    return (await case.call("system.gossip.view"))["partitions"]
+        await case.call("fleet.report", observer=observer, views=views)
+    return (await case.call("fleet.get"))["partitions"]
 
 
 @case(ours="if not is_detected then return {0, 0, sides} end", old="")
@@ -193,23 +193,23 @@ async def a_quorum(case: CaseClient) -> None:
 @case(ours="for _, range in ipairs({{'-inf', now_ms}, {latest_ms, '+inf'}}) do", old="for _, range in ipairs({}) do")
 async def a_silent_observer(case: CaseClient) -> None:
     """Its last report expires. In the old server, an instance that had been silent for an hour counted as healthy."""
-    await case.call("system.gossip.report", observer="a", views=[{"subject": "b", "status": "reachable"}])
-    assert (await case.call("system.gossip.view"))["instances"]
+    await case.call("fleet.report", observer="a", views=[{"subject": "b", "status": "reachable"}])
+    assert (await case.call("fleet.get"))["instances"]
     await case.eventually(lambda: _is_forgotten(case))
 
 
 async def _is_forgotten(case: CaseClient) -> bool:
-    return not (await case.call("system.gossip.view"))["instances"]
+    return not (await case.call("fleet.get"))["instances"]
 
 
 @case(ours="if version ~= tonumber(expected_version) then", old="if false then")
 async def a_concurrent_write(case: CaseClient) -> None:
     """The second of two writes to the same version is refused. In the old server, the first one was lost."""
     write = {"key": "limit", "expectedVersion": 0}
-    assert (await case.call("system.state.sync", data=4, **write))["version"] == 1
+    assert (await case.call("state.sync", data=4, **write))["version"] == 1
     with pytest.raises(Stale):
-        await case.call("system.state.sync", data=8, **write)
-    assert (await case.call("system.state.get", key="limit"))["data"] == 4
+        await case.call("state.sync", data=8, **write)
+    assert (await case.call("state.get", key="limit"))["data"] == 4
 
 
 @case(ours="if code and code < 0 or reply.is_repeatable then return reply end", old="")
@@ -245,13 +245,13 @@ async def a_race_for_a_task(case: CaseClient) -> None:
 async def a_crashed_leader(case: CaseClient) -> None:
     """Its lease ends and a higher term keeps it out. The old lock could remain without an end, and had no term."""
     lock = {"name": "leader", "leaseMs": 100}
-    former = await case.call("system.lock.acquire", instanceId="a", **lock)
+    former = await case.call("lock.acquire", instanceId="a", **lock)
     wait_ms = round(case.patience_s * 1000)
-    new = await case.call("system.lock.acquire", instanceId="b", timeoutMs=wait_ms, **lock)
+    new = await case.call("lock.acquire", instanceId="b", timeoutMs=wait_ms, **lock)
     assert new["held"]
     assert new["term"] > former["term"]
     with pytest.raises(Stale):
-        await case.call("system.lock.acquire", instanceId="a", term=former["term"], **lock)
+        await case.call("lock.acquire", instanceId="a", term=former["term"], **lock)
 
 
 async def ask_guard(case: CaseClient, command: str) -> dict[str, Any]:

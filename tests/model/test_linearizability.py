@@ -38,7 +38,7 @@ def step_value(state: tuple[int, int], action: tuple[Any, ...], result: Any) -> 
 
 
 def step_lock(state: tuple[str, int], action: tuple[Any, ...], result: Any) -> tuple[str, int] | None:
-    """`system.lock.acquire` and `release`. The state is (holder, term)."""
+    """`lock.acquire` and `release`. The state is (holder, term)."""
     (holder, term), (name, who) = state, action
     if name == "acquire":
         after = state if holder else (who, term + 1)
@@ -54,7 +54,7 @@ def step_queue(claimed: int, _: tuple[Any, ...], result: Any) -> int | None:
 
 
 def step_leader(state: tuple[str, int], _: tuple[Any, ...], result: Any) -> tuple[str, int] | None:
-    """`system.leader.get`: another leader can follow at any time, with a higher term. A lease can end and continue."""
+    """`fleet.get_leader`: another leader can follow at any time, with a higher term. A lease can end and continue."""
     current: tuple[str, int] = state if result is UNKNOWN else (result[0] or state[0], result[1])
     return current if current == state or current[1] > state[1] else None
 
@@ -101,12 +101,12 @@ class HistoryClient:
         lock = {"name": "l", "instanceId": self.name}
         for _ in range(ROUNDS // 2):
             write = {"key": "k", "expectedVersion": self.version, "data": (value := next(values))}
-            await self.call("value", ("write", self.version, value), "system.state.sync", "version", **write)
-            read = await self.call("value", ("read",), "system.state.get", "version", "data", key="k")
+            await self.call("value", ("write", self.version, value), "state.sync", "version", **write)
+            read = await self.call("value", ("read",), "state.get", "version", "data", key="k")
             self.version = self.version if read is UNKNOWN else read[0]
-            await self.call("lock", ("acquire", self.name), "system.lock.acquire", "holder", "term", **lock)
-            await self.call("leader", ("get",), "system.leader.get", "leader", "term")
-            await self.call("lock", ("release", self.name), "system.lock.release", "held", **lock)
+            await self.call("lock", ("acquire", self.name), "lock.acquire", "holder", "term", **lock)
+            await self.call("leader", ("get",), "fleet.get_leader", "leader", "term")
+            await self.call("lock", ("release", self.name), "lock.release", "held", **lock)
             await self.call("queue", ("claim",), "task.claim", "taskId", instanceId=self.name)
 
     async def call(self, name: str, action: tuple[Any, ...], method: str, /, *fields: str, **params: Any) -> Any:
@@ -141,7 +141,7 @@ async def elect(server: Server) -> None:
         await client.call("pattern.switch", component="events", to="centralized")  # it needs a leader
 
         async def leads() -> bool:
-            return bool((await client.call("system.leader.get")).get("leader"))
+            return bool((await client.call("fleet.get_leader")).get("leader"))
 
         await eventually(leads)
 
@@ -161,7 +161,7 @@ async def record_history(leader: Server, other: Server) -> dict[str, list[Histor
     await asyncio.gather(leader.stop(), *(each.run(values) for each in clients))
 
     async def has_next_leader() -> bool:
-        found = await clients[0].call("leader", ("get",), "system.leader.get", "leader", "term")
+        found = await clients[0].call("leader", ("get",), "fleet.get_leader", "leader", "term")
         return found is not UNKNOWN and found[1] > 1
 
     await eventually(has_next_leader)

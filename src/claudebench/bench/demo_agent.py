@@ -39,7 +39,7 @@ def run_agent(url: str, name: str, *, hang: bool) -> None:
             _hang(name, claim["taskId"])
         idle = 0
         _complete_task(client, name, claim["task"], began)
-    client.call("system.unregister", instanceId=name)
+    client.call("instance.unregister", instanceId=name)
 
 
 def _send_heartbeats(url: str, name: str) -> None:

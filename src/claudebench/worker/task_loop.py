@@ -170,7 +170,7 @@ class TaskLoop:
             self._cancel_waiting_claim()
             self._cancel_all()
             with suppress(ClaudeBenchError):
-                await self._client.call("system.unregister", timeout_s=HEARTBEAT_TIMEOUT_S, **self._instance)
+                await self._client.call("instance.unregister", timeout_s=HEARTBEAT_TIMEOUT_S, **self._instance)
 
     def stop(self, within_s: float) -> None:
         """Claim no more tasks. Jobs that have not ended within this time are cancelled, and their tasks released.

@@ -173,7 +173,7 @@ async def test_a_handler_can_append_an_event(client: AsyncClient) -> None:
 async def test_app_commands_are_in_the_api_description(client: AsyncClient) -> None:
     """App commands are in both API descriptions, and app scripts are in the metrics."""
     methods = {each["name"]: each for each in (await client.call("rpc.discover"))["methods"]}
-    listed = {each["name"]: each for each in (await client.call("system.discover"))["commands"]}
+    listed = {each["name"]: each for each in (await client.call("command.list"))["commands"]}
     scripts = {each["script"] for each in (await client.call("system.metrics"))["scripts"]}
 
     assert methods["shelf.put"]["summary"] == listed["shelf.put"]["summary"] == "Put a book on the shelf."

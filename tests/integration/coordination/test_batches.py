@@ -44,14 +44,14 @@ async def test_each_item_runs_once_when_a_server_is_killed(tmp_path: Path) -> No
             await other.call("system.batch.process", instanceId="one", **call)
 
             async def has_begun() -> bool:
-                return bool((await client.call("system.batch.status", batchId="import"))["itemsProcessed"])
+                return bool((await client.call("batch.get", batchId="import"))["itemsProcessed"])
 
             await eventually(has_begun)
             first.process.kill()
         await end_claims(url)
 
         async def has_ended() -> bool:
-            return bool((await client.call("system.batch.status", batchId="import"))["processed"])
+            return bool((await client.call("batch.get", batchId="import"))["processed"])
 
         await eventually(has_ended)
         tasks = (await client.call("task.list", limit=1000))["tasks"]

@@ -21,7 +21,7 @@ CONFLICT = 5
 
 async def locks(client: AsyncClient) -> dict[str, str]:
     """Return the holder of each lock."""
-    return {each["name"]: each["holder"] for each in (await client.call("system.lock.list"))["locks"]}
+    return {each["name"]: each["holder"] for each in (await client.call("lock.list"))["locks"]}
 
 
 async def test_waiting_calls_get_a_released_lock_in_their_order(shared: Server, asking: AsyncClient) -> None:
@@ -33,7 +33,7 @@ async def test_waiting_calls_get_a_released_lock_in_their_order(shared: Server, 
         lease = lock | ({"leaseMs": 1_000} if name == "gone" else {})
         async with shared.client(workspace=asking.path.split("/")[2]) as client:
             metadata = {"traceparent": f"00-{trace}-00f067aa0ba902b7-01"}
-            return await client.call("system.lock.acquire", metadata, instanceId=name, timeoutMs=30_000, **lease)
+            return await client.call("lock.acquire", metadata, instanceId=name, timeoutMs=30_000, **lease)
 
     async def wait(name: str) -> asyncio.Task[Any]:
         """Let an instance wait for the lock."""
@@ -49,13 +49,13 @@ async def test_waiting_calls_get_a_released_lock_in_their_order(shared: Server, 
         return call
 
     async def release(name: str) -> None:
-        await asking.call("system.lock.release", instanceId=name, name="deploy")
+        await asking.call("lock.release", instanceId=name, name="deploy")
 
-    first = await asking.call("system.lock.acquire", instanceId="first", **lock)
+    first = await asking.call("lock.acquire", instanceId="first", **lock)
     gone, second, third = [await wait(each) for each in ("gone", "second", "third")]
     gone.cancel()
     await release("first")
-    again = await asking.call("system.lock.acquire", instanceId="first", **lock)
+    again = await asking.call("lock.acquire", instanceId="first", **lock)
     state = await second
 
     assert (again["held"], state["held"], state["term"] > first["term"]) == (False, True, True)
@@ -112,7 +112,7 @@ async def test_a_program_that_is_cut_off_stops_before_its_lease_ends(runs: LockR
     async with faults.Link(shared.port) as link:
         run, holder = await runs.hold("--lease", "2s", url=link.url)
         async with link.cut():
-            await runs.client.call("system.lock.acquire", name="deploy", instanceId=holder, leaseMs=60_000)
+            await runs.client.call("lock.acquire", name="deploy", instanceId=holder, leaseMs=60_000)
             result = await run
         assert (result.code, "could not be renewed" in result.err) == (CONFLICT, True)
         assert await locks(runs.client) == {"deploy": holder}

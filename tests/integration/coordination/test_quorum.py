@@ -64,7 +64,7 @@ async def test_a_vote_can_wait_for_the_decision(shared: Server, asking: AsyncCli
     async with asyncio.TaskGroup() as group:
         early = [group.create_task(cast(*vote)) for vote in (("ada", "a"), ("bob", "b"), ("eve", "a"))]
         await eventually(lambda: _vote_count(asking, 3))
-        watcher = group.create_task(asking.call("system.quorum.status", decision="leader", timeoutMs=60_000))
+        watcher = group.create_task(asking.call("vote.get", decision="leader", timeoutMs=60_000))
         last = await cast("tom", "a")
 
     late = await asking.call("system.quorum.vote", value="b", instanceId="uma", **ballot)
@@ -78,7 +78,7 @@ async def test_a_vote_can_wait_for_the_decision(shared: Server, asking: AsyncCli
 
 async def _vote_count(client: AsyncClient, count: int) -> bool:
     try:
-        return bool((await client.call("system.quorum.status", decision="leader"))["voteCount"] == count)
+        return bool((await client.call("vote.get", decision="leader"))["voteCount"] == count)
     except NotFound:
         return False
 

@@ -1,4 +1,4 @@
-"""`system.state.*` over HTTP: values with versions, and values that sites write apart."""
+"""`state.*` over HTTP: values with versions, and values that sites write apart."""
 
 from __future__ import annotations
 
@@ -17,43 +17,43 @@ KEY = {"key": "limits"}
 
 async def test_a_write_with_an_old_version_changes_nothing(asking: AsyncClient) -> None:
     """Of two writes that replace the same version, the second one fails with the current version."""
-    assert await asking.call("system.state.get", **KEY) == {"version": 0}
-    assert await asking.call("system.state.sync", data=[1], expectedVersion=0, **KEY) == {"version": 1}
+    assert await asking.call("state.get", **KEY) == {"version": 0}
+    assert await asking.call("state.sync", data=[1], expectedVersion=0, **KEY) == {"version": 1}
 
     for version in (0, 2):
         with pytest.raises(Stale) as refused:
-            await asking.call("system.state.sync", data=[2], expectedVersion=version, **KEY)
+            await asking.call("state.sync", data=[2], expectedVersion=version, **KEY)
         assert refused.value.data["current"] == 1
 
-    assert await asking.call("system.state.get", **KEY) == {"version": 1, "data": [1]}
+    assert await asking.call("state.get", **KEY) == {"version": 1, "data": [1]}
 
 
 async def test_a_version_never_returns(asking: AsyncClient) -> None:
     """A writer that knew a deleted value cannot replace its successor."""
-    await asking.call("system.state.sync", data="old", expectedVersion=0, **KEY)
-    await asking.call("system.state.delete", expectedVersion=1, **KEY)
-    new = await asking.call("system.state.sync", data="new", expectedVersion=0, **KEY)
+    await asking.call("state.sync", data="old", expectedVersion=0, **KEY)
+    await asking.call("state.delete", expectedVersion=1, **KEY)
+    new = await asking.call("state.sync", data="new", expectedVersion=0, **KEY)
 
     with pytest.raises(Stale):
-        await asking.call("system.state.sync", data="late", expectedVersion=1, **KEY)
+        await asking.call("state.sync", data="late", expectedVersion=1, **KEY)
     assert new == {"version": 2}
 
 
 async def test_a_key_without_a_value_cannot_be_deleted_or_merged(asking: AsyncClient) -> None:
     """Whoever mistypes a key can see it, and no event reports a change."""
     with pytest.raises(InvalidParams):
-        await asking.call("system.state.delete", expectedVersion=0, **KEY)
+        await asking.call("state.delete", expectedVersion=0, **KEY)
     with pytest.raises(Stale):
-        await asking.call("system.state.delete", expectedVersion=1, **KEY)
-    assert await asking.call("system.state.sync", merge="union", **KEY) == {"version": 0}
+        await asking.call("state.delete", expectedVersion=1, **KEY)
+    assert await asking.call("state.sync", merge="union", **KEY) == {"version": 0}
     assert not (await asking.call("event.list"))["events"]
 
 
 async def test_a_call_can_wait_for_the_next_version(shared: Server, asking: AsyncClient) -> None:
     """A call that waits for a change returns the new value."""
     async with shared.client(workspace=asking.path.split("/")[2]) as other:
-        waiting = asyncio.create_task(other.call("system.state.get", afterVersion=0, timeoutMs=60_000, **KEY))
-        await asking.call("system.state.sync", data="new", expectedVersion=0, **KEY)
+        waiting = asyncio.create_task(other.call("state.get", afterVersion=0, timeoutMs=60_000, **KEY))
+        await asking.call("state.sync", data="new", expectedVersion=0, **KEY)
         assert await waiting == {"version": 1, "data": "new"}
 
 
@@ -61,19 +61,19 @@ async def test_values_that_sites_write_apart_are_kept_until_they_are_merged(aski
     """Writes that did not know of each other remain, and a causally later write replaces them."""
 
     async def write(site: str, data: Any, **clock: int) -> Any:
-        return await asking.call("system.state.sync", data=data, site=site, clock=clock, writtenMs=1, **KEY)
+        return await asking.call("state.sync", data=data, site=site, clock=clock, writtenMs=1, **KEY)
 
     await write("berlin", ["red"], berlin=1)
     apart = await write("oslo", ["blue"], oslo=1)
     assert [each["data"] for each in apart["siblings"]] == [["red"], ["blue"]]
 
-    merged = await asking.call("system.state.sync", merge="union", **KEY)
+    merged = await asking.call("state.sync", merge="union", **KEY)
     assert merged == {"version": 3, "data": ["red", "blue"]}
     with pytest.raises(Stale, match="a later write has replaced this value"):
         await write("oslo", ["green"], oslo=1)
 
     assert await write("oslo", ["black"], oslo=2, berlin=1) == {"version": 4}
-    found = await asking.call("system.state.get", **KEY)
+    found = await asking.call("state.get", **KEY)
     assert (found["data"], found["clock"]) == (["black"], {"oslo": 2, "berlin": 1})
 
 
@@ -83,12 +83,12 @@ async def test_no_sibling_is_lost_when_all_sites_write_at_once(shared: Server, a
     async def write(number: int) -> None:
         async with shared.client(workspace=asking.path.split("/")[2]) as client:
             site = f"site-{number}"
-            await client.call("system.state.sync", data=number, site=site, clock={site: 1}, **KEY)
+            await client.call("state.sync", data=number, site=site, clock={site: 1}, **KEY)
 
     await asyncio.gather(*map(write, range(16)))
     with pytest.raises(LimitReached) as refused:
         await write(16)
-    merged = await asking.call("system.state.sync", merge="largest", **KEY)
+    merged = await asking.call("state.sync", merge="largest", **KEY)
 
     assert refused.value.data["reason"] == "siblings"
     assert merged == {"version": 17, "data": 15}
@@ -97,36 +97,36 @@ async def test_no_sibling_is_lost_when_all_sites_write_at_once(shared: Server, a
 async def test_a_merged_value_does_not_grow_without_limit(asking: AsyncClient) -> None:
     """If the merged value would be too large, the siblings remain."""
     for site in ("berlin", "oslo"):
-        await asking.call("system.state.sync", data=[site * 8_000], site=site, clock={site: 1}, **KEY)
+        await asking.call("state.sync", data=[site * 8_000], site=site, clock={site: 1}, **KEY)
 
     with pytest.raises(LimitReached) as refused:
-        await asking.call("system.state.sync", merge="union", **KEY)
+        await asking.call("state.sync", merge="union", **KEY)
     assert refused.value.data["reason"] == "bytes"
-    assert len((await asking.call("system.state.get", **KEY))["siblings"]) == 2
+    assert len((await asking.call("state.get", **KEY))["siblings"]) == 2
 
 
 async def test_a_site_replaces_the_version_that_it_has_read(asking: AsyncClient) -> None:
     """A write with a version and a site replaces all siblings; the server counts it in the clock."""
     for site in ("berlin", "oslo"):
-        await asking.call("system.state.sync", data=site, site=site, clock={site: 1}, **KEY)
+        await asking.call("state.sync", data=site, site=site, clock={site: 1}, **KEY)
 
     with pytest.raises(Conflict, match="pass the name of yours as site"):
-        await asking.call("system.state.sync", data="both", expectedVersion=2, **KEY)
-    await asking.call("system.state.sync", data="both", expectedVersion=2, site="oslo", **KEY)
+        await asking.call("state.sync", data="both", expectedVersion=2, **KEY)
+    await asking.call("state.sync", data="both", expectedVersion=2, site="oslo", **KEY)
 
-    found = await asking.call("system.state.get", **KEY)
+    found = await asking.call("state.get", **KEY)
     assert (found["data"], found["clock"]) == ("both", {"berlin": 1, "oslo": found["writtenMs"]})
 
 
 async def test_a_value_that_replaces_a_deleted_one_is_later(asking: AsyncClient) -> None:
     """If another site sends the deleted value again, the new one remains."""
-    await asking.call("system.state.sync", data="old", expectedVersion=0, site="oslo", **KEY)
-    old = await asking.call("system.state.get", **KEY)
-    await asking.call("system.state.delete", expectedVersion=old.pop("version"), **KEY)
-    await asking.call("system.state.sync", data="new", expectedVersion=0, site="oslo", **KEY)
+    await asking.call("state.sync", data="old", expectedVersion=0, site="oslo", **KEY)
+    old = await asking.call("state.get", **KEY)
+    await asking.call("state.delete", expectedVersion=old.pop("version"), **KEY)
+    await asking.call("state.sync", data="new", expectedVersion=0, site="oslo", **KEY)
 
     with pytest.raises(Stale):
-        await asking.call("system.state.sync", **old, **KEY)
+        await asking.call("state.sync", **old, **KEY)
 
 
 @pytest.mark.parametrize(
@@ -146,5 +146,5 @@ async def test_fields_that_do_not_fit_together_are_refused(
 ) -> None:
     """The error names the field to change."""
     with pytest.raises(InvalidParams) as refused:
-        await asking.call("system.state.sync", **KEY, **params)
+        await asking.call("state.sync", **KEY, **params)
     assert [each["path"] for each in cast("list[Any]", refused.value.data["errors"])] == [path]

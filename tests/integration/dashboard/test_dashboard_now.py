@@ -48,7 +48,7 @@ async def test_failed_tasks_are_problems_until_somebody_acts(operator: AsyncClie
     await operator.call("task.retry", id=retried)
     await operator.call("task.cancel", id=retried)
 
-    (task,) = (await operator.call("system.list_problems"))["tasks"]
+    (task,) = (await operator.call("problem.list"))["tasks"]
 
     assert (task["id"], task["error"], task["instanceId"]) == (failed, "the registry refused it", "worker-1")
 
@@ -56,12 +56,12 @@ async def test_failed_tasks_are_problems_until_somebody_acts(operator: AsyncClie
 async def test_an_open_circuit_is_a_problem_until_it_closes(operator: AsyncClient) -> None:
     """The list names the cause, and the time until calls are tried again."""
     await operator.call("circuit.trip", circuit="task.create")
-    (circuit,) = (await operator.call("system.list_problems"))["circuits"]
+    (circuit,) = (await operator.call("problem.list"))["circuits"]
     await operator.call("circuit.reset", circuit="task.create")
 
     assert (circuit["circuit"], circuit["cause"]) == ("task.create", "the operator opened it")
     assert circuit["probeInMs"] > 0
-    assert (await operator.call("system.list_problems"))["circuits"] == []
+    assert (await operator.call("problem.list"))["circuits"] == []
 
 
 async def test_the_first_steps_end_with_the_first_agent(asking: AsyncClient) -> None:

@@ -112,7 +112,7 @@ async def test_every_event_matches_its_declared_type(server: Server, client: Asy
     await client.call("hook.post_tool", tool="Bash", result={"ok": True}, toolUseId="t")
     await client.call("hook.user_prompt", prompt="hello", context={})
     await client.call("hook.todo_write", todos=[{"content": "a", "status": "pending", "activeForm": "doing"}])
-    await client.call("system.unregister", instanceId="w")
+    await client.call("instance.unregister", instanceId="w")
 
     async def log() -> list[dict[str, Any]]:
         return list((await client.call("event.list", limit=1000))["events"])

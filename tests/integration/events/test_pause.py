@@ -60,7 +60,7 @@ async def back_up_with_backlog(folder: Path, to: WebhookReceiver) -> Path:
         await emit(server, "sent-1", "sent-2")
         await eventually(lambda: len(to.requests) == 2)
         await eventually(lambda: all_handled(server))
-        await operate(server, "system.pause")
+        await operate(server, "delivery.pause")
         await emit(server, "waits-1", "waits-2")
         assert (await run_command(folder, "backup", file, "--data-dir", server.data_dir)).code == 0
     return file
@@ -68,7 +68,7 @@ async def back_up_with_backlog(folder: Path, to: WebhookReceiver) -> Path:
 
 async def all_handled(server: Server) -> bool:
     """Whether no event waits."""
-    return not (await operate(server, "system.resume", dryRun=True))["waiting"]
+    return not (await operate(server, "delivery.resume", dryRun=True))["waiting"]
 
 
 async def test_a_restored_server_sends_nothing_until_it_is_resumed(tmp_path: Path) -> None:
@@ -101,11 +101,11 @@ async def test_a_resume_can_skip_the_backlog(tmp_path: Path) -> None:
     (tmp_path / "notes_app.py").write_text(SUBSCRIBER)
     async with receiver() as to, serve(tmp_path / "data", *ALLOW, "--app", "notes_app", env=paths(tmp_path)) as server:
         await operate(server, "webhook.add", url=to.url, events=["x.hook.*"])
-        await operate(server, "system.pause")
+        await operate(server, "delivery.pause")
         await emit(server, "old-1", "old-2")
         with pytest.raises(Unauthorized):
             async with server.client() as client:
-                await client.call("system.resume")
+                await client.call("delivery.resume")
         options = ("--url", server.url, "--token-file", server.data_dir / "token")
         skipped = await run_command(tmp_path, "delivery", "resume", "--skip-backlog", *options)
         assert skipped.out == "started at the newest event, skipped: 1 webhook, 1 subscriber, 4 events waiting\n"
@@ -115,7 +115,7 @@ async def test_a_resume_can_skip_the_backlog(tmp_path: Path) -> None:
         assert to.subjects() == ["new"]
         assert (tmp_path / "notes").read_text() == "new\n"
         with pytest.raises(Conflict, match="claudebench delivery pause"):
-            await operate(server, "system.resume", skipBacklog=True)
+            await operate(server, "delivery.resume", skipBacklog=True)
 
 
 async def test_a_copied_data_directory_is_paused(tmp_path: Path) -> None:

@@ -23,7 +23,7 @@ NAMES = {"a", "b", "c", "d"}
 
 async def test_ping_names_the_server_to_everybody(shared: Server, asking: AsyncClient) -> None:
     """`/ping` needs no token and accepts any Host. Other servers request it over a connection that stays open."""
-    (server,) = (await asking.call("system.gossip.view"))["servers"]
+    (server,) = (await asking.call("fleet.get"))["servers"]
     found = await asking.get("/ping", {"Host": "node-7.example", "Authorization": "Bearer wrong"})
     assert (found.status, found.json, server["url"]) == (200, {"server": server["id"]}, shared.url)
     assert (await asking.post("/ping", b"{}")).status == 405
@@ -55,7 +55,7 @@ async def test_a_partition_degrades_the_health_until_it_is_healed(store_socket: 
         client = await stack.enter_async_context(first.client())
 
         async def statuses() -> list[str]:
-            return [each["status"] for each in (await client.call("system.gossip.view"))["servers"]]
+            return [each["status"] for each in (await client.call("fleet.get"))["servers"]]
 
         async def problem() -> str:
             return str((await client.call("system.health")).get("reasons", {}).get("partition", ""))
@@ -100,17 +100,17 @@ async def test_an_address_of_several_servers_is_no_partition(store_socket: str) 
 
 async def test_nobody_reports_in_the_name_of_a_server(asking: AsyncClient) -> None:
     """Only servers decide whether `/health` has a partition, so an instance cannot send their reports."""
-    (server,) = (await asking.call("system.gossip.view"))["servers"]
+    (server,) = (await asking.call("fleet.get"))["servers"]
     with pytest.raises(InvalidParams, match="is a server"):
-        await asking.call("system.gossip.report", observer=server["id"], views=[])
+        await asking.call("fleet.report", observer=server["id"], views=[])
 
 
 async def test_a_false_incarnation_does_not_replace_the_views_of_servers(asking: AsyncClient) -> None:
     """A server has one incarnation. With a higher one, an instance could let all servers seem to be separate."""
-    (server,) = (await asking.call("system.gossip.view"))["servers"]
+    (server,) = (await asking.call("fleet.get"))["servers"]
     false = {"subject": server["id"], "status": "unreachable", "incarnation": 9}
-    await asking.call("system.gossip.report", observer="liar", views=[false])
-    (server,) = (await asking.call("system.gossip.view"))["servers"]
+    await asking.call("fleet.report", observer="liar", views=[false])
+    (server,) = (await asking.call("fleet.get"))["servers"]
     assert (server["unreachableFrom"], server.get("incarnation", 1)) == (["liar"], 1)
 
 

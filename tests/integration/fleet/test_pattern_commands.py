@@ -61,7 +61,7 @@ async def members(server: Server, workspace: str, *names: str) -> AsyncIterator[
 
 async def events_component(client: AsyncClient) -> dict[str, Any]:
     """Return the state of the component `events`."""
-    (found,) = (await client.call("pattern.show", component="events"))["components"]
+    (found,) = (await client.call("pattern.get", component="events"))["components"]
     return dict(found)
 
 
@@ -132,7 +132,7 @@ async def test_invalid_switchovers_are_refused(operator: AsyncClient) -> None:
     """Unknown components and strategies, the current strategy and invalid limits are refused."""
     with pytest.raises(Conflict, match="in force already"):
         await operator.call("pattern.switch", component="events", to="hybrid")
-    for name in ("pattern.show", "pattern.history"):
+    for name in ("pattern.get", "pattern.history"):
         with pytest.raises(NotFound) as caught:
             await operator.call(name, component="event")
         assert caught.value.data["nearest"] == "events"

@@ -56,7 +56,7 @@ async def run_all_changes(client: AsyncClient) -> None:
     await client.call("task.create", text="dies with its owner", priority=100, maxAttempts=1)
     await client.call("task.claim", instanceId="one")
     await client.call("system.register", instanceId="one", roles=[], bootId="b")
-    await client.call("system.unregister", instanceId="two")
+    await client.call("instance.unregister", instanceId="two")
     for command in ("ls", "rm -rf /"):
         await client.call("hook.pre_tool", tool="Bash", params={"command": command}, sessionId="s", instanceId="one")
 

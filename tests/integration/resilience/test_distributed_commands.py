@@ -15,8 +15,8 @@ from claudebench.server.app import COMMAND_DOCS
 if TYPE_CHECKING:
     from claudebench.testing import AsyncClient, Server
 
-AFFECTS_ALL_WORKSPACES = {"system.pause", "system.resume", "agent.halt", "agent.resume", "agent.list_halts"}
-SWITCHES = {"pattern.switch", "pattern.show"}
+AFFECTS_ALL_WORKSPACES = {"delivery.pause", "delivery.resume", "agent.halt", "agent.resume", "agent.list_halts"}
+SWITCHES = {"pattern.switch", "pattern.get"}
 
 
 async def outcomes(client: AsyncClient) -> list[str]:

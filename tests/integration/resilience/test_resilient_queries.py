@@ -103,7 +103,7 @@ async def test_with_the_store_down_the_last_result_is_marked_as_degraded(running
         plain = await api.post(path, b"{}")
         async with PublicClient(running.url, workspace=workspace, on_degraded=ages.append) as client:
             result = await client.call("resilient.count")
-            assert await client.batch([("system.discover", {}), ("resilient.count", {})])
+            assert await client.batch([("command.list", {}), ("resilient.count", {})])
         command = ("command", "call", "resilient.count", "--url", running.url, "--workspace", workspace, "--json")
         process = await asyncio.create_subprocess_exec(
             sys.executable,

@@ -91,6 +91,6 @@ async def test_todos_end_with_their_session(asking: AsyncClient) -> None:
     """The list of an instance that is no longer registered is not shown."""
     session = await AgentSession(asking, "one").join()
     await write(session, todos(2))
-    await asking.call("system.unregister", instanceId="claude-1")
+    await asking.call("instance.unregister", instanceId="claude-1")
 
     assert (await asking.call("todo.list"))["todoLists"] == []

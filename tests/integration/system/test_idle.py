@@ -122,7 +122,7 @@ async def test_a_new_server_finds_the_idle_one(idle: IdleServer, tmp_path: Path)
         env = {"CLAUDEBENCH_AUDIT_KEY_FILE": str(idle.server.data_dir / "audit.key")}
         async with serve(tmp_path / "data", *idle.server.options, env=env) as new:
             async with new.client(token=new.operator_token) as operator:
-                assert len((await operator.call("system.gossip.view"))["servers"]) == 2
+                assert len((await operator.call("fleet.get"))["servers"]) == 2
             await eventually(lambda: _counts_servers(idle.server, 2))
         after = await client.call("record.status")
     assert (after["holder"], after["term"]) == (before["holder"], before["term"])

@@ -187,7 +187,7 @@ async def test_metrics_list_every_script(client: AsyncClient) -> None:
 
 async def test_discover_lists_every_command_with_valid_schemas(client: AsyncClient) -> None:
     """Each command is listed with a summary, labels, transports and valid JSON schemas."""
-    found = (await client.call("system.discover"))["commands"]
+    found = (await client.call("command.list"))["commands"]
 
     assert [each["name"] for each in found] == sorted(command.name for command in COMMANDS)
     for each in found:
@@ -217,7 +217,7 @@ async def test_discovered_schema_matches_the_validation(
 ) -> None:
     """The published schema of task.create accepts exactly what the server accepts."""
     (schema,) = [
-        each["input"] for each in (await client.call("system.discover"))["commands"] if each["name"] == "task.create"
+        each["input"] for each in (await client.call("command.list"))["commands"] if each["name"] == "task.create"
     ]
 
     reply = await client.rpc({"jsonrpc": "2.0", "id": 1, "method": "task.create", "params": params})
@@ -227,7 +227,7 @@ async def test_discovered_schema_matches_the_validation(
 
 async def test_commands_have_their_patterns(client: AsyncClient) -> None:
     """task.claim is distributed, hook.todo_write is hybrid, and the other task commands are centralised."""
-    labels = {each["name"]: each["pattern"] for each in (await client.call("system.discover"))["commands"]}
+    labels = {each["name"]: each["pattern"] for each in (await client.call("command.list"))["commands"]}
 
     assert labels["task.claim"] == "distributed"
     assert labels["hook.todo_write"] == "hybrid"
@@ -256,15 +256,15 @@ CHANGES: list[tuple[str, dict[str, Any], str]] = [
     ("task.create", {"text": "c"}, "task.created"),
     ("task.cancel", {"id": "t-3"}, "task.failed"),
     ("system.quorum.vote", {"decision": "d", "value": "yes", "instanceId": "w"}, "ballot.decided"),
-    ("system.state.sync", {"key": "k", "data": 1, "expectedVersion": 0}, "state.changed"),
-    ("system.state.delete", {"key": "k", "expectedVersion": 1}, "state.deleted"),
+    ("state.sync", {"key": "k", "data": 1, "expectedVersion": 0}, "state.changed"),
+    ("state.delete", {"key": "k", "expectedVersion": 1}, "state.deleted"),
     ("schedule.create", {"name": "s", "every": "1h", "task": {"text": "d"}}, "schedule.created"),
     ("schedule.trigger", {"name": "s"}, "schedule.triggered"),
     ("schedule.pause", {"name": "s"}, "schedule.paused"),
     ("schedule.resume", {"name": "s"}, "schedule.resumed"),
     ("schedule.delete", {"name": "s"}, "schedule.deleted"),
-    ("system.lock.acquire", {"name": "l", "instanceId": "w"}, "lock.acquired"),
-    ("system.lock.release", {"name": "l", "instanceId": "w"}, "lock.released"),
+    ("lock.acquire", {"name": "l", "instanceId": "w"}, "lock.acquired"),
+    ("lock.release", {"name": "l", "instanceId": "w"}, "lock.released"),
     ("hook.post_tool", {"tool": "Bash", "result": {}}, "hook.tool_used"),
     ("hook.user_prompt", {"prompt": "p", "context": {}}, "hook.prompted"),
     ("hook.todo_write", {"todos": []}, "hook.todos_written"),
@@ -273,8 +273,8 @@ CHANGES: list[tuple[str, dict[str, Any], str]] = [
     ("event.emit", {"type": "x.build.done"}, "x.build.done"),
     ("system.batch.process", {"batchId": "a", "items": [1]}, "batch.completed"),
     ("system.batch.process", {"batchId": "b", "items": [1], "total": 2}, "batch.created"),
-    ("system.batch.cancel", {"batchId": "b"}, "batch.cancelled"),
-    ("system.unregister", {"instanceId": "w"}, "instance.unregistered"),
+    ("batch.cancel", {"batchId": "b"}, "batch.cancelled"),
+    ("instance.unregister", {"instanceId": "w"}, "instance.unregistered"),
 ]
 
 

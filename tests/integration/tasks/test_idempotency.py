@@ -71,7 +71,7 @@ CHANGES: list[tuple[str, dict[str, Any]]] = [
     ("hook.user_prompt", {"prompt": "p", "context": {}}),
     ("hook.todo_write", {"todos": []}),
     ("task.delete", {"id": "t-1"}),
-    ("system.unregister", {"instanceId": "w"}),
+    ("instance.unregister", {"instanceId": "w"}),
 ]
 
 

@@ -34,7 +34,7 @@ async def test_agent_sessions_take_tasks_only_when_asked(shared: Server, asking:
 async def test_paused_deliveries_explain_a_free_task(server: Server, client: AsyncClient) -> None:
     """If nothing else keeps a task from a worker, paused deliveries are the reason."""
     async with server.client(token=server.operator_token) as operator:
-        await operator.call("system.pause")
+        await operator.call("delivery.pause")
     await client.call("system.register", instanceId="w", roles=[])
     await client.call("task.create", text="Fix the login")
 

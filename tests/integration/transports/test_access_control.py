@@ -279,7 +279,7 @@ async def test_tokens_are_never_shown(guarded: Server) -> None:
     async with guarded.client(token=TOKEN) as client:
         shown = [json.dumps(guarded.ready_info), (guarded.data_dir / "lock").read_text()]
         shown += [(guarded.data_dir.parent / "data.log").read_text(), (await client.get("/metrics")).body.decode()]
-        shown += [json.dumps(await client.call(method)) for method in ("system.metrics", "system.discover")]
+        shown += [json.dumps(await client.call(method)) for method in ("system.metrics", "command.list")]
 
     assert not [text for text in shown if TOKEN in text or guarded.operator_token in text]
 

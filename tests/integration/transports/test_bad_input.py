@@ -210,7 +210,7 @@ BAD_PARAMS = {
     "register capacity 0": request("system.register", {"instanceId": "w", "roles": [], "capacity": 0}),
     "register deadAfterMs 499": request("system.register", {"instanceId": "w", "roles": [], "deadAfterMs": 499}),
     "gossip of incarnation 2**64": request(
-        "system.gossip.report",
+        "fleet.report",
         {"observer": "w", "views": [{"subject": "v", "status": "reachable", "incarnation": 2**64}]},
     ),
     "hook tool empty": request("hook.pre_tool", {"tool": "", "params": {}}),

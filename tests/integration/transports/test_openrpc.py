@@ -33,7 +33,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 FIXTURES = Path(__file__).parents[2] / "fixtures"
 JSON_SCHEMA = "https://meta.json-schema.tools"
 TOKEN = "a-token-of-at-least-sixteen"
-WITHOUT_EXAMPLE = {"system.discover", "rpc.discover"}  # they return the whole document
+WITHOUT_EXAMPLE = {"command.list", "rpc.discover"}  # they return the whole document
 VARIES = {
     "createdAt", "updatedAt", "startedAt", "assignedAt", "completedAt", "leaseUntil", "runAt", "deadline", "time",
     "payload",
@@ -301,8 +301,8 @@ async def run_example(  # noqa: PLR0917 - what an example needs
         path = client.path.removesuffix("/rpc") + method(document, name)["x-claudebench"]["http"]
         headers = {"Claudebench-Instance": example.instance} if example.instance else {}
         result = (await client.post(path, json.dumps(example.params).encode(), headers)).json
-    if name == "system.pause":  # which affects all workspaces
-        await client.call("system.resume")
+    if name == "delivery.pause":  # which affects all workspaces
+        await client.call("delivery.resume")
     if name in {"agent.halt", "agent.list_halts"}:
         client.token = server.operator_token
         await client.call("agent.resume")

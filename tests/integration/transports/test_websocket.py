@@ -116,7 +116,7 @@ async def test_patterns_filter_events(server: Server, client: AsyncClient) -> No
 
         answer = await opened.request(type="subscribe", patterns=["task.*", "instance.*"])
         assert answer["patterns"] == ["instance.*", "task.*", "task.completed"]
-        await client.call("system.unregister", instanceId="w")
+        await client.call("instance.unregister", instanceId="w")
         assert [each["type"] for each in await opened.events(1)] == ["instance.unregistered"]
 
         answer = await opened.request(type="unsubscribe", patterns=["task.*"])

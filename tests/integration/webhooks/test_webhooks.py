@@ -169,7 +169,7 @@ async def test_rejected_event_becomes_a_dead_letter(hooks: WebhookWorkspace) -> 
         f"WebhookRejected: 127.0.0.1:{hooks.receiver.port} returned 500: no: token=***"
     )
     await eventually(lambda: "good" in hooks.receiver.subjects())
-    shown = await hooks.client.call("webhook.show", id=added["id"])
+    shown = await hooks.client.call("webhook.get", id=added["id"])
     assert (shown["deadLetters"], shown["retrying"], shown["state"]) == (1, 0, "enabled")
 
     hooks.receiver.answer = lambda _: "200 OK"
@@ -327,7 +327,7 @@ async def test_changes_need_the_operator_token(hooks: WebhookWorkspace) -> None:
     (full,) = (await hooks.operator.call("webhook.list"))["webhooks"]
     assert masked["url"] == f"http://127.0.0.1:{hooks.receiver.port}/***"
     assert full["url"] == hooks.receiver.url
-    assert (await hooks.client.call("webhook.show", id=added["id"]))["url"] == masked["url"]
+    assert (await hooks.client.call("webhook.get", id=added["id"]))["url"] == masked["url"]
 
 
 @for_each_row(
@@ -403,7 +403,7 @@ async def test_secrets_and_paths_are_hidden(tmp_path: Path) -> None:
             await hooks.client.call(name, **params)
             for name, params in (
                 ("webhook.list", {}),
-                ("webhook.show", {"id": added["id"]}),
+                ("webhook.get", {"id": added["id"]}),
                 ("event.list", {"limit": 1000}),
                 ("event.dead.list", {}),
                 ("event.lag", {}),
@@ -500,4 +500,4 @@ async def test_killed_server_leaves_no_event_unsent(tmp_path: Path) -> None:
 
 async def has_received_all(hooks: WebhookWorkspace, id_: str) -> bool:
     """Whether a webhook has received every event."""
-    return bool((await hooks.client.call("webhook.show", id=id_))["behind"] == 0)
+    return bool((await hooks.client.call("webhook.get", id=id_))["behind"] == 0)

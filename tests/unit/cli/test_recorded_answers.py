@@ -39,7 +39,7 @@ class EventLogClient:
 
     def call(self, command: str, **_: object) -> Json:
         """Return the names of the workspaces, or all events as one page."""
-        if command == "system.list_workspaces":
+        if command == "workspace.list":
             return {"workspaces": ["shop"]}
         return {"events": self.events, "nextAfter": "", "hasMore": False}
 

@@ -49,13 +49,13 @@ class Contenders:
             if self.is_over:
                 return
             lock = await self.fleet.call(
-                "system.lock.acquire", name=LOCK, instanceId=name, leaseMs=LEASE_MS, timeoutMs=LEASE_MS
+                "lock.acquire", name=LOCK, instanceId=name, leaseMs=LEASE_MS, timeoutMs=LEASE_MS
             )
             if lock["held"]:
                 with suppress(Stale):  # the lease has ended during an outage, and another one has the lock
                     await self._add_one(f"{name}-{turn}")
                     if turn % CRASH_EVERY:
-                        await self.fleet.call("system.lock.release", name=LOCK, instanceId=name, term=lock["term"])
+                        await self.fleet.call("lock.release", name=LOCK, instanceId=name, term=lock["term"])
                     else:
                         await self._process_batch(name, f"{name}-{turn}")
             colour = self.fleet.chance.choice(("red", "blue"))
@@ -100,9 +100,9 @@ class Contenders:
             pass
 
     async def _add_one(self, change: str) -> None:
-        counter = await self.fleet.call("system.state.get", key=COUNTER)
+        counter = await self.fleet.call("state.get", key=COUNTER)
         value, version = counter.get("data", 0) + 1, counter["version"]
         reply = await self.fleet.call(
-            "system.state.sync", idempotency_key=change, key=COUNTER, data=value, expectedVersion=version
+            "state.sync", idempotency_key=change, key=COUNTER, data=value, expectedVersion=version
         )
         self.written.append((reply["version"], value))

@@ -226,7 +226,7 @@ class DrillFleet:
             return []
         if not is_leader:
             return [*self.servers]
-        leader = (await self.call("system.leader.get")).get("leader")
+        leader = (await self.call("fleet.get_leader")).get("leader")
         return [each for each in self.servers if each.process.ready_info["server"] == leader]
 
     async def stop_workers(self) -> None:

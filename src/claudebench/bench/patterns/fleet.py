@@ -73,7 +73,7 @@ class PatternFleet:
         server = self.servers[0]
         async with server.client(token=server.operator_token) as operator:
             await operator.call("limit.set", command="event.emit", rate=f"{LIMIT_PER_S}/s", burst=LIMIT_BURST)
-            for view in (await operator.call("pattern.show"))["components"]:
+            for view in (await operator.call("pattern.get"))["components"]:
                 if view["strategy"] == self.pattern:
                     continue
                 outcome = await operator.call("pattern.switch", component=view["component"], to=self.pattern)
@@ -85,7 +85,7 @@ class PatternFleet:
         async with self.servers[0].client() as client:
 
             async def are_running() -> bool:
-                views = (await client.call("pattern.show"))["components"]
+                views = (await client.call("pattern.get"))["components"]
                 states = [
                     [member["state"] for member in view["members"]]
                     for view in views
@@ -118,7 +118,7 @@ class PatternFleet:
     async def kill_leader(self) -> None:
         """Kill the server that leads the workspace, or any if none does."""
         async with self.servers[0].client() as client:
-            leader = (await client.call("system.leader.get")).get("leader")
+            leader = (await client.call("fleet.get_leader")).get("leader")
         server = next((each for each in self.servers if each.ready_info["server"] == leader), self.servers[-1])
         self.servers.remove(server)
         await server.kill()

@@ -142,7 +142,7 @@ def _make_id(method: str, file: Path, lines: list[BatchLine]) -> str:
 
 def _has_ended(client: TerminalClient, batch_id: str) -> bool:
     try:
-        return client.call("system.batch.status", batchId=batch_id)["state"] in ENDED
+        return client.call("batch.get", batchId=batch_id)["state"] in ENDED
     except NotFound:
         return False
 
@@ -170,10 +170,10 @@ def _wait(client: TerminalClient, batch: dict[str, Any]) -> dict[str, Any]:
         while batch["state"] not in ENDED:
             report(batch["itemsProcessed"], batch["items"])
             sleep(POLL_EVERY_S)
-            batch = client.call("system.batch.status", batchId=batch_id)
+            batch = client.call("batch.get", batchId=batch_id)
     while len(batch["failed"]) < batch["itemsFailed"]:
         after = batch["failed"][-1]["index"]
-        batch["failed"] += client.call("system.batch.status", batchId=batch_id, failedAfter=after)["failed"]
+        batch["failed"] += client.call("batch.get", batchId=batch_id, failedAfter=after)["failed"]
     return batch
 
 
@@ -195,7 +195,7 @@ add_commands(
     app,
     RequestCommand(
         name="list",
-        command="system.batch.list",
+        command="batch.list",
         request_type="claudebench.core.rpc.empty_request:EmptyRequest",
         help="List the 50 newest batches.",
         example="claudebench batch list",
@@ -204,7 +204,7 @@ add_commands(
     ),
     RequestCommand(
         name="show",
-        command="system.batch.status",
+        command="batch.get",
         request_type=f"{MODEL}:BatchStatusRequest",
         help="Show the progress of a batch and the errors of its items.",
         example="claudebench batch show import-7",
@@ -214,7 +214,7 @@ add_commands(
     ),
     RequestCommand(
         name="cancel",
-        command="system.batch.cancel",
+        command="batch.cancel",
         request_type=f"{MODEL}:BatchRequest",
         help="Cancel a batch. A few items may still run.",
         example="claudebench batch cancel import-7",

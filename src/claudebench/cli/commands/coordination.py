@@ -72,7 +72,7 @@ add_commands(
     ),
     RequestCommand(
         name="list",
-        command="ballot.list",
+        command="vote.list",
         request_type="claudebench.core.rpc.empty_request:EmptyRequest",
         help="List the questions that are not decided yet.",
         example="claudebench vote list",
@@ -81,7 +81,7 @@ add_commands(
     ),
     RequestCommand(
         name="show",
-        command="system.quorum.status",
+        command="vote.get",
         request_type=f"{VOTES}:BallotRequest",
         help="Show the votes on a question, and who has not voted.",
         example="claudebench vote show release-1.4",
@@ -107,7 +107,7 @@ add_commands(
     state_group,
     RequestCommand(
         name="get",
-        command="system.state.get",
+        command="state.get",
         request_type=f"{STATE}:StateGet",
         help="Show a value and its version. Exits with 1 if there is none.",
         example="claudebench state get limits/builds",
@@ -118,7 +118,7 @@ add_commands(
     ),
     RequestCommand(
         name="set",
-        command="system.state.sync",
+        command="state.sync",
         request_type=f"{STATE}:StateSync",
         help="Write a value. It fails if somebody else has changed the value since the version that you name.",
         example="claudebench state set limits/builds 4 --expected-version 0",
@@ -127,7 +127,7 @@ add_commands(
     ),
     RequestCommand(
         name="merge",
-        command="system.state.sync",
+        command="state.sync",
         request_type=f"{STATE}:StateSync",
         help="Make one value of those that several sites wrote apart. Exits with 1 if there is none.",
         example="claudebench state merge colours union",
@@ -138,7 +138,7 @@ add_commands(
     ),
     RequestCommand(
         name="list",
-        command="system.state.list",
+        command="state.list",
         request_type=f"{STATE}:StateList",
         help="List the keys.",
         example="claudebench state list",
@@ -150,7 +150,7 @@ add_commands(
     ),
     RequestCommand(
         name="delete",
-        command="system.state.delete",
+        command="state.delete",
         request_type=f"{STATE}:StateDelete",
         help="Delete a value of which you know the version.",
         example="claudebench state delete limits/builds --expected-version 1",

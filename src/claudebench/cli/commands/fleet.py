@@ -34,8 +34,8 @@ FINISHED_STATES = ("completed", "failed")
 @json_option
 def show(client: TerminalClient, json: bool) -> None:
     """Show the servers, the leader, the instances and lost connections."""
-    fleet = client.call("system.gossip.view")
-    leader = client.call("system.leader.get").get("leader")
+    fleet = client.call("fleet.get")
+    leader = client.call("fleet.get_leader").get("leader")
     states = Counter(each["state"] for each in client.call("instance.list", limit=INSTANCES_MAX)["instances"])
     if json:
         output.print_json({**fleet, "leader": leader, "instanceStates": states})
@@ -108,7 +108,7 @@ add_commands(
     ),
     RequestCommand(
         name="health",
-        command="system.check_health",
+        command="instance.check_health",
         request_type="claudebench.domains.instances.health:CheckHealthRequest",
         help="Show which instances are alive, and the tasks of dead ones.",
         example="claudebench instance health",

@@ -24,7 +24,7 @@ add_commands(
     app,
     RequestCommand(
         name="list",
-        command="system.lock.list",
+        command="lock.list",
         request_type="claudebench.core.rpc.empty_request:EmptyRequest",
         help="Show the held locks and their holders.",
         example="claudebench lock list",
@@ -33,7 +33,7 @@ add_commands(
     ),
     RequestCommand(
         name="release",
-        command="system.lock.release",
+        command="lock.release",
         request_type=f"{MODEL}:LockRequest",
         help="Release a lock of a holder that cannot do so itself. Its command is stopped.",
         example="claudebench lock release deploy build-1-4711",

@@ -152,4 +152,4 @@ class LeasedLock:
         return state
 
     async def _call(self, action: str, **options: Any) -> Any:
-        return await self._client.call(f"system.lock.{action}", name=self.name, instanceId=self._holder, **options)
+        return await self._client.call(f"lock.{action}", name=self.name, instanceId=self._holder, **options)

@@ -107,7 +107,7 @@ add_commands(
     app,
     RequestCommand(
         name="show",
-        command="pattern.show",
+        command="pattern.get",
         request_type=f"{MODEL}:PatternShow",
         help="Show the strategy of each component. Includes each server process and the progress of a switchover.",
         example="claudebench pattern show",
@@ -175,7 +175,7 @@ def _report_progress(client: TerminalClient, component: str, is_done: Any) -> No
     printed = ""
     while not is_done():
         try:
-            (snapshot,) = client.call("pattern.show", component=component)["components"]
+            (snapshot,) = client.call("pattern.get", component=component)["components"]
         except ClaudeBenchError:
             return
         if (progress := switchover_progress(snapshot)) != printed:

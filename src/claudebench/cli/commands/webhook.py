@@ -57,7 +57,7 @@ add_commands(
     ),
     RequestCommand(
         name="show",
-        command="webhook.show",
+        command="webhook.get",
         request_type=f"{MODEL}:WebhookIdRequest",
         help="Show a webhook with its lag and number of dead letters.",
         example="claudebench webhook show wh-1",
@@ -101,7 +101,7 @@ def pause(client: TerminalClient, json: bool) -> None:
 
     Their events wait. Do this before you copy a store by other means than `claudebench backup`.
     """
-    answer = client.call("system.pause")
+    answer = client.call("delivery.pause")
     if json:
         output.print_json(answer)
     else:
@@ -118,7 +118,7 @@ def resume(client: TerminalClient, skip_backlog: bool, dry_run: bool, json: bool
 
     Needed after `claudebench delivery pause` and after a restore. Prints what will be sent.
     """
-    answer = client.call("system.resume", skipBacklog=skip_backlog, dryRun=dry_run)
+    answer = client.call("delivery.resume", skipBacklog=skip_backlog, dryRun=dry_run)
     if json:
         output.print_json(answer)
         return
@@ -142,6 +142,6 @@ def _describe(answer: dict[str, Any]) -> str:
 
 def _show_progress(client: TerminalClient, total: int) -> None:
     with output.progress("events sent") as report:
-        while waiting := client.call("system.resume", dryRun=True)["waiting"]:
+        while waiting := client.call("delivery.resume", dryRun=True)["waiting"]:
             report(max(0, total - waiting), total)
             time.sleep(POLL_EVERY_S)

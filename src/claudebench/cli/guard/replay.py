@@ -146,7 +146,7 @@ def learn_rules(since: str, apply: bool, url: str, workspace: str | None, token_
 def learn(client: TerminalClient, workspace: str | None, since: str, *, apply: bool, json: bool) -> None:
     """Print the proposals as the text of a rules file, or add them to the user's file."""
     rules = load_user_rules()
-    names = [workspace] if workspace else client.call("system.list_workspaces")["workspaces"]
+    names = [workspace] if workspace else client.call("workspace.list")["workspaces"]
     calls = [call for name in names for call in _answered_calls(client, name, start_position(since))]
     proposals = propose_rules(calls, rules)
     known = {rule.id for rule in rules.rules}

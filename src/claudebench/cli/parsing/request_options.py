@@ -275,7 +275,7 @@ def _fetch_list(
         if limit < inf or workspace or names.cursor_param in params or not names.all_workspaces:
             return _fetch_items(client, method, names, params, limit, report)
         items: list[Any] = []
-        for name in client.call("system.list_workspaces")["workspaces"]:
+        for name in client.call("workspace.list")["workspaces"]:
             client.select_workspace(name)
             found = _fetch_items(client, method, names, params, limit, report)[names.items_field]
             items += [{"workspace": name, **item} for item in found]

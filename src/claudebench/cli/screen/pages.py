@@ -135,7 +135,7 @@ def read_denied(client: TerminalClient) -> ScreenPage:
 def _read_open_tasks(client: TerminalClient) -> list[dict[str, Any]]:
     """Return the tasks in progress and those that wait, of the workspaces that changed last."""
     found = []
-    for workspace in client.call("system.list_workspaces")["workspaces"][:WORKSPACES_READ]:
+    for workspace in client.call("workspace.list")["workspaces"][:WORKSPACES_READ]:
         client.select_workspace(workspace)
         for status in ("in_progress", "pending"):
             page = client.call("task.list", status=status, limit=TASKS_READ, orderBy="priority")

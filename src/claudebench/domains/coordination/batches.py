@@ -1,4 +1,4 @@
-"""`system.batch.*`: a batch runs one command for each of its items, and several processors can share it.
+"""`system.batch.process` and `batch.*`: a batch runs a command for each item, and processors can share it.
 
 The store is authoritative. A processor claims a few items at a time (`batch_take.lua`) and runs them (`BatchRunner`).
 
@@ -98,7 +98,7 @@ class BatchStatusRequest(BatchRequest, kw_only=True):
 
 
 class Batch(msgspec.Struct, rename="camel", kw_only=True):
-    """The progress of a batch. `failed` has at most 1,000 entries; `system.batch.status` returns further ones."""
+    """The progress of a batch. `failed` has at most 1,000 entries; `batch.get` returns further ones."""
 
     batch_id: str
     state: BatchState
@@ -187,7 +187,7 @@ def _check_method(method: str | None, context: Context, runner: BatchRunner) -> 
         return ""
     command = runner.dispatcher.registry.find(method, "jsonrpc").command
     check_role(command, context.caller)
-    if not command.changes or method.startswith("system.batch."):
+    if not command.changes or method.startswith(("batch.", "system.batch.")):
         raise InvalidParams(f"a batch cannot run {method}; use a command that changes something, such as task.create")
     return method
 
@@ -208,19 +208,19 @@ def _describe(stored: StoredBatch) -> Batch:
     )
 
 
-@handler("system.batch.status", consistency=Consistency.LINEARIZABLE, changes=False)
+@handler("batch.get", consistency=Consistency.LINEARIZABLE, changes=False)
 async def status(request: BatchStatusRequest, context: Context, batches: BatchStore) -> Batch:
     """Return the progress of a batch and the errors of its items. A batch is deleted a day after its end."""
     return _describe(await batches.show(context.workspace, request.batch_id, request.failed_after))
 
 
-@handler("system.batch.list", consistency=Consistency.LINEARIZABLE, changes=False)
+@handler("batch.list", consistency=Consistency.LINEARIZABLE, changes=False)
 async def list_(request: EmptyRequest, context: Context, batches: BatchStore) -> BatchList:  # noqa: ARG001
     """Return the 50 newest batches of the workspace without their failures, running ones first."""
     return BatchList([_describe(each) for each in await batches.list(context.workspace)])
 
 
-@handler("system.batch.cancel", consistency=Consistency.LINEARIZABLE)
+@handler("batch.cancel", consistency=Consistency.LINEARIZABLE)
 async def cancel(request: BatchRequest, context: Context, batches: BatchStore) -> Batch:
     """Cancel a batch. Up to 20 items for each processor may still run."""
     context.record_change(await batches.cancel(context.origin(), request.batch_id, context.caller.role))
@@ -256,7 +256,7 @@ EXAMPLES = {
         ),
         errors=(Conflict, LimitReached, NotFound, Unauthorized),
     ),
-    "system.batch.status": CommandDocs(
+    "batch.get": CommandDocs(
         (
             Example(
                 "a batch that has ended", {"batchId": "import-7"}, _BATCH, given=(("system.batch.process", _PROCESS),)
@@ -264,10 +264,10 @@ EXAMPLES = {
         ),
         errors=(NotFound,),
     ),
-    "system.batch.list": CommandDocs(
+    "batch.list": CommandDocs(
         (Example("a workspace with one batch", {}, {"batches": [_BATCH]}, given=(("system.batch.process", _PROCESS),)),)
     ),
-    "system.batch.cancel": CommandDocs(
+    "batch.cancel": CommandDocs(
         (
             Example(
                 "cancel a batch whose second item has not arrived",

@@ -1,4 +1,4 @@
-"""`system.lock.*`: locks with a lease, so that one instance at a time does something.
+"""`lock.*`: locks with a lease, so that one instance at a time does something.
 
 The store is authoritative. A lock is free, or held by one instance until its lease ends. The holder renews the lease by
 acquiring the lock again. It keeps a lock whose lease has ended until another instance takes it.
@@ -233,7 +233,7 @@ def _begin_first_turn(queue: dict[str, _PlaceInLine]) -> None:
             turn.set_result(None)
 
 
-@handler("system.lock.acquire", consistency=Consistency.LINEARIZABLE, policy=NOT_LIMITED, idempotent=True)
+@handler("lock.acquire", consistency=Consistency.LINEARIZABLE, policy=NOT_LIMITED, idempotent=True)
 async def acquire(
     request: LockAcquire, context: Context, locks: LockTable, queues: LockQueues, waits: EventWaits
 ) -> LockState:
@@ -257,14 +257,14 @@ async def acquire(
     return LockState(holder == me, term, left_ms, holder or UNSET)
 
 
-@handler("system.lock.release", consistency=Consistency.LINEARIZABLE, policy=NOT_LIMITED)
+@handler("lock.release", consistency=Consistency.LINEARIZABLE, policy=NOT_LIMITED)
 async def release(request: LockRequest, context: Context, locks: LockTable) -> LockState:
     """Release a lock, so that another instance can take it."""
     change = await locks.release(context.origin(request.instance_id), request.name, request.term)
     return LockState(held=False, term=context.record_change(change), lease_ms=0)
 
 
-@handler("system.lock.list", consistency=Consistency.LINEARIZABLE, changes=False)
+@handler("lock.list", consistency=Consistency.LINEARIZABLE, changes=False)
 async def list_(request: EmptyRequest, context: Context, locks: LockTable) -> LockList:  # noqa: ARG001
     """List the locks that are held now."""
     return await locks.list(context.workspace, context.given_ms)
@@ -272,9 +272,9 @@ async def list_(request: EmptyRequest, context: Context, locks: LockTable) -> Lo
 
 COMMANDS = (acquire, release, list_)
 _LOCK = {"name": "deploy", "instanceId": "worker-1"}
-_GIVEN = (("system.lock.acquire", _LOCK),)
+_GIVEN = (("lock.acquire", _LOCK),)
 EXAMPLES = {
-    "system.lock.acquire": CommandDocs(
+    "lock.acquire": CommandDocs(
         (
             Example("a free lock", _LOCK, {"held": True, "term": 1, "leaseMs": 30_000, "holder": "worker-1"}),
             Example(
@@ -286,11 +286,11 @@ EXAMPLES = {
         ),
         errors=(Stale, LimitReached),
     ),
-    "system.lock.release": CommandDocs(
+    "lock.release": CommandDocs(
         (Example("a lock of the caller", _LOCK, {"held": False, "term": 1, "leaseMs": 0}, given=_GIVEN),),
         errors=(Stale,),
     ),
-    "system.lock.list": CommandDocs(
+    "lock.list": CommandDocs(
         (
             Example(
                 "one lock",

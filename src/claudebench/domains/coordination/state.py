@@ -1,4 +1,4 @@
-"""`system.state.*`: small values that all instances of a workspace share.
+"""`state.*`: small values that all instances of a workspace share.
 
 The store is authoritative. Each write names the version that it replaces, so no write is lost unnoticed: if another one
 was faster, the call fails with the current version. Values do not expire.
@@ -249,7 +249,7 @@ def _describe(stored: StoredState) -> StateEntry:
     return StateEntry(stored.version, data=Raw(stored.data) if stored.data else UNSET, siblings=stored.values or UNSET)
 
 
-@handler("system.state.sync")
+@handler("state.sync")
 async def sync(request: StateSync, context: Context, state: SharedState) -> StateWritten:
     """Write a value that all instances share, if its version is still the expected one."""
     _check(request)
@@ -283,7 +283,7 @@ def _invalid(path: str, message: str) -> InvalidParams:
     return InvalidParams(f"{path} {message}", errors=[{"path": path, "message": message}])
 
 
-@handler("system.state.get", changes=False, policy=WAITING)
+@handler("state.get", changes=False, policy=WAITING)
 async def get(request: StateGet, context: Context, state: SharedState, waits: EventWaits) -> StateEntry:
     """Return a shared value with its version. With `timeoutMs`, wait for a version other than `afterVersion`."""
     changed = AwaitedState(
@@ -296,7 +296,7 @@ async def get(request: StateGet, context: Context, state: SharedState, waits: Ev
     return _describe(await waits.wait(context, changed, request.timeout_ms / 1000))
 
 
-@handler("system.state.list", changes=False)
+@handler("state.list", changes=False)
 async def list_(request: StateList, context: Context, state: SharedState) -> StateKeys:
     """List the keys of the shared values."""
     found = await state.list(context.workspace, request.after, request.limit + 1)
@@ -305,7 +305,7 @@ async def list_(request: StateList, context: Context, state: SharedState) -> Sta
     return StateKeys(page, has_more, page[-1].key if has_more else UNSET)
 
 
-@handler("system.state.delete")
+@handler("state.delete")
 async def delete(request: StateDelete, context: Context, state: SharedState) -> StateDeletion:
     """Delete a shared value, if its version is still the expected one."""
     context.position = await state.delete(context.origin(), request.key, request.expected_version)
@@ -313,13 +313,13 @@ async def delete(request: StateDelete, context: Context, state: SharedState) -> 
 
 
 COMMANDS = (sync, get, list_, delete)
-_GET = ("system.state.sync", {"key": "limits/builds", "data": {"parallel": 4}, "expectedVersion": 0})
+_GET = ("state.sync", {"key": "limits/builds", "data": {"parallel": 4}, "expectedVersion": 0})
 _SITES = tuple(
-    ("system.state.sync", {"key": "colours", "data": [colour], "site": site, "clock": {site: 1}, "writtenMs": 1})
+    ("state.sync", {"key": "colours", "data": [colour], "site": site, "clock": {site: 1}, "writtenMs": 1})
     for site, colour in (("berlin", "red"), ("oslo", "blue"))
 )
 EXAMPLES = {
-    "system.state.sync": CommandDocs(
+    "state.sync": CommandDocs(
         (
             Example("the second version of a value", _GET[1] | {"expectedVersion": 1}, {"version": 2}, given=(_GET,)),
             Example(
@@ -331,16 +331,16 @@ EXAMPLES = {
         ),
         errors=(Stale, Conflict, LimitReached),
     ),
-    "system.state.get": CommandDocs(
+    "state.get": CommandDocs(
         (
             Example("a value", {"key": "limits/builds"}, {"version": 1, "data": {"parallel": 4}}, given=(_GET,)),
             Example("a key without a value", {"key": "limits/builds"}, {"version": 0}),
         )
     ),
-    "system.state.list": CommandDocs(
+    "state.list": CommandDocs(
         (Example("one key", {}, {"keys": [{"key": "limits/builds", "version": 1}], "hasMore": False}, given=(_GET,)),)
     ),
-    "system.state.delete": CommandDocs(
+    "state.delete": CommandDocs(
         (Example("a value", {"key": "limits/builds", "expectedVersion": 1}, {"deleted": True}, given=(_GET,)),),
         errors=(Stale,),
     ),

@@ -1,4 +1,4 @@
-"""`system.quorum.*` and `ballot.list`: ballots, in which instances decide something by a majority.
+"""`system.quorum.vote` and `vote.*`: ballots, in which instances decide something by a majority.
 
 The store is authoritative. The first vote opens a ballot and fixes its voters. Each voter has one vote, which is final.
 
@@ -224,13 +224,13 @@ async def vote(request: VoteRequest, context: Context, ballots: BallotBox, waits
     )
 
 
-@handler("system.quorum.status", consistency=Consistency.AGREED, changes=False, policy=WAITING)
+@handler("vote.get", consistency=Consistency.AGREED, changes=False, policy=WAITING)
 async def status(request: BallotRequest, context: Context, ballots: BallotBox, waits: EventWaits) -> Ballot:
     """Return a ballot with its votes. With `timeoutMs`, wait for its end."""
     return await _wait(request, context, ballots, waits)
 
 
-@handler("ballot.list", consistency=Consistency.AGREED, changes=False)
+@handler("vote.list", consistency=Consistency.AGREED, changes=False)
 async def list_(request: EmptyRequest, context: Context, ballots: BallotBox) -> BallotList:  # noqa: ARG001
     """List the open ballots, those that expire first at the beginning."""
     return await ballots.list_open(context.workspace, context.given_ms)
@@ -260,7 +260,7 @@ EXAMPLES = {
         (Example("the vote that decides", _VOTE | {"instanceId": "bob"}, {"voted": True, **_STATE}, given=(_FIRST,)),),
         errors=(Conflict, LimitReached),
     ),
-    "system.quorum.status": CommandDocs(
+    "vote.get": CommandDocs(
         (
             Example(
                 "a decided ballot",
@@ -271,7 +271,7 @@ EXAMPLES = {
         ),
         errors=(NotFound,),
     ),
-    "ballot.list": CommandDocs(
+    "vote.list": CommandDocs(
         (
             Example(
                 "one open ballot",

@@ -167,7 +167,7 @@ class GossipView(msgspec.Struct):
     converged: bool
 
 
-@handler("system.gossip.report", consistency=Consistency.DERIVED, changes=False)
+@handler("fleet.report", consistency=Consistency.DERIVED, changes=False)
 async def report(request: GossipReport, context: Context, gossip: GossipStore, servers: Servers) -> GossipAccepted:
     """Report which servers and instances you reach. A report is valid for 2 seconds, so send one per second."""
     if request.observer in servers.known:
@@ -180,7 +180,7 @@ async def report(request: GossipReport, context: Context, gossip: GossipStore, s
     return GossipAccepted(accepted=True)
 
 
-@handler("system.gossip.view", consistency=Consistency.DERIVED, changes=False)
+@handler("fleet.get", consistency=Consistency.DERIVED, changes=False)
 async def view(request: EmptyRequest, context: Context, gossip: GossipStore, servers: Servers) -> GossipView:  # noqa: ARG001
     """Return which servers and instances are reached by others, and the partitions between them."""
     await servers.refresh()
@@ -230,10 +230,10 @@ def _status(is_reached: bool, is_lost: bool) -> ReachStatus:  # noqa: FBT001
 COMMANDS = (report, view)
 _REPORT = {"observer": "worker-1", "views": [{"subject": "worker-2", "status": "unreachable"}]}
 EXAMPLES = {
-    "system.gossip.report": CommandDocs(
+    "fleet.report": CommandDocs(
         (Example("a worker that does not reach another one", _REPORT, {"accepted": True}),), errors=(LimitReached,)
     ),
-    "system.gossip.view": CommandDocs(
+    "fleet.get": CommandDocs(
         (
             Example(
                 "one server, and the report of a worker",
@@ -247,7 +247,7 @@ EXAMPLES = {
                     "partitions": [],
                     "converged": True,
                 },
-                given=(("system.gossip.report", _REPORT),),
+                given=(("fleet.report", _REPORT),),
             ),
         )
     ),

@@ -1,4 +1,4 @@
-"""`system.leader.get`: the leader of a workspace. The election itself is in `core/cluster/leadership.py`."""
+"""`fleet.get_leader`: the leader of a workspace. The election itself is in `core/cluster/leadership.py`."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ class LeaderResult(msgspec.Struct, rename="camel", kw_only=True):
     lease_ms: Annotated[int, Meta(description="Milliseconds until another server can take over")]
 
 
-@handler("system.leader.get", consistency=Consistency.LINEARIZABLE, changes=False)
+@handler("fleet.get_leader", consistency=Consistency.LINEARIZABLE, changes=False)
 async def get_leader(request: EmptyRequest, context: Context, leadership: Leadership) -> LeaderResult:  # noqa: ARG001
     """Return the server that leads the workspace. A workspace has a leader while it has work for one."""
     current = await leadership.election.show(context.workspace)
@@ -32,5 +32,5 @@ async def get_leader(request: EmptyRequest, context: Context, leadership: Leader
 
 COMMANDS = (get_leader,)
 EXAMPLES = {
-    "system.leader.get": CommandDocs((Example("a workspace without work for a leader", {}, {"term": 0, "leaseMs": 0}),))
+    "fleet.get_leader": CommandDocs((Example("a workspace without work for a leader", {}, {"term": 0, "leaseMs": 0}),))
 }

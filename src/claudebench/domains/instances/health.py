@@ -1,4 +1,4 @@
-"""`system.check_health`: which instances are alive, and which tasks the dead ones have lost.
+"""`instance.check_health`: which instances are alive, and which tasks the dead ones have lost.
 
 The store is authoritative. Every server declares instances dead all the time, so this command finds nothing that would
 be missed otherwise. It does the next step at once, waits until all tasks of dead instances are free, and reports them.
@@ -81,7 +81,7 @@ def _task_ids(released: bytes) -> list[str]:
     return released.decode().replace('"', "").split()
 
 
-@handler("system.check_health", consistency=Consistency.LINEARIZABLE, changes=False, policy=WAITING)
+@handler("instance.check_health", consistency=Consistency.LINEARIZABLE, changes=False, policy=WAITING)
 async def check_health(request: CheckHealthRequest, context: Context, checks: HealthChecks) -> InstanceHealth:
     """Return which instances are healthy, suspect or failed, and release the tasks of the failed ones now."""
     until_s = monotonic() + request.timeout_ms / 1000
@@ -95,7 +95,7 @@ async def check_health(request: CheckHealthRequest, context: Context, checks: He
 
 COMMANDS = (check_health,)
 EXAMPLES = {
-    "system.check_health": CommandDocs(
+    "instance.check_health": CommandDocs(
         (
             Example(
                 "one live worker",

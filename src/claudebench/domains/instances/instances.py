@@ -170,7 +170,7 @@ async def register(
     return context.record_change(await instances.register(context.origin(request.instance), spec, request.boot_id))
 
 
-@handler("system.unregister", consistency=LINEARIZABLE)
+@handler("instance.unregister", consistency=LINEARIZABLE)
 async def unregister(
     request: model.InstanceIdRequest, context: Context, instances: InstanceStore
 ) -> model.UnregisterResult:
@@ -215,7 +215,7 @@ EXAMPLES = {
             ),
         )
     ),
-    "system.unregister": CommandDocs(
+    "instance.unregister": CommandDocs(
         (
             Example(
                 "a worker that holds a task",

@@ -20,7 +20,7 @@ class Health(msgspec.Struct, omit_defaults=True):
 
     `services` contains only the services that this server uses. `reasons` states, for each service with a problem, what
     is wrong, what still works and what to do. `paused` is the reason why webhooks, subscribers and schedules are
-    paused; `system.resume` starts them. `backlog` describes tasks that have waited long without a suitable instance.
+    paused; `delivery.resume` starts them. `backlog` describes tasks that have waited long without a suitable instance.
     They do not change `status`: an agent may start later.
     """
 

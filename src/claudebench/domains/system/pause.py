@@ -1,4 +1,4 @@
-"""Handlers of `system.pause` and `system.resume`, which stop and start webhooks, subscribers and schedules."""
+"""Handlers of `delivery.pause` and `delivery.resume`, which stop and start webhooks, subscribers and schedules."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ POLLS_MAX = 150
 
 
 class ResumeRequest(EmptyRequest):
-    """system.resume."""
+    """delivery.resume."""
 
     skip_backlog: Annotated[
         bool, Meta(description="Do not send the events that wait, and leave out missed runs of schedules")
@@ -59,7 +59,7 @@ class ResumeResult(msgspec.Struct, rename="camel"):
     waiting_exact: bool
 
 
-@handler("system.pause", consistency=Consistency.LINEARIZABLE, operator=True, policy=UNLIMITED)
+@handler("delivery.pause", consistency=Consistency.LINEARIZABLE, operator=True, policy=UNLIMITED)
 async def pause_deliveries(
     request: EmptyRequest,  # noqa: ARG001 - no parameters
     pause: DeliveryPause,
@@ -90,7 +90,7 @@ async def _is_any_held(served: list[tuple[str, Subscription]], cursors: Cursors)
     return False
 
 
-@handler("system.resume", consistency=Consistency.LINEARIZABLE, operator=True, policy=UNLIMITED)
+@handler("delivery.resume", consistency=Consistency.LINEARIZABLE, operator=True, policy=UNLIMITED)
 async def resume_deliveries(  # noqa: PLR0917 - the services
     request: ResumeRequest,
     pause: DeliveryPause,
@@ -127,9 +127,9 @@ async def resume_deliveries(  # noqa: PLR0917 - the services
 COMMANDS = (pause_deliveries, resume_deliveries)
 _RESUMED = {"paused": BY_OPERATOR, "webhooks": 3, "subscribers": 1, "waiting": 1204, "waitingExact": True}
 EXAMPLES = {
-    "system.pause": CommandDocs((Example("pause all deliveries", {}, {"paused": BY_OPERATOR, "stopped": True}),)),
-    "system.resume": CommandDocs(
-        (Example("skip the events that wait", {"skipBacklog": True}, _RESUMED, given=(("system.pause", {}),)),),
+    "delivery.pause": CommandDocs((Example("pause all deliveries", {}, {"paused": BY_OPERATOR, "stopped": True}),)),
+    "delivery.resume": CommandDocs(
+        (Example("skip the events that wait", {"skipBacklog": True}, _RESUMED, given=(("delivery.pause", {}),)),),
         errors=(Conflict,),
     ),
 }

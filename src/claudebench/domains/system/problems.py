@@ -1,4 +1,4 @@
-"""`system.list_problems`: what a person has to decide about, besides the questions of agents."""
+"""`problem.list`: what a person has to decide about, besides the questions of agents."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ SCRIPTS = (PROBLEMS,)
 
 
 class ListProblems(msgspec.Struct, rename="camel", forbid_unknown_fields=True):
-    """system.list_problems."""
+    """problem.list."""
 
     all_workspaces: AllWorkspaces = False
     limit: Annotated[int, Meta(ge=1, le=100, description="Maximum number of failed tasks of a workspace")] = 20
@@ -121,7 +121,7 @@ def _read_error(stored: bytes) -> str:
     return message if isinstance(message, str) else stored.decode(errors="ignore")
 
 
-@handler("system.list_problems", consistency=Consistency.LINEARIZABLE, changes=False)
+@handler("problem.list", consistency=Consistency.LINEARIZABLE, changes=False)
 async def list_(request: ListProblems, context: Context, problems: ProblemStore, workspaces: Workspaces) -> Problems:
     """List what a person has to decide about: failed tasks, open circuits, and events that were not delivered."""
     names = await workspaces.select(context.workspace, all_workspaces=request.all_workspaces)
@@ -135,7 +135,7 @@ async def list_(request: ListProblems, context: Context, problems: ProblemStore,
 
 COMMANDS = (list_,)
 EXAMPLES = {
-    "system.list_problems": CommandDocs(
+    "problem.list": CommandDocs(
         (
             Example(
                 "a task has failed",

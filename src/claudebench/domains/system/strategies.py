@@ -67,7 +67,7 @@ EVENTS = (
 _decode_switchover = msgspec.json.Decoder(SwitchoverEvent).decode
 
 
-@handler("pattern.show", consistency=Consistency.LINEARIZABLE, changes=False)
+@handler("pattern.get", consistency=Consistency.LINEARIZABLE, changes=False)
 async def show(request: model.PatternShow, context: Context, components: ComponentStore) -> model.ComponentStatuses:
     """Return the strategy of each component, the progress of its switchover, and the state of each server process."""
     names = [_check_component(request.component, components)] if request.component else list(components.defaults)
@@ -197,7 +197,7 @@ _STEP = {
     "role": "operator",
 }
 EXAMPLES = {
-    "pattern.show": CommandDocs(
+    "pattern.get": CommandDocs(
         (Example("a component that was never switched", {"component": "events"}, {"components": [_COMPONENT]}),),
         errors=(NotFound,),
     ),

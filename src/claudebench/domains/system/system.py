@@ -1,4 +1,4 @@
-"""`system.health`, `system.get_state`, `system.list_workspaces`, `system.metrics` and `system.discover`."""
+"""`system.health`, `system.get_state`, `workspace.list`, `system.metrics` and `command.list`."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ async def get_state(request: EmptyRequest, context: Context, log: EventLog) -> m
     return model.WorkspaceState(page.tasks, listed.instances[:STATE_LIMIT], list(events))
 
 
-@handler("system.list_workspaces", consistency=Consistency.DERIVED, changes=False)
+@handler("workspace.list", consistency=Consistency.DERIVED, changes=False)
 async def list_workspaces(request: EmptyRequest, workspaces: Workspaces) -> model.WorkspaceNames:  # noqa: ARG001
     """Return the 50 workspaces that were changed last."""
     return model.WorkspaceNames(await workspaces.recently_changed(WORKSPACES_SHOWN))
@@ -93,7 +93,7 @@ async def metrics(  # noqa: PLR0917 - the services
     return reply
 
 
-@handler("system.discover", consistency=Consistency.DERIVED, changes=False)
+@handler("command.list", consistency=Consistency.DERIVED, changes=False)
 async def discover(request: EmptyRequest, collector: MetricsCollector) -> model.Commands:  # noqa: ARG001
     """List the commands of the server with their JSON Schemas, labels and transports."""
     return model.Commands(collector.command_infos())
@@ -154,7 +154,7 @@ EXAMPLES = {
             ),
         )
     ),
-    "system.list_workspaces": CommandDocs(
+    "workspace.list": CommandDocs(
         (Example("one workspace has tasks", {}, {"workspaces": ["default"]}, given=(_WRITE,)),)
     ),
     "system.metrics": CommandDocs(

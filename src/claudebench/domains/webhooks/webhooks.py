@@ -204,7 +204,7 @@ def _webhook_fields(webhook: model.StoredWebhook, context: Context) -> dict[str,
     }
 
 
-@handler("webhook.show", consistency=LINEARIZABLE, changes=False)
+@handler("webhook.get", consistency=LINEARIZABLE, changes=False)
 async def show(
     request: model.WebhookIdRequest, context: Context, webhooks: WebhookStore, cursors: Cursors, letters: DeadLetters
 ) -> model.WebhookDetails:
@@ -293,7 +293,7 @@ EXAMPLES = {
         errors=(InvalidParams, LimitReached),
     ),
     "webhook.list": CommandDocs((Example("without the operator token", {}, {"webhooks": [_SHOWN]}, given=(_ADD,)),)),
-    "webhook.show": CommandDocs(
+    "webhook.get": CommandDocs(
         (
             Example(
                 "a webhook without lag",

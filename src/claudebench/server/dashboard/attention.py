@@ -91,7 +91,7 @@ async def read_attention(page: PageRequest) -> Attention:
     """Return what needs a person in the workspaces of the page."""
     halted, problems, (agents, questions) = await asyncio.gather(
         page.read("agent.list_halts"),
-        page.read_all("system.list_problems", limit=FAILED_MAX),
+        page.read_all("problem.list", limit=FAILED_MAX),
         read_agents_and_questions(page),
     )
     halts = [each for each in halted.halts if page.workspace in {"", each.workspace} or not each.workspace]

@@ -130,8 +130,8 @@ def test_signals_and_jobs_are_no_process_ids(data_dir: Path) -> None:
 TYPED = {
     "agent.halt": "halt",
     "agent.resume": "resume",
-    "system.pause": "delivery pause",
-    "system.resume": "delivery resume",
+    "delivery.pause": "delivery pause",
+    "delivery.resume": "delivery resume",
 }
 
 

@@ -135,7 +135,7 @@ class CommandRow(NamedTuple):
 async def read_commands(page: PageRequest) -> PageContent:
     """Return the page `/commands` or `/commands/NAME`."""
     found, metrics, circuits = await asyncio.gather(
-        page.read("system.discover"), page.read("system.metrics"), page.read("circuit.list")
+        page.read("command.list"), page.read("system.metrics"), page.read("circuit.list")
     )
     measured = {each.command: each for each in metrics.commands if each.calls}
     open_circuits = {each.circuit: each.state for each in circuits.circuits if each.state != "closed"}

@@ -258,7 +258,7 @@ async def read_patterns(page: PageRequest) -> PageContent:
         raise NotFound(f"There is no component {component[:40]!r}.")
     facts = COMPONENTS[component]
     shown, nodes, figures = await asyncio.gather(
-        page.read_each("pattern.show", component=component),
+        page.read_each("pattern.get", component=component),
         _read_workers(page) if component == "scheduler" else _read_servers(page),
         asyncio.to_thread(load_figures, page.app.settings.data_dir),
     )
@@ -286,7 +286,7 @@ async def _read_workers(page: PageRequest) -> list[str]:
 
 async def _read_servers(page: PageRequest) -> list[str]:
     """Return a name for each server that others can reach."""
-    found = await page.read("system.gossip.view")
+    found = await page.read("fleet.get")
     count = sum(each.status != "unreachable" for each in found.servers)
     return [f"server {number}" for number in range(1, max(count, 1) + 1)]
 
