@@ -28,7 +28,7 @@ SERIES: dict[str, Callable[[int], Call]] = {
     "task.create": lambda n: ("task.create", {"text": f"task {n}"}),
     "state.sync, a new key": lambda n: ("state.sync", {"key": f"k{n}", "data": n, "expectedVersion": 0}),
     "state.get": lambda n: ("state.get", {"key": f"k{n}"}),
-    "quorum.vote, opens a ballot": lambda n: ("system.quorum.vote", _vote(n, "ada")),
+    "quorum.vote, opens a vote": lambda n: ("system.quorum.vote", _vote(n, "ada")),
     "quorum.vote, decides": lambda n: ("system.quorum.vote", _vote(n, "bob")),
 }
 
@@ -54,12 +54,12 @@ async def measure(server: Server, name: str, make: Callable[[int], Call], calls:
     show(name, times, perf_counter() - began)
 
 
-async def measure_decisions(server: Server, ballots: int) -> None:
+async def measure_decisions(server: Server, votes: int) -> None:
     """Print the time until all voters have received a decision."""
     times = []
     async with server.client() as ada, server.client() as bob, server.client() as eve:
         began = perf_counter()
-        for number in range(ballots):
+        for number in range(votes):
             first = asyncio.create_task(_wait(ada, number, "ada"))
             await asyncio.sleep(0.005)  # the first voter waits
             decided = perf_counter()

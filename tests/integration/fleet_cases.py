@@ -172,18 +172,18 @@ async def a_claimed_task(case: CaseClient) -> None:
 
 
 @case(
-    ours="local vote = redis.call('HGET', (K .. 'votes:' .. decision), actor)",
-    old="local vote = redis.call('HGET', (K .. 'votes:' .. decision), actor) and ''",
+    ours="local vote = redis.call('HGET', (K .. 'voters:' .. decision), actor)",
+    old="local vote = redis.call('HGET', (K .. 'voters:' .. decision), actor) and ''",
 )
 async def a_quorum(case: CaseClient) -> None:
-    """Each voter has one vote, and each question its own ballot. In the old server, one voter could decide alone."""
-    ballot = {"value": "yes", "electorate": ["a", "b", "c"]}
+    """Each voter has one vote, and each question its own vote. In the old server, one voter could decide alone."""
+    vote = {"value": "yes", "electorate": ["a", "b", "c"]}
     for _ in range(2):
-        voted = await case.call("system.quorum.vote", decision="release", instanceId="a", **ballot)
+        voted = await case.call("system.quorum.vote", decision="release", instanceId="a", **vote)
         assert (voted["state"], voted["voteCount"]) == ("open", 1)
-    other = await case.call("system.quorum.vote", decision="rollback", instanceId="b", **ballot)
+    other = await case.call("system.quorum.vote", decision="rollback", instanceId="b", **vote)
     assert (other["state"], other["voteCount"]) == ("open", 1)
-    decided = await case.call("system.quorum.vote", decision="release", instanceId="c", **ballot)
+    decided = await case.call("system.quorum.vote", decision="release", instanceId="c", **vote)
     assert (decided["state"], decided["finalDecision"]) == ("decided", "yes")
 
 

@@ -44,8 +44,8 @@ NO_INDEX = {
     "batch_failures",
     "batch_work",
     "gossip_age",
-    "ballots",
-    "open_ballots",
+    "votes",
+    "open_votes",
     "state_keys",
     "leases",
     "lease_paths",
@@ -62,7 +62,7 @@ PAUSED = 2**63  # instead of the infinite time of a paused schedule
 HASHES = {
     "sigs", "kinds", "role", "evmeta", "groups", "group", "gaps", "dead_events", "dead_events_meta", "retrying",
     "webhook", "webhooks_meta", "component", "places", "lookup", "work", "schedule", "session",
-    "locks", "batch", "partition", "gossip", "gossip_lost", "ballot", "votes", "state", "agents",
+    "locks", "batch", "partition", "gossip", "gossip_lost", "vote", "voters", "state", "agents",
     "sessions", "subagents", "question", "asked", "answers", "remembered",
 }  # fmt: skip
 _READ = """

@@ -18,18 +18,18 @@ VOTERS = ["ada", "bob", "eve"]
 
 async def test_one_voter_cannot_decide_alone(asking: AsyncClient) -> None:
     """A repeated vote counts once, and a vote cannot be changed."""
-    ballot: dict[str, Any] = {"decision": "release", "electorate": VOTERS, "instanceId": "ada"}
+    vote: dict[str, Any] = {"decision": "release", "electorate": VOTERS, "instanceId": "ada"}
 
-    votes = [await asking.call("system.quorum.vote", value="yes", **ballot) for _ in range(3)]
+    votes = [await asking.call("system.quorum.vote", value="yes", **vote) for _ in range(3)]
 
     expected = {"voted": True, "state": "open", "quorumReached": False, "voteCount": 1, "voters": 3}
     assert votes == [expected] * 3
     with pytest.raises(Conflict, match="has voted for another value") as refused:
-        await asking.call("system.quorum.vote", value="no", **ballot)
+        await asking.call("system.quorum.vote", value="no", **vote)
     assert refused.value.data["vote"] == "yes"
 
 
-async def test_questions_have_separate_ballots(asking: AsyncClient) -> None:
+async def test_questions_have_separate_votes(asking: AsyncClient) -> None:
     """Votes on one question do not count for another one."""
     for decision, instance in (("release", "ada"), ("rollback", "bob")):
         result = await asking.call(
@@ -55,11 +55,11 @@ async def test_the_voters_are_the_instances_that_were_alive_at_the_first_vote(as
 
 async def test_a_vote_can_wait_for_the_decision(shared: Server, asking: AsyncClient) -> None:
     """All voters that wait get the same decision, which has one event, on every connection."""
-    ballot: dict[str, Any] = {"decision": "leader", "electorate": [*VOTERS, "tom", "uma"], "timeoutMs": 60_000}
+    vote: dict[str, Any] = {"decision": "leader", "electorate": [*VOTERS, "tom", "uma"], "timeoutMs": 60_000}
 
     async def cast(instance: str, value: str) -> Any:
         async with shared.client(workspace=asking.path.split("/")[2]) as client:
-            return await client.call("system.quorum.vote", value=value, instanceId=instance, **ballot)
+            return await client.call("system.quorum.vote", value=value, instanceId=instance, **vote)
 
     async with asyncio.TaskGroup() as group:
         early = [group.create_task(cast(*vote)) for vote in (("ada", "a"), ("bob", "b"), ("eve", "a"))]
@@ -67,13 +67,13 @@ async def test_a_vote_can_wait_for_the_decision(shared: Server, asking: AsyncCli
         watcher = group.create_task(asking.call("vote.get", decision="leader", timeoutMs=60_000))
         last = await cast("tom", "a")
 
-    late = await asking.call("system.quorum.vote", value="b", instanceId="uma", **ballot)
+    late = await asking.call("system.quorum.vote", value="b", instanceId="uma", **vote)
     results = [each.result() for each in early] + [last]
     assert [(each["voted"], each["state"], each["finalDecision"]) for each in results] == [(True, "decided", "a")] * 4
     assert (watcher.result()["votes"], watcher.result()["missing"]) == ({"a": 3, "b": 1}, ["uma"])
     assert (late["voted"], late["finalDecision"]) == (False, "a")
-    events = (await asking.call("event.list", types=["ballot.*"]))["events"]
-    assert [each["type"] for each in events] == ["ballot.opened", *["ballot.voted"] * 4, "ballot.decided"]
+    events = (await asking.call("event.list", types=["vote.*"]))["events"]
+    assert [each["type"] for each in events] == ["vote.opened", *["vote.cast"] * 4, "vote.decided"]
 
 
 async def _vote_count(client: AsyncClient, count: int) -> bool:
@@ -83,7 +83,7 @@ async def _vote_count(client: AsyncClient, count: int) -> bool:
         return False
 
 
-async def test_a_ballot_without_a_majority_expires_by_itself(asking: AsyncClient) -> None:
+async def test_a_vote_without_a_majority_expires_by_itself(asking: AsyncClient) -> None:
     """A call that waits for a decision returns when the deadline passes, although nobody calls the server."""
     vote = {"decision": "d", "value": "yes", "instanceId": "ada", "electorate": VOTERS}
 

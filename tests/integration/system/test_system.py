@@ -255,7 +255,7 @@ CHANGES: list[tuple[str, dict[str, Any], str]] = [
     ("task.delete", {"id": "t-2"}, "task.deleted"),
     ("task.create", {"text": "c"}, "task.created"),
     ("task.cancel", {"id": "t-3"}, "task.failed"),
-    ("system.quorum.vote", {"decision": "d", "value": "yes", "instanceId": "w"}, "ballot.decided"),
+    ("system.quorum.vote", {"decision": "d", "value": "yes", "instanceId": "w"}, "vote.decided"),
     ("state.sync", {"key": "k", "data": 1, "expectedVersion": 0}, "state.changed"),
     ("state.delete", {"key": "k", "expectedVersion": 1}, "state.deleted"),
     ("schedule.create", {"name": "s", "every": "1h", "task": {"text": "d"}}, "schedule.created"),

@@ -47,10 +47,10 @@ def lock(holder: str, term: int, **fields: Any) -> LoggedEvent:
     return other("lock.acquired", "press", holder=holder, term=term, **fields)
 
 
-def ballot(votes: str, *results: str) -> list[LoggedEvent]:
-    """Return the events of a ballot with three voters, of which each letter of `votes` is a vote."""
-    voted = [other("ballot.voted", "colour", value=vote) for vote in votes]
-    return voted + [other("ballot.decided", "colour", value=result, voters=3) for result in results]
+def vote_events(votes: str, *results: str) -> list[LoggedEvent]:
+    """Return the events of a vote with three voters, of which each letter of `votes` is a vote."""
+    voted = [other("vote.cast", "colour", value=vote) for vote in votes]
+    return voted + [other("vote.decided", "colour", value=result, voters=3) for result in results]
 
 
 def lease(change: str, session: str, *paths: str) -> LoggedEvent:
@@ -89,7 +89,7 @@ def test_a_correct_log_breaks_no_promise() -> None:
         lease("leased", "ada", "a.py", "b.py"),
         lease("released", "ada", "a.py"),
         lease("leased", "bob", "a.py"),
-        *ballot("rbr", "r"),
+        *vote_events("rbr", "r"),
         *changes(1, 2),
     ]
 
@@ -120,8 +120,8 @@ def test_a_correct_log_breaks_no_promise() -> None:
         ),
         ([*TAKEN_OVER, lease("leased", "ada", "a.py"), lease("released", "bob", "a.py")], "No file of a checkout"),
         ([*TAKEN_OVER, lease("leased", "ada", "a.py"), other("instance.unregistered", "ada")], "No file of a checkout"),
-        ([*TAKEN_OVER, *ballot("rbr", "r", "r")], "Each vote has one"),
-        ([*TAKEN_OVER, *ballot("r", "r")], "Each vote has one"),
+        ([*TAKEN_OVER, *vote_events("rbr", "r", "r")], "Each vote has one"),
+        ([*TAKEN_OVER, *vote_events("r", "r")], "Each vote has one"),
         ([*TAKEN_OVER, *changes(1, 1)], "No confirmed change"),
         (TAKEN_OVER, "No confirmed change"),
         ([*TAKEN_OVER, other("batch.created", "b", items=1)], "Each item of a batch"),

@@ -136,12 +136,12 @@ def _begins_after_last_lease(event: LoggedEvent) -> bool:
 
 def one_decision(log: DrillLog) -> Cases:
     """Each vote has one result, and more than half of the voters have agreed on it."""
-    votes = Counter((vote.subject, vote.payload["value"]) for vote in log.of_type("ballot.voted"))
+    votes = Counter((vote.subject, vote.payload["value"]) for vote in log.of_type("vote.cast"))
     ended = set()
-    for event in log.of_type("ballot.decided", "ballot.tied", "ballot.expired"):
+    for event in log.of_type("vote.decided", "vote.tied", "vote.expired"):
         result = event.payload.get("value", event.type)
         count = votes[event.subject, result]
-        is_majority = event.type != "ballot.decided" or 2 * count > event.payload["voters"]
+        is_majority = event.type != "vote.decided" or 2 * count > event.payload["voters"]
         yield event.subject not in ended and is_majority, f"{event.subject}: {result} with {count} votes"
         ended.add(event.subject)
 

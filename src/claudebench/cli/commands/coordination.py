@@ -27,7 +27,7 @@ def print_vote(answer: dict[str, Any]) -> None:
     output.print_text(_describe(answer))
 
 
-def print_ballot(answer: dict[str, Any]) -> None:
+def print_tally(answer: dict[str, Any]) -> None:
     output.print_text(_describe(answer))
     if "expiresInMs" in answer:
         output.print_text(f"It expires in {format_wait(answer['expiresInMs'] / 1000)}.")
@@ -36,14 +36,14 @@ def print_ballot(answer: dict[str, Any]) -> None:
         output.print_fields({"no vote yet": answer["missing"]})
 
 
-def print_ballots(answer: dict[str, Any]) -> None:
+def print_votes(answer: dict[str, Any]) -> None:
     rows = (
         (each["decision"], f"{each['voteCount']} of {each['voters']}", format_wait(each["expiresInMs"] / 1000))
-        for each in answer["ballots"]
+        for each in answer["votes"]
     )
     output.print_table(("question", "votes", "expires in"), rows)
-    if answer["total"] > len(answer["ballots"]):
-        output.print_note(f"{answer['total']} questions are open; these are {len(answer['ballots'])} of them")
+    if answer["total"] > len(answer["votes"]):
+        output.print_note(f"{answer['total']} questions are open; these are {len(answer['votes'])} of them")
 
 
 def _describe(answer: dict[str, Any]) -> str:
@@ -77,17 +77,17 @@ add_commands(
         help="List the questions that are not decided yet.",
         example="claudebench vote list",
         changes=False,
-        show=print_ballots,
+        show=print_votes,
     ),
     RequestCommand(
         name="show",
         command="vote.get",
-        request_type=f"{VOTES}:BallotRequest",
+        request_type=f"{VOTES}:VoteIdRequest",
         help="Show the votes on a question, and who has not voted.",
         example="claudebench vote show release-1.4",
         arguments=("decision",),
         changes=False,
-        show=print_ballot,
+        show=print_tally,
     ),
 )
 

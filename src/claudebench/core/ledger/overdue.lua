@@ -1,27 +1,27 @@
--- overdue: ballots and batches whose time is over. The timer of the sweep finds them, too.
+-- overdue: votes and batches whose time is over. The timer of the sweep finds them, too.
 -- uses  clock event expiry
--- KEYS  ballots openballots ballot votes
+-- KEYS  votes openvotes vote voters
 
--- Ends and deletes ballots.
--- Defines end_ballot(decision, state) -> the payload of its event; expire_ballot(decision); and
--- end_overdue_ballots(), which expires ballots after their deadline and deletes those that ended BALLOT_KEPT_MS ago.
-local BALLOT_KEPT_MS, OVERDUE_MAX = 86400000, 10 -- OVERDUE_MAX per call
-local function end_ballot(decision, state)
-  redis.call('HSET', k_ballot(decision), 'state', state)
-  redis.call('ZADD', k_ballots, now_ms + BALLOT_KEPT_MS, decision)
-  redis.call('ZREM', k_openballots, decision)
-  local counts = redis.call('HMGET', k_ballot(decision), 'votes', 'voters')
+-- Ends and deletes votes.
+-- Defines end_vote(decision, state) -> the payload of its event; expire_vote(decision); and
+-- end_overdue_votes(), which expires votes after their deadline and deletes those that ended VOTE_KEPT_MS ago.
+local VOTE_KEPT_MS, OVERDUE_MAX = 86400000, 10 -- OVERDUE_MAX per call
+local function end_vote(decision, state)
+  redis.call('HSET', k_vote(decision), 'state', state)
+  redis.call('ZADD', k_votes, now_ms + VOTE_KEPT_MS, decision)
+  redis.call('ZREM', k_openvotes, decision)
+  local counts = redis.call('HMGET', k_vote(decision), 'votes', 'voters')
   return cjson.encode({decision = decision, votes = tonumber(counts[1]), voters = tonumber(counts[2])})
 end
-local function expire_ballot(decision) emit('ballot.expired', decision, end_ballot(decision, 'expired')) end
+local function expire_vote(decision) emit('vote.expired', decision, end_vote(decision, 'expired')) end
 
-local function end_overdue_ballots()
-  for _, decision in ipairs(redis.call('ZRANGEBYSCORE', k_ballots, '-inf', now_ms, 'LIMIT', 0, OVERDUE_MAX)) do
-    if redis.call('HGET', k_ballot(decision), 'state') == 'open' then
-      expire_ballot(decision)
+local function end_overdue_votes()
+  for _, decision in ipairs(redis.call('ZRANGEBYSCORE', k_votes, '-inf', now_ms, 'LIMIT', 0, OVERDUE_MAX)) do
+    if redis.call('HGET', k_vote(decision), 'state') == 'open' then
+      expire_vote(decision)
     elseif may_expire() then
-      redis.call('ZREM', k_ballots, decision)
-      redis.call('UNLINK', k_ballot(decision), k_votes(decision))
+      redis.call('ZREM', k_votes, decision)
+      redis.call('UNLINK', k_vote(decision), k_voters(decision))
     end
   end
 end

@@ -20,10 +20,10 @@ if TYPE_CHECKING:
 
 def _services(server: Services) -> Iterable[object]:
     lock_table: locks.LockTable = locks.StoreLocks(server.connection)
-    ballot_box: votes.BallotBox = votes.StoreBallots(server.connection)
+    vote_box: votes.VoteTable = votes.StoreVotes(server.connection)
     shared_state: state.SharedState = state.StoreState(server.connection)
     # Handlers name the interfaces, so that another implementation needs no change in them.
-    server.by_type.update({locks.LockTable: lock_table, votes.BallotBox: ballot_box, state.SharedState: shared_state})
+    server.by_type.update({locks.LockTable: lock_table, votes.VoteTable: vote_box, state.SharedState: shared_state})
     batch_store = BatchStore(server.connection)
     return locks.LockQueues(), batch_store, BatchRunner(batch_store, server.process, server.given_ms, server[Tracer])
 

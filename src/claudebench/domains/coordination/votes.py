@@ -1,13 +1,13 @@
-"""`system.quorum.vote` and `vote.*`: ballots, in which instances decide something by a majority.
+"""`system.quorum.vote` and `vote.*`: votes, in which instances decide something by a majority.
 
-The store is authoritative. The first vote opens a ballot and fixes its voters. Each voter has one vote, which is final.
+The store is authoritative. The first voter opens a vote and fixes its voters. A voter cannot change its value.
 
     open -> decided   more than half of all voters have voted for the same value
          -> tied      no value can get a majority any more
          -> expired   the deadline has passed
 
 What can go wrong: voters that are dead or never vote still count, so that two halves of a divided fleet cannot decide
-differently. If half of the voters are missing, a ballot expires without a decision. A ballot is deleted a day after its
+differently. If half of the voters are missing, a vote expires without a decision. A vote is deleted a day after its
 end; its name can then be used again.
 """
 
@@ -41,34 +41,34 @@ if TYPE_CHECKING:
     from claudebench.core.store.origin import Origin
 
 VOTE = LuaScript(__package__, "vote")
-BALLOT = LuaScript(__package__, "ballot")
-LIST = LuaScript(__package__, "ballot_list")
-SCRIPTS = (VOTE, BALLOT, LIST)
+READ = LuaScript(__package__, "vote_read")
+LIST = LuaScript(__package__, "vote_list")
+SCRIPTS = (VOTE, READ, LIST)
 LISTED_MAX = 1_000
-ENDS = compile_filter(frozenset({"ballot.decided", "ballot.tied", "ballot.expired"}))
+ENDS = compile_filter(frozenset({"vote.decided", "vote.tied", "vote.expired"}))
 DEADLINE_MS = 600_000
 State = Literal["open", "decided", "tied", "expired"]
 
 
-class BallotRequest(EmptyRequest, kw_only=True):
+class VoteIdRequest(EmptyRequest, kw_only=True):
     decision: Annotated[Name, Meta(description="Name of the question, such as release-1.4")]
     timeout_ms: Annotated[int, Meta(ge=0, le=60_000, description="How long to wait for the end, in milliseconds")] = 0
 
 
-class VoteRequest(BallotRequest, kw_only=True):
+class VoteRequest(VoteIdRequest, kw_only=True):
     value: Annotated[str, Meta(min_length=1, max_length=256, description="What the instance votes for, such as yes")]
     instance_id: Annotated[InstanceId, Meta(description="The instance that votes")]
     electorate: Annotated[
         list[InstanceId],
-        Meta(max_length=1_000, description="All voters of a new ballot; default: the workers that are alive"),
+        Meta(max_length=1_000, description="All voters of a new vote; default: the workers that are alive"),
     ] = []  # noqa: RUF012 - msgspec copies it
     deadline_ms: Annotated[
-        int, Meta(ge=1_000, le=604_800_000, description="Time until a new ballot expires, in milliseconds")
+        int, Meta(ge=1_000, le=604_800_000, description="Time until a new vote expires, in milliseconds")
     ] = DEADLINE_MS
 
 
-class BallotState(msgspec.Struct, rename="camel", kw_only=True):
-    """The state of a ballot. A quorum is reached when more than half of the voters have voted."""
+class VoteState(msgspec.Struct, rename="camel", kw_only=True):
+    """The state of a vote. A quorum is reached when more than half of the voters have voted."""
 
     state: State
     quorum_reached: bool
@@ -77,14 +77,14 @@ class BallotState(msgspec.Struct, rename="camel", kw_only=True):
     final_decision: Annotated[str, Meta(description="The value with the majority")] | UnsetType = UNSET
 
 
-class VoteResult(BallotState, kw_only=True):
-    """`voted` is false if the ballot had ended before."""
+class VoteResult(VoteState, kw_only=True):
+    """`voted` is false if the vote had ended before."""
 
     voted: bool
 
 
-class Ballot(BallotState, kw_only=True):
-    """A ballot with the votes for each value, and the voters that have not voted."""
+class Vote(VoteState, kw_only=True):
+    """A vote with the count for each value, and the voters that have not voted."""
 
     decision: str
     votes: dict[str, int]
@@ -93,12 +93,12 @@ class Ballot(BallotState, kw_only=True):
 
     @property
     def deadline_s(self) -> float:
-        """The time until the ballot expires, in seconds; infinite if it has ended."""
+        """The time until the vote expires, in seconds; infinite if it has ended."""
         return inf if self.expires_in_ms is UNSET else self.expires_in_ms / 1000
 
 
-class OpenBallot(msgspec.Struct, rename="camel"):
-    """A ballot without a decision. `voteCount` of its `voters` have voted."""
+class OpenVote(msgspec.Struct, rename="camel"):
+    """A vote without a decision. `voteCount` of its `voters` have voted."""
 
     decision: str
     vote_count: int
@@ -106,21 +106,21 @@ class OpenBallot(msgspec.Struct, rename="camel"):
     expires_in_ms: int
 
 
-class BallotList(msgspec.Struct):
-    """At most 1,000 open ballots. `total` is the number of all open ones."""
+class VoteList(msgspec.Struct):
+    """At most 1,000 open votes. `total` is the number of all open ones."""
 
-    ballots: list[OpenBallot]
+    votes: list[OpenVote]
     total: int
 
 
-class BallotOpened(EventPayload):
+class VoteOpened(EventPayload):
     """The number of instances that can vote. A majority is more than half of them."""
 
     decision: str
     voters: int
 
 
-class BallotVoted(EventPayload):
+class VoteCast(EventPayload):
     """The vote of one instance."""
 
     decision: str
@@ -128,45 +128,45 @@ class BallotVoted(EventPayload):
     value: str
 
 
-class BallotEnded(EventPayload):
-    """The end of a ballot without a decision."""
+class VoteEnded(EventPayload):
+    """The end of a vote without a decision."""
 
     decision: str
     votes: int
     voters: int
 
 
-class BallotDecided(BallotEnded):
+class VoteDecided(VoteEnded):
     """The value that more than half of the voters have voted for."""
 
     value: str
 
 
 EVENTS = (
-    EventType("ballot.opened", "the first vote opened a ballot and fixed its voters", BallotOpened),
-    EventType("ballot.voted", "an instance voted", BallotVoted),
-    EventType("ballot.decided", "more than half of the voters agreed on a value", BallotDecided),
-    EventType("ballot.tied", "no value could get a majority any more", BallotEnded),
-    EventType("ballot.expired", "the deadline of a ballot passed without a decision", BallotEnded),
+    EventType("vote.opened", "the first voter opened a vote and fixed who can take part", VoteOpened),
+    EventType("vote.cast", "an instance voted", VoteCast),
+    EventType("vote.decided", "more than half of the voters agreed on a value", VoteDecided),
+    EventType("vote.tied", "no value could get a majority any more", VoteEnded),
+    EventType("vote.expired", "the deadline of a vote passed without a decision", VoteEnded),
 )
 
 
-class BallotBox(Protocol):
-    """Stores ballots. Of all servers, exactly one call decides a ballot."""
+class VoteTable(Protocol):
+    """Stores votes. Of all servers, exactly one call decides a vote."""
 
     async def vote(
         self, origin: Origin, decision: str, value: str, electorate: Sequence[str], deadline_ms: int
     ) -> Change[VoteResult]:
-        """Vote as the actor of `origin`; `electorate` and `deadline_ms` are for a new ballot."""
+        """Vote as the actor of `origin`; `electorate` and `deadline_ms` are for a new vote."""
 
-    async def read(self, workspace: str, given_ms: str, decision: str) -> Ballot: ...
+    async def read(self, workspace: str, given_ms: str, decision: str) -> Vote: ...
 
-    async def list_open(self, workspace: str, given_ms: str) -> BallotList: ...
+    async def list_open(self, workspace: str, given_ms: str) -> VoteList: ...
 
 
 @dataclass(frozen=True, slots=True)
-class StoreBallots:
-    """Ballots in Redis or Valkey."""
+class StoreVotes:
+    """Votes in Redis or Valkey."""
 
     connection: Connection
 
@@ -179,23 +179,21 @@ class StoreBallots:
         )
         return Change(position.decode(), VoteResult(**_state_fields(*state), voted=bool(voted)))
 
-    async def read(self, workspace: str, given_ms: str, decision: str) -> Ballot:
-        left_ms, fields, votes = await self.connection.run(BALLOT, workspace, given_ms, decision)
-        ballot = dict(zip(fields[::2], fields[1::2], strict=True))
-        state = _state_fields(
-            ballot[b"state"], int(ballot[b"votes"]), int(ballot[b"voters"]), ballot.get(b"value", b"")
-        )
-        return Ballot(
+    async def read(self, workspace: str, given_ms: str, decision: str) -> Vote:
+        left_ms, fields, votes = await self.connection.run(READ, workspace, given_ms, decision)
+        found = dict(zip(fields[::2], fields[1::2], strict=True))
+        state = _state_fields(found[b"state"], int(found[b"votes"]), int(found[b"voters"]), found.get(b"value", b""))
+        return Vote(
             **state,
             decision=decision,
-            votes={msgspec.json.decode(name[1:]): int(count) for name, count in ballot.items() if name[:1] == b"="},
+            votes={msgspec.json.decode(name[1:]): int(count) for name, count in found.items() if name[:1] == b"="},
             missing=sorted(voter.decode() for voter, vote in zip(votes[::2], votes[1::2], strict=True) if not vote),
             expires_in_ms=left_ms if state["state"] == "open" else UNSET,
         )
 
-    async def list_open(self, workspace: str, given_ms: str) -> BallotList:
+    async def list_open(self, workspace: str, given_ms: str) -> VoteList:
         total, *rows = await self.connection.run(LIST, workspace, given_ms, LISTED_MAX)
-        return BallotList([OpenBallot(name.decode(), *numbers) for name, *numbers in rows], total)
+        return VoteList([OpenVote(name.decode(), *numbers) for name, *numbers in rows], total)
 
 
 def _state_fields(state: bytes, votes: int, voters: int, value: bytes) -> dict[str, Any]:
@@ -209,45 +207,45 @@ def _state_fields(state: bytes, votes: int, voters: int, value: bytes) -> dict[s
 
 
 @handler("system.quorum.vote", consistency=Consistency.AGREED, policy=WAITING, idempotent=True)
-async def vote(request: VoteRequest, context: Context, ballots: BallotBox, waits: EventWaits) -> VoteResult:
+async def vote(request: VoteRequest, context: Context, votes: VoteTable, waits: EventWaits) -> VoteResult:
     """Vote for a value. The value that more than half of all voters have voted for becomes the decision."""
-    change = await ballots.vote(
+    change = await votes.vote(
         context.origin(request.instance_id), request.decision, request.value, request.electorate, request.deadline_ms
     )
     result = context.record_change(change)
     if result.state != "open" or not request.timeout_ms:
         return result
-    ballot = await _wait(request, context, ballots, waits)
+    found = await _wait(request, context, votes, waits)
     return VoteResult(
         voted=result.voted,
-        **{name: getattr(ballot, name) for name in BallotState.__struct_fields__},
+        **{name: getattr(found, name) for name in VoteState.__struct_fields__},
     )
 
 
 @handler("vote.get", consistency=Consistency.AGREED, changes=False, policy=WAITING)
-async def status(request: BallotRequest, context: Context, ballots: BallotBox, waits: EventWaits) -> Ballot:
-    """Return a ballot with its votes. With `timeoutMs`, wait for its end."""
-    return await _wait(request, context, ballots, waits)
+async def status(request: VoteIdRequest, context: Context, votes: VoteTable, waits: EventWaits) -> Vote:
+    """Return a vote with the count for each value. With `timeoutMs`, wait for its end."""
+    return await _wait(request, context, votes, waits)
 
 
 @handler("vote.list", consistency=Consistency.AGREED, changes=False)
-async def list_(request: EmptyRequest, context: Context, ballots: BallotBox) -> BallotList:  # noqa: ARG001
-    """List the open ballots, those that expire first at the beginning."""
-    return await ballots.list_open(context.workspace, context.given_ms)
+async def list_(request: EmptyRequest, context: Context, votes: VoteTable) -> VoteList:  # noqa: ARG001
+    """List the open votes, those that expire first at the beginning."""
+    return await votes.list_open(context.workspace, context.given_ms)
 
 
-async def _wait(request: BallotRequest, context: Context, ballots: BallotBox, waits: EventWaits) -> Ballot:
-    """Return a ballot when it has ended, or as it is after the timeout of the request."""
-    read = partial(ballots.read, context.workspace, context.given_ms, request.decision)
-    ballot = AwaitedState(
+async def _wait(request: VoteIdRequest, context: Context, votes: VoteTable, waits: EventWaits) -> Vote:
+    """Return a vote when it has ended, or as it is after the timeout of the request."""
+    read = partial(votes.read, context.workspace, context.given_ms, request.decision)
+    found = AwaitedState(
         request.decision,
         ENDS,
         read,
-        is_final=lambda ballot: ballot.state != "open",
-        changes_in_s=lambda ballot: ballot.deadline_s,
-        name=f"ballot {request.decision}",
+        is_final=lambda found: found.state != "open",
+        changes_in_s=lambda found: found.deadline_s,
+        name=f"vote {request.decision}",
     )
-    return await waits.wait(context, ballot, request.timeout_ms / 1000)
+    return await waits.wait(context, found, request.timeout_ms / 1000)
 
 
 COMMANDS = (vote, status, list_)
@@ -263,7 +261,7 @@ EXAMPLES = {
     "vote.get": CommandDocs(
         (
             Example(
-                "a decided ballot",
+                "a decided vote",
                 {"decision": "release-1.4"},
                 {**_STATE, "decision": "release-1.4", "votes": {"yes": 2}, "missing": ["eve"]},
                 given=(_FIRST, ("system.quorum.vote", _VOTE | {"instanceId": "bob"})),
@@ -274,10 +272,10 @@ EXAMPLES = {
     "vote.list": CommandDocs(
         (
             Example(
-                "one open ballot",
+                "one open vote",
                 {},
                 {
-                    "ballots": [{"decision": "release-1.4", "voteCount": 1, "voters": 3, "expiresInMs": 599_990}],
+                    "votes": [{"decision": "release-1.4", "voteCount": 1, "voters": 3, "expiresInMs": 599_990}],
                     "total": 1,
                 },
                 given=(_FIRST,),

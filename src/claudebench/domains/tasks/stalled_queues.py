@@ -1,7 +1,7 @@
 """Finds ready tasks that nobody takes.
 
 Other faults are repaired where their state is, because its script can detect them without another call to the store:
-dead instances, overdue ballots and batches without a processor (`instances/scripts/sweep.lua`), consumers that stand
+dead instances, overdue votes and batches without a processor (`instances/scripts/sweep.lua`), consumers that stand
 still (`cursor_take.lua`), circuits that flap (`circuit_report.lua`), and a server that cannot write the record
 (`projector.py`). `docs/how-to/fleet.md` lists all of them.
 """

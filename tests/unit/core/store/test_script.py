@@ -230,10 +230,10 @@ def test_every_part_is_valid() -> None:
 
 
 def test_the_lua_of_the_store_knows_no_domain() -> None:
-    """No Lua file in `core/store` names a task, a session or a ballot."""
+    """No Lua file in `core/store` names a task, a session or a vote."""
     paths = (SOURCE / "core" / "store").rglob("*.lua")
 
-    assert not [path.name for path in paths if re.search("(?i)task|session|ballot", path.read_text())]
+    assert not [path.name for path in paths if re.search("(?i)task|session|vote", path.read_text())]
 
 
 def test_every_lua_file_is_loaded_by_the_app() -> None:

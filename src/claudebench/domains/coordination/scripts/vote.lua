@@ -1,24 +1,24 @@
--- vote: counts the vote of the actor. The first vote opens the ballot, and the one that makes a majority decides it.
+-- vote: counts the vote of the actor. The first voter opens the vote, and the one that makes a majority decides it.
 -- Assessment: QUORUM_VOTE
 --
 -- uses  presence sweep overdue refuse
--- KEYS  ballots ballot votes openballots alive offline session
+-- KEYS  votes vote voters openvotes alive offline session
 -- ARGV  given_ms actor meta decision value electorate deadline_ms
--- `value` is a JSON string; `electorate` and `deadline_ms` are for a new ballot (see vote.lua). `electorate` is
+-- `value` is a JSON string; `electorate` and `deadline_ms` are for a new vote (see vote.lua). `electorate` is
 -- MessagePack. Returns {position or '', 1 if the vote counts, state, votes, voters, value of the decision or ''}.
 
--- Opens a ballot for a fixed set of voters.
--- Defines open_ballot(decision, voters, deadline_ms) -> error or nil. The actor must be one of the voters. If `voters`
+-- Opens a vote for a fixed set of voters.
+-- Defines open_vote(decision, voters, deadline_ms) -> error or nil. The actor must be one of the voters. If `voters`
 -- is empty, all live workers can vote. Agent sessions cannot: most of them never would, and then nothing is decided.
 -- Refusals come before the loop over all instances, so that repeated ones do not delay other calls.
-local BALLOTS_MAX, VOTERS_MAX = 10000, 1000
+local VOTES_MAX, VOTERS_MAX = 10000, 1000
 local function is_worker(i)
   return redis.call('ZSCORE', k_alive, i) and not redis.call('ZSCORE', k_offline, i)
     and redis.call('EXISTS', k_session(i)) == 0
 end
 
-local function open_ballot(decision, voters, deadline_ms)
-  end_overdue_ballots()
+local function open_vote(decision, voters, deadline_ms)
+  end_overdue_votes()
   local is_open_to_all = not voters[1]
   local can_vote = is_open_to_all and is_worker(actor)
   for _, i in ipairs(voters) do can_vote = can_vote or i == actor end
@@ -27,57 +27,57 @@ local function open_ballot(decision, voters, deadline_ms)
       'reason', 'voters', 'limit', VOTERS_MAX)
   elseif not can_vote then
     return refuse(CONFLICT, actor .. ' is not a voter; register it first, or add it to the `electorate`')
-  elseif redis.call('ZCARD', k_ballots) >= BALLOTS_MAX then
-    return refuse(LIMIT, 'the workspace has too many ballots; each is deleted a day after its end',
-      'reason', 'ballots', 'limit', BALLOTS_MAX)
+  elseif redis.call('ZCARD', k_votes) >= VOTES_MAX then
+    return refuse(LIMIT, 'the workspace has too many votes; each is deleted a day after its end',
+      'reason', 'votes', 'limit', VOTES_MAX)
   end
   for _, i in ipairs(is_open_to_all and redis.call('ZRANGE', k_alive, 0, -1) or {}) do
     if is_worker(i) then voters[#voters + 1] = i end
   end
   local votes = {}
   for _, i in ipairs(voters) do votes[#votes + 1], votes[#votes + 2] = i, '' end
-  redis.call('HSET', k_votes(decision), unpack(votes))
-  redis.call('HSET', k_ballot(decision), 'state', 'open', 'votes', 0, 'most', 0, 'voters', #voters)
-  redis.call('ZADD', k_ballots, now_ms + deadline_ms, decision)
-  redis.call('ZADD', k_openballots, now_ms + deadline_ms, decision)
-  emit('ballot.opened', decision, cjson.encode({decision = decision, voters = #voters}))
+  redis.call('HSET', k_voters(decision), unpack(votes))
+  redis.call('HSET', k_vote(decision), 'state', 'open', 'votes', 0, 'most', 0, 'voters', #voters)
+  redis.call('ZADD', k_votes, now_ms + deadline_ms, decision)
+  redis.call('ZADD', k_openvotes, now_ms + deadline_ms, decision)
+  emit('vote.opened', decision, cjson.encode({decision = decision, voters = #voters}))
 end
 
 local function count_vote()
-  redis.call('HSET', k_votes(decision), actor, value)
-  local position = emit('ballot.voted', decision,
+  redis.call('HSET', k_voters(decision), actor, value)
+  local position = emit('vote.cast', decision,
     '{"decision":"' .. decision .. '","instanceId":"' .. actor .. '","value":' .. value .. '}')
-  local votes = redis.call('HINCRBY', k_ballot(decision), 'votes', 1)
-  local same = redis.call('HINCRBY', k_ballot(decision), '=' .. value, 1)
-  local counts = redis.call('HMGET', k_ballot(decision), 'most', 'voters')
+  local votes = redis.call('HINCRBY', k_vote(decision), 'votes', 1)
+  local same = redis.call('HINCRBY', k_vote(decision), '=' .. value, 1)
+  local counts = redis.call('HMGET', k_vote(decision), 'most', 'voters')
   local most, majority = math.max(counts[1], same), math.floor(counts[2] / 2) + 1
-  redis.call('HSET', k_ballot(decision), 'most', most)
+  redis.call('HSET', k_vote(decision), 'most', most)
   if same >= majority then
-    redis.call('HSET', k_ballot(decision), 'value', value)
-    return emit('ballot.decided', decision, '{"value":' .. value .. ',' .. end_ballot(decision, 'decided'):sub(2))
+    redis.call('HSET', k_vote(decision), 'value', value)
+    return emit('vote.decided', decision, '{"value":' .. value .. ',' .. end_vote(decision, 'decided'):sub(2))
   end
   if most + counts[2] - votes < majority then
-    return emit('ballot.tied', decision, end_ballot(decision, 'tied'))
+    return emit('vote.tied', decision, end_vote(decision, 'tied'))
   end
   return position
 end
 
-local until_ms = tonumber(redis.call('ZSCORE', k_ballots, decision))
-local state = redis.call('HGET', k_ballot(decision), 'state')
+local until_ms = tonumber(redis.call('ZSCORE', k_votes, decision))
+local state = redis.call('HGET', k_vote(decision), 'state')
 if not until_ms then
-  local refusal = open_ballot(decision, cmsgpack.unpack(electorate), deadline_ms)
+  local refusal = open_vote(decision, cmsgpack.unpack(electorate), deadline_ms)
   if refusal then return refusal end
 elseif state == 'open' and until_ms <= now_ms then
-  expire_ballot(decision)
+  expire_vote(decision)
 end
-local vote = redis.call('HGET', k_votes(decision), actor)
-if not vote then return refuse(CONFLICT, actor .. ' is not a voter; the voters were fixed when the ballot opened') end
+local vote = redis.call('HGET', k_voters(decision), actor)
+if not vote then return refuse(CONFLICT, actor .. ' is not a voter; the voters were fixed when the vote opened') end
 if vote ~= '' and vote ~= value then
   return refuse(CONFLICT, actor .. ' has voted for another value, and a vote is final', 'vote', cjson.decode(vote))
 end
 local position = ''
-if vote == '' and redis.call('HGET', k_ballot(decision), 'state') == 'open' then
+if vote == '' and redis.call('HGET', k_vote(decision), 'state') == 'open' then
   position, vote = count_vote(), value
 end
-local ballot = redis.call('HMGET', k_ballot(decision), 'state', 'votes', 'voters', 'value')
-return {position, vote ~= '' and 1 or 0, ballot[1], tonumber(ballot[2]), tonumber(ballot[3]), ballot[4] or ''}
+local tally = redis.call('HMGET', k_vote(decision), 'state', 'votes', 'voters', 'value')
+return {position, vote ~= '' and 1 or 0, tally[1], tonumber(tally[2]), tonumber(tally[3]), tally[4] or ''}

@@ -1,18 +1,18 @@
--- sweep: expires instances, leases and ballots. Every changing script does this too; servers run this one on a timer.
+-- sweep: expires instances, leases and votes. Every changing script does this too; servers run this one on a timer.
 --
 -- flags  allow-oom
 -- uses  postpone sweep once overdue
--- KEYS  alive lease freeing delayed ballots batchwork placed component
+-- KEYS  alive lease freeing delayed votes batchwork placed component
 -- ARGV  given_ms actor meta may_postpone
--- Returns the number of instances, leases, tasks, ballots and batches that a later sweep may have to handle soon; 1 if
+-- Returns the number of instances, leases, tasks, votes and batches that a later sweep may have to handle soon; 1 if
 -- the workspace
 -- uses so many idempotency keys that they are deleted early, else 0; the id of a batch without a processor, or ''; and
 -- 1 if servers must schedule its tasks, else 0. Servers visit each idle workspace at least every SOON_MS.
 local SOON_MS = 1200000
-end_overdue_ballots()
+end_overdue_votes()
 postpone_sweeps()
 local soon = redis.call('ZCOUNT', k_delayed, '-inf', now_ms + SOON_MS)
-  + redis.call('ZCOUNT', k_ballots, '-inf', now_ms + SOON_MS)
+  + redis.call('ZCOUNT', k_votes, '-inf', now_ms + SOON_MS)
 local alive = redis.call('ZCARD', k_alive)
 local waiting = alive + redis.call('ZCARD', k_lease) + redis.call('SCARD', k_freeing) + redis.call('ZCARD', k_batchwork)
 local strategy = redis.call('HGET', k_component('scheduler'), 'strategy') or 'distributed'

@@ -1,4 +1,4 @@
-"""Tests that ballots match a model in plain Python, with late votes, changed votes and deadlines."""
+"""Tests that votes match a model in plain Python, with late votes, changed votes and deadlines."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.model.store_machine import run_on_store
 from claudebench.core.log.stream import EventLog
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.origin import Origin
-from claudebench.domains.coordination.votes import StoreBallots
+from claudebench.domains.coordination.votes import StoreVotes
 from claudebench.errors import Conflict, NotFound
 from claudebench.server.app import CATALOGUE
 
@@ -38,8 +38,8 @@ BUGS = {
 
 
 @dataclass
-class BallotModel:
-    """All votes of a ballot. Its state follows from them."""
+class VoteModel:
+    """All votes of a vote. Its state follows from them."""
 
     voters: list[str]
     deadline_ms: int
@@ -62,12 +62,12 @@ class BallotModel:
         return voter in self.votes
 
     def pass_time(self, now_ms: int) -> None:
-        """Expire the ballot after its deadline."""
+        """Expire the vote after its deadline."""
         if not self.end and now_ms >= self.deadline_ms:
             self.end = "expired"
 
 
-class BallotMachine(RuleBasedStateMachine):
+class VoteMachine(RuleBasedStateMachine):
     """Takes random steps with the scripts and the model, and compares them."""
 
     connection: ClassVar[Connection]
@@ -79,28 +79,28 @@ class BallotMachine(RuleBasedStateMachine):
 
     @initialize()
     def begin(self) -> None:
-        """Start without ballots."""
+        """Start without votes."""
         self.now_ms = 1_800_000_000_000
-        self.ballots: dict[str, BallotModel] = {}
-        self.store = StoreBallots(self.connection)
+        self.votes: dict[str, VoteModel] = {}
+        self.store = StoreVotes(self.connection)
         self.run(self.connection.command("FLUSHDB"))
         self.run(self.connection.command("HSET", prefix(WORKSPACE) + KEYS["meta"].tail, "test", 1))
 
     @rule(decision=DECISIONS, voter=st.sampled_from(VOTERS), value=st.sampled_from("nny"), size=st.integers(1, 5))
     def vote(self, decision: str, voter: str, value: str, size: int) -> None:
         """Vote, also twice, for another value, too late, or without the right to vote."""
-        new = BallotModel(VOTERS[:size], self.now_ms + DEADLINE_MS)
-        ballot = self.ballots.get(decision, new)
+        new = VoteModel(VOTERS[:size], self.now_ms + DEADLINE_MS)
+        found = self.votes.get(decision, new)
         expected: bool | None = None
         try:
-            expected = ballot.vote(voter, value, self.now_ms)
-            self.ballots[decision] = ballot
+            expected = found.vote(voter, value, self.now_ms)
+            self.votes[decision] = found
         except Conflict:
             pass
         origin = Origin(WORKSPACE, voter, given_ms=str(self.now_ms))
         try:
             change = self.run(self.store.vote(origin, decision, value, VOTERS[:size], DEADLINE_MS))
-            assert (change.result.voted, change.result.state) == (expected, ballot.end or "open")
+            assert (change.result.voted, change.result.state) == (expected, found.end or "open")
         except Conflict:
             assert expected is None
 
@@ -111,46 +111,44 @@ class BallotMachine(RuleBasedStateMachine):
 
     @rule(decision=DECISIONS)
     def read(self, decision: str) -> None:
-        """A ballot has the votes and the state of the model, and is in the list while it is open."""
-        model = self.ballots.get(decision)
+        """A vote has the votes and the state of the model, and is in the list while it is open."""
+        model = self.votes.get(decision)
         try:
-            ballot = self.run(self.store.read(WORKSPACE, str(self.now_ms), decision))
+            found = self.run(self.store.read(WORKSPACE, str(self.now_ms), decision))
         except NotFound:
             assert model is None
             return
         assert model
         model.pass_time(self.now_ms)
-        assert (ballot.state, ballot.votes) == (model.end or "open", Counter(model.votes.values()))
-        assert ballot.missing == [each for each in model.voters if each not in model.votes]
+        assert (found.state, found.votes) == (model.end or "open", Counter(model.votes.values()))
+        assert found.missing == [each for each in model.voters if each not in model.votes]
         listed = self.run(self.store.list_open(WORKSPACE, str(self.now_ms)))
-        assert (decision in [each.decision for each in listed.ballots]) == (not model.end)
+        assert (decision in [each.decision for each in listed.votes]) == (not model.end)
 
     def teardown(self) -> None:
-        """Each ballot has one event for its beginning, one for each vote, and at most one for its end."""
-        events = self.run(EventLog(self.connection, CATALOGUE).page(WORKSPACE, "", 1_000, ("ballot.*",), "")).events
-        for decision, model in self.ballots.items():
+        """Each vote has one event for its beginning, one for each voter, and at most one for its end."""
+        events = self.run(EventLog(self.connection, CATALOGUE).page(WORKSPACE, "", 1_000, ("vote.*",), "")).events
+        for decision, model in self.votes.items():
             types = [each.type for each in events if each.subject == decision]
-            assert types[: len(model.votes) + 1] == ["ballot.opened", *["ballot.voted"] * len(model.votes)]
-            assert types[len(model.votes) + 1 :] in ([], [f"ballot.{model.end}"])
+            assert types[: len(model.votes) + 1] == ["vote.opened", *["vote.cast"] * len(model.votes)]
+            assert types[len(model.votes) + 1 :] in ([], [f"vote.{model.end}"])
 
 
-def test_ballots_match_their_model(store_socket: str) -> None:
-    """Ballots decide like their model after any sequence of votes and pauses."""
-    run_on_store(BallotMachine, store_socket, 12, phases=[Phase.generate])
+def test_votes_match_their_model(store_socket: str) -> None:
+    """Votes decide like their model after any sequence of votes and pauses."""
+    run_on_store(VoteMachine, store_socket, 12, phases=[Phase.generate])
 
 
 @pytest.mark.soak
 @pytest.mark.parametrize("fault", BUGS)
-def test_the_ballot_machine_finds_a_planted_fault(
-    store_socket: str, monkeypatch: pytest.MonkeyPatch, fault: str
-) -> None:
+def test_the_vote_machine_finds_a_planted_fault(store_socket: str, monkeypatch: pytest.MonkeyPatch, fault: str) -> None:
     """The comparison with the model fails for each planted fault."""
     PlantedBug(*BUGS[fault]).plant(monkeypatch)
     with pytest.raises(AssertionError):
-        run_on_store(BallotMachine, store_socket, 500, phases=[Phase.generate])
+        run_on_store(VoteMachine, store_socket, 500, phases=[Phase.generate])
 
 
 @pytest.mark.soak
-def test_ballots_match_their_model_for_long(store_socket: str) -> None:
-    """Ballots match their model in many long random sequences."""
-    run_on_store(BallotMachine, store_socket, int(os.environ.get("SOAK_RUNS", "500")), 100)
+def test_votes_match_their_model_for_long(store_socket: str) -> None:
+    """Votes match their model in many long random sequences."""
+    run_on_store(VoteMachine, store_socket, int(os.environ.get("SOAK_RUNS", "500")), 100)

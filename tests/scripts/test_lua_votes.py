@@ -1,4 +1,4 @@
-"""Tests of the ballot and state scripts at their limits, with the clock of the test."""
+"""Tests of the vote and state scripts at their limits, with the clock of the test."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.scripts.script_ledger import HOUR, MINUTE, SECOND
 
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.domains.coordination.state import StoreState
-from claudebench.domains.coordination.votes import StoreBallots
+from claudebench.domains.coordination.votes import StoreVotes
 from claudebench.errors import Conflict, LimitReached, NotFound
 
 if TYPE_CHECKING:
@@ -21,13 +21,13 @@ if TYPE_CHECKING:
 
     from claudebench.domains.coordination.votes import VoteResult
 
-BALLOTS_MAX, KEYS_MAX = 10_000, 10_000
+VOTES_MAX, KEYS_MAX = 10_000, 10_000
 DAY = 24 * HOUR
 
 
 async def cast(ledger: Ledger, decision: str, voter: str = "a", electorate: Sequence[str] = ("a", "b")) -> VoteResult:
-    """Vote yes; a ballot is open for a minute."""
-    change = await StoreBallots(ledger.connection).vote(ledger.origin(voter), decision, "yes", electorate, MINUTE)
+    """Vote yes; a vote is open for a minute."""
+    change = await StoreVotes(ledger.connection).vote(ledger.origin(voter), decision, "yes", electorate, MINUTE)
     return change.result
 
 
@@ -40,7 +40,7 @@ async def fill(ledger: Ledger, name: str, size: int, score: int) -> None:
 
 
 async def test_only_live_workers_are_voters(ledger: Ledger) -> None:
-    """The voters of a new ballot are the instances that are alive, without agent sessions, which may never vote."""
+    """The voters of a new vote are the instances that are alive, without agent sessions, which may never vote."""
     for instance in "abcs":
         await ledger.register(instance)
     await ledger.connection.command("HSET", prefix(ledger.workspace) + KEYS["session"].tail.format(i="s"), "id", "1")
@@ -51,9 +51,9 @@ async def test_only_live_workers_are_voters(ledger: Ledger) -> None:
         await cast(ledger, "other", voter="d", electorate=())
 
 
-async def test_only_open_ballots_are_listed(ledger: Ledger) -> None:
-    """A ballot is in the list until it is decided or its deadline has passed. The next one to expire is the first."""
-    ballots = StoreBallots(ledger.connection)
+async def test_only_open_votes_are_listed(ledger: Ledger) -> None:
+    """A vote is in the list until it is decided or its deadline has passed. The next one to expire is the first."""
+    votes = StoreVotes(ledger.connection)
     for decision in ("late", "decided"):
         await cast(ledger, decision)
     await cast(ledger, "decided", "b")
@@ -61,18 +61,18 @@ async def test_only_open_ballots_are_listed(ledger: Ledger) -> None:
     await cast(ledger, "later")
 
     async def listed() -> list[tuple[str, int, int, int]]:
-        found = await ballots.list_open(ledger.workspace, str(ledger.now_ms))
-        assert found.total == len(found.ballots)
-        return [astuple(each) for each in found.ballots]
+        found = await votes.list_open(ledger.workspace, str(ledger.now_ms))
+        assert found.total == len(found.votes)
+        return [astuple(each) for each in found.votes]
 
     assert await listed() == [("late", 1, 2, MINUTE - 1), ("later", 1, 2, MINUTE)]
     ledger.now_ms += MINUTE - 1
     assert await listed() == [("later", 1, 2, 1)]
 
 
-async def test_the_sweep_ends_and_later_deletes_ballots(ledger: Ledger) -> None:
-    """A ballot expires without a further vote, and its name is free a day later."""
-    ballots = StoreBallots(ledger.connection)
+async def test_the_sweep_ends_and_later_deletes_votes(ledger: Ledger) -> None:
+    """A vote expires without a further vote, and its name is free a day later."""
+    votes = StoreVotes(ledger.connection)
     await cast(ledger, "d")
     ledger.now_ms += MINUTE
     await ledger.sweep()
@@ -83,21 +83,21 @@ async def test_the_sweep_ends_and_later_deletes_ballots(ledger: Ledger) -> None:
         ledger.now_ms += HOUR
         await ledger.sweep()
     with pytest.raises(NotFound):
-        await ballots.read(ledger.workspace, str(ledger.now_ms), "d")
+        await votes.read(ledger.workspace, str(ledger.now_ms), "d")
 
 
-async def test_the_number_of_voters_and_ballots_is_limited(ledger: Ledger) -> None:
-    """Each limit is an error that names it. Old ballots are deleted to make room."""
+async def test_the_number_of_voters_and_votes_is_limited(ledger: Ledger) -> None:
+    """Each limit is an error that names it. Old votes are deleted to make room."""
     await fill(ledger, "alive", 2_000, ledger.now_ms + DAY)
     with pytest.raises(LimitReached) as refused:
         await cast(ledger, "d", voter="full1", electorate=())
     assert refused.value.data["reason"] == "voters"
     await ledger.connection.command("DEL", prefix(ledger.workspace) + KEYS["alive"].tail)
 
-    await fill(ledger, "ballots", BALLOTS_MAX, ledger.now_ms + SECOND)
+    await fill(ledger, "votes", VOTES_MAX, ledger.now_ms + SECOND)
     with pytest.raises(LimitReached) as refused:
         await cast(ledger, "d")
-    assert refused.value.data["reason"] == "ballots"
+    assert refused.value.data["reason"] == "votes"
     ledger.now_ms += SECOND
     assert (await cast(ledger, "d")).voted
 
