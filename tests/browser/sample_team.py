@@ -71,7 +71,9 @@ class SampleTeam:
         """Let happen what the pages show as happening now."""
         fixer, tester, migrator = agents["shop/claude-1"], agents["shop/gemini-1"], agents["payments/claude-1"]
         await fixer.hook("PostToolUse", tool_name="TodoWrite", tool_input={"todos": PLAN}, tool_response={})
-        await fixer.use("note_task", note="The session cookie is renewed before the redirect now; the tests are next.")
+        await fixer.use(
+            "comment_task", text="The session cookie is renewed before the redirect now; the tests are next."
+        )
         comment = {"id": "t-1", "text": "Please keep the old cookie name.", "by": "ada"}
         await self.clients["shop"].call("task.comment", {"traceparent": f"00-{TRACE}-00f067aa0ba902b7-01"}, **comment)
         await fixer.hook("SubagentStop", "explore")

@@ -22,11 +22,11 @@ async def test_a_note_reaches_the_agent(page: Page, team: SampleTeam) -> None:
     await page.goto("/agents")
     agent = await team.join("shop", "codex")
     await page.locator(f"#agent-shop-{agent.name}").get_by_role("link").click()
-    await page.get_by_role("textbox", name="Note to").fill("Use the staging server")
+    await page.get_by_role("textbox", name="Message to").fill("Use the staging server")
     await agent.edit("src/staging.py")
     await expect(page.get_by_role("heading", name="Files held")).to_be_visible()
     await page.get_by_role("button", name="Send", exact=True).click()
-    await expect(page.get_by_role("textbox", name="Note to")).to_have_value("")
+    await expect(page.get_by_role("textbox", name="Message to")).to_have_value("")
 
     assert "Use the staging server" in (await agent.shell("ls")).text
     await expect(page.get_by_role("listitem").filter(has_text="Use the staging server")).to_be_visible()

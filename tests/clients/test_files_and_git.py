@@ -86,7 +86,7 @@ async def test_an_agent_can_ask_for_a_file(user: User, holder: str, other: str) 
         has_asked.set()
 
     async def ask() -> str:
-        request = tool(other, "note_task", note="please leave the cart to me", to="cart.py")
+        request = tool(other, "comment_task", text="please leave the cart to me", to="cart.py")
         steps = (write(other, cart, "eve"), request, report, ended.wait, shell(other, "true"))
         api = await user.run(other, *steps, options=EDITS[other])
         return api.prompts + "".join(api.results)

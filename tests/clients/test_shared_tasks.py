@@ -58,7 +58,7 @@ async def test_the_work_of_a_session_is_not_lost(first: str, second: str, user: 
         first,
         tool(first, "add_tasks", tasks=[{"text": "Fix login"}]),
         tool(first, "next_task"),
-        tool(first, "note_task", note="look at auth.py"),
+        tool(first, "comment_task", text="look at auth.py"),
     )
     returned = await user.run(first, again=True)
     other = await user.run(second, tool(second, "next_task"))

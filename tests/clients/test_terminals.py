@@ -78,7 +78,7 @@ async def test_a_compacted_session_keeps_its_task(agent: str, user: User) -> Non
     steps = (
         tool(agent, "add_tasks", tasks=[{"text": "Fix login"}]),
         tool(agent, "next_task"),
-        tool(agent, "note_task", note="look at auth.py"),
+        tool(agent, "comment_task", text="look at auth.py"),
     )
     async with user.open(agent, *steps, options=SCREENS[agent].options) as (terminal, api):
         await terminal.has_shown(SCREENS[agent].idle)

@@ -26,7 +26,7 @@ async def test_an_agent_works_off_a_backlog(agent: str, user: User, server: Serv
         for text in ("Fix the login", "Write a footer"):
             await client.call("task.create", text=text)
 
-        note = tool(agent, "note_task", id="t-1", note="the cause is the cache")
+        note = tool(agent, "comment_task", id="t-1", text="the cause is the cache")
         api = await user.work(agent, note, shell(agent, "touch login.py"), "The login works", "There is a footer")
 
         tasks = [await client.call("task.get", id=each) for each in ("t-1", "t-2")]

@@ -199,7 +199,7 @@ class CrowdAgent:
 
     async def note(self) -> None:
         """Write a note on the task."""
-        noted = (await self.use("note_task", note="a note")).get("id", "")
+        noted = (await self.use("comment_task", text="a note")).get("id", "")
         # Without a task of its own, a subagent means that of its session, and a moved session can still have one.
         assert noted == self.task or (not self.task and (self.subagent or self.crowd.kills))
 

@@ -191,7 +191,7 @@ def _add(found: Snapshot, tail: str, type_: str, content: list[Any]) -> None:
             | "stuck"
             | "freeing"
             | "memory"
-            | "notes"
+            | "comments"
             | "schedule_history"
             | "batch_items"
             | "unread"

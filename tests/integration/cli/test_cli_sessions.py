@@ -53,7 +53,7 @@ async def test_a_person_takes_and_finishes_a_task(shell: TaskShell, asking: Asyn
     await asking.call("task.create", text="Fix the login")
 
     taken = await shell.task("next")
-    noted = await shell.task("note", "the cause is the cache")
+    noted = await shell.task("comment", "t-1", "the cause is the cache")
     finished = await shell.task("finish", "done", "fixed")
 
     task = await asking.call("task.get", id="t-1")
@@ -106,11 +106,14 @@ async def test_a_comment_names_its_author(shell: TaskShell, asking: AsyncClient)
 async def test_a_person_is_not_addressed_like_a_model(shell: TaskShell, asking: AsyncClient) -> None:
     """The hints that models get with each tool do not reach a terminal, only their facts do."""
     agent = await AgentSession(asking).join()
-    results = [await shell.task("next"), await shell.task("note", "alone")]
+    results = [await shell.task("next")]
     await asking.call("task.create", text="a")
-    lines = ("next", "note x", f"note x --to {agent.name}", "finish failed x", "finish failed x --id t-9")
+    lines = ("next", "comment t-1 x", "finish failed x", "finish failed x --id t-9")
     results += [await shell.task(*line.split()) for line in lines]
+    server = {"CLAUDEBENCH_URL": shell.url, "CLAUDEBENCH_WORKSPACE": shell.workspace}
+    results.append(await run(shell.folder, "agent", "message", agent.name, "two", "words", environment=server))
 
+    assert results[-1].err.startswith(f"{agent.name} reads the message")
     printed = "".join(each.out + each.err for each in results)
     assert printed.startswith("The list is empty.\n")
     assert "t-1 is failed.\n" in printed

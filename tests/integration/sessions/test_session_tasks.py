@@ -1,4 +1,4 @@
-"""Agent sessions work from one list with the tools `next_task`, `add_tasks`, `finish_task` and `note_task`."""
+"""Agent sessions work from one list with the tools `next_task`, `add_tasks`, `finish_task` and `comment_task`."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ async def test_next_task_repeats_the_task_in_hand(asking: AsyncClient) -> None:
     session = await AgentSession(asking, "one").join()
     await session.use("add_tasks", tasks=[{"text": "first"}, {"text": "second"}])
     taken = await session.use("next_task")
-    await session.use("note_task", note="the cause is the cache")
+    await session.use("comment_task", text="the cause is the cache")
 
     again = await session.use("next_task")
 
@@ -124,7 +124,7 @@ async def test_takeover_includes_the_notes_and_refuses_the_former_session(asking
     first, second = [await AgentSession(asking, name).join() for name in ("one", "two")]
     await first.use("add_tasks", tasks=[{"text": "Fix login"}])
     await first.use("next_task")
-    await first.use("note_task", note="the token is read twice")
+    await first.use("comment_task", text="the token is read twice")
     await asking.call("task.unassign", id="t-1")
 
     taken = await second.use("next_task")
@@ -167,7 +167,7 @@ async def test_a_subagent_can_finish_the_task_of_its_session(asking: AsyncClient
     helper = AgentSession(asking)
     helper.name = await session.instance("helper")
 
-    assert (await helper.use("note_task", note="found it"))["id"] == "t-1"
+    assert (await helper.use("comment_task", text="found it"))["id"] == "t-1"
     assert (await helper.use("next_task", id="t-1"))["id"] == "t-1"
     assert (await helper.use("next_task"))["id"] == "t-2"
     for _ in range(2):  # a repeated call does not end the other task

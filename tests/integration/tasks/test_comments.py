@@ -20,7 +20,7 @@ async def test_people_and_agents_read_the_comments_of_each_other(asking: AsyncCl
     session = await AgentSession(asking).join()
 
     taken = await session.use("next_task")
-    await session.use("note_task", note="the token is read twice")
+    await session.use("comment_task", text="the token is read twice")
     await asking.call("task.comment", id="t-1", text="log in with password=hunter2-of-prod", by="ada")
     await session.use("finish_task", outcome="given_back", summary="somebody else should go on")
 

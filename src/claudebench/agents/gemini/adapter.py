@@ -4,7 +4,7 @@ A question stops a session without a terminal for ever, so it becomes a denial u
 terminal. The events have no id of the tool call, and those of a subagent look like those of its session.
 
 The model reads the `reason` of a denial, the person its `systemMessage`. Gemini does not report that it has compressed
-a session, so the agent gets its notes back only if it calls `next_task`.
+a session, so the agent gets its comments back only if it calls `next_task`.
 """
 
 from __future__ import annotations

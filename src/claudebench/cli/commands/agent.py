@@ -10,6 +10,7 @@ from claudebench.cli import output
 from claudebench.cli.caller import person_name
 from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.options import example, json_option, with_global_client
+from claudebench.cli.parsing.request_options import RequestCommand, add_commands
 from claudebench.cli.screen.pages import (
     NOT_GUARDED,
     describe_activity,
@@ -48,6 +49,22 @@ def list_(client: TerminalClient, workspace: str, json: bool) -> None:
         output.print_table(COLUMNS, (_agent_row(each, places[each["workspace"]]) for each in agents), fold=2)
     else:
         output.print_note("no agent is running; open one in a repository, or connect yours first: claudebench init")
+
+
+add_commands(
+    app,
+    RequestCommand(
+        name="message",
+        command="session.comment_task",
+        request_type="claudebench.domains.sessions.tool_model:CommentTaskRequest",
+        help="Write to an agent while it works. The text is also a comment on its task.",
+        example='claudebench agent message claude-1 "Leave auth.py to me"',
+        arguments=("to", "text"),
+        joins_words=True,
+        show=lambda answer: output.print_note(answer["hint"].partition(" You need not wait")[0]),
+        in_session=True,
+    ),
+)
 
 
 def _agent_row(agent: dict[str, Any], workspace: str) -> tuple[str, ...]:

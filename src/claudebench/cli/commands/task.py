@@ -25,7 +25,7 @@ MODEL = "claudebench.domains.tasks.model"
 TOOLS = "claudebench.domains.sessions.tool_model"
 NAMED_DEPENDENCIES = 3
 MANAGE = "Add and follow tasks"
-MODEL_INSTRUCTIONS = re.compile(r" (Answer the user|Go on|You need not wait|If it is a person)\b.*")
+MODEL_INSTRUCTIONS = re.compile(r" (Answer the user|Go on|If it is a person)\b.*")
 
 
 @click.command("output", epilog=example("claudebench task output t-1 --follow"))
@@ -316,17 +316,6 @@ add_commands(
         example="claudebench task next",
         descriptions={"keepGoing": "In the shell of an agent: offer it the next free task whenever it stops"},
         show=print_taken,
-        in_session=True,
-    ),
-    RequestCommand(
-        name="note",
-        command="session.note_task",
-        request_type=f"{TOOLS}:NoteTaskRequest",
-        help="Write a note on your task, or to an agent with --to. The next agent on the task reads it.",
-        example='claudebench task note "The cause is the cache"',
-        arguments=("note",),
-        joins_words=True,
-        show=print_hint,
         in_session=True,
     ),
     RequestCommand(

@@ -37,7 +37,7 @@ EXIT_CODES = {InvalidParams: USAGE, NotFound: NOT_FOUND, UnknownCommand: NOT_FOU
 TOKEN_HINT = "pass a token with --token-file or CLAUDEBENCH_TOKEN; the operator token is DATA_DIR/token"  # noqa: S105
 OPERATOR_HINT = "pass it with --token-file DATA_DIR/token"
 TOOL_COMMANDS = {
-    "next_task": "task next", "finish_task": "task finish", "note_task": "task note", "list_tasks": "task list",
+    "next_task": "task next", "finish_task": "task finish", "comment_task": "task comment", "list_tasks": "task list",
     "add_tasks": "task create",
 }  # fmt: skip
 _TOOL = re.compile(rf"\b(call )?({'|'.join(TOOL_COMMANDS)})\b")
@@ -68,7 +68,7 @@ HINTS = (
     (NotFound, "there is no such batch", "a batch is deleted a day after its end"),
     (NotFound, "there is no circuit", "a circuit has the name of its command; see: claudebench command list"),
     (NotFound, "there is no command", "list commands with: claudebench command list"),
-    (NotFound, "would read the note", "list agents with: claudebench agent list"),
+    (NotFound, "would read the message", "list agents with: claudebench agent list"),
     (NotFound, "task", "list tasks with: claudebench task list"),
     (NotFound, "webhook", "list webhooks with: claudebench webhook list"),
     (Unavailable, "cannot connect to the store", "start it, or correct redis_url (see: claudebench config show)"),

@@ -70,11 +70,11 @@ local function add_to_memory(i, entry)
   redis.call('PEXPIRE', k_memory(i), MEMORY_KEPT_MS)
 end
 
--- Notes for an agent session that it has not read yet. Its next hook that accepts text returns them.
+-- Messages for an agent session that it has not read yet. Its next hook that accepts text returns them.
 -- Defines reader_of(t) -> the session that works on a task, or that a worker has started for it, or '';
--- has_unread_max(i); and send_note(i, by, n, text) -> whether i reads it, where `by` is '' for a note of the server,
--- `text` is a JSON string, and `n` is the task that the note is about, or nil. A note is not sent to its author, to a
--- worker that is no session, or to a session that has UNREAD_MAX notes.
+-- has_unread_max(i); and send_message(i, by, n, text) -> whether i reads it, where `by` is '' for a message of the server,
+-- `text` is a JSON string, and `n` is the task that the message is about, or nil. A message is not sent to its author, to a
+-- worker that is no session, or to a session that has UNREAD_MAX messages.
 local UNREAD_MAX, UNREAD_KEPT_MS = 20, 604800000
 local function reader_of(t)
   if t.status ~= 'in_progress' then return '' end
@@ -84,7 +84,7 @@ end
 
 local function has_unread_max(i) return redis.call('LLEN', k_unread(i)) >= UNREAD_MAX end
 
-local function send_note(i, by, n, text)
+local function send_message(i, by, n, text)
   if i == by or redis.call('EXISTS', k_session(i)) == 0 or has_unread_max(i) then return false end
   local about = n and '"task":"t-' .. n .. '",' or ''
   redis.call('RPUSH', k_unread(i), '{"at":' .. string.format('%d', now_ms) .. ',"kind":"received",'

@@ -57,7 +57,7 @@ local function release_all_paths(i, reason)
   return release_paths(i, redis.call('ZRANGE', k_leased(i), 0, -1), reason)
 end
 
--- Files that an instance was denied. Its next hook after they are free returns a note about them.
+-- Files that an instance was denied. Its next hook after they are free returns a message about them.
 -- Defines await_files(i, files); describe_free(i) -> a JSON string for the model, or nil; and awaited_path(i) -> the
 -- newest of these files that another session still has, or ''. A file is free when its session has released it, and
 -- also when this session is not active any more. The newest AWAITED_MAX denied files are kept for AWAITED_MS.

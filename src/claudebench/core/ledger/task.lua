@@ -1,6 +1,6 @@
 -- task: a task as it is stored: its row, its order, its indexes and its comments.
 -- uses  clock refuse event
--- KEYS  meta task ls kinds labelled children notes
+-- KEYS  meta task ls kinds labelled children comments
 
 -- The mutable fields of a task in its events.
 -- Defines task_members(t) -> JSON members, without braces.
@@ -115,13 +115,13 @@ local function relabel(t, labels)
   add_related(t)
 end
 
--- The comments of people and the notes of agents on a task. They are one list.
+-- The comments of people and agents on a task.
 -- Defines add_comment(n, by, text) -> position, where `text` is a JSON string. Above COMMENTS_MAX the oldest comments
 -- are deleted; their events remain.
 local COMMENTS_MAX = 100
 local function add_comment(n, by, text)
   local comment = '"by":"' .. by .. '","text":' .. text .. '}'
-  redis.call('LPUSH', k_notes(n), '{"at":' .. string.format('%d', now_ms) .. ',' .. comment)
-  redis.call('LTRIM', k_notes(n), 0, COMMENTS_MAX - 1)
+  redis.call('LPUSH', k_comments(n), '{"at":' .. string.format('%d', now_ms) .. ',' .. comment)
+  redis.call('LTRIM', k_comments(n), 0, COMMENTS_MAX - 1)
   return emit('task.commented', 't-' .. n, '{' .. comment)
 end

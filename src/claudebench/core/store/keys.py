@@ -67,7 +67,7 @@ KEYS: dict[str, Key] = {
             "epoch and session that a worker has started; progress, outputBytes, outputAfter: reports; halted: ms at "
             "which a halt denied its agent a tool call",
         ),
-        Key("notes", "notes:{n}", "list", "comments on the task and notes of agents, newest first (JSON); at most 100"),
+        Key("comments", "comments:{n}", "list", "comments on the task, newest first (JSON); at most 100"),
         Key("ready", "ready:{sig}", "zset", "n -> rank: tasks that can be claimed and need the roles sig"),
         Key("sigs", "sigs", "hash", "sig -> size of ready:sig"),
         Key(
@@ -94,7 +94,7 @@ KEYS: dict[str, Key] = {
         ),
         Key("work", "work:{i}", "hash", "of a session: task, givenBack (numbers), offered, keepGoing; kept for 7 days"),
         Key("memory", "memory:{i}", "list", "what a session did, newest first (JSON); at most 100, kept for 7 days"),
-        Key("unread", "unread:{i}", "list", "notes for a session, oldest first (JSON); at most 20, kept for 7 days"),
+        Key("unread", "unread:{i}", "list", "messages for a session, oldest first (JSON); at most 20, kept for 7 days"),
         Key("todos", "todos:{i}", "hash", "id -> todo of instance i (MessagePack); at most 1,000, kept for 7 days"),
         Key("todolists", "todolists", "zset", "i -> ms of the last change of todos:i; at most 1,000"),
         Key("sessions", "sessions", "hash", "id that an agent gave its session -> the instance of the session"),

@@ -14,7 +14,7 @@ from claudebench.domains.tasks.model import TaskId
 
 Tool = Annotated[str, Meta(min_length=1, max_length=256, description="Name of the tool, such as Bash")]
 
-NOTES = Meta(description="Notes of others for the model, each of which is returned once")
+MESSAGES = Meta(description="Messages of others for the model, each of which is returned once")
 
 # The reply can quote the names of settings, so no other file may be read.
 SettingsFile = Annotated[str, Meta(max_length=4096, pattern=r"/settings(\.local)?\.json\Z")]
@@ -134,10 +134,10 @@ class RecordedToolUse(msgspec.Struct, omit_defaults=True):
     """The tool call was recorded."""
 
     processed: bool
-    context: Annotated[str, NOTES] = ""
+    context: Annotated[str, MESSAGES] = ""
 
 
 class UserPromptResult(msgspec.Struct, omit_defaults=True):
     """The prompt was recorded and stays unchanged."""
 
-    context: Annotated[str, NOTES] = ""
+    context: Annotated[str, MESSAGES] = ""

@@ -32,7 +32,7 @@ APPROVED_S = 60.0  # a dialog follows at once; another server may have decided o
 DIALOG_MAX_MS = 3_600_000
 AGENT_RULE = "the permission settings of the agent require it"
 DENIED = "do not try it in another way; go on with other work, or ask the user what to do instead."
-LATER = "Go on with other work. You get a note when the user has answered; then repeat exactly this call."
+LATER = "Go on with other work. You get a message when the user has answered; then repeat exactly this call."
 ANSWERED_THERE, STOPPED = "it was answered in the dialog of the agent", "the call was stopped"
 _encode = msgspec.json.Encoder().encode
 

@@ -71,15 +71,15 @@ def _alternatives(held: HeldFile, session: str) -> str:
     if _is_foreign(held):
         return f"{advice} {worktree}".rstrip()
     return (
-        f"{advice} When {held.holder} has finished, you get a note. {worktree}"
-        f'Or leave a note: call note_task with to: "{held.holder}".'
+        f"{advice} When {held.holder} has finished, you get a message. {worktree}"
+        f'Or send it a message: call comment_task with to: "{held.holder}".'
     )
 
 
 def describe_other_checkout(held: HeldFile) -> str:
     """Return a warning about a file that another agent is changing in another checkout."""
     directory = held.location.checkout.partition(":")[2]
-    note = "" if _is_foreign(held) else f', or call note_task with to: "{held.holder}" to agree on it'
+    note = "" if _is_foreign(held) else f', or call comment_task with to: "{held.holder}" to agree on it'
     return (
         f"{held.holder} is changing {held.location.path} too, in {directory}{_purpose(held)}. The two versions will "
         f"have to be merged: keep your change small{note}."
@@ -94,7 +94,7 @@ def describe_limit(unleased: int) -> str:
 
 
 def _is_foreign(held: HeldFile) -> bool:
-    """Whether the holder is in another workspace, where `note_task` does not reach it."""
+    """Whether the holder is in another workspace, where `comment_task` does not reach it."""
     return "/" in held.holder
 
 

@@ -70,9 +70,9 @@ class GetSession(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class MemoryItem(msgspec.Struct, rename="camel"):
-    """A `file` that it changed, a `denied` call, a `task` that it finished, or a `note` that it wrote or `received`."""
+    """A `file` that it changed, a `denied` call, a `task` that it finished, or a text `written` or `received`."""
 
-    kind: Literal["file", "denied", "note", "received", "task"]
+    kind: Literal["file", "denied", "written", "received", "task"]
     text: str
     ago_ms: int
 

@@ -38,7 +38,7 @@ class _DeniedEntry(msgspec.Struct):
 
 class _MemoryEntry(msgspec.Struct):
     text: str
-    kind: Literal["file", "denied", "note", "received", "task"] = "note"
+    kind: Literal["file", "denied", "written", "received", "task"] = "written"
     at: int = 0
     by: str = ""
 
@@ -66,7 +66,7 @@ async def list_(
 
 @handler("session.get", consistency=Consistency.LINEARIZABLE, changes=False)
 async def get(request: model.GetSession, context: Context, store: SessionStore) -> model.SessionDetails:
-    """Return one agent session with its subagents, and the files, denied calls and notes that it remembers."""
+    """Return one agent session with its subagents, and the files, denied calls and texts that it remembers."""
     now_ms, session_id, started_ms, rows, memory = await store.read_one(context.workspace, request.id)
     session, *subagents = (describe_session(context.workspace, now_ms, row) for row in rows)
     return model.SessionDetails(

@@ -22,12 +22,12 @@ if TYPE_CHECKING:
 NEXT = LuaScript(__package__, "next")
 ADD = LuaScript(__package__, "add")
 FINISH = LuaScript(__package__, "finish")
-NOTE = LuaScript(__package__, "note")
+COMMENT = LuaScript(__package__, "comment_task")
 SEND = LuaScript(__package__, "send")
 OVERVIEW = LuaScript(__package__, "overview")
 RECALL = LuaScript(__package__, "recall")
 OFFER = LuaScript(__package__, "offer")
-SCRIPTS = (NEXT, ADD, FINISH, NOTE, SEND, OVERVIEW, RECALL, OFFER)
+SCRIPTS = (NEXT, ADD, FINISH, COMMENT, SEND, OVERVIEW, RECALL, OFFER)
 PACKET_CHARACTERS = 6_000
 LABELS = {"file": "touched ", "denied": "was not allowed: "}
 _encode = msgspec.json.Encoder().encode
@@ -44,7 +44,7 @@ _decode_place = msgspec.json.Decoder(_SessionDirectory).decode
 
 
 class Handover(NamedTuple):
-    """A task that a session works on, its notes, and the memory of the session that had it before.
+    """A task that a session works on, its comments, and the memory of the session that had it before.
 
     `began_ms` and `ended_ms` limit the time in which that session, `former`, worked on the task. `former_directory` is
     empty if both sessions began in the same directory, or one of them below that of the other. It `is_repeated` if
@@ -52,7 +52,7 @@ class Handover(NamedTuple):
     """
 
     task: Task
-    notes: list[bytes]
+    comments: list[bytes]
     former: str
     began_ms: int
     ended_ms: int
@@ -62,8 +62,8 @@ class Handover(NamedTuple):
     is_repeated: bool = False
 
 
-class WrittenNote(NamedTuple):
-    """The task that has a note, 0 for none, and the session that reads it soon, '' for none.
+class WrittenText(NamedTuple):
+    """The task that has the text, 0 for none, and the session that reads it soon, '' for none.
 
     `reader_state` is `working` or `idle`, or '' if the session has sent no hook yet.
     """
@@ -74,7 +74,7 @@ class WrittenNote(NamedTuple):
 
 
 class SessionWork(NamedTuple):
-    """What a session works on, each task with its notes, and its memory. `free` is the number of tasks to take.
+    """What a session works on, each task with its comments, and its memory. `free` is the number of tasks to take.
 
     Without a task in progress, `tasks` has the last one of the session, unless it is finished.
     """
@@ -105,11 +105,11 @@ class SessionTaskStore:
         )
         if not number:
             return Change(position.decode(), NoFreeTask(*fields))
-        notes, former, began_ms, ended_ms, memory, description, *sessions, is_repeated = fields[6:]
+        comments, former, began_ms, ended_ms, memory, description, *sessions, is_repeated = fields[6:]
         former_directory, directory = (_decode_place(each or b"{}").directory for each in sessions)
         handover = Handover(
             read_task(number, StoredTask(*fields[:6])),
-            notes,
+            comments,
             former.decode(),
             began_ms,
             ended_ms,
@@ -138,17 +138,17 @@ class SessionTaskStore:
         reply = await self.connection.change(FINISH, origin, "" if n is None else n, outcome, _encode(summary))
         return _numbered(reply)
 
-    async def note(self, origin: Origin, n: int | None, note: str, to: str = "") -> Change[WrittenNote]:
-        """Write a note on the task `n`, or on the one that the session works on, or send it to the session `to`."""
+    async def comment(self, origin: Origin, n: int | None, text: str, to: str = "") -> Change[WrittenText]:
+        """Comment on the task `n`, or on the one that the session works on, or send it to the session `to`."""
         position, number, reader, state = await self.connection.change(
-            NOTE, origin, "" if n is None else n, to, _encode(note)
+            COMMENT, origin, "" if n is None else n, to, _encode(text)
         )
-        return Change(position.decode(), WrittenNote(number, reader.decode(), (state or b"").decode()))
+        return Change(position.decode(), WrittenText(number, reader.decode(), (state or b"").decode()))
 
-    async def send(self, origin: Origin, to: str, by: str, text: str) -> Change[WrittenNote]:
-        """Send a note of a person to the session `to`, and write it on its task."""
+    async def send(self, origin: Origin, to: str, by: str, text: str) -> Change[WrittenText]:
+        """Send a message of a person to the session `to`, and write it on its task."""
         position, number, reader, state = await self.connection.change(SEND, origin, to, by, _encode(text))
-        return Change(position.decode(), WrittenNote(number, reader.decode(), state.decode()))
+        return Change(position.decode(), WrittenText(number, reader.decode(), state.decode()))
 
     async def overview(self, workspace: str, statuses: str, limit: int) -> tuple[int, list[tuple[Task, str]]]:
         """Return the number of tasks with these statuses, and the first `limit` of each with what its holder does."""
@@ -164,7 +164,9 @@ class SessionTaskStore:
         arguments = given_ms, instance, worker_task or ""
         free, fields, memory = await self.connection.run(RECALL, workspace, *arguments)
         rows = (fields[start : start + 8] for start in range(0, len(fields), 8))
-        return SessionWork(free, [(read_task(n, StoredTask(*stored)), notes) for n, *stored, notes in rows], memory)
+        return SessionWork(
+            free, [(read_task(n, StoredTask(*stored)), comments) for n, *stored, comments in rows], memory
+        )
 
     async def offer(self, origin: Origin) -> Change[Task | None]:
         """Return the next free task if the session works through the list and has begun the task of the last offer."""
@@ -189,11 +191,11 @@ def _split_references(references: Iterable[str]) -> tuple[str, str]:
 
 
 class MemoryEntry(msgspec.Struct):
-    """An entry of `memory:{i}`, or a comment on a task. `by` is the author of a comment or of a note to the session."""
+    """An entry of `memory:{i}`, or a comment on a task. `by` is the author of a comment or a received message."""
 
     text: str
     at: int = 0
-    kind: str = "note"
+    kind: str = "written"
     by: str = ""
 
     def __str__(self) -> str:
@@ -207,7 +209,7 @@ _decode_memory = msgspec.json.Decoder(MemoryEntry).decode
 
 def earlier_work(handover: Handover) -> str:
     """Return the comments on a task, and what its former session touched while it had the task."""
-    notes = (f"{note.by}: {note}" for note in map(_decode_memory, handover.notes))
+    comments = (f"{comment.by}: {comment}" for comment in map(_decode_memory, handover.comments))
     entries = (
         each for each in map(_decode_memory, handover.memory) if handover.began_ms <= each.at <= handover.ended_ms
     )
@@ -216,18 +218,20 @@ def earlier_work(handover: Handover) -> str:
         facts.insert(
             0, f"{handover.former} worked in {handover.former_directory}; look there for changes without a commit"
         )
-    return join_lines((*notes, *facts))
+    return join_lines((*comments, *facts))
 
 
 def describe_work(instance: str, work: SessionWork) -> str:
     """Return what a continued session reads: its tasks, what it did, and the comments of others on its tasks."""
-    notes = (note for _, notes in work.tasks for note in map(_decode_memory, notes) if note.by != instance)
+    comments = (
+        comment for _, comments in work.tasks for comment in map(_decode_memory, comments) if comment.by != instance
+    )
     return join_lines(
         (
             *describe_tasks(instance, work),
             "What you did before, newest first:",
             *(f"- {_decode_memory(each)}" for each in work.memory),
-            *(f"- {note.by} commented: {note}" for note in notes),
+            *(f"- {comment.by} commented: {comment}" for comment in comments),
         )
     )
 

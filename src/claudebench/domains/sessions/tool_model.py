@@ -9,7 +9,7 @@ from msgspec import Meta
 
 from claudebench.domains.tasks.model import Status, TaskId, Text
 
-NOTE_MAX = 1_000  # characters
+COMMENT_MAX = 1_000  # characters
 TASKS_MAX = 50
 STATES = {"pending": "free", "in_progress": "taken", "completed": "done", "failed": "failed"}
 Outcome = Literal["done", "failed", "given_back"]
@@ -56,7 +56,7 @@ class FinishTaskRequest(AgentRequest):
         str,
         Meta(
             min_length=1,
-            max_length=NOTE_MAX,
+            max_length=COMMENT_MAX,
             description="What you did, in one to three sentences. If you give the task back: why, what is left, and "
             "where your changes are",
         ),
@@ -64,15 +64,16 @@ class FinishTaskRequest(AgentRequest):
     id: Annotated[TaskId | None, Meta(description="Needed only if you work on several tasks")] = None
 
 
-class NoteTaskRequest(AgentRequest):
-    note: Annotated[
-        str, Meta(min_length=1, max_length=NOTE_MAX, description="The decision, finding or state, or what you ask for")
+class CommentTaskRequest(AgentRequest):
+    text: Annotated[
+        str,
+        Meta(min_length=1, max_length=COMMENT_MAX, description="The decision, finding or state, or what you ask for"),
     ]
     id: Annotated[TaskId | None, Meta(description="Another task than the one you work on")] = None
     to: Annotated[
         Recipient | None,
         Meta(
-            description="An agent that reads the note soon: its name, such as claude-1, or a file that it is changing"
+            description="An agent that reads the text soon: its name, such as claude-1, or a file that it is changing"
         ),
     ] = None
 
@@ -121,8 +122,8 @@ class FinishedTask(msgspec.Struct):
         return f"{self.id} is {self.outcome.replace('_', ' ')}. {self.hint}"
 
 
-class NotedTask(msgspec.Struct, omit_defaults=True, kw_only=True):
-    """The task that keeps the note. Without `id`, the note is on no task."""
+class CommentedTask(msgspec.Struct, omit_defaults=True, kw_only=True):
+    """The task that keeps the comment. Without `id`, the text is on no task."""
 
     id: str = ""
     hint: Hint

@@ -1,4 +1,4 @@
-"""The tools with which agents work from one task list, and `session.send_note`, with which a person writes to an agent.
+"""The tools with which agents work from one task list, and `session.send_message` for people.
 
 An agent never sees an epoch, a worker id or a lease: its session is the instance of the request, and the scripts check
 that this session has the task. The docstrings are what the models read, and what clients search.
@@ -23,7 +23,7 @@ from claudebench.core.rpc.envelope import InstanceId
 from claudebench.core.rpc.loop_detection import LoopDetector
 from claudebench.domains.sessions import tool_model
 from claudebench.domains.sessions.task_store import NoFreeTask, SessionTaskStore, earlier_work
-from claudebench.domains.sessions.tool_model import NOTE_MAX
+from claudebench.domains.sessions.tool_model import COMMENT_MAX
 from claudebench.domains.tasks.model import task_number
 from claudebench.errors import Conflict, InvalidParams, LimitReached, NotFound, Stale
 from claudebench.guard.secrets.redaction import masked
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
     from claudebench.core.store.origin import Origin
     from claudebench.domains.leases.model import PathLease
-    from claudebench.domains.sessions.task_store import WrittenNote
+    from claudebench.domains.sessions.task_store import WrittenText
     from claudebench.domains.tasks.model import Task
 
 _AGENT_NAME = re.compile(r"[a-z][a-z0-9-]*-\d+(\.\d+)?")
@@ -49,10 +49,10 @@ FINISH_HINT = "Do the work, then call finish_task."
 REPEATED_HINT = (
     "You had this task already. If you cannot go on with it, call finish_task with given_back, and then next_task."
 )
-NOTED_HINT = "Noted. Go on with your work."
+COMMENTED_HINT = "The comment is saved. Go on with your work."
 READS_WHEN = {
-    "working": "reads the note after its next tool call",
-    "idle": "reads the note when its user writes to it",
+    "working": "reads the message after its next tool call",
+    "idle": "reads the message when its user writes to it",
     "": "has sent no hook yet. If it is a person, write to your user instead",
 }
 NEXT_HINTS: dict[tool_model.Outcome, str] = {
@@ -62,19 +62,19 @@ NEXT_HINTS: dict[tool_model.Outcome, str] = {
 }
 
 
-class SessionNoted(EventPayload):
-    """A note on no task, for the session `to` or for its author. A note on a task is a comment: `task.commented`.
+class MessageWritten(EventPayload):
+    """A message for the session `to` or for its author. A text on a task is a comment: `task.commented`.
 
     `by` is the person who wrote it, if it was no session.
     """
 
-    note: str
+    text: str
     to: str | UnsetType = UNSET
     by: str | UnsetType = UNSET
 
 
-class NotesRead(EventPayload):
-    """The number of notes that the session received with the reply to a hook."""
+class MessagesRead(EventPayload):
+    """The number of messages that the session received with the reply to a hook."""
 
     count: int
 
@@ -86,8 +86,8 @@ class TaskOffered(EventPayload):
 
 
 EVENTS = (
-    EventType("session.noted", "an agent session wrote a note that is on no task", SessionNoted),
-    EventType("session.notes_read", "an agent session read notes of others", NotesRead),
+    EventType("session.message_written", "an agent session wrote a message that is on no task", MessageWritten),
+    EventType("session.messages_read", "an agent session read messages of others", MessagesRead),
     EventType("session.task_offered", "a session that works through the list was offered a task", TaskOffered),
 )
 
@@ -99,7 +99,7 @@ async def next_task(
     """Claim the next task from the todo list that all agents on this repository share.
 
     You get the most urgent free task, and no other agent gets it. Call this when the user asks for the next task, or
-    before you start work that may be on the list. If you have a task already, you get it again with all notes on it.
+    before you start work that may be on the list. If you have a task already, you get it again with all comments on it.
     """
     if halt := halts.find(context.workspace):
         return tool_model.TakenTask(hint=f"No task can be taken: {halt.notice}. Answer the user now.")
@@ -152,20 +152,20 @@ async def finish_task(
     return tool_model.FinishedTask(f"t-{context.record_change(change)}", request.outcome, NEXT_HINTS[request.outcome])
 
 
-@handler("session.note_task", transports=TRANSPORTS, title="Write a note on a task")
-async def note_task(
-    request: tool_model.NoteTaskRequest, context: Context, tasks: SessionTaskStore
-) -> tool_model.NotedTask:
-    """Write down a decision, a finding or your progress on a task, or send a note to another agent.
+@handler("session.comment_task", transports=TRANSPORTS, title="Comment on a task")
+async def comment_task(
+    request: tool_model.CommentTaskRequest, context: Context, tasks: SessionTaskStore
+) -> tool_model.CommentedTask:
+    """Write down a decision, a finding or your progress on a task, or send a message to another agent.
 
-    You get your notes back when your context was compacted. People read them, and so does an agent that takes over.
+    You get your comments back when your context was compacted. People read them, and so does an agent that takes over.
     With `to`, another agent reads it while it works: ask for a file that it is changing, or report what you found.
     """
     n = task_number(request.id) if request.id else None
     session = _session(context)
     to = await _find_agent(request.to, context) if request.to else ""
-    note = context.record_change(await tasks.note(session, n, masked(request.note), to))
-    return tool_model.NotedTask(id=f"t-{note.task}" if note.task else "", hint=_who_reads(note))
+    written = context.record_change(await tasks.comment(session, n, masked(request.text), to))
+    return tool_model.CommentedTask(id=f"t-{written.task}" if written.task else "", hint=_who_reads(written))
 
 
 @handler("session.list_tasks", changes=False, transports=TRANSPORTS, title="List the shared tasks")
@@ -222,10 +222,10 @@ async def _find_agent(recipient: str, context: Context) -> str:
     return holders[0]
 
 
-def _who_reads(note: WrittenNote) -> str:
-    if note.reader:
-        return f"{note.reader} {READS_WHEN[note.reader_state]}. You need not wait for an answer."
-    return NOTED_HINT if note.task else "Only this session keeps the note, because you work on no task. Go on."
+def _who_reads(written: WrittenText) -> str:
+    if written.reader:
+        return f"{written.reader} {READS_WHEN[written.reader_state]}. You need not wait for an answer."
+    return COMMENTED_HINT if written.task else "Only this session keeps the text, because you work on no task. Go on."
 
 
 def _why_none(found: NoFreeTask) -> str:
@@ -266,31 +266,31 @@ def _in_short(task: Task, activity: str) -> tool_model.ListedTask:
     )
 
 
-class SendNote(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """session.send_note."""
+class SendMessageRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """session.send_message."""
 
     to: Annotated[InstanceId, Meta(description="Name of a running agent session, such as claude-1")]
-    text: Annotated[str, Meta(min_length=1, max_length=NOTE_MAX, description="What the agent should know")]
-    by: Annotated[InstanceId, Meta(description="Your name, unless an agent session sends the note")] = "anonymous"
+    text: Annotated[str, Meta(min_length=1, max_length=COMMENT_MAX, description="What the agent should know")]
+    by: Annotated[InstanceId, Meta(description="Your name, unless an agent session sends the message")] = "anonymous"
 
 
-class DeliveredNote(msgspec.Struct):
-    """`hint` states when the agent reads the note."""
+class DeliveredMessage(msgspec.Struct):
+    """`hint` states when the agent reads the message."""
 
     hint: str
 
 
-@handler("session.send_note", consistency=Consistency.LINEARIZABLE)
-async def send_note(request: SendNote, context: Context, tasks: SessionTaskStore) -> DeliveredNote:
-    """Send a note to an agent session. It is also a comment on the task of the session."""
+@handler("session.send_message", consistency=Consistency.LINEARIZABLE)
+async def send_message(request: SendMessageRequest, context: Context, tasks: SessionTaskStore) -> DeliveredMessage:
+    """Send a message to an agent session. It is also a comment on the task of the session."""
     by = context.metadata.instance_id or request.by
-    note = context.record_change(await tasks.send(context.origin(), request.to, by, masked(request.text)))
-    if not note.reader:
-        return DeliveredNote(f"{request.to} reads no notes, so the text is only a comment on t-{note.task}.")
-    return DeliveredNote(f"{note.reader} {READS_WHEN[note.reader_state]}.")
+    written = context.record_change(await tasks.send(context.origin(), request.to, by, masked(request.text)))
+    if not written.reader:
+        return DeliveredMessage(f"{request.to} reads no messages, so the text is only a comment on t-{written.task}.")
+    return DeliveredMessage(f"{written.reader} {READS_WHEN[written.reader_state]}.")
 
 
-COMMANDS = (next_task, add_tasks, finish_task, note_task, list_tasks, send_note)
+COMMANDS = (next_task, add_tasks, finish_task, comment_task, list_tasks, send_message)
 
 _SESSION = "claude-1"
 _FREE_TASK = (
@@ -337,12 +337,12 @@ EXAMPLES = {
         ),
         errors=(NotFound, Conflict, Stale),
     ),
-    "session.note_task": CommandDocs(
+    "session.comment_task": CommandDocs(
         (
             Example(
                 "a finding",
-                {"note": "The token is read twice"},
-                {"id": "t-1", "hint": NOTED_HINT},
+                {"text": "The token is read twice"},
+                {"id": "t-1", "hint": COMMENTED_HINT},
                 given=_OWN_TASK,
                 instance=_SESSION,
             ),
@@ -364,12 +364,12 @@ EXAMPLES = {
             ),
         )
     ),
-    "session.send_note": CommandDocs(
+    "session.send_message": CommandDocs(
         (
             Example(
                 "a worker program that has a task",
                 {"to": _SESSION, "text": "The staging server is free again", "by": "ada"},
-                {"hint": "claude-1 reads no notes, so the text is only a comment on t-1."},
+                {"hint": "claude-1 reads no messages, so the text is only a comment on t-1."},
                 given=_OWN_TASK,
             ),
         ),

@@ -21,7 +21,7 @@ from claudebench.errors import ClaudeBenchError
 CONTINUED = ("compact", "resume", "fork")
 FOR_WORKER = (
     "You were started for the shared task {0}. The worker that started you reports the result, so call neither "
-    "next_task nor finish_task. To write down a decision or a finding for other agents, call note_task with the id {0}."
+    "next_task nor finish_task. To record a decision or a finding for other agents, call comment_task with the id {0}."
 )
 
 
@@ -80,8 +80,8 @@ async def _describe_worker_task(task_id: str, context: Context) -> str:
     comments: list[TaskComment] = []
     with suppress(ClaudeBenchError):  # a deleted task, or an open circuit
         comments = (await context.call("task.get", id=task_id)).comments or []
-    noted = (f"- {each.by} noted: {each.text}" for each in reversed(comments))
-    return join_lines((FOR_WORKER.format(task_id), *noted))
+    lines = (f"- {each.by} commented: {each.text}" for each in reversed(comments))
+    return join_lines((FOR_WORKER.format(task_id), *lines))
 
 
 @handler("hook.stop", transports=HOOK_TRANSPORTS, policy=UNLIMITED)

@@ -1,4 +1,4 @@
-"""`task.comment`: comments of people. The notes of agent sessions are in the same list (core/ledger/task.lua)."""
+"""`task.comment`: comments of people. Those of agent sessions are in the same list (core/ledger/task.lua)."""
 
 from __future__ import annotations
 

@@ -326,7 +326,7 @@ class TaskProgress(msgspec.Struct):
 
 
 class TaskComment(msgspec.Struct):
-    """A comment of a person, or a note of an agent session."""
+    """A comment of a person or of an agent session."""
 
     text: str
     by: str

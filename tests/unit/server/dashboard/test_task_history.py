@@ -53,7 +53,7 @@ def test_the_path_begins_when_the_task_was_reopened() -> None:
 
 def test_the_history_names_who_did_what() -> None:
     """The newest event comes first, with the agent and the error."""
-    lines = [f"{each.agent} {each.text} {each.note}".strip() for each in describe_events(events())]
+    lines = [f"{each.agent} {each.text} {each.detail}".strip() for each in describe_events(events())]
 
     assert lines[0] == "codex-1 claimed the task"
     assert lines[2] == "claude-1 failed 2 tests failed"

@@ -21,6 +21,6 @@ for _, note in ipairs(redis.call('LRANGE', k_unread(actor), 0, -1)) do
 end
 if read > 0 then
   redis.call('LTRIM', k_unread(actor), read, -1)
-  reply[1] = emit('session.notes_read', actor, cjson.encode({count = read}))
+  reply[1] = emit('session.messages_read', actor, cjson.encode({count = read}))
 end
 return reply

@@ -11,6 +11,6 @@ local session = session_of(actor)
 if not redis.call('ZSCORE', k_leased(session), file) then return {''} end
 if (redis.call('ZSCORE', k_active, session) or 0) - now_ms > IDLE_MS - LATE_MS then return {''} end
 local _, path = split_file(file)
-send_note(session, '', nil,
+send_message(session, '', nil,
   cjson.encode(path .. ' was changed, but not by a tool call of yours. Read it again before you change it.'))
 return {emit_paths('path.changed', session, {file}, {})}

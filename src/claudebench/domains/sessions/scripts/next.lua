@@ -2,11 +2,11 @@
 --
 -- flags  allow-oom
 -- uses  presence sweep session claiming refuse event
--- KEYS  task ls notes memory work session
+-- KEYS  task ls comments memory work session
 -- ARGV  given_ms actor meta n keep_going
 -- A session that works on a task gets it again.
 -- Returns {position, 0, pending tasks, tasks in progress} if no task is free, else {position, n, doc, row, result,
--- error, text, metadata, notes, former holder, ms of its start, ms of its end, its memory, description, its details,
+-- error, text, metadata, comments, former holder, ms of its start, ms of its end, its memory, description, its details,
 -- own details, 1 if the session had the task already}.
 local limits = capabilities(actor)
 if not limits then return refuse(NOT_FOUND, 'this session is not registered; start a new one', 'instanceId', actor) end
@@ -46,7 +46,7 @@ local former, description = unpack(redis.call('HMGET', k_task(t.n), 'former', 'd
 local worker, began_ms, ended_ms = unpack(former and former ~= '' and cmsgpack.unpack(former) or {'', 0, 0})
 local reply = {position or last_position(), t.n, unpack(stored(t.n))}
 for _, value in ipairs({
-  redis.call('LRANGE', k_notes(t.n), 0, -1),
+  redis.call('LRANGE', k_comments(t.n), 0, -1),
   worker, began_ms, ended_ms, worker ~= '' and redis.call('LRANGE', k_memory(worker), 0, -1) or {},
   description, redis.call('HGET', k_session(worker), 'details'), redis.call('HGET', k_session(actor), 'details'),
   is_new and 0 or 1,

@@ -2,9 +2,9 @@
 -- With `n`, a worker has started the session for this task, and the session gets the comments on it.
 --
 -- uses  clock session
--- KEYS  sigs notes memory work task
+-- KEYS  sigs comments memory work task
 -- ARGV  given_ms instance n
--- Returns {free tasks, {n, doc, row, result, error, text, metadata, notes, ...}, memory}. Without a task in progress,
+-- Returns {free tasks, {n, doc, row, result, error, text, metadata, comments, ...}, memory}. Without a task in progress,
 -- the list has the task that the session worked on last, if it is not finished.
 local given = n ~= '' and load_task(n)
 if given then redis.call('HSET', k_task(n), 'agent', given.epoch .. ' ' .. instance) end
@@ -16,6 +16,6 @@ end
 for _, t in ipairs(tasks) do
   held[#held + 1] = t.n
   for _, value in ipairs(stored(t.n)) do held[#held + 1] = value end
-  held[#held + 1] = redis.call('LRANGE', k_notes(t.n), 0, -1)
+  held[#held + 1] = redis.call('LRANGE', k_comments(t.n), 0, -1)
 end
 return {tonumber(redis.call('HGET', k_sigs, '') or 0), held, redis.call('LRANGE', k_memory(instance), 0, -1)}

@@ -1,7 +1,7 @@
 -- get: returns a task.
 --
 -- uses  refuse wait_reasons
--- KEYS  task meta done notes children waits stuck
+-- KEYS  task meta done comments children waits stuck
 -- ARGV  n
 -- Returns {doc, row, result, error, text, metadata, description, arguments, open dependencies, progress, comments, up
 -- to CHILDREN_MAX children, the tasks that wait for this one}; fails with NOT_FOUND and the reason `unknown` or `gone`,
@@ -10,7 +10,7 @@ local CHILDREN_MAX = 100
 local fields = redis.call('HMGET', k_task(n), 'doc', 'row', 'result', 'error', 'text', 'metadata', 'description',
   'arguments', 'deps', 'progress')
 if fields[1] then
-  fields[9], fields[11] = waits_for(n, fields[2], fields[9]), redis.call('LRANGE', k_notes(n), 0, -1)
+  fields[9], fields[11] = waits_for(n, fields[2], fields[9]), redis.call('LRANGE', k_comments(n), 0, -1)
   fields[12] = redis.call('ZRANGE', k_children(n), 0, CHILDREN_MAX - 1)
   fields[13] = redis.call('SUNION', k_waits(n), k_stuck(n))
   return fields

@@ -33,8 +33,8 @@ FILES_MAX = 50
 DENIED_MAX = 8
 
 NOTES_MAX = 10
-NOTE_ICONS = {"task": "completed", "note": "ok", "received": "right"}
-"""Kinds of memory entries: results of tasks, own notes, and those of others."""
+NOTE_ICONS = {"task": "completed", "written": "ok", "received": "right"}
+"""Kinds of memory entries: results of tasks, own texts, and those of others."""
 CALLS_MAX = 12
 INPUT_CHARACTERS = 200
 DECISIONS = {"allow": ("ok", "quiet"), "deny": ("failed", "is-danger"), "ask": ("ask", "is-accent")}
@@ -153,8 +153,8 @@ def _find_halt(halts: Sequence[HaltInfo], workspace: str) -> HaltInfo | None:
     return next((each for each in halts if each.workspace == workspace), None)
 
 
-class AgentNote(NamedTuple):
-    """A result of a task, or a note from or to an agent."""
+class AgentText(NamedTuple):
+    """A result of a task, or a comment or message from or to an agent."""
 
     at_ms: int
     icon: str
@@ -198,7 +198,7 @@ async def read_agent(page: PageRequest, workspace: str, instance: str) -> dict[s
         "agent": AgentRow(found.session, next((q for q in questions.questions if q.instance_id == instance), None)),
         "details": found,
         "progress": task and task.progress,
-        "notes": _collect_notes(found, task, page.now_ms)[:NOTES_MAX],
+        "texts": _collect_texts(found, task, page.now_ms)[:NOTES_MAX],
         "lanes": timeline.lanes,
         "lane_names": names,
         "begin_ms": page.now_ms - TIMELINE_MS,
@@ -207,19 +207,19 @@ async def read_agent(page: PageRequest, workspace: str, instance: str) -> dict[s
     }
 
 
-def _collect_notes(found: SessionDetails, task: Task | None, now_ms: int) -> list[AgentNote]:
-    """Return the results and notes of an agent, and the comments of others on its task, newest first."""
-    notes = [
-        AgentNote(now_ms - each.ago_ms, NOTE_ICONS[each.kind], each.text)
+def _collect_texts(found: SessionDetails, task: Task | None, now_ms: int) -> list[AgentText]:
+    """Return the results and texts of an agent, and the comments of others on its task, newest first."""
+    texts = [
+        AgentText(now_ms - each.ago_ms, NOTE_ICONS[each.kind], each.text)
         for each in found.memory
         if each.kind in NOTE_ICONS
     ]
     comments = [
-        AgentNote(unix_ms(each.at), NOTE_ICONS["received"], f"{each.by}: {each.text}")
+        AgentText(unix_ms(each.at), NOTE_ICONS["received"], f"{each.by}: {each.text}")
         for each in (task and task.comments) or ()
         if each.by != found.session.instance_id
     ]
-    return sorted([*notes, *comments], reverse=True)
+    return sorted([*texts, *comments], reverse=True)
 
 
 def _describe(event: Event) -> AgentCall:

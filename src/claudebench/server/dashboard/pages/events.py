@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 DECISIONS = {"allow": "Allowed", "deny": "Denied", "ask": "Asks you:", "rewrite": "Rewrote"}
 CODE_FIELDS = ("paths", "question", "tool", "command", "key")
-TEXT_FIELDS = ("text", "message", "note", "error", "reason", "name", "decision", "instanceId", "group")
+TEXT_FIELDS = ("text", "message", "error", "reason", "name", "decision", "instanceId", "group")
 """The fields of a payload that describe an event. The first one that exists is shown."""
 
 EVENTS_PER_READ_MIN = 20  # a page needs few events of each workspace if there are many

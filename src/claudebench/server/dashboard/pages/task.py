@@ -114,14 +114,14 @@ class TaskPath(NamedTuple):
 
 
 class HistoryLine(NamedTuple):
-    """An event in words: `agent` did `text`. `note` is what it wrote."""
+    """An event in words: `agent` did `text`. `detail` is what it wrote."""
 
     id: str
     at_ms: int
     icon: tuple[str, str]
     agent: str
     text: str
-    note: str
+    detail: str
 
 
 def read_attempts(events: Sequence[Event]) -> list[Attempt]:
@@ -153,9 +153,9 @@ def describe_events(events: Sequence[Event]) -> Iterator[HistoryLine]:
     """Yield a line for each event, newest first."""
     for event in reversed(events):
         data = event.data
-        agent, text, note = DESCRIBE.get(event.type, _describe_other)(event, data)
+        agent, text, detail = DESCRIBE.get(event.type, _describe_other)(event, data)
         icon = ICONS.get(event.type, ("events", "quiet"))
-        yield HistoryLine(event.id, unix_ms(event.time), icon, agent, text, note)
+        yield HistoryLine(event.id, unix_ms(event.time), icon, agent, text, detail)
 
 
 def _actor(event: Event) -> str:
@@ -191,7 +191,7 @@ DESCRIBE: dict[str, Callable[[Event, dict[str, Any]], tuple[str, str, str]]] = {
     "task.released": _describe_end,
     "task.reopened": lambda event, _: (_actor(event), "reopened the task", ""),
     "task.updated": lambda event, data: (_actor(event), f"changed {', '.join(data.get('changed', ['the task']))}", ""),
-    "task.commented": lambda _, data: (data["by"], "left a note", data["text"]),
+    "task.commented": lambda _, data: (data["by"], "commented", data["text"]),
     "task.blocked": _describe_dependency,
     "task.dependency_updated": _describe_dependency,
     "task.unblocked": lambda _, data: (data["dependencyId"], "is completed; this task can start", ""),

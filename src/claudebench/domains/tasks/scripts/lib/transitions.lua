@@ -1,6 +1,6 @@
 -- transitions: checks the holder of a task, and reopens and deletes tasks.
 -- uses  task queue refuse dependencies
--- KEYS  task own dead done finished notes waits stuck ls labelled children
+-- KEYS  task own dead done finished comments waits stuck ls labelled children
 
 -- Checks whether the caller holds a task and can complete, fail, release, renew or update it.
 -- Defines not_holder(t, instance, epoch) -> error or nil, is_repeat(t, instance, epoch, status), is_stale(t, epoch),
@@ -65,7 +65,7 @@ local function reopen(t, ...)
 end
 
 -- Deletes tasks that are neither held nor ready. Their events remain.
--- Defines forget(tasks), which removes all tasks from a key with one call. Their notes are deleted, too. Their
+-- Defines forget(tasks), which removes all tasks from a key with one call. Their comments are deleted, too. Their
 -- dependents stay in waits:n or stuck:n, and the bits of completed tasks in `done`.
 local function drop(gone, key, n)
   gone[key] = gone[key] or {}
@@ -89,7 +89,7 @@ local function forget(tasks)
     if t.options.parent then drop(gone, k_children(t.options.parent), t.n) end
     if t.owner ~= '' then drop(gone, k_own(t.owner), t.n) end
     if t.waiting > 0 then remove_from_dependencies(t) end
-    hashes[2 * at - 1], hashes[2 * at] = k_task(t.n), k_notes(t.n)
+    hashes[2 * at - 1], hashes[2 * at] = k_task(t.n), k_comments(t.n)
   end
   for key, numbers in pairs(gone) do redis.call('ZREM', key, unpack(numbers)) end
   redis.call('UNLINK', unpack(hashes))
