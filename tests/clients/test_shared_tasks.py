@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from claudebench.testing import Server
 
 pytestmark = pytest.mark.clients
-DONE = {"outcome": "done", "summary": "checked"}
+DONE = {"outcome": "completed", "summary": "checked"}
 
 
 @pytest.mark.parametrize("agent", ["claude-code", "codex", "gemini"])

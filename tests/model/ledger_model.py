@@ -236,7 +236,7 @@ class LedgerModel:
             self.events.append(("task.commented", f"t-{task.n}", None))
             task.comments.append({"text": "ok", "by": worker, "at": iso(self.now_ms)})
             return task.n, (self._give_back(task), f"t-{task.n}")
-        if outcome == "done":
+        if outcome == "completed":
             self._complete(task, {"summary": "ok"})
         else:
             self._fail(task, "ok", dead=False)
@@ -244,8 +244,7 @@ class LedgerModel:
 
     def _repeat_finish(self, task: TaskModel, worker: str, outcome: str) -> int:
         gave_back = self.last_given_back.get(worker) == task.n
-        status = {"done": "completed", "failed": "failed"}.get(outcome)
-        is_repeated = task.owner == worker and task.status == status and not task.cancelled
+        is_repeated = task.owner == worker and task.status == outcome and not task.cancelled
         if (outcome == "given_back" and gave_back) or is_repeated:
             return task.n
         was_taken = self.last_taken.get(worker) == task.n and not gave_back and task.owner != worker

@@ -106,7 +106,7 @@ _registrations = st.sampled_from(list(product(WORKERS, (1, 2, 3), ("1", "1", "2"
 _queries = st.sampled_from(
     [each | more | {"limit": limit} for each, more, limit in product(_ORDERS, _FILTERS, (2, 100))]
 )
-_endings = st.sampled_from(list(product((0, 0, 0, _first, _finished), SESSIONS, ("done", "failed", "given_back"))))
+_endings = st.sampled_from(list(product((0, 0, 0, _first, _finished), SESSIONS, ("completed", "failed", "given_back"))))
 _times = st.sampled_from((1, 50, 500, 700, 1_500, 7_000))
 _jumps = st.sampled_from((-10 * MINUTE, -5, 3_000, 31_000, 16 * MINUTE, 25 * HOUR))
 _living = st.sampled_from(tuple(some for size in range(5) for some in combinations(WORKERS, size)))

@@ -192,7 +192,7 @@ class CrowdAgent:
     async def finish(self) -> None:
         """Finish the task, sometimes twice, as after a lost reply."""
         for _ in range(self.crowd.random.randint(1, 2) if self.task else 0):
-            done = await self.use("finish_task", outcome="done", summary="ok")
+            done = await self.use("finish_task", outcome="completed", summary="ok")
             assert done["id"] == self.task
             self.crowd.finished.add(self.task)
         self.forget()
@@ -221,7 +221,7 @@ class CrowdAgent:
         """Send the end of a task after that of the session."""
         if task := self.forget():
             await self.hook("SessionEnd", reason="other")
-            late = await self.send("finish_task", {"outcome": "done", "summary": "late", "id": task})
+            late = await self.send("finish_task", {"outcome": "completed", "summary": "late", "id": task})
             if not late.get("isError"):
                 assert self.crowd.kills, f"{task} was finished after the end of {self.key}"
                 self.crowd.finished.add(task)  # the first hook was lost with its server

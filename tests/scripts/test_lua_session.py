@@ -46,7 +46,7 @@ async def test_tasks_of_two_sessions(ledger: Ledger) -> None:
     assert await finish(ledger, "claude-1", "given_back") == 1
     assert await finish(ledger, "codex-1", "failed") == 4
     assert (await take(ledger, "claude-1"), await take(ledger, "codex-1")) == ("", "t-1")
-    assert await finish(ledger, "codex-1", "done") == 1
+    assert await finish(ledger, "codex-1", "completed") == 1
     assert await take(ledger, "claude-1") == "t-2"
     found = await SessionTaskStore(ledger.connection).take(ledger.origin("codex-1"), None, keep_going=None)
     assert found.result == NoFreeTask(pending=1, in_progress=1)
@@ -62,7 +62,7 @@ async def test_a_silent_session_cannot_finish_what_another_one_has(ledger: Ledge
     assert await take(ledger, "codex-1") == "t-1"
 
     with pytest.raises(Stale, match="t-1 went to codex-1"):
-        await finish(ledger, "claude-1", "done")
+        await finish(ledger, "claude-1", "completed")
     with pytest.raises(Conflict, match="t-1 belongs to codex-1"):
         await take(ledger, "claude-1", 1)
 

@@ -116,7 +116,7 @@ async def test_agents_receive_tasks(shared: Server, agent: str, stop: str, offer
 
         name = {"instanceId": f"{agent.partition('-')[0]}-1"}
         await client.call("session.next_task", name, keepGoing=True)
-        await client.call("session.finish_task", name, outcome="done", summary="It works")
+        await client.call("session.finish_task", name, outcome="completed", summary="It works")
         await client.call("task.create", text="Write the footer")
         reply = json.loads(await send(stop))
         for field in offer:

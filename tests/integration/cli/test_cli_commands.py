@@ -222,7 +222,7 @@ async def test_commands_are_listed(shell: Shell) -> None:
         ("task delete t-1", CONFLICT, "claudebench task get"),
         ("task complete t-1 --instance-id w --epoch 9", CONFLICT, "the current epoch is 1"),
         ("lock release deploy ada", CONFLICT, "acquire it again\n"),
-        ("task finish done x --id t-1", CONFLICT, "with this --id to take it"),
+        ("task finish completed x --id t-1", CONFLICT, "with this --id to take it"),
         ("lock run --lease 5ms deploy true", USAGE, "--lease cannot be 5ms; use 1s to 24h"),
         ("task create x --priority 700", USAGE, "--priority: must be a whole number from 0 to 100, not 700"),
         ("task update t-1 --status pendig", USAGE, "--status"),

@@ -130,7 +130,7 @@ async def test_task_help_separates_people_from_workers(tmp_path: Path) -> None:
         ("agents", "agent list"), ("rules", "guard rules list"), ("pause", "halt"), ("agent stop", "halt"),
         ("version", "--version"), ("start", "up --detach"), ("logs", "status"), ("list", "task list"),
         ("ls", "task list"), ("tasks", "task list"), ("add x", "task create"), ("task add x", "task create"),
-        ("task done", "task finish done"), ("dashboard", "open"), ("approve q-1", "approval allow"),
+        ("task done", "task finish completed"), ("dashboard", "open"), ("approve q-1", "approval allow"),
         ("help rules", "guard rules list"),
     ],
 )  # fmt: skip

@@ -54,7 +54,7 @@ async def test_a_person_takes_and_finishes_a_task(shell: TaskShell, asking: Asyn
 
     taken = await shell.task("next")
     noted = await shell.task("comment", "t-1", "the cause is the cache")
-    finished = await shell.task("finish", "done", "fixed")
+    finished = await shell.task("finish", "completed", "fixed")
 
     task = await asking.call("task.get", id="t-1")
     assert [each.code for each in (taken, noted, finished)] == [0, 0, 0], (taken, noted, finished)

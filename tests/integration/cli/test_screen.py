@@ -144,7 +144,7 @@ async def test_the_user_is_no_agent(server: Server, tmp_path: Path) -> None:
     assert "No agent is running" in await show_after("next")
     await run_command(tmp_path, "task", "create", "Fix login", environment=server_url)
     assert "t-1 Fix login" in await show_after("next")
-    assert "No agent is running" in await show_after("finish", "done", "fixed")
+    assert "No agent is running" in await show_after("finish", "completed", "fixed")
 
 
 async def test_without_a_terminal_the_sessions_are_printed_once(

@@ -62,7 +62,7 @@ async def test_one_agent_shows_its_work(asking: AsyncClient, tmp_path: Path) -> 
     await asking.call("task.create", text="Sort orders")
     await asking.call("task.create", text="Fix the login")
     await ada.use("next_task", id="t-1")
-    await ada.use("finish_task", outcome="done", summary="Newest first")
+    await ada.use("finish_task", outcome="completed", summary="Newest first")
     await ada.use("next_task", id="t-2")
     await ada.edit("login.py")
     await bob.edit("login.py")
@@ -70,7 +70,7 @@ async def test_one_agent_shows_its_work(asking: AsyncClient, tmp_path: Path) -> 
     page = text_of(await read(asking, f"/{{}}/{ada.name}"))
     other = text_of(await read(asking, f"/{{}}/{bob.name}"))
 
-    for expected in ("t-2 Fix the login", "Files held 1 ", "Edit login.py", "t-1 done: Newest first"):
+    for expected in ("t-2 Fix the login", "Files held 1 ", "Edit login.py", "t-1 completed: Newest first"):
         assert expected in page
     assert "Denied Edit login.py" in other
     assert "There is no agent claude-9" in text_of(await read(asking, "/{}/claude-9", 404))

@@ -151,7 +151,7 @@ async def test_a_denied_agent_learns_that_the_file_is_free(asking: AsyncClient, 
         assert not await edit(second, tmp_path / "shop" / "auth.py")
     before = await second.end_call()
 
-    await first.use("finish_task", outcome="done", summary="fixed")
+    await first.use("finish_task", outcome="completed", summary="fixed")
 
     assert before == ""
     await asking.call("task.create", text="Fix the footer")

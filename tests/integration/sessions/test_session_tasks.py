@@ -26,7 +26,7 @@ async def test_two_sessions_share_one_backlog(shared: Server, asking: AsyncClien
         async with shared.client(workspace=asking.path.split("/")[2]) as session.client:
             while task := (await session.use("next_task")).get("id"):
                 done.append(task)
-                await session.use("finish_task", outcome="done", summary="checked")
+                await session.use("finish_task", outcome="completed", summary="checked")
 
     await asyncio.gather(work(first), work(second))
 
@@ -81,7 +81,7 @@ async def test_tasks_of_one_call_wait_for_each_other(asking: AsyncClient) -> Non
     ship = await asking.call("task.get", id="t-3")
     for _ in range(2):
         await session.use("next_task")
-        await session.use("finish_task", outcome="done", summary="ok")
+        await session.use("finish_task", outcome="completed", summary="ok")
 
     assert added["ids"] == ["t-2", "t-3"]
     assert (ship["dependsOn"], sorted(ship["openDependencies"])) == (["t-1", "t-2"], ["t-1", "t-2"])
@@ -104,7 +104,7 @@ async def test_a_wrong_reference_adds_nothing(
 
 
 @pytest.mark.parametrize(
-    ("outcome", "status"), [("done", "completed"), ("failed", "failed"), ("given_back", "pending")]
+    ("outcome", "status"), [("completed", "completed"), ("failed", "failed"), ("given_back", "pending")]
 )
 async def test_finish_task_can_be_repeated(asking: AsyncClient, outcome: str, status: str) -> None:
     """After a lost reply, the same call returns the same reply and changes nothing."""
@@ -131,8 +131,8 @@ async def test_takeover_includes_the_notes_and_refuses_the_former_session(asking
 
     assert (taken["id"], "claude-1: the token is read twice" in taken["earlierWork"]) == ("t-1", True)
     with pytest.raises(Stale, match="t-1 went to claude-2 while this session was silent"):
-        await first.use("finish_task", outcome="done", summary="late")
-    assert (await second.use("finish_task", outcome="done", summary="fixed"))["id"] == "t-1"
+        await first.use("finish_task", outcome="completed", summary="late")
+    assert (await second.use("finish_task", outcome="completed", summary="fixed"))["id"] == "t-1"
 
 
 async def test_list_tasks_shows_who_works_on_what(asking: AsyncClient) -> None:
@@ -171,8 +171,8 @@ async def test_a_subagent_can_finish_the_task_of_its_session(asking: AsyncClient
     assert (await helper.use("next_task", id="t-1"))["id"] == "t-1"
     assert (await helper.use("next_task"))["id"] == "t-2"
     for _ in range(2):  # a repeated call does not end the other task
-        assert (await helper.use("finish_task", outcome="done", summary="ok"))["id"] == "t-2"
-    assert (await helper.use("finish_task", outcome="done", summary="ok", id="t-1"))["id"] == "t-1"
+        assert (await helper.use("finish_task", outcome="completed", summary="ok"))["id"] == "t-2"
+    assert (await helper.use("finish_task", outcome="completed", summary="ok", id="t-1"))["id"] == "t-1"
 
 
 async def test_a_subagent_that_repeats_its_call_ends_one_task(asking: AsyncClient) -> None:
@@ -183,8 +183,8 @@ async def test_a_subagent_that_repeats_its_call_ends_one_task(asking: AsyncClien
     helper = AgentSession(asking)
     helper.name = await session.instance("helper")
 
-    first = await helper.use("finish_task", outcome="done", summary="ok")
+    first = await helper.use("finish_task", outcome="completed", summary="ok")
     await session.use("next_task")
 
-    assert await helper.use("finish_task", outcome="done", summary="ok") == first
+    assert await helper.use("finish_task", outcome="completed", summary="ok") == first
     assert (await asking.call("task.get", id="t-2"))["status"] == "in_progress"

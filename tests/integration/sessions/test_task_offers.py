@@ -23,7 +23,7 @@ async def test_a_session_works_through_the_list(asking: AsyncClient) -> None:
     await session.use("next_task", keepGoing=True)
     offers = [await stop(session)]
     for _ in range(3):
-        await session.use("finish_task", outcome="done", summary="ok")
+        await session.use("finish_task", outcome="completed", summary="ok")
         offers.append(await stop(session))
         await session.use("next_task")
 
@@ -35,7 +35,7 @@ async def test_an_ignored_offer_is_the_last_one(asking: AsyncClient) -> None:
     session = await AgentSession(asking).join()
     await session.use("add_tasks", tasks=[{"text": f"step {at}"} for at in range(3)])
     await session.use("next_task", keepGoing=True)
-    await session.use("finish_task", outcome="done", summary="ok")
+    await session.use("finish_task", outcome="completed", summary="ok")
 
     offers = [await stop(session) for _ in range(5)]
 
@@ -47,7 +47,7 @@ async def test_other_sessions_get_no_offer(asking: AsyncClient) -> None:
     session = await AgentSession(asking).join()
     await session.use("add_tasks", tasks=[{"text": "a"}, {"text": "b"}])
     await session.use("next_task")
-    await session.use("finish_task", outcome="done", summary="ok")
+    await session.use("finish_task", outcome="completed", summary="ok")
 
     assert await stop(session) == ""
 
@@ -60,7 +60,7 @@ async def test_a_task_that_was_given_back_is_not_offered_again(asking: AsyncClie
     await session.use("finish_task", outcome="given_back", summary="I have no Mac")
     first = await stop(session)
     taken = await session.use("next_task")
-    await session.use("finish_task", outcome="done", summary="ok")
+    await session.use("finish_task", outcome="completed", summary="ok")
 
     assert ("t-2 is free" in first, taken["id"], await stop(session)) == (True, "t-2", "")
 
@@ -70,7 +70,7 @@ async def test_a_session_that_returns_gets_no_offer(asking: AsyncClient) -> None
     session = await AgentSession(asking).join()
     await session.use("add_tasks", tasks=[{"text": "a"}, {"text": "b"}])
     await session.use("next_task", keepGoing=True)
-    await session.use("finish_task", outcome="done", summary="ok")
+    await session.use("finish_task", outcome="completed", summary="ok")
     await session.hook("SessionEnd", reason="other")
     await session.hook("SessionStart", source="resume")
 

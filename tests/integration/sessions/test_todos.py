@@ -55,7 +55,7 @@ async def test_people_see_the_todos_as_what_they_are(asking: AsyncClient) -> Non
 
     (listed,) = (await asking.call("session.list"))["sessions"]
 
-    assert (listed["plan"], "task" in listed) == ("1 of 5 todos done, now: Step 1", False)
+    assert (listed["plan"], "task" in listed) == ("1 of 5 todos completed, now: Step 1", False)
 
 
 async def test_the_last_list_wins(asking: AsyncClient) -> None:

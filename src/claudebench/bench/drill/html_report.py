@@ -76,7 +76,7 @@ def render(result: DrillResult) -> str:
 def _cards(result: DrillResult) -> str:
     percentiles = p50_and_p99(result.takeovers_s)
     cards = {
-        "tasks done exactly once": f"{result.done_once:,} of {len(result.log.acknowledged):,}",
+        "tasks completed exactly once": f"{result.done_once:,} of {len(result.log.acknowledged):,}",
         "faults": len(result.log.faults),
         "tasks taken over by another worker": f"{len(result.takeovers_s):,}",
         "results refused, since their worker had lost the task": result.late_results,
@@ -127,7 +127,7 @@ def _axis(duration_s: float, scale: float, bottom: float) -> Iterator[str]:
 def _throughput(result: DrillResult, scale: float) -> Iterator[str]:
     seconds = Counter(int(event.time_s - result.began_s) for event in result.log.of_type("task.completed"))
     highest = max(seconds.values(), default=1)
-    yield f'<text x="0" y="14">tasks done</text><text x="0" y="30">up to {highest}/s</text>'
+    yield f'<text x="0" y="14">tasks completed</text><text x="0" y="30">up to {highest}/s</text>'
     for second, count in sorted(seconds.items()):
         height = count / highest * (CHART_HEIGHT - 12)
         yield (
@@ -166,7 +166,7 @@ def _promises(result: DrillResult) -> str:
 def _recovery_table(result: DrillResult) -> str:
     head = (
         "<tr><th>Fault<th class=number>times<th class=number>tasks disturbed<th class=number>noticed after"
-        "<th class=number>last disturbed task done after"
+        "<th class=number>last disturbed task completed after"
     )
     rows = (
         f"<tr><td>{row.title}<td class=number>{row.faults}<td class=number>{row.disturbed}"

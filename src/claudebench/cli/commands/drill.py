@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 SEED_MAX = 1_000_000
 
 COMPARISON = ("failure", "claimed in 2025", "measured", "")
-FAULTS = ("what fails", "lost", "noticed after", "tasks with others after", "done after")
+FAULTS = ("what fails", "lost", "noticed after", "tasks with others after", "completed after")
 
 
 @click.command(epilog=example("claudebench drill --workers 40 --tasks 5000"))
@@ -70,7 +70,7 @@ def drill(plan_file: Path | None, seed: int | None, report: Path, json: bool, **
     output.print_note(
         f"Starting a store, {plan.servers} servers and {plan.workers} workers. Your own data is not used."
     )
-    with output.progress("tasks done") as show:
+    with output.progress("tasks completed") as show:
         progress = DrillProgress(output.print_note, lambda completed: show(completed, plan.tasks))
         result = asyncio.run(Drill(plan, seed, progress).run())
     report.write_text(render(result), encoding="utf-8")
@@ -97,8 +97,8 @@ def _summarize(result: DrillResult, report: Path) -> dict[str, Any]:
 def _print_summary(result: DrillResult, report: Path) -> None:
     accepted, faults = len(result.log.acknowledged), len(result.log.faults)
     output.print_text(
-        f"{'FAILED' if result.failures else 'PASSED'}: {result.done_once} of {accepted} tasks were done exactly once, "
-        f"despite {faults} faults."
+        f"{'FAILED' if result.failures else 'PASSED'}: {result.done_once} of {accepted} tasks were completed "
+        f"exactly once, despite {faults} faults."
     )
     for failure in result.failures:
         output.print_text(f"- {failure}")
@@ -127,7 +127,7 @@ def recovery(save: Path | None, json: bool) -> int:
     output.print_note(
         "Starting a store, 3 servers and 12 workers. Your own data is not used. This takes three minutes."
     )
-    with output.progress("tasks done") as show:
+    with output.progress("tasks completed") as show:
         report = asyncio.run(measure_recovery(output.print_note, show))
     document = msgspec.to_builtins(report)
     output.print_json(document) if json else _print_report(report)

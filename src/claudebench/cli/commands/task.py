@@ -79,7 +79,7 @@ def print_tasks(answer: dict[str, Any]) -> None:
 def _describe_todos(todos: list[dict[str, str]]) -> str:
     done = sum(each["status"] == "completed" for each in todos)
     current = [f", now: {each['content']}" for each in todos if each["status"] == "in_progress"]
-    return "".join([f"{done} of {len(todos)} done", *current[:1]])
+    return "".join([f"{done} of {len(todos)} completed", *current[:1]])
 
 
 def _task_row(task: dict[str, Any]) -> tuple[Any, ...]:
@@ -163,7 +163,7 @@ def print_taken(answer: dict[str, Any]) -> None:
         output.print_text(f"\n{answer['description']}")
     if "earlierWork" in answer:
         output.print_text(f"\nEarlier work on it:\n{answer['earlierWork']}")
-    output.print_note("When you have done it: claudebench task finish done SUMMARY")
+    output.print_note("When you have done it: claudebench task finish completed SUMMARY")
 
 
 def print_finished(answer: dict[str, Any]) -> None:
@@ -322,8 +322,8 @@ add_commands(
         name="finish",
         command="session.finish_task",
         request_type=f"{TOOLS}:FinishTaskRequest",
-        help="End the task that you took: done, failed or given_back.",
-        example='claudebench task finish done "The login works again"',
+        help="End the task that you took: completed, failed or given_back.",
+        example='claudebench task finish completed "The login works again"',
         arguments=("outcome", "summary"),
         joins_words=True,
         show=print_finished,

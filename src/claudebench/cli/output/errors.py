@@ -56,8 +56,9 @@ OTHER_NAMES = {
     "list": "task list", "ls": "task list", "tasks": "task list", "add": "task create", "create": "task create",
     "next": "task next", "agent ls": "agent list", "agent halt": "halt", "agent stop": "halt", "agent pause": "halt",
     "agent resume": "resume", "task ls": "task list", "task add": "task create", "task new": "task create",
-    "task show": "task get", "task remove": "task delete", "task rm": "task delete", "task done": "task finish done",
-    "task logs": "task output", "schedule delete": "schedule remove", "webhook delete": "webhook remove",
+    "task show": "task get", "task remove": "task delete", "task rm": "task delete",
+    "task note": "task comment", "task done": "task finish completed", "task logs": "task output",
+    "schedule delete": "schedule remove", "webhook delete": "webhook remove",
 }  # fmt: skip
 """What a new user guesses, and the command to use instead. A guess never runs, so the guard need not know it."""
 REGISTER_HINT = "for example: claudebench command call system.register instanceId={} 'roles=[]'"

@@ -191,7 +191,7 @@ _TODO = {"content": "Read the changes", "status": "in_progress"}
 EXAMPLES = {
     "hook.todo_write": CommandDocs((Example("a list with one item", {"todos": [_TODO]}, {"processed": True}),)),
     "hook.todo_change": CommandDocs(
-        (Example("a todo that is done", {"todos": [{"id": "1", "status": "completed"}]}, {"processed": True}),)
+        (Example("a completed todo", {"todos": [{"id": "1", "status": "completed"}]}, {"processed": True}),)
     ),
     "todo.list": CommandDocs(
         (

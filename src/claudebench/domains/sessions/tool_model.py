@@ -11,8 +11,8 @@ from claudebench.domains.tasks.model import Status, TaskId, Text
 
 COMMENT_MAX = 1_000  # characters
 TASKS_MAX = 50
-STATES = {"pending": "free", "in_progress": "taken", "completed": "done", "failed": "failed"}
-Outcome = Literal["done", "failed", "given_back"]
+STATES = {"pending": "free", "in_progress": "taken", "completed": "completed", "failed": "failed"}
+Outcome = Literal["completed", "failed", "given_back"]
 Reference = Annotated[str, Meta(pattern=r"^(t-|#)[1-9][0-9]{0,13}$(?!\n)", extra={"form": "t-7, or #1"})]
 Recipient = Annotated[str, Meta(min_length=1, max_length=4096, extra={"form": "claude-1, or a path"})]
 Hint = Annotated[str, Meta(description="The next step")]
@@ -37,7 +37,9 @@ class NewTask(msgspec.Struct, forbid_unknown_fields=True):
     text: Annotated[Text, Meta(description="What to do, so that another agent understands it without this chat")]
     after: Annotated[
         list[Reference],
-        Meta(max_length=32, description="Tasks that must be done first: t-7, or #1 for the first task of this call"),
+        Meta(
+            max_length=32, description="Tasks that must be completed first: t-7, or #1 for the first task of this call"
+        ),
     ] = []
 
 
@@ -49,7 +51,8 @@ class FinishTaskRequest(AgentRequest):
     outcome: Annotated[
         Outcome,
         Meta(
-            description="done: complete and checked. failed: nobody can do it. given_back: another agent should go on"
+            description="completed: finished and checked. failed: nobody can do it. "
+            "given_back: another agent should go on"
         ),
     ]
     summary: Annotated[
@@ -140,7 +143,7 @@ class ListedTask(msgspec.Struct, rename="camel", omit_defaults=True):
     status: Status
     agent: str = ""
     activity: Annotated[str, Meta(description="What the agent does now")] = ""
-    waits_for: Annotated[int, Meta(description="Number of tasks that must be done first")] = 0
+    waits_for: Annotated[int, Meta(description="Number of tasks that must be completed first")] = 0
     type: Annotated[str, Meta(description="Type of a task that only a worker program can take")] = ""
     run_at: Annotated[str, Meta(description="When a delayed task can be taken")] = ""
 

@@ -56,7 +56,7 @@ READS_WHEN = {
     "": "has sent no hook yet. If it is a person, write to your user instead",
 }
 NEXT_HINTS: dict[tool_model.Outcome, str] = {
-    "done": "If the user wants more done, call next_task. Otherwise answer the user.",
+    "completed": "If the user wants more done, call next_task. Otherwise answer the user.",
     "failed": "Explain the problem to the user, or call next_task for another task.",
     "given_back": "Another agent can take it now. Call next_task for another task.",
 }
@@ -143,7 +143,7 @@ async def add_tasks(
 async def finish_task(
     request: tool_model.FinishTaskRequest, context: Context, tasks: SessionTaskStore
 ) -> tool_model.FinishedTask:
-    """Mark your task complete, report that it failed, or give it back to the other agents.
+    """Mark your task completed, report that it failed, or give it back to the other agents.
 
     Call this as soon as the work is done and checked, before you answer the user. Repeating the call is safe.
     """
@@ -328,9 +328,9 @@ EXAMPLES = {
     "session.finish_task": CommandDocs(
         (
             Example(
-                "a task that is done",
-                {"outcome": "done", "summary": "The token was read twice; tests added"},
-                {"id": "t-1", "outcome": "done", "hint": NEXT_HINTS["done"]},
+                "a completed task",
+                {"outcome": "completed", "summary": "The token was read twice; tests added"},
+                {"id": "t-1", "outcome": "completed", "hint": NEXT_HINTS["completed"]},
                 given=_OWN_TASK,
                 instance=_SESSION,
             ),

@@ -4,8 +4,7 @@
 -- uses  presence sweep session task attempts queue path_leases refuse event
 -- KEYS  work
 -- ARGV  given_ms actor meta n outcome summary
--- `outcome` is `done`, `failed` or `given_back`, `summary` a JSON string. Returns {position, n}.
-local STATUS = {done = 'completed', failed = 'failed', given_back = 'pending'}
+-- `outcome` is `completed`, `failed` or `given_back`, `summary` a JSON string. Returns {position, n}.
 local session = acting_for(actor, n)
 -- A subagent that repeats its call means the task that it ended, not the one that its session has begun since.
 if session ~= actor and n == '' then n = redis.call('HGET', k_work(actor), 'ended') or '' end
@@ -15,7 +14,7 @@ local id, is_mine = 't-' .. t.n, t.owner == session
 if not is_mine or t.status ~= 'in_progress' then
   local latest, given_back = unpack(redis.call('HMGET', k_work(session), 'task', 'givenBack'))
   local gave_back = given_back == tostring(t.n)
-  local is_repeated = is_mine and finished(t) and t.status == STATUS[outcome] and not t.options.cancelled
+  local is_repeated = is_mine and finished(t) and t.status == outcome and not t.options.cancelled
   if is_repeated or outcome == 'given_back' and gave_back then return {last_position(), t.n} end
   if finished(t) then
     local status = t.options.cancelled and 'cancelled' or t.status
@@ -39,7 +38,7 @@ if outcome == 'given_back' then
 end
 if not current_tasks(session)[2] then release_all_paths(session, 'task ended') end
 if outcome == 'given_back' then return {give_back(t, 'released'), t.n} end
-if outcome == 'done' then
+if outcome == 'completed' then
   local result = '{"summary":' .. summary .. '}'
   finish(t, 'completed', 'result', result)
   return {emit('task.completed', id, '{' .. task_members(t) .. ',"fenced":true,"result":' .. result .. '}'), t.n}

@@ -38,7 +38,7 @@ if actor ~= '' then
   end
   if redis.call('EXISTS', k_inst(actor)) == 1 then
     redis.call('HSET', k_inst(actor), 'plan',
-      values[1] and done .. ' of ' .. #values / 2 .. ' todos done' .. current or '')
+      values[1] and done .. ' of ' .. #values / 2 .. ' todos completed' .. current or '')
   end
   redis.call('ZADD', k_todolists, now_ms, actor)
   redis.call('ZREMRANGEBYRANK', k_todolists, 0, -LISTS_MAX - 1)
