@@ -81,7 +81,8 @@ def _wrap(start: str, parts: Iterable[str], end: str, indent: str) -> Iterator[s
     line = ""
     for part in parts:
         if len(indent) + 4 + len(line) + len(part) + 2 > WIDTH:
-            yield f"{indent}    {line.rstrip()}"
+            full = f"{indent}    {line.rstrip()}"
+            yield full if len(full) <= WIDTH else f"{full}  # noqa: E501"
             line = ""
         line += f"{part}, "
     yield f"{indent}    {line.rstrip(', ')},"

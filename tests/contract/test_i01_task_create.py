@@ -41,11 +41,12 @@ async def test_output_matches_the_contract(api: ContractClient) -> None:
 
 @row("I.1.3")
 async def test_status_is_one_of_four(api: ContractClient) -> None:
-    """The published schema allows exactly four statuses."""
+    """A new task has one of the four statuses. The schema of all tasks allows these, and `cancelled` (ADR 0089)."""
     published = await api.schemas("task.create")
     task = await api.call("task.create", text="a")
 
-    assert set(published.result_schema["properties"]["status"]["enum"]) == set(STATUSES)
+    assert set(published.result_schema["properties"]["status"]["enum"]) == {*STATUSES, "cancelled"}
+    assert task["status"] in STATUSES
     assert [published.is_valid_result(task | {"status": status}) for status in [*STATUSES, "done"]] == [True] * 4 + [
         False
     ]

@@ -54,7 +54,6 @@ class TaskModel:
     finished_ms: int = 0
     was_released: bool = False
     dead: bool = False
-    cancelled: bool = False
     lost: int = 0
     releases: int = 0
     deny: list[str] = field(default_factory=list)
@@ -172,7 +171,7 @@ class LedgerModel:
             task.run_at_ms, task.is_fixed = self.now_ms + delay + run_in, run_in > 0
         for n in depends_on:
             if n not in self.done:
-                (task.stuck if self.tasks[n].status == "failed" else task.waits).add(n)
+                (task.stuck if self.tasks[n].status in {"failed", "cancelled"} else task.waits).add(n)
         self.tasks[task.n] = task
         return self._reply_created(task, "task.created")
 
@@ -244,7 +243,7 @@ class LedgerModel:
 
     def _repeat_finish(self, task: TaskModel, worker: str, outcome: str) -> int:
         gave_back = self.last_given_back.get(worker) == task.n
-        is_repeated = task.owner == worker and task.status == outcome and not task.cancelled
+        is_repeated = task.owner == worker and task.status == outcome
         if (outcome == "given_back" and gave_back) or is_repeated:
             return task.n
         was_taken = self.last_taken.get(worker) == task.n and not gave_back and task.owner != worker
@@ -323,15 +322,14 @@ class LedgerModel:
         return self.view(task), ("task.reopened", f"t-{n}")
 
     def cancel(self, n: int) -> Any:
-        """End an unfinished task as failed. Repeating the call changes nothing."""
+        """End an unfinished task as cancelled. Repeating the call changes nothing."""
         task = self._task(n)
-        if task.cancelled:
+        if task.status == "cancelled":
             return self.view(task), None
         if task.finished_ms:
             raise Conflict
-        task.cancelled = True
-        self._fail(task, "cancelled", dead=False)
-        return self.view(task), ("task.failed", f"t-{n}")
+        self._fail(task, "cancelled", dead=False, status="cancelled")
+        return self.view(task), ("task.cancelled", f"t-{n}")
 
     def delete(self, n: int) -> Any:
         """Delete a task that is not held."""
@@ -413,7 +411,7 @@ class LedgerModel:
         optional = {
             "startedAt": task.status == "in_progress" and iso(task.ready_ms),
             "assignedTo": task.owner, "waitsFor": len(task.waits | task.stuck), "blocked": bool(task.stuck),
-            "leaseUntil": task.lease_ms and iso(task.lease_ms), "deadLetter": task.dead, "cancelled": task.cancelled,
+            "leaseUntil": task.lease_ms and iso(task.lease_ms), "deadLetter": task.dead,
             "lost": task.lost, "releases": task.releases,
             "completedAt": task.finished_ms and iso(task.finished_ms), "type": task.type,
             "runAt": task.run_at_ms and iso(task.run_at_ms), "timeoutMs": task.timeout_ms,
@@ -434,7 +432,9 @@ class LedgerModel:
 
     def count(self) -> Json:
         """Count the tasks of each status."""
-        names = {"pending": "pending", "inProgress": "in_progress", "completed": "completed", "failed": "failed"}
+        names = {"pending": "pending", "inProgress": "in_progress"} | {
+            each: each for each in ("completed", "failed", "cancelled")
+        }
         counts = {name: sum(task.status == status for task in self.tasks.values()) for name, status in names.items()}
         return counts | {"deadLetters": sum(task.dead for task in self.tasks.values())}
 
@@ -563,7 +563,9 @@ class LedgerModel:
         named = bool(worker) or epoch is not None
         if epoch is not None and epoch != task.epoch:
             raise Stale
-        if task.status in {"completed", "failed"} or (not task.is_held and not (named and task.was_released)):
+        if task.status in {"completed", "failed", "cancelled"} or (
+            not task.is_held and not (named and task.was_released)
+        ):
             raise Conflict
         if not task.is_held or (task.owner and worker not in {"", task.owner}):
             raise Stale
@@ -572,13 +574,7 @@ class LedgerModel:
 
     def _repeated(self, task: TaskModel, worker: str, epoch: int | None, status: str) -> Any:
         named = bool(worker) or epoch is not None
-        if (
-            task.status == status
-            and not task.cancelled
-            and named
-            and worker in {"", task.owner}
-            and epoch in {None, task.epoch}
-        ):
+        if task.status == status and named and worker in {"", task.owner} and epoch in {None, task.epoch}:
             return self._finished(task), None
         return None
 
@@ -624,11 +620,11 @@ class LedgerModel:
                     each.ready_ms = each.queued_ms = self.now_ms
                 self._add_event(each, "task.unblocked" if each.is_ready else "task.dependency_updated")
 
-    def _fail(self, task: TaskModel, error: Any, *, dead: bool) -> None:
-        task.status, task.finished_ms, task.lease_ms, task.dead, task.error = "failed", self.now_ms, 0, dead, error
+    def _fail(self, task: TaskModel, error: Any, *, dead: bool, status: str = "failed") -> None:
+        task.status, task.finished_ms, task.lease_ms, task.dead, task.error = status, self.now_ms, 0, dead, error
         task.run_at_ms = task.limit_ms = 0
-        self._add_event(task, "task.failed")
-        self._block(task.n, "failed")
+        self._add_event(task, f"task.{status}")
+        self._block(task.n, status)
 
     def _block(self, n: int, reason: str) -> None:
         for each in self.tasks.values():
@@ -739,7 +735,7 @@ class LedgerModel:
             self._below_capacity(worker)
 
     def _check_reopen(self, task: TaskModel, *, operator: bool) -> None:
-        if task.status not in {"completed", "failed"}:
+        if task.status not in {"completed", "failed", "cancelled"}:
             raise Conflict
         if task.dead and not operator:
             raise Unauthorized
@@ -760,7 +756,6 @@ class LedgerModel:
     def _reopen(self, task: TaskModel) -> None:
         task.status, task.owner, task.epoch, task.attempts = "pending", "", task.epoch + 1, 0
         task.finished_ms, task.dead, task.deny, task.ready_ms = 0, False, [], self.now_ms
-        task.cancelled = False
         task.was_released, task.lost, task.releases, task.queued_ms = True, 0, 0, self.now_ms
         task.result = task.error = NOTHING
         self.done.discard(task.n)

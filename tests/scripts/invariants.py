@@ -262,7 +262,7 @@ def _expected_indexes(n: int, row: TaskState, rank: int) -> Iterator[tuple[str, 
             yield f"denied:{row.sig}:{denied}", rank
     if ends_ms := [each for each in (row.lease_ms, row.options.limit_ms) if each]:
         yield "lease", min(ends_ms)
-    if row.status in {"completed", "failed"}:
+    if row.status in {"completed", "failed", "cancelled"}:
         yield "finished", row.finished_ms
     if row.dead:
         yield "dead", row.finished_ms
@@ -302,7 +302,7 @@ def _indexes(found: Snapshot) -> Iterator[str]:
 
 def _rows(found: Snapshot) -> Iterator[str]:
     for n, row in found.tasks.items():
-        ended = row.status in {"completed", "failed"}
+        ended = row.status in {"completed", "failed", "cancelled"}
         rules = {
             "is in progress, nobody's and without a lease": row.status != "in_progress" or row.owner or row.lease_ms,
             "is in somebody's hands and waits": row.status != "in_progress" or not row.waiting,
@@ -312,7 +312,6 @@ def _rows(found: Snapshot) -> Iterator[str]:
             "is delayed and not free": not row.options.run_at_ms or (row.status == "pending" and not row.owner),
             "has a lease and is not in progress": not row.lease_ms or row.status == "in_progress",
             "has a time limit and is not in progress": not row.options.limit_ms or row.status == "in_progress",
-            "is cancelled and did not fail": not row.options.cancelled or (row.status == "failed" and not row.dead),
             "has an end exactly when it ended": bool(row.finished_ms) == ended,
             "is a dead letter that did not fail": not row.dead or row.status == "failed",
             "took between none and all its attempts": 0 <= row.attempts <= row.max_attempts,
@@ -336,7 +335,7 @@ def _dependencies(found: Snapshot, once_completed: set[str]) -> Iterator[str]:
         unsettled = {int(each) for each in found.sets.get("freeing", set())}
         for each in set(found.deps[n]) - unsettled:
             status = "completed" if each in found.done else found.tasks[each].status if each in found.tasks else "gone"
-            place = "" if status == "completed" else "stuck" if status in {"failed", "gone"} else "waits"
+            place = "" if status == "completed" else "stuck" if status in {"failed", "cancelled", "gone"} else "waits"
             freed = f"t-{each}" in once_completed and each not in waits and each not in stuck
             if not freed and (each in waits, each in stuck) != (place == "waits", place == "stuck"):
                 yield f"t-{n} depends on t-{each}, which is {status}, and stands in {waits} and {stuck}"
@@ -492,7 +491,7 @@ def _history(found: Snapshot) -> Iterator[str]:
                 yield f"{event.subject} begins with {event.type} at epoch {now['epoch']}"
         elif before is None:
             continue
-        elif before["status"] in {"completed", "failed"} and event.type not in EDITS:
+        elif before["status"] in {"completed", "failed", "cancelled"} and event.type not in EDITS:
             yield f"{event.subject} was {before['status']}, then came {event.type}"
         elif now["assignedTo"] != before["assignedTo"] and now["epoch"] <= before["epoch"]:
             yield f"{event.subject} changed hands in {event.type}, but epoch {before['epoch']} became {now['epoch']}"

@@ -97,7 +97,7 @@ async def test_a_pause_does_not_count_towards_a_time_limit(ledger: Ledger) -> No
 
 @pytest.mark.parametrize("state", ["delayed", "waiting", "reserved", "in_progress"])
 async def test_an_unfinished_task_can_be_cancelled(ledger: Ledger, state: str) -> None:
-    """A cancelled task has failed, is no dead letter, and its holder can do nothing with it."""
+    """A cancelled task has its own status, is no dead letter, and its holder can do nothing with it."""
     await ledger.register("w")
     first = await ledger.create(priority=0)
     fields = {"delayed": {"delay_ms": SECOND}, "waiting": {"depends_on": [first]}}.get(state, {})
@@ -110,13 +110,26 @@ async def test_an_unfinished_task_can_be_cancelled(ledger: Ledger, state: str) -
 
     task = await ledger.cancel(n, "no longer needed")
 
-    assert (task.status, task.cancelled, task.error) == ("failed", True, Raw(b'"no longer needed"'))
+    assert (task.status, task.error) == ("cancelled", Raw(b'"no longer needed"'))
     assert not task.dead_letter
     assert await ledger.cancel(n) == task
     assert (await ledger.heartbeat("w")).held == []
     for call in (ledger.complete, ledger.fail, ledger.release, ledger.renew):
         with pytest.raises(Conflict, match="cancelled"):
             await call(n, "w", epoch)
+
+
+async def test_a_cancelled_task_is_not_counted_as_failed(ledger: Ledger) -> None:
+    """Counts and the backlog keep cancelled tasks apart, and still count the tasks that they block."""
+    n = await ledger.create()
+    await ledger.create(depends_on=[n])
+    await ledger.cancel(n)
+    await ledger.create(depends_on=[n])
+
+    counts, backlog = await ledger.tasks.counts(ledger.workspace), await ledger.tasks.backlog(ledger.workspace)
+
+    assert (counts.failed, counts.cancelled) == (backlog.failed, backlog.cancelled) == (0, 1)
+    assert backlog.blocked == 2
 
 
 async def test_a_cancelled_task_blocks_dependents_until_it_is_retried(ledger: Ledger) -> None:
@@ -130,7 +143,7 @@ async def test_a_cancelled_task_blocks_dependents_until_it_is_retried(ledger: Le
     task = await ledger.retry(n, operator=False)
     await ledger.complete(task_number(await ledger.claimed("w")), "w")
 
-    assert not task.cancelled
+    assert task.status == "pending"
     assert task_number(await ledger.claimed("w")) == dependent
 
 

@@ -34,9 +34,9 @@ async def test_an_unknown_task_is_not_found(ledger: Ledger) -> None:
 
 async def test_counts_by_status(ledger: Ledger) -> None:
     """The counts include every status and the dead letters, also when they are zero."""
-    assert await ledger.tasks.counts(ledger.workspace) == model.TaskCounts(0, 0, 0, 0, 0)
+    assert await ledger.tasks.counts(ledger.workspace) == model.TaskCounts(0, 0, 0, 0, 0, 0)
     await one_of_each(ledger)
-    assert await ledger.tasks.counts(ledger.workspace) == model.TaskCounts(1, 1, 1, 1, 0)
+    assert await ledger.tasks.counts(ledger.workspace) == model.TaskCounts(1, 1, 1, 1, 0, 0)
 
 
 @pytest.mark.parametrize("status", ["pending", "in_progress", "completed", "failed"])

@@ -97,7 +97,9 @@ class EnqueuedTask:
 
 def _has_ended(task: dict[str, Any], deadline: float) -> bool:
     if task["status"] == "failed":
-        raise TaskFailed(f"{task['id']} was cancelled" if task.get("cancelled") else f"{task['id']}: {task['error']}")
+        raise TaskFailed(f"{task['id']}: {task['error']}")
+    if task["status"] == "cancelled":
+        raise TaskFailed(f"{task['id']} was cancelled")
     if task["status"] != "completed" and monotonic() >= deadline:
         status = task["status"].replace("_", " ")
         raise TimeoutError(f"{task['id']} has not ended yet; it is {status} (see: claudebench task why {task['id']})")

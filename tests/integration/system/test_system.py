@@ -94,7 +94,14 @@ async def test_metrics_are_exact(server: Server, client: AsyncClient) -> None:
     found = await client.call("system.metrics")
     after = metrics_of(found, "task.create")
 
-    assert found["tasks"] == {"pending": 6, "inProgress": 0, "completed": 1, "failed": 0, "deadLetters": 0}
+    assert found["tasks"] == {
+        "pending": 6,
+        "inProgress": 0,
+        "completed": 1,
+        "failed": 0,
+        "cancelled": 0,
+        "deadLetters": 0,
+    }
     assert (found["tasksCompleted"], found["eventsProcessed"]) == (1, 1 + CREATES + 2)
     assert after["calls"] - before["calls"] == CREATES + REFUSED
     assert after["errors"]["-32602"] - before["errors"].get("-32602", 0) == REFUSED
@@ -162,7 +169,7 @@ async def test_metrics_show_the_backlog(tmp_path: Path) -> None:
         families = await eventually(measured)
 
     tasks = {each.labels["status"]: each.value for each in families["claudebench_tasks"]}
-    assert tasks == {"pending": 1, "in_progress": 0, "completed": 0, "failed": 0}
+    assert tasks == {"pending": 1, "in_progress": 0, "completed": 0, "failed": 0, "cancelled": 0}
     assert {each.labels["state"]: each.value for each in families["claudebench_instances"]} == {"live": 1, "offline": 0}
     assert families["claudebench_store_memory_bytes"][0].value > 0
     (queue,) = families["claudebench_queue_tasks"]
@@ -254,7 +261,7 @@ CHANGES: list[tuple[str, dict[str, Any], str]] = [
     ("task.update", {"id": "t-2", "updates": {"status": "failed"}}, "task.failed"),
     ("task.delete", {"id": "t-2"}, "task.deleted"),
     ("task.create", {"text": "c"}, "task.created"),
-    ("task.cancel", {"id": "t-3"}, "task.failed"),
+    ("task.cancel", {"id": "t-3"}, "task.cancelled"),
     ("system.quorum.vote", {"decision": "d", "value": "yes", "instanceId": "w"}, "vote.decided"),
     ("state.sync", {"key": "k", "data": 1, "expectedVersion": 0}, "state.changed"),
     ("state.delete", {"key": "k", "expectedVersion": 1}, "state.deleted"),

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     Cases = Iterator[tuple[bool, str]]
 
 SHOWN_MAX = 20
-FREED_BY = {"task.released", "task.completed", "task.failed", "task.reopened", "task.deleted"}
+FREED_BY = {"task.released", "task.completed", "task.failed", "task.cancelled", "task.reopened", "task.deleted"}
 
 
 @dataclass

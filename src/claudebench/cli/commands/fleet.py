@@ -26,7 +26,7 @@ REACHED = {"reachable": "yes", "disputed": "partly", "unreachable": "no"}
 fleet_group = create_group("fleet", "claudebench fleet show")
 
 HEALTH_STATES = ("failed", "suspect", "healthy")
-FINISHED_STATES = ("completed", "failed")
+FINISHED_STATES = ("completed", "failed", "cancelled")
 
 
 @fleet_group.command(epilog=example("claudebench fleet show"))

@@ -89,8 +89,6 @@ def _task_row(task: dict[str, Any]) -> tuple[Any, ...]:
 
 def _status(task: dict[str, Any]) -> str:
     """Return the status, with the dependencies that a task waits for, or at least their number."""
-    if task.get("cancelled"):
-        return "cancelled"
     if "runAt" in task:
         return f"pending until {task['runAt']}"
     if task["status"] != "pending" or "waitsFor" not in task:
@@ -291,7 +289,7 @@ add_commands(
         name="cancel",
         command="task.cancel",
         request_type=f"{MODEL}:TaskCancelRequest",
-        help="End an unfinished task as failed. A worker that has it must stop.",
+        help="Cancel an unfinished task. A worker that has it must stop.",
         example='claudebench task cancel t-1 --reason "no longer needed"',
         arguments=("id",),
     ),

@@ -4,7 +4,7 @@
 
 -- Updates the tasks that wait for a task when it completes, fails or is deleted.
 -- Defines settle(n), which updates at most SETTLED_MAX dependents of n; the sweep updates the others. A dependent is in
--- waits:n, or in stuck:n if n has failed or was deleted. `waiting` counts the dependencies in both sets, `blocked`
+-- waits:n, or in stuck:n if n has failed, or was cancelled or deleted. `waiting` counts the dependencies in both sets, `blocked`
 -- those in stuck.
 local SETTLED_MAX = 100
 local function fate(n)
@@ -40,7 +40,7 @@ local function settle(n)
   if status == 'completed' then
     more = move(n, k_waits(n), nil, -1, 0)
     more = move(n, k_stuck(n), nil, -1, -1) or more
-  elseif status == 'failed' or status == 'gone' then more = move(n, k_waits(n), k_stuck(n), 0, 1)
+  elseif blocks(status) or status == 'gone' then more = move(n, k_waits(n), k_stuck(n), 0, 1)
   else more = move(n, k_stuck(n), k_waits(n), 0, -1) end
   redis.call(more and 'SADD' or 'SREM', k_freeing, n)
 end
@@ -66,6 +66,6 @@ end
 
 local function wait_for(t, dependencies)
   for _, each in ipairs(dependencies) do
-    redis.call('SADD', each[2] == 'failed' and k_stuck(each[1]) or k_waits(each[1]), t.n)
+    redis.call('SADD', blocks(each[2]) and k_stuck(each[1]) or k_waits(each[1]), t.n)
   end
 end

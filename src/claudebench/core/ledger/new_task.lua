@@ -37,7 +37,7 @@ local function new_task(new, aging_setting)
     owner = '', epoch = 0, attempts = 0, max_attempts = new.max_attempts, sig = new.sig, lease_ms = 0,
     ready_ms = now_ms, created_ms = now_ms, finished_ms = 0, was_released = false, dead = false, deny = {},
     waiting = #new.open, blocked = 0, lost = 0, releases = 0, queued_ms = now_ms, options = new.options or {}}
-  for _, dependency in ipairs(new.open) do t.blocked = t.blocked + (dependency[2] == 'failed' and 1 or 0) end
+  for _, dependency in ipairs(new.open) do t.blocked = t.blocked + (blocks(dependency[2]) and 1 or 0) end
   set_delay(new, t.options)
   count_kind(t)
   local fields, members = {'doc', new.doc}, ',"doc":' .. new.doc

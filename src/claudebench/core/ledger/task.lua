@@ -12,7 +12,6 @@ local function task_members(t)
     .. (t.waiting > 0 and string.format(',"waitsFor":%d,"blocked":%d', t.waiting, t.blocked) or '')
     .. (t.lost + t.releases > 0 and string.format(',"lost":%d,"releases":%d', t.lost, t.releases) or '')
     .. (t.options.run_at_ms and string.format(',"runAtMs":%d', t.options.run_at_ms) or '')
-    .. (t.options.cancelled and ',"cancelled":true' or '')
 end
 
 -- The order of tasks.
@@ -43,7 +42,8 @@ local function load_task(n)
     lost = r[18] or 0, releases = r[19] or 0, queued_ms = r[20] or r[10], options = r[21] or {}}
 end
 
-local function finished(t) return t.status == 'completed' or t.status == 'failed' end
+local function blocks(status) return status == 'failed' or status == 'cancelled' end
+local function finished(t) return t.status == 'completed' or blocks(t.status) end
 local function is_free(t) return t.status == 'pending' and t.owner == '' end
 local function is_ready(t) return is_free(t) and t.waiting == 0 and not t.options.run_at_ms end
 

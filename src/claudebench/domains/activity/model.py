@@ -24,7 +24,7 @@ class ActivityRequest(msgspec.Struct, rename="camel", forbid_unknown_fields=True
 class RecentActivity(msgspec.Struct, rename="camel"):
     """What happened in the last hour, in intervals of `intervalMs`. The first starts at `begin`, the last is now.
 
-    `created`, `completed` and `failed` count tasks, without cancelled ones. `calls` counts the tool calls that the
+    `created`, `completed` and `failed` count tasks. `calls` counts the tool calls that the
     guard decided, `denied` the denied ones. `pending` is the number of pending tasks at the end of an interval.
     `guardP99Us` is the 99th percentile of the time for a decision, in microseconds; it needs 100 calls.
     `hourGuardP99Us` is that of the whole hour. `kinds` counts the events of the hour by kind: `tasks`, `calls`,

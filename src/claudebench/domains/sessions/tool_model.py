@@ -11,7 +11,7 @@ from claudebench.domains.tasks.model import Status, TaskId, Text
 
 COMMENT_MAX = 1_000  # characters
 TASKS_MAX = 50
-STATES = {"pending": "free", "in_progress": "taken", "completed": "completed", "failed": "failed"}
+STATES = {"pending": "free", "in_progress": "taken"}
 Outcome = Literal["completed", "failed", "given_back"]
 Reference = Annotated[str, Meta(pattern=r"^(t-|#)[1-9][0-9]{0,13}$(?!\n)", extra={"form": "t-7, or #1"})]
 Recipient = Annotated[str, Meta(min_length=1, max_length=4096, extra={"form": "claude-1, or a path"})]
@@ -148,7 +148,7 @@ class ListedTask(msgspec.Struct, rename="camel", omit_defaults=True):
     run_at: Annotated[str, Meta(description="When a delayed task can be taken")] = ""
 
     def __str__(self) -> str:
-        state = "waits for others" if self.waits_for else STATES[self.status]
+        state = "waits for others" if self.waits_for else STATES.get(self.status, self.status)
         if self.status == "pending" and (self.run_at or self.type):
             state = f"waits until {self.run_at}" if self.run_at else "waits for a worker program"
         agent = f" by {self.agent}" if self.agent else ""

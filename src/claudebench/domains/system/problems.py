@@ -34,7 +34,7 @@ class ListProblems(msgspec.Struct, rename="camel", forbid_unknown_fields=True):
 
 
 class FailedTask(msgspec.Struct, rename="camel"):
-    """A task that failed in the last 24 hours and was not cancelled. Long texts and errors are cut off.
+    """A task that failed in the last 24 hours. Long texts and errors are cut off.
 
     `instanceId` had it last. Only the operator can retry a dead letter.
     """

@@ -166,7 +166,14 @@ EXAMPLES = {
                     "eventsProcessed": 1,
                     "tasksCompleted": 0,
                     "memoryUsage": 61.3,
-                    "tasks": {"pending": 1, "inProgress": 0, "completed": 0, "failed": 0, "deadLetters": 0},
+                    "tasks": {
+                        "pending": 1,
+                        "inProgress": 0,
+                        "completed": 0,
+                        "failed": 0,
+                        "cancelled": 0,
+                        "deadLetters": 0,
+                    },
                     "commands": [
                         {"command": "task.create", "pattern": "centralized", "errors": {}, "refused": {}, **_FIGURES}
                     ],

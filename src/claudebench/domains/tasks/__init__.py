@@ -7,7 +7,7 @@
     complete      -> completed                   task.completed
     fail          -> failed, or pending again    task.failed, task.released
     release, unassign, lost holder, expired lease or time limit -> pending    task.released
-    cancel        -> failed                      task.failed
+    cancel        -> cancelled                   task.cancelled
     delete        -> deleted                     task.deleted
 
 After `maxAttempts` failures, ten lost holders or twenty releases a task is a dead letter instead of pending. Its epoch

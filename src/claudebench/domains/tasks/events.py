@@ -15,9 +15,9 @@ class TaskChanged(EventPayload, kw_only=True):
     """The state of the task after the change.
 
     `leaseUntilMs` and `completedMs` are 0 if they are not set. `waitsFor` is the number of dependencies that are not
-    completed, `blocked` the number of those that failed or were deleted; both are absent if they are 0. `lost` is the
+    completed, `blocked` the number of those that failed, were cancelled or deleted; both are absent if 0. `lost` is the
     number of workers that stopped without a report, `releases` the number of times that a worker released the task.
-    `runAtMs` is the end of a delay. `cancelled` is true for a cancelled task.
+    `runAtMs` is the end of a delay.
     """
 
     id: str
@@ -37,7 +37,6 @@ class TaskChanged(EventPayload, kw_only=True):
     lost: int | UnsetType = UNSET
     releases: int | UnsetType = UNSET
     run_at_ms: int | UnsetType = UNSET
-    cancelled: bool | UnsetType = UNSET
 
 
 class CreatedTaskSpec(EventPayload, kw_only=True):
@@ -80,13 +79,19 @@ class TaskFailure(TaskChanged):
     """The error of the task.
 
     If the holder reported the failure, `fenced` is true if its request had an epoch. Otherwise `reason` is the cause,
-    such as `cancelled` or `time limit`, and `from` the last holder of a task that was taken back.
+    such as `time limit`, and `from` the last holder of a task that was taken back.
     """
 
     fenced: bool | UnsetType = UNSET
     error: Raw | UnsetType = UNSET
     from_: str | UnsetType = msgspec.field(name="from", default=UNSET)
     reason: str | UnsetType = UNSET
+
+
+class TaskCancelled(TaskChanged):
+    """The reason for which the task was cancelled, as `error`."""
+
+    error: Raw
 
 
 class TaskReleased(TaskChanged):
@@ -108,7 +113,7 @@ class TaskDependencyChanged(TaskChanged):
     """The dependency that changed, and its new status; `gone` means that it was deleted."""
 
     dependency_id: str
-    dependency_status: Literal["pending", "in_progress", "completed", "failed", "gone"]
+    dependency_status: Literal["pending", "in_progress", "completed", "failed", "cancelled", "gone"]
 
 
 class TaskDeleted(EventPayload):
@@ -124,16 +129,17 @@ EVENTS = (
     EventType("task.claimed", "an attempt at a task was started", TaskChanged),
     EventType("task.completed", "a task was completed", TaskCompleted),
     EventType("task.failed", "a task failed and will not be retried automatically", TaskFailure),
+    EventType("task.cancelled", "an unfinished task was cancelled", TaskCancelled),
     EventType("task.released", "a task lost its holder and can be claimed again", TaskReleased),
     EventType("task.updated", "the text, description, priority, labels or metadata of a task changed", TaskUpdated),
-    EventType("task.reopened", "a completed or failed task was reset to pending", TaskChanged),
+    EventType("task.reopened", "a completed, failed or cancelled task was reset to pending", TaskChanged),
     EventType("task.unblocked", "the last dependency of a task was completed", TaskDependencyChanged),
     EventType(
         "task.dependency_updated",
         "a dependency of a task was completed or reopened; the task still waits",
         TaskDependencyChanged,
     ),
-    EventType("task.blocked", "a dependency of a task failed or was deleted", TaskDependencyChanged),
+    EventType("task.blocked", "a dependency of a task failed, or was cancelled or deleted", TaskDependencyChanged),
     EventType("task.delay_ended", "the delay of a task ended", TaskChanged),
     EventType("task.deleted", "a task was deleted", TaskDeleted),
 )

@@ -91,7 +91,7 @@ EXAMPLES = {
             Example(
                 "one pending task",
                 {},
-                {"pending": 1, "inProgress": 0, "completed": 0, "failed": 0, "deadLetters": 0},
+                {"pending": 1, "inProgress": 0, "completed": 0, "failed": 0, "cancelled": 0, "deadLetters": 0},
                 given=(CREATE,),
             ),
         )
@@ -106,6 +106,7 @@ EXAMPLES = {
                     "inProgress": 0,
                     "completed": 0,
                     "failed": 0,
+                    "cancelled": 0,
                     "deadLetters": 0,
                     "liveInstances": 0,
                     "offlineInstances": 0,
@@ -214,7 +215,7 @@ EXAMPLES = {
             Example(
                 "cancel a task that a worker has claimed",
                 {"id": "t-1", "reason": "the release is postponed"},
-                _task(status="failed", cancelled=True, error="the release is postponed", completedAt=LATER, **STARTED),
+                _task(status="cancelled", error="the release is postponed", completedAt=LATER, **STARTED),
                 given=CLAIMED,
             ),
         ),

@@ -156,7 +156,7 @@ def _explain_holder(task_id: str, found: TaskReason) -> Explanation:
 
 
 def _explain_dependencies(task_id: str, found: TaskReason) -> Explanation:
-    order = {"deleted": 0, "failed": 1}
+    order = {"deleted": 0, "failed": 1, "cancelled": 1}
     dependencies = sorted(found.dependencies, key=lambda each: order.get(each[1], 2))
     names = [f"t-{n} ({status.replace('_', ' ')})" for n, status in dependencies]
     n, status = dependencies[0]
@@ -164,7 +164,7 @@ def _explain_dependencies(task_id: str, found: TaskReason) -> Explanation:
         return Explanation(
             f"It can never start, because it waits for {_join(names)}.", f"claudebench task delete {task_id}"
         )
-    next_step = f"claudebench task retry t-{n}" if status == "failed" else f"claudebench task why t-{n}"
+    next_step = f"claudebench task retry t-{n}" if status in order else f"claudebench task why t-{n}"
     return Explanation(f"It waits for {_join(names)}.", next_step)
 
 

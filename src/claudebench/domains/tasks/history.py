@@ -152,7 +152,6 @@ def _task(row: Any) -> Task:
         releases=row["releases"],
         options=OptionalTaskState(
             run_at_ms=row["run_at_ms"] or 0,
-            cancelled=bool(row["cancelled"]),
             labels=_decode_labels(row["labels"]) if row["labels"] else [],
         ),
     )

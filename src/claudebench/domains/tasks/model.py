@@ -14,8 +14,10 @@ from claudebench.core.rpc.envelope import InstanceId
 from claudebench.domains.instances.model import Role, TaskType
 from claudebench.errors import InvalidParams
 
-Status = Literal["pending", "in_progress", "completed", "failed"]
-ListedStatus = Literal["pending", "in_progress", "completed", "failed", "blocked", "reserved"]
+Status = Literal["pending", "in_progress", "completed", "failed", "cancelled"]
+SettableStatus = Literal["pending", "in_progress", "completed", "failed"]
+FINISHED = ("completed", "failed", "cancelled")
+ListedStatus = Literal["pending", "in_progress", "completed", "failed", "cancelled", "blocked", "reserved"]
 TaskId = Annotated[str, Meta(pattern=r"^t-[1-9][0-9]{0,13}$(?!\n)", extra={"prefix": "t-", "form": "t-<number>"})]
 Text = Annotated[str, Meta(min_length=1, max_length=500)]
 Description = Annotated[str, Meta(max_length=65_536, description="Details of the work")]
@@ -119,7 +121,7 @@ class TaskUpdates(TaskRequest):
     """Changes to a task. Omitted fields and omitted keys of `metadata` keep their values."""
 
     text: Annotated[Text | None, Meta(description="New text")] = None
-    status: Annotated[Status | None, Meta(description="New status")] = None
+    status: Annotated[SettableStatus | None, Meta(description="New status")] = None
     priority: Annotated[Priority | None, Meta(description="New priority")] = None
     description: Annotated[Description | None, Meta(description="New description")] = None
     labels: Annotated[Labels | None, Meta(description="All new labels")] = None
@@ -366,14 +368,15 @@ class Task(msgspec.Struct, rename="camel", kw_only=True):
     timeout_ms: int | UnsetType = UNSET
     retry_delay_ms: int | UnsetType = UNSET
     retry_delay_max_ms: int | UnsetType = UNSET
-    cancelled: bool | UnsetType = UNSET
     run_at: Annotated[str, Meta(description="When the task can be claimed, while it is delayed")] | UnsetType = UNSET
     waits_for: Annotated[int, Meta(description="Number of dependencies that are not completed")] | UnsetType = UNSET
     open_dependencies: (
         Annotated[list[str], Meta(description="Ids of these dependencies, in replies of task.get and task.list")]
         | UnsetType
     ) = UNSET
-    blocked: Annotated[bool, Meta(description="Whether a dependency failed or was deleted")] | UnsetType = UNSET
+    blocked: (
+        Annotated[bool, Meta(description="Whether a dependency failed, or was cancelled or deleted")] | UnsetType
+    ) = UNSET
     assigned_to: Annotated[str, Meta(description="Id of the instance that holds or finished the task")] | UnsetType = (
         UNSET
     )
@@ -394,7 +397,7 @@ class Task(msgspec.Struct, rename="camel", kw_only=True):
         Annotated[int, Meta(description="Number of times that a worker released the task; 20 make a dead letter")]
         | UnsetType
     ) = UNSET
-    completed_at: Annotated[str, Meta(description="When the task was completed or failed")] | UnsetType = UNSET
+    completed_at: Annotated[str, Meta(description="When it was completed, failed or cancelled")] | UnsetType = UNSET
     progress: TaskProgress | UnsetType = UNSET
     comments: (
         Annotated[list[TaskComment], Meta(description="The newest 100 comments, oldest first, in replies of task.get")]
@@ -458,6 +461,7 @@ class TaskCounts(msgspec.Struct, rename="camel"):
     in_progress: int
     completed: int
     failed: int
+    cancelled: int
     dead_letters: int
 
 
@@ -483,13 +487,14 @@ class UnservedTasks(msgspec.Struct, rename="camel"):
 class TaskBacklog(msgspec.Struct, rename="camel"):
     """The unfinished work of a workspace. `waitingMs` is the time since the oldest ready task became ready.
 
-    `blocked` counts the tasks that wait for a failed task; it considers the 200 newest failed tasks.
+    `blocked` counts the tasks that wait for a failed or cancelled task; it considers the 200 newest of each.
     """
 
     pending: int
     in_progress: int
     completed: int
     failed: int
+    cancelled: int
     dead_letters: int
     live_instances: int
     offline_instances: int

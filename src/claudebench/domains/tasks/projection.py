@@ -21,6 +21,7 @@ from claudebench.core.log.position import parse_position
 from claudebench.core.record.projection import ProjectionChunk, RecordDifference
 from claudebench.core.record.rows import decode_text, replace_nul
 from claudebench.core.store.script import LuaScript
+from claudebench.domains.tasks.model import FINISHED
 from claudebench.domains.tasks.stored_task import StoredTask, decode_spec, decode_state, merge_metadata
 from claudebench.domains.tasks.tables import (
     DELETE_TASKS,
@@ -48,7 +49,6 @@ SCRIPTS = (ROWS,)
 TASKS_PER_READ = 200
 IGNORED_COLUMNS = frozenset({"lease_ms", "run_at_ms", "updated_ms"})  # by `compare`, see above
 JSON_COLUMNS = ("metadata", "doc", "result", "error", "arguments")
-FINISHED = ("completed", "failed")
 
 
 class _TaskPatch(msgspec.Struct):
@@ -77,7 +77,6 @@ class _TaskEvent(msgspec.Struct, rename="camel"):
     lost: int = 0
     releases: int = 0
     run_at_ms: int | None = None
-    cancelled: bool | None = None
     doc: Raw | UnsetType = UNSET
     result: Raw | UnsetType = UNSET
     result_given: bool = True
@@ -93,7 +92,7 @@ class _TaskEvent(msgspec.Struct, rename="camel"):
         return (
             *(self.status, self.priority, self.assigned_to, self.epoch, self.attempts, self.max_attempts),
             *(self.lease_until_ms, self.created_ms, self.updated_ms, self.completed_ms, self.dead_letter),
-            *(self.waits_for, self.blocked, self.lost, self.releases, self.run_at_ms, self.cancelled),
+            *(self.waits_for, self.blocked, self.lost, self.releases, self.run_at_ms),
         )
 
 
@@ -142,11 +141,12 @@ class _TaskChange:
         if entry.type in _OUTCOME_EVENTS:
             self.has_outcome = True
             self.result = _decode_optional(event.result) if event.result_given else None
-            self.error = _decode_optional(event.error) if entry.type == "task.failed" else None
+            self.error = _decode_optional(event.error) if entry.type in {"task.failed", "task.cancelled"} else None
 
 
 _OUTCOME_EVENTS = frozenset(  # they set or clear the result and the error
-    f"task.{name}" for name in ("created", "assigned", "claimed", "completed", "failed", "released", "reopened")
+    f"task.{name}"
+    for name in ("created", "assigned", "claimed", "completed", "failed", "cancelled", "released", "reopened")
 )
 _decode_event = msgspec.json.Decoder(_TaskEvent).decode
 _decode_doc = msgspec.json.Decoder(_TaskDoc).decode
@@ -317,7 +317,6 @@ def _stored_row(stored: StoredTask) -> dict[str, Any]:
         "result": decode_text(stored.result) if stored.result else None,
         "error": decode_text(stored.error) if stored.error else None,
         "deleted": False,
-        "cancelled": state.options.cancelled or None,
         "type": spec.type,
         "parent": state.options.parent or None,
         "labels": _encode_labels(state.options.labels),

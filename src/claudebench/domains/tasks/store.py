@@ -54,7 +54,7 @@ FINISHED_MAX = 200_000
 DAY_MS = 86_400_000
 RETAIN_DAYS = 7
 NEEDED_BY_MAX = 100
-STATUSES = "pending in_progress completed failed"
+STATUSES = "pending in_progress completed failed cancelled"
 PRIORITY_STEP = 1 << 46  # the score of a task in a priority index is (100 - priority) * PRIORITY_STEP + n
 INDEXES = {"createdAt": "created", "updatedAt": "updated", "priority": "priority"}
 UPDATED_FIELDS = ("text", "priority", "description", "labels", "metadata")
@@ -270,9 +270,9 @@ class TaskStore:
         numbers = await self.connection.run(BACKLOG, workspace, given_ms)
         queues = [
             TaskQueue(sig.decode(), tasks, waiting_ms, bool(is_served))
-            for sig, tasks, waiting_ms, is_served in zip(*(numbers[9 + at :: 4] for at in range(4)), strict=True)
+            for sig, tasks, waiting_ms, is_served in zip(*(numbers[10 + at :: 4] for at in range(4)), strict=True)
         ]
-        fields = dict(zip(model.TaskBacklog.__struct_fields__, numbers[:9], strict=False))
+        fields = dict(zip(model.TaskBacklog.__struct_fields__, numbers[:10], strict=False))
         return model.TaskBacklog(**fields, unserved=[_unserved(each) for each in queues if not each.is_served]), queues
 
 

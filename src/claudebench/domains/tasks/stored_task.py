@@ -44,7 +44,6 @@ class OptionalTaskState(msgspec.Struct, frozen=True, omit_defaults=True):
     timeout_ms: int = 0
     retry_delay_ms: int = 0
     retry_delay_max_ms: int = 0
-    cancelled: bool = False
     parent: int = 0
     labels: list[str] = []
     is_counted: bool = False
@@ -194,7 +193,6 @@ def make_task(n: int, spec: TaskSpec, state: TaskState) -> Task:
         retry_delay_max_ms=spec.retry_delay_max_ms if spec.retry_delay_ms else UNSET,
         run_at=iso(state.options.run_at_ms) if state.options.run_at_ms else UNSET,
         labels=state.options.labels or UNSET,
-        cancelled=state.options.cancelled or UNSET,
     )
 
 

@@ -44,7 +44,6 @@ TASKS = Table(
     Column("ms", BigInteger, nullable=False),  # the position of the last applied event is ms-seq
     Column("seq", BigInteger, nullable=False),
     Column("run_at_ms", BigInteger),  # this column and the next ones are null if the task does not have them
-    Column("cancelled", Boolean),
     Column("type", Text),
     Column("parent", BigInteger),
     Column("labels", Text),  # JSON, '' for none
@@ -71,7 +70,7 @@ HISTORY = Table(
 )
 STATE_COLUMNS = (
     *("status", "priority", "assigned_to", "epoch", "attempts", "max_attempts", "lease_ms", "created_ms"),
-    *("updated_ms", "finished_ms", "dead_letter", "waits_for", "blocked", "lost", "releases", "run_at_ms", "cancelled"),
+    *("updated_ms", "finished_ms", "dead_letter", "waits_for", "blocked", "lost", "releases", "run_at_ms"),
 )
 _POSITION_COLUMNS = ("ms", "seq")
 _DETAIL_COLUMNS = ("type", "parent", "labels", "description", "arguments")

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable
 
 LINEARIZABLE = Consistency.LINEARIZABLE
-ENDS = compile_filter(frozenset({"task.completed", "task.failed", "task.deleted"}))
+ENDS = compile_filter(frozenset({"task.completed", "task.failed", "task.cancelled", "task.deleted"}))
 
 
 @handler("task.create", consistency=LINEARIZABLE)
@@ -55,11 +55,9 @@ async def get(
 
 @handler("task.wait", consistency=LINEARIZABLE, changes=False, policy=WAITING)
 async def wait(request: model.TaskWaitRequest, context: Context, tasks: TaskStore, waits: EventWaits) -> model.Task:
-    """Return a task as soon as it is completed or failed; after `timeoutMs`, return it as it is."""
+    """Return a task as soon as it is completed, failed or cancelled; after `timeoutMs`, return it as it is."""
     read = partial(tasks.get, context.workspace, model.task_number(request.id))
-    task = AwaitedState(
-        request.id, ENDS, read, lambda task: task.status in ("completed", "failed"), name=f"task {request.id}"
-    )
+    task = AwaitedState(request.id, ENDS, read, lambda task: task.status in model.FINISHED, name=f"task {request.id}")
     return await waits.wait(context, task, request.timeout_ms / 1000)
 
 
@@ -175,14 +173,14 @@ async def update(request: model.TaskUpdateRequest, context: Context, tasks: Task
 
 @handler("task.retry", consistency=LINEARIZABLE)
 async def retry(request: model.TaskRetryRequest, context: Context, tasks: TaskStore) -> model.Task:
-    """Reset a completed or failed task to pending, and its attempts to 0. A dead letter needs the operator token."""
+    """Reset a finished task to pending, and its attempts to 0. A dead letter needs the operator token."""
     n = model.task_number(request.id)
     return context.record_change(await tasks.retry(context.origin(), n, request.epoch, operator=context.is_operator))
 
 
 @handler("task.cancel", consistency=LINEARIZABLE)
 async def cancel(request: model.TaskCancelRequest, context: Context, tasks: TaskStore) -> model.Task:
-    """End an unfinished task as failed. Its holder is refused from then on. Repeating the call changes nothing."""
+    """Cancel an unfinished task. Its holder is refused from then on. Repeating the call changes nothing."""
     return context.record_change(await tasks.cancel(context.origin(), model.task_number(request.id), request.reason))
 
 

@@ -33,6 +33,7 @@ TASK_COUNTS = (
     "in_progress",
     "completed",
     "failed",
+    "cancelled",
     "dead_letters",
     "blocked",
     "live_instances",

@@ -51,7 +51,9 @@ def _store_gauge(name: str, help_text: str, *labels: str) -> Metric:
 
 
 # Tasks
-TASKS = _store_gauge("claudebench_tasks", "Tasks by status: pending, in_progress, completed or failed", "status")
+TASKS = _store_gauge(
+    "claudebench_tasks", "Tasks by status: pending, in_progress, completed, failed or cancelled", "status"
+)
 TASKS_STUCK = _store_gauge(
     "claudebench_tasks_stuck",
     "Tasks that wait for a failed task, for a missing worker, or for an idle one; at most 20 workspaces",

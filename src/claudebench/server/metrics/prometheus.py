@@ -113,7 +113,7 @@ def answer(app: App, connections: ConnectionsByKind) -> HttpResponse:
 
 def _add_tasks(samples: MetricSamples, app: App) -> None:
     totals = app.backlog.totals()
-    for status in ("pending", "in_progress", "completed", "failed"):
+    for status in ("pending", "in_progress", "completed", "failed", "cancelled"):
         samples.add(catalogue.TASKS, totals[status], status)
     for state in ("live", "offline"):
         samples.add(catalogue.INSTANCES, totals[f"{state}_instances"], state)

@@ -4,15 +4,16 @@
 -- KEYS  ev evmeta ls
 -- ARGV  given_ms after window_ms
 -- Returns {now, 1 if more events follow, last position read, last trimmed position or '', pending tasks, lines}. A line
--- is `ms type actor value ...`, with the values that PATTERNS finds in the payload. The type of a `task.failed` that
--- reports a cancelled task is "task.cancelled". Quotes in texts are escaped, so no text can be taken for a member. It
+-- is `ms type actor value ...`, with the values that PATTERNS finds in the payload.
+-- Quotes in texts are escaped, so no text can be taken for a member. It
 -- reads about EVENTS_MAX events or 1 MiB; `after` is '' for the events of the last `window_ms`.
 local EVENTS_MAX, CHUNK, BYTES_MAX = 250, 16, 1048576
 local INSTANCE, HOLDER = '"instanceId":"([^"]*)"', '"assignedTo":"([^"]*)"'
 local PATTERNS = {
   ['hook.decided'] = '"decision":"(%a+)".-"tookUs":(%d+),"(%a+)"',
   ['hook.received'] = '"event":"(Interrupt)"',
-  ['task.completed'] = HOLDER, ['task.failed'] = HOLDER, ['task.deleted'] = '"status":"([a-z_]+)"',
+  ['task.completed'] = HOLDER, ['task.failed'] = HOLDER,
+  ['task.deleted'] = '"status":"([a-z_]+)"',
   ['approval.requested'] = INSTANCE, ['approval.answered'] = INSTANCE, ['approval.closed'] = INSTANCE,
   ['instance.registered'] = INSTANCE, ['instance.online'] = INSTANCE, ['instance.offline'] = INSTANCE,
   ['instance.unregistered'] = INSTANCE,
@@ -25,8 +26,7 @@ while has_more == 1 and #lines < EVENTS_MAX and bytes < BYTES_MAX do
     local type, actor, at, payload = entry[2][2], entry[2][6], entry[2][8], entry[2][10]
     local values = PATTERNS[type] and {string.match(payload, PATTERNS[type])} or {}
     values[1] = values[1] and string.gsub(values[1], '\\/', '/') -- cjson escapes slashes
-    local is_cancelled = type == 'task.failed' and string.find(payload, '"cancelled":true,"reason"', 1, true)
-    lines[#lines + 1] = table.concat({at, is_cancelled and 'task.cancelled' or type, actor, unpack(values)}, ' ')
+    lines[#lines + 1] = table.concat({at, type, actor, unpack(values)}, ' ')
     bytes, last = bytes + #payload, entry[1]
   end
   if #chunk < CHUNK then has_more = 0 end

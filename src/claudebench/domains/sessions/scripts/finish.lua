@@ -14,11 +14,10 @@ local id, is_mine = 't-' .. t.n, t.owner == session
 if not is_mine or t.status ~= 'in_progress' then
   local latest, given_back = unpack(redis.call('HMGET', k_work(session), 'task', 'givenBack'))
   local gave_back = given_back == tostring(t.n)
-  local is_repeated = is_mine and finished(t) and t.status == outcome and not t.options.cancelled
+  local is_repeated = is_mine and finished(t) and t.status == outcome
   if is_repeated or outcome == 'given_back' and gave_back then return {last_position(), t.n} end
   if finished(t) then
-    local status = t.options.cancelled and 'cancelled' or t.status
-    return refuse(CONFLICT, 'the task ' .. id .. ' is already ' .. status .. '; call next_task for another one')
+    return refuse(CONFLICT, 'the task ' .. id .. ' is already ' .. t.status .. '; call next_task for another one')
   elseif is_mine or gave_back or latest ~= tostring(t.n) then
     return refuse(CONFLICT, 'you do not work on ' .. id .. '; call next_task with this `id` to take it')
   elseif t.owner == '' then

@@ -6,7 +6,7 @@
 -- ARGV  given_ms limit
 -- Returns {tasks, circuits, groups}. A task is {n, text, agent, error, attempts, max_attempts, ms since it failed,
 -- dead, epoch}; its text and its error are JSON that is cut off. A circuit is {name, state, ms until half-open,
--- reason}, a group {name, dead letters}. Tasks that were cancelled, or failed more than FAILED_MS ago, are left out.
+-- reason}, a group {name, dead letters}. Tasks that failed more than FAILED_MS ago, are left out.
 local FAILED_MS, SCANNED_MAX, TEXT_BYTES = 86400000, 200, 1000
 local tasks, circuits, groups = {}, {}, {}
 local newest = redis.call('ZREVRANGEBYSCORE', k_ls('failed', 'updated'), '+inf', now_ms - FAILED_MS,
@@ -14,7 +14,7 @@ local newest = redis.call('ZREVRANGEBYSCORE', k_ls('failed', 'updated'), '+inf',
 for _, n in ipairs(newest) do
   local t = load_task(n)
   if #tasks == tonumber(limit) then break end
-  if not t.options.cancelled and now_ms - t.finished_ms < FAILED_MS then
+  if now_ms - t.finished_ms < FAILED_MS then
     local text, doc, err = unpack(redis.call('HMGET', k_task(n), 'text', 'doc', 'error'))
     tasks[#tasks + 1] = {t.n, string.sub(text or string.sub(doc, #'{"text":' + 1), 1, TEXT_BYTES), t.owner,
       string.sub(err or '', 1, TEXT_BYTES), t.attempts, t.max_attempts, math.max(now_ms - t.finished_ms, 0),

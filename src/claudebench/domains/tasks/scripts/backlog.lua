@@ -3,21 +3,23 @@
 -- uses  clock task queue
 -- KEYS  ls dead sigs ready alive offline stuck placed
 -- ARGV  given_ms
--- Returns {pending, in progress, completed, failed, dead letters, live instances, offline instances, blocked tasks, age
+-- Returns {pending, in progress, completed, failed, cancelled, dead letters, live instances, offline instances, blocked tasks, age
 -- of the oldest ready task in ms, roles, tasks, age in ms, 1 if a live instance has the roles, ...}. The rest describes
 -- the queues. Ages are those of the first task of QUEUES_CHECKED queues and of the OLDEST_CHECKED oldest pending tasks.
 -- The oldest reservation by the scheduler counts as ready. Blocked tasks are those that wait for one of the
--- FAILED_CHECKED newest failed tasks. With more than INSTANCES_CHECKED live instances, and after CHECKS_MAX
+-- FAILED_CHECKED newest failed or cancelled tasks. With more than INSTANCES_CHECKED live instances, and after CHECKS_MAX
 -- comparisons, a queue counts as served.
 local QUEUES_CHECKED, OLDEST_CHECKED, FAILED_CHECKED, INSTANCES_CHECKED, CHECKS_MAX = 64, 50, 200, 200, 5000
 local reply = {}
-for _, status in ipairs({'pending', 'in_progress', 'completed', 'failed'}) do
+for _, status in ipairs({'pending', 'in_progress', 'completed', 'failed', 'cancelled'}) do
   reply[#reply + 1] = redis.call('ZCARD', k_ls(status, 'created'))
 end
 local live = redis.call('ZCOUNT', k_alive, '(' .. now_ms, '+inf')
 local blocked = 0
-for _, n in ipairs(redis.call('ZREVRANGE', k_ls('failed', 'updated'), 0, FAILED_CHECKED - 1)) do
-  blocked = blocked + redis.call('SCARD', k_stuck(n))
+for _, status in ipairs({'failed', 'cancelled'}) do
+  for _, n in ipairs(redis.call('ZREVRANGE', k_ls(status, 'updated'), 0, FAILED_CHECKED - 1)) do
+    blocked = blocked + redis.call('SCARD', k_stuck(n))
+  end
 end
 
 local queues, ages, oldest_ms = redis.call('HGETALL', k_sigs), {}, 0

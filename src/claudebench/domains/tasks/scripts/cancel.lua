@@ -1,4 +1,4 @@
--- cancel: ends an unfinished task as failed. Its holder is refused from then on. A repeated call changes nothing.
+-- cancel: ends an unfinished task. Its holder is refused from then on. A repeated call changes nothing.
 --
 -- flags  allow-oom
 -- uses  presence sweep ownership refuse event
@@ -6,10 +6,9 @@
 -- Returns {position, n, doc, row, result, error, text, metadata}. `reason` is JSON.
 local t = load_task(n)
 if not t then return refuse(NOT_FOUND, 'there is no such task') end
-if t.options.cancelled then return {last_position(), t.n, unpack(stored(n))} end
+if t.status == 'cancelled' then return {last_position(), t.n, unpack(stored(n))} end
 if finished(t) then return refuse(CONFLICT, 'the task is already ' .. t.status, 'status', t.status) end
 
-t.options.cancelled = true
-finish(t, 'failed', 'error', reason)
-local payload = '{' .. task_members(t) .. ',"reason":"cancelled","error":' .. reason .. '}'
-return {emit('task.failed', 't-' .. t.n, payload), t.n, unpack(stored(n))}
+finish(t, 'cancelled', 'error', reason)
+local payload = '{' .. task_members(t) .. ',"error":' .. reason .. '}'
+return {emit('task.cancelled', 't-' .. t.n, payload), t.n, unpack(stored(n))}

@@ -27,7 +27,7 @@ local function describe_dependencies()
       '%d+') do
     local dependency = load_task(each)
     local status = dependency and dependency.status or 'deleted'
-    if status == 'failed' or status == 'deleted' then reason = 'blocked' end
+    if blocks(status) or status == 'deleted' then reason = 'blocked' end
     open[#open + 1] = {each, status}
   end
   return {reason = reason, dependencies = open}
@@ -35,7 +35,7 @@ end
 
 local found
 if finished(t) then
-  found = {reason = t.options.cancelled and 'cancelled' or t.dead and 'dead_letter' or t.status, instances = {t.owner},
+  found = {reason = t.dead and 'dead_letter' or t.status, instances = {t.owner},
     since_ms = t.finished_ms}
 elseif t.status == 'in_progress' then found = describe_owner('in_progress')
 elseif t.owner ~= '' then found = describe_owner('reserved')

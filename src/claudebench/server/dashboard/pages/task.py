@@ -32,7 +32,7 @@ STATES = {
     "reserved": "Reserved",
     "cancelled": "Cancelled",
 }
-"""The name of each state. Blocked and reserved tasks are pending, cancelled ones have failed."""
+"""The name of each state. Blocked and reserved tasks are pending."""
 
 REASONS = {
     "released": "gave it back",
@@ -47,13 +47,19 @@ REASONS = {
     "failed": "failed",
 }
 """What the former holder did, by the `reason` of `task.released`."""
-OUTCOMES = {"task.completed": "Completed", "task.failed": "Failed", "task.released": "Released"}
+OUTCOMES = {
+    "task.completed": "Completed",
+    "task.failed": "Failed",
+    "task.cancelled": "Cancelled",
+    "task.released": "Released",
+}
 ICONS = {
     "task.created": ("pending", "quiet"),
     "task.claimed": ("in_progress", ""),
     "task.assigned": ("reserved", ""),
     "task.completed": ("completed", ""),
     "task.failed": ("failed", "is-danger"),
+    "task.cancelled": ("cancelled", "quiet"),
     "task.released": ("pending", "quiet"),
     "task.reopened": ("pending", "quiet"),
     "task.blocked": ("blocked", "is-danger"),
@@ -78,7 +84,7 @@ class TaskRow(NamedTuple):
         """The key of its state in `STATES`."""
         if self.task.status == "pending":
             return "reserved" if self.task.assigned_to else "blocked" if self.task.waits_for else "pending"
-        return "cancelled" if self.task.cancelled else self.task.status
+        return self.task.status
 
     @property
     def state_name(self) -> str:
@@ -130,13 +136,11 @@ def read_attempts(events: Sequence[Event]) -> list[Attempt]:
     for event in events:
         if event.type == "task.claimed":
             attempts.append(Attempt(event.data["assignedTo"], unix_ms(event.time)))
-        elif event.type in {"task.completed", "task.failed", "task.released"} and attempts and not attempts[-1].end_ms:
+        elif event.type in OUTCOMES and attempts and not attempts[-1].end_ms:
             last, data = attempts[-1], event.data
             last.end_ms = unix_ms(event.time)
             has_failed = event.type == "task.failed" or "error" in data
-            last.outcome = OUTCOMES[event.type]
-            if has_failed:
-                last.outcome = "Cancelled" if data.get("reason") == "cancelled" else "Failed"
+            last.outcome = "Failed" if has_failed and event.type == "task.released" else OUTCOMES[event.type]
             last.reason = describe_value(data["error"]) if has_failed else REASONS.get(data.get("reason", ""), "")
     return attempts
 
@@ -165,7 +169,7 @@ def _actor(event: Event) -> str:
 def _describe_end(event: Event, data: dict[str, Any]) -> tuple[str, str, str]:
     agent = data.get("from") or data.get("assignedTo") or _actor(event)
     error = describe_value(data["error"]) if "error" in data else ""
-    if data.get("reason") == "cancelled":
+    if event.type == "task.cancelled":
         return _actor(event), "cancelled the task", error
     if event.type == "task.completed":
         return agent, "completed the task", describe_value(data["result"]) if data.get("result") else ""
@@ -188,6 +192,7 @@ DESCRIBE: dict[str, Callable[[Event, dict[str, Any]], tuple[str, str, str]]] = {
     "task.assigned": lambda _, data: (data["assignedTo"], "got a reservation", ""),
     "task.completed": _describe_end,
     "task.failed": _describe_end,
+    "task.cancelled": _describe_end,
     "task.released": _describe_end,
     "task.reopened": lambda event, _: (_actor(event), "reopened the task", ""),
     "task.updated": lambda event, data: (_actor(event), f"changed {', '.join(data.get('changed', ['the task']))}", ""),

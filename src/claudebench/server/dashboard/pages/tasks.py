@@ -25,7 +25,7 @@ Counts = dict[str, dict[str, int]]
 """The number of tasks by workspace and status."""
 
 FIELDS = ("state", "repo", "agent", "label")
-STATUSES = ("failed", "in_progress", "pending", "completed")
+STATUSES = ("failed", "in_progress", "pending", "completed", "cancelled")
 PENDING_KINDS = ("blocked", "reserved")
 OPEN = STATUSES[:3]
 BOARD = ("pending", "in_progress", "failed", "completed")
@@ -67,6 +67,7 @@ async def count_tasks(page: PageRequest, names: Sequence[str]) -> Counts:
             "in_progress": reply.in_progress,
             "completed": reply.completed,
             "failed": reply.failed,
+            "cancelled": reply.cancelled,
         }
         for name, reply in zip(names, replies, strict=True)
     }
@@ -123,7 +124,7 @@ async def read_tasks(page: PageRequest) -> PageContent:
         statuses, limit = (state,), ROWS.get(page.query.get("rows", ""), ROWS_MIN)
     counts = await count_tasks(page, await page.workspaces(repository))
     filters = _read_filters(search)
-    orders = {"failed": NEWEST, "completed": NEWEST, "pending": OLDEST if is_oldest else URGENT}
+    orders = {"failed": NEWEST, "completed": NEWEST, "cancelled": NEWEST, "pending": OLDEST if is_oldest else URGENT}
     groups = await asyncio.gather(
         *(read_group(page, counts, each, orders.get(each, URGENT), limit, **filters) for each in statuses),
     )

@@ -89,7 +89,6 @@ def _tasks() -> None:
         Column("ms", BigInteger, nullable=False),
         Column("seq", BigInteger, nullable=False),
         Column("run_at_ms", BigInteger),
-        Column("cancelled", Boolean),
         Column("type", Text),
         Column("parent", BigInteger),
         Column("labels", Text),

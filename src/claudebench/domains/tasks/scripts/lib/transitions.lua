@@ -13,7 +13,7 @@ local function stale(t, message) return refuse(STALE, message, 'current', t.epoc
 local function is_stale(t, epoch) return epoch ~= '' and tonumber(epoch) ~= t.epoch end
 
 local function is_repeat(t, instance, epoch, status)
-  return t.status == status and not t.options.cancelled and (instance ~= '' or epoch ~= '')
+  return t.status == status and (instance ~= '' or epoch ~= '')
     and (instance == '' or instance == t.owner)
     and (epoch == '' or tonumber(epoch) == t.epoch)
 end
@@ -21,7 +21,7 @@ end
 local function not_holder(t, instance, epoch)
   local named = instance ~= '' or epoch ~= ''
   if is_stale(t, epoch) then return stale(t, CHANGED_HANDS) end
-  if t.options.cancelled then
+  if t.status == 'cancelled' then
     return refuse(CONFLICT, 'the task was cancelled; stop working on it', 'status', t.status, 'reason', 'cancelled')
   end
   if finished(t) then return refuse(CONFLICT, 'the task is already ' .. t.status, 'status', t.status) end
@@ -56,7 +56,7 @@ local function reopen(t, ...)
   redis.call('HDEL', k_task(t.n), 'result', 'error', 'outputBytes')
   t.status, t.owner, t.epoch, t.attempts, t.finished_ms = 'pending', '', t.epoch + 1, 0, 0
   t.dead, t.was_released, t.ready_ms, t.deny = false, true, now_ms, {}
-  t.lost, t.releases, t.queued_ms, t.options.cancelled = 0, 0, now_ms, nil
+  t.lost, t.releases, t.queued_ms = 0, 0, now_ms
   count_kind(t)
   add_ready(t)
   local row = store_task(t, ...)
