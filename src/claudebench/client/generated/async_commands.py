@@ -11,20 +11,20 @@ from typing import TYPE_CHECKING, Any, Literal, Unpack
 from claudebench.client.command_group import AsyncCommandGroup, given
 from claudebench.client.generated.types import (
     AddedTasks, Answer, AnswerList, AnsweredCallList, AnsweredQuestion, AuditAcceptResult, AuditPage,
-    AuditVerifyResult, Ballot, BallotList, Batch, BatchList, CircuitInfo, CircuitPage, CommandLimits, Commands,
+    AuditVerifyResult, Batch, BatchList, CircuitInfo, CircuitPage, CommandLimits, Commands, CommentedTask,
     ComponentStatuses, ConfigDecision, ConsumerGroupDropResult, ConsumerGroupLags, DeadLetterListResult,
-    DeadLetterResult, DeliveredNote, DenialFound, DeniedCalls, Document, EmitResult, EndedSession, EventListResult,
+    DeadLetterResult, DeliveredMessage, DenialFound, DeniedCalls, Document, EmitResult, EndedSession, EventListResult,
     EventSearchResult, EventWaitResult, FinishedTask, GossipAccepted, GossipView, HaltList, HaltResult, Health,
     HeartbeatResult, HookDecision, HookProcessed, InstanceHealth, Instances, LeaderResult, LeaseAnswer, LeaseList,
-    LimitPage, LockList, LockState, Metrics, NewTask, NotedTask, PatternShares, PauseResult, PermissionAnswer,
-    Problems, QuestionList, RecentActivity, RecordStatus, RecordStep, RecordedToolUse, RegisterResult, ReleasedLeases,
+    LimitPage, LockList, LockState, Metrics, NewTask, PatternShares, PauseResult, PermissionAnswer, Problems,
+    QuestionList, RecentActivity, RecordStatus, RecordStep, RecordedToolUse, RegisterResult, ReleasedLeases,
     ReportedView, ResolveGapsResult, ResumeResult, RevokedAnswer, Schedule, ScheduleDeleteResult, ScheduleDetails,
     SchedulePage, ScheduleTriggerResult, SessionContext, SessionDetails, SessionList, SessionTimeline, StateDeletion,
     StateEntry, StateKeys, StateWritten, SwitchSteps, SwitchoverResult, TakenTask, Task, TaskAssignResult, TaskBacklog,
     TaskClaimResult, TaskComment, TaskCounts, TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory,
     TaskOffer, TaskOutput, TaskOverview, TaskPage, TaskReportResult, Todo, TodoChange, TodoLists, TraceList, TraceTree,
-    UnregisterResult, UserPromptResult, VoteResult, WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult,
-    WebhookRotateResult, WebhookTestResult, WorkspaceNames, WorkspaceState,
+    UnregisterResult, UserPromptResult, Vote, VoteList, VoteResult, WebhookAddResult, WebhookDetails, WebhookPage,
+    WebhookRemoveResult, WebhookRotateResult, WebhookTestResult, WorkspaceNames, WorkspaceState,
 )
 
 if TYPE_CHECKING:
@@ -135,12 +135,20 @@ class AsyncAuditCommands(AsyncCommandGroup):
         )
 
 
-class AsyncBallotCommands(AsyncCommandGroup):
-    """The commands `ballot.*`."""
+class AsyncBatchCommands(AsyncCommandGroup):
+    """The commands `batch.*`."""
 
-    async def list(self, **options: Unpack[CallOptions]) -> BallotList:
-        """List the open ballots, those that expire first at the beginning."""
-        return await self._run("ballot.list", BallotList, options)
+    async def cancel(self, batch_id: str, **options: Unpack[CallOptions]) -> Batch:
+        """Cancel a batch. Up to 20 items for each processor may still run."""
+        return await self._run("batch.cancel", Batch, options, batchId=batch_id)
+
+    async def get(self, batch_id: str, *, failed_after: int | None = None, **options: Unpack[CallOptions]) -> Batch:
+        """Return the progress of a batch and the errors of its items. A batch is deleted a day after its end."""
+        return await self._run("batch.get", Batch, options, batchId=batch_id, failedAfter=failed_after)
+
+    async def list(self, **options: Unpack[CallOptions]) -> BatchList:
+        """Return the 50 newest batches of the workspace without their failures, running ones first."""
+        return await self._run("batch.list", BatchList, options)
 
 
 class AsyncCircuitCommands(AsyncCommandGroup):
@@ -157,6 +165,28 @@ class AsyncCircuitCommands(AsyncCommandGroup):
     async def trip(self, circuit: str, *, for_ms: int | None = None, **options: Unpack[CallOptions]) -> CircuitInfo:
         """Open a circuit, so that all servers refuse its calls for a time."""
         return await self._run("circuit.trip", CircuitInfo, options, circuit=circuit, forMs=for_ms)
+
+
+class AsyncCommandCommands(AsyncCommandGroup):
+    """The commands `command.*`."""
+
+    async def list(self, **options: Unpack[CallOptions]) -> Commands:
+        """List the commands of the server with their JSON Schemas, labels and transports."""
+        return await self._run("command.list", Commands, options)
+
+
+class AsyncDeliveryCommands(AsyncCommandGroup):
+    """The commands `delivery.*`."""
+
+    async def pause(self, **options: Unpack[CallOptions]) -> PauseResult:
+        """Pause webhooks, subscribers and schedules of all servers of the store. Events wait in the log."""
+        return await self._run("delivery.pause", PauseResult, options)
+
+    async def resume(
+        self, *, skip_backlog: bool | None = None, dry_run: bool | None = None, **options: Unpack[CallOptions],
+    ) -> ResumeResult:
+        """Start webhooks, subscribers and schedules again, and return what they send."""
+        return await self._run("delivery.resume", ResumeResult, options, skipBacklog=skip_backlog, dryRun=dry_run)
 
 
 class AsyncEventCommands(AsyncCommandGroup):
@@ -235,6 +265,24 @@ class AsyncEventCommands(AsyncCommandGroup):
         return await self._run("event.wait", EventWaitResult, options, position=position, timeoutMs=timeout_ms)
 
 
+class AsyncFleetCommands(AsyncCommandGroup):
+    """The commands `fleet.*`."""
+
+    async def get(self, **options: Unpack[CallOptions]) -> GossipView:
+        """Return which servers and instances are reached by others, and the partitions between them."""
+        return await self._run("fleet.get", GossipView, options)
+
+    async def get_leader(self, **options: Unpack[CallOptions]) -> LeaderResult:
+        """Return the server that leads the workspace. A workspace has a leader while it has work for one."""
+        return await self._run("fleet.get_leader", LeaderResult, options)
+
+    async def report(
+        self, observer: str, views: Sequence[ReportedView], **options: Unpack[CallOptions],
+    ) -> GossipAccepted:
+        """Report which servers and instances you reach. A report is valid for 2 seconds, so send one per second."""
+        return await self._run("fleet.report", GossipAccepted, options, observer=observer, views=views)
+
+
 class AsyncHookCommands(AsyncCommandGroup):
     """The commands `hook.*`."""
 
@@ -288,7 +336,7 @@ class AsyncHookCommands(AsyncCommandGroup):
         cwd: str | None = None, agent: str | None = None, tool_use_id: str | None = None,
         **options: Unpack[CallOptions],
     ) -> RecordedToolUse:
-        """Record that a tool call has ended, and return notes that others sent to the session."""
+        """Record that a tool call has ended, and return messages that others sent to the session."""
         return await self._run(
             "hook.post_tool", RecordedToolUse, options, tool=tool, result=result, sessionId=session_id,
             instanceId=instance_id, cwd=cwd, agent=agent, toolUseId=tool_use_id,
@@ -379,7 +427,7 @@ class AsyncHookCommands(AsyncCommandGroup):
         instance_id: str | None = None, cwd: str | None = None, agent: str | None = None,
         tool_use_id: str | None = None, **options: Unpack[CallOptions],
     ) -> UserPromptResult:
-        """Record that an agent received a prompt, and return notes that others sent to the session."""
+        """Record that an agent received a prompt, and return messages that others sent to the session."""
         return await self._run(
             "hook.user_prompt", UserPromptResult, options, prompt=prompt, context=context, sessionId=session_id,
             instanceId=instance_id, cwd=cwd, agent=agent, toolUseId=tool_use_id,
@@ -389,11 +437,23 @@ class AsyncHookCommands(AsyncCommandGroup):
 class AsyncInstanceCommands(AsyncCommandGroup):
     """The commands `instance.*`."""
 
+    async def check_health(self, *, timeout_ms: int | None = None, **options: Unpack[CallOptions]) -> InstanceHealth:
+        """Return which instances are healthy, suspect or failed, and release the tasks of the failed ones now."""
+        return await self._run("instance.check_health", InstanceHealth, options, timeoutMs=timeout_ms)
+
     async def list(
         self, *, limit: int | None = None, metadata: Mapping[str, Any] | None = None, **options: Unpack[CallOptions],
     ) -> Instances:
         """Return the registered instances, including those that went offline in the last 24 hours."""
         return await self._run("instance.list", Instances, options, limit=limit, metadata=metadata)
+
+    async def unregister(
+        self, instance_id: str, *, metadata: Mapping[str, Any] | None = None, **options: Unpack[CallOptions],
+    ) -> UnregisterResult:
+        """Unregister an instance and release its tasks."""
+        return await self._run(
+            "instance.unregister", UnregisterResult, options, instanceId=instance_id, metadata=metadata,
+        )
 
 
 class AsyncLeaseCommands(AsyncCommandGroup):
@@ -438,8 +498,37 @@ class AsyncLimitCommands(AsyncCommandGroup):
         )
 
 
+class AsyncLockCommands(AsyncCommandGroup):
+    """The commands `lock.*`."""
+
+    async def acquire(
+        self, name: str, instance_id: str, *, lease_ms: int | None = None, timeout_ms: int | None = None,
+        term: int | None = None, **options: Unpack[CallOptions],
+    ) -> LockState:
+        """Take a lock, or renew its lease. With `timeout_ms`, wait until it is free. The first call in line gets it."""
+        return await self._run(
+            "lock.acquire", LockState, options, name=name, instanceId=instance_id, leaseMs=lease_ms,
+            timeoutMs=timeout_ms, term=term,
+        )
+
+    async def list(self, **options: Unpack[CallOptions]) -> LockList:
+        """List the locks that are held now."""
+        return await self._run("lock.list", LockList, options)
+
+    async def release(
+        self, name: str, instance_id: str, *, term: int | None = None, **options: Unpack[CallOptions],
+    ) -> LockState:
+        """Release a lock, so that another instance can take it."""
+        return await self._run("lock.release", LockState, options, name=name, instanceId=instance_id, term=term)
+
+
 class AsyncPatternCommands(AsyncCommandGroup):
     """The commands `pattern.*`."""
+
+    async def get(self, *, component: str | None = None, **options: Unpack[CallOptions]) -> ComponentStatuses:
+        """Return the strategy of each component, the progress of its switchover, and the state of each server process.
+        """
+        return await self._run("pattern.get", ComponentStatuses, options, component=component)
 
     async def history(
         self, *, component: str | None = None, after: str | None = None, limit: int | None = None,
@@ -452,11 +541,6 @@ class AsyncPatternCommands(AsyncCommandGroup):
         """Count the commands by pattern and by consistency, and compare the shares with the 2025 assessment."""
         return await self._run("pattern.shares", PatternShares, options)
 
-    async def show(self, *, component: str | None = None, **options: Unpack[CallOptions]) -> ComponentStatuses:
-        """Return the strategy of each component, the progress of its switchover, and the state of each server process.
-        """
-        return await self._run("pattern.show", ComponentStatuses, options, component=component)
-
     async def switch(
         self, component: str, to: Literal["centralized", "distributed", "hybrid"], *, timeout_ms: int | None = None,
         **options: Unpack[CallOptions],
@@ -465,6 +549,16 @@ class AsyncPatternCommands(AsyncCommandGroup):
         return await self._run(
             "pattern.switch", SwitchoverResult, options, component=component, to=to, timeoutMs=timeout_ms,
         )
+
+
+class AsyncProblemCommands(AsyncCommandGroup):
+    """The commands `problem.*`."""
+
+    async def list(
+        self, *, all_workspaces: bool | None = None, limit: int | None = None, **options: Unpack[CallOptions],
+    ) -> Problems:
+        """List what a person has to decide about: failed tasks, open circuits, and events that were not delivered."""
+        return await self._run("problem.list", Problems, options, allWorkspaces=all_workspaces, limit=limit)
 
 
 class AsyncRecordCommands(AsyncCommandGroup):
@@ -549,15 +643,21 @@ class AsyncSessionCommands(AsyncCommandGroup):
         """Add tasks to the shared todo list, for yourself or other agents."""
         return await self._run("session.add_tasks", AddedTasks, options, tasks=tasks)
 
+    async def comment_task(
+        self, text: str, *, id: str | None = None, to: str | None = None, **options: Unpack[CallOptions],
+    ) -> CommentedTask:
+        """Write down a decision, a finding or your progress on a task, or send a message to another agent."""
+        return await self._run("session.comment_task", CommentedTask, options, text=text, id=id, to=to)
+
     async def finish_task(
-        self, outcome: Literal["done", "failed", "given_back"], summary: str, *, id: str | None = None,
+        self, outcome: Literal["completed", "failed", "given_back"], summary: str, *, id: str | None = None,
         **options: Unpack[CallOptions],
     ) -> FinishedTask:
-        """Mark your task complete, report that it failed, or give it back to the other agents."""
+        """Mark your task completed, report that it failed, or give it back to the other agents."""
         return await self._run("session.finish_task", FinishedTask, options, outcome=outcome, summary=summary, id=id)
 
     async def get(self, id: str, **options: Unpack[CallOptions]) -> SessionDetails:
-        """Return one agent session with its subagents, and the files, denied calls and notes that it remembers."""
+        """Return one agent session with its subagents, and the files, denied calls and texts that it remembers."""
         return await self._run("session.get", SessionDetails, options, id=id)
 
     async def list(
@@ -571,7 +671,7 @@ class AsyncSessionCommands(AsyncCommandGroup):
         return await self._run("session.list_denied", DeniedCalls, options, limit=limit)
 
     async def list_tasks(
-        self, *, status: Literal["completed", "failed", "in_progress", "pending"] | None = None,
+        self, *, status: Literal["cancelled", "completed", "failed", "in_progress", "pending"] | None = None,
         **options: Unpack[CallOptions],
     ) -> TaskOverview:
         """Show the shared todo list: what other agents are doing now, which files they are changing, and free tasks."""
@@ -583,17 +683,11 @@ class AsyncSessionCommands(AsyncCommandGroup):
         """Claim the next task from the todo list that all agents on this repository share."""
         return await self._run("session.next_task", TakenTask, options, id=id, keepGoing=keep_going)
 
-    async def note_task(
-        self, note: str, *, id: str | None = None, to: str | None = None, **options: Unpack[CallOptions],
-    ) -> NotedTask:
-        """Write down a decision, a finding or your progress on a task, or send a note to another agent."""
-        return await self._run("session.note_task", NotedTask, options, note=note, id=id, to=to)
-
-    async def send_note(
+    async def send_message(
         self, to: str, text: str, *, by: str | None = None, **options: Unpack[CallOptions],
-    ) -> DeliveredNote:
-        """Send a note to an agent session. It is also a comment on the task of the session."""
-        return await self._run("session.send_note", DeliveredNote, options, to=to, text=text, by=by)
+    ) -> DeliveredMessage:
+        """Send a message to an agent session. It is also a comment on the task of the session."""
+        return await self._run("session.send_message", DeliveredMessage, options, to=to, text=text, by=by)
 
     async def timeline(
         self, *, instance_id: str | None = None, all_workspaces: bool | None = None, **options: Unpack[CallOptions],
@@ -604,16 +698,42 @@ class AsyncSessionCommands(AsyncCommandGroup):
         )
 
 
+class AsyncStateCommands(AsyncCommandGroup):
+    """The commands `state.*`."""
+
+    async def delete(self, key: str, expected_version: int, **options: Unpack[CallOptions]) -> StateDeletion:
+        """Delete a shared value, if its version is still the expected one."""
+        return await self._run("state.delete", StateDeletion, options, key=key, expectedVersion=expected_version)
+
+    async def get(
+        self, key: str, *, after_version: int | None = None, timeout_ms: int | None = None,
+        **options: Unpack[CallOptions],
+    ) -> StateEntry:
+        """Return a shared value with its version. With `timeout_ms`, wait for a version other than `after_version`."""
+        return await self._run(
+            "state.get", StateEntry, options, key=key, afterVersion=after_version, timeoutMs=timeout_ms,
+        )
+
+    async def list(
+        self, *, after: str | None = None, limit: int | None = None, **options: Unpack[CallOptions],
+    ) -> StateKeys:
+        """List the keys of the shared values."""
+        return await self._run("state.list", StateKeys, options, after=after, limit=limit)
+
+    async def sync(
+        self, key: str, *, data: Any = None, expected_version: int | None = None, site: str | None = None,
+        clock: Mapping[str, int] | None = None, written_ms: int | None = None,
+        merge: Literal["largest", "newest", "union"] | None = None, **options: Unpack[CallOptions],
+    ) -> StateWritten:
+        """Write a value that all instances share, if its version is still the expected one."""
+        return await self._run(
+            "state.sync", StateWritten, options, key=key, data=data, expectedVersion=expected_version, site=site,
+            clock=clock, writtenMs=written_ms, merge=merge,
+        )
+
+
 class AsyncSystemCommands(AsyncCommandGroup):
     """The commands `system.*`."""
-
-    async def batch_cancel(self, batch_id: str, **options: Unpack[CallOptions]) -> Batch:
-        """Cancel a batch. Up to 20 items for each processor may still run."""
-        return await self._run("system.batch.cancel", Batch, options, batchId=batch_id)
-
-    async def batch_list(self, **options: Unpack[CallOptions]) -> BatchList:
-        """Return the 50 newest batches of the workspace without their failures, running ones first."""
-        return await self._run("system.batch.list", BatchList, options)
 
     async def batch_process(
         self, batch_id: str, *, instance_id: str | None = None, items: Sequence[Any] | None = None,
@@ -626,33 +746,9 @@ class AsyncSystemCommands(AsyncCommandGroup):
             method=method, first=first, total=total, timeoutMs=timeout_ms,
         )
 
-    async def batch_status(
-        self, batch_id: str, *, failed_after: int | None = None, **options: Unpack[CallOptions],
-    ) -> Batch:
-        """Return the progress of a batch and the errors of its items. A batch is deleted a day after its end."""
-        return await self._run("system.batch.status", Batch, options, batchId=batch_id, failedAfter=failed_after)
-
-    async def check_health(self, *, timeout_ms: int | None = None, **options: Unpack[CallOptions]) -> InstanceHealth:
-        """Return which instances are healthy, suspect or failed, and release the tasks of the failed ones now."""
-        return await self._run("system.check_health", InstanceHealth, options, timeoutMs=timeout_ms)
-
-    async def discover(self, **options: Unpack[CallOptions]) -> Commands:
-        """List the commands of the server with their JSON Schemas, labels and transports."""
-        return await self._run("system.discover", Commands, options)
-
     async def get_state(self, **options: Unpack[CallOptions]) -> WorkspaceState:
         """Return the newest tasks and events of the workspace and its instances, at most ten of each."""
         return await self._run("system.get_state", WorkspaceState, options)
-
-    async def gossip_report(
-        self, observer: str, views: Sequence[ReportedView], **options: Unpack[CallOptions],
-    ) -> GossipAccepted:
-        """Report which servers and instances you reach. A report is valid for 2 seconds, so send one per second."""
-        return await self._run("system.gossip.report", GossipAccepted, options, observer=observer, views=views)
-
-    async def gossip_view(self, **options: Unpack[CallOptions]) -> GossipView:
-        """Return which servers and instances are reached by others, and the partitions between them."""
-        return await self._run("system.gossip.view", GossipView, options)
 
     async def health(self, **options: Unpack[CallOptions]) -> Health:
         """Return the health of the server and of each service that it uses."""
@@ -664,56 +760,12 @@ class AsyncSystemCommands(AsyncCommandGroup):
         """Report that an instance is alive, and return the tasks that it holds."""
         return await self._run("system.heartbeat", HeartbeatResult, options, instanceId=instance_id, metadata=metadata)
 
-    async def leader_get(self, **options: Unpack[CallOptions]) -> LeaderResult:
-        """Return the server that leads the workspace. A workspace has a leader while it has work for one."""
-        return await self._run("system.leader.get", LeaderResult, options)
-
-    async def list_problems(
-        self, *, all_workspaces: bool | None = None, limit: int | None = None, **options: Unpack[CallOptions],
-    ) -> Problems:
-        """List what a person has to decide about: failed tasks, open circuits, and events that were not delivered."""
-        return await self._run("system.list_problems", Problems, options, allWorkspaces=all_workspaces, limit=limit)
-
-    async def list_workspaces(self, **options: Unpack[CallOptions]) -> WorkspaceNames:
-        """Return the 50 workspaces that were changed last."""
-        return await self._run("system.list_workspaces", WorkspaceNames, options)
-
-    async def lock_acquire(
-        self, name: str, instance_id: str, *, lease_ms: int | None = None, timeout_ms: int | None = None,
-        term: int | None = None, **options: Unpack[CallOptions],
-    ) -> LockState:
-        """Take a lock, or renew its lease. With `timeout_ms`, wait until it is free. The first call in line gets it."""
-        return await self._run(
-            "system.lock.acquire", LockState, options, name=name, instanceId=instance_id, leaseMs=lease_ms,
-            timeoutMs=timeout_ms, term=term,
-        )
-
-    async def lock_list(self, **options: Unpack[CallOptions]) -> LockList:
-        """List the locks that are held now."""
-        return await self._run("system.lock.list", LockList, options)
-
-    async def lock_release(
-        self, name: str, instance_id: str, *, term: int | None = None, **options: Unpack[CallOptions],
-    ) -> LockState:
-        """Release a lock, so that another instance can take it."""
-        return await self._run("system.lock.release", LockState, options, name=name, instanceId=instance_id, term=term)
-
     async def metrics(
         self, *, scope: Literal["fleet", "server"] | None = None, timeout_ms: int | None = None,
         **options: Unpack[CallOptions],
     ) -> Metrics:
         """Return task counts, and what one or all servers measured since their start, such as latencies and errors."""
         return await self._run("system.metrics", Metrics, options, scope=scope, timeoutMs=timeout_ms)
-
-    async def pause(self, **options: Unpack[CallOptions]) -> PauseResult:
-        """Pause webhooks, subscribers and schedules of all servers of the store. Events wait in the log."""
-        return await self._run("system.pause", PauseResult, options)
-
-    async def quorum_status(
-        self, decision: str, *, timeout_ms: int | None = None, **options: Unpack[CallOptions],
-    ) -> Ballot:
-        """Return a ballot with its votes. With `timeout_ms`, wait for its end."""
-        return await self._run("system.quorum.status", Ballot, options, decision=decision, timeoutMs=timeout_ms)
 
     async def quorum_vote(
         self, instance_id: str, decision: str, value: str, *, timeout_ms: int | None = None,
@@ -737,50 +789,6 @@ class AsyncSystemCommands(AsyncCommandGroup):
             capacity=capacity, deadAfterMs=dead_after_ms, bootId=boot_id, capabilities=capabilities, metadata=metadata,
         )
 
-    async def resume(
-        self, *, skip_backlog: bool | None = None, dry_run: bool | None = None, **options: Unpack[CallOptions],
-    ) -> ResumeResult:
-        """Start webhooks, subscribers and schedules again, and return what they send."""
-        return await self._run("system.resume", ResumeResult, options, skipBacklog=skip_backlog, dryRun=dry_run)
-
-    async def state_delete(self, key: str, expected_version: int, **options: Unpack[CallOptions]) -> StateDeletion:
-        """Delete a shared value, if its version is still the expected one."""
-        return await self._run("system.state.delete", StateDeletion, options, key=key, expectedVersion=expected_version)
-
-    async def state_get(
-        self, key: str, *, after_version: int | None = None, timeout_ms: int | None = None,
-        **options: Unpack[CallOptions],
-    ) -> StateEntry:
-        """Return a shared value with its version. With `timeout_ms`, wait for a version other than `after_version`."""
-        return await self._run(
-            "system.state.get", StateEntry, options, key=key, afterVersion=after_version, timeoutMs=timeout_ms,
-        )
-
-    async def state_list(
-        self, *, after: str | None = None, limit: int | None = None, **options: Unpack[CallOptions],
-    ) -> StateKeys:
-        """List the keys of the shared values."""
-        return await self._run("system.state.list", StateKeys, options, after=after, limit=limit)
-
-    async def state_sync(
-        self, key: str, *, data: Any = None, expected_version: int | None = None, site: str | None = None,
-        clock: Mapping[str, int] | None = None, written_ms: int | None = None,
-        merge: Literal["largest", "newest", "union"] | None = None, **options: Unpack[CallOptions],
-    ) -> StateWritten:
-        """Write a value that all instances share, if its version is still the expected one."""
-        return await self._run(
-            "system.state.sync", StateWritten, options, key=key, data=data, expectedVersion=expected_version,
-            site=site, clock=clock, writtenMs=written_ms, merge=merge,
-        )
-
-    async def unregister(
-        self, instance_id: str, *, metadata: Mapping[str, Any] | None = None, **options: Unpack[CallOptions],
-    ) -> UnregisterResult:
-        """Unregister an instance and release its tasks."""
-        return await self._run(
-            "system.unregister", UnregisterResult, options, instanceId=instance_id, metadata=metadata,
-        )
-
 
 class AsyncTaskCommands(AsyncCommandGroup):
     """The commands `task.*`."""
@@ -794,7 +802,7 @@ class AsyncTaskCommands(AsyncCommandGroup):
         return await self._run("task.backlog", TaskBacklog, options)
 
     async def cancel(self, id: str, *, reason: str | None = None, **options: Unpack[CallOptions]) -> Task:
-        """End an unfinished task as failed. Its holder is refused from then on. Repeating the call changes nothing."""
+        """Cancel an unfinished task. Its holder is refused from then on. Repeating the call changes nothing."""
         return await self._run("task.cancel", Task, options, id=id, reason=reason)
 
     async def claim(
@@ -873,7 +881,8 @@ class AsyncTaskCommands(AsyncCommandGroup):
         )
 
     async def list(
-        self, *, status: Literal["blocked", "completed", "failed", "in_progress", "pending", "reserved"] | None = None,
+        self, *,
+        status: Literal["blocked", "cancelled", "completed", "failed", "in_progress", "pending", "reserved"] | None = None,  # noqa: E501
         assigned_to: str | None = None, priority: int | None = None, priority_min: int | None = None,
         text_prefix: str | None = None, text: str | None = None, label: str | None = None, type: str | None = None,
         parent_id: str | None = None, order_by: Literal["createdAt", "priority", "updatedAt"] | None = None,
@@ -927,8 +936,7 @@ class AsyncTaskCommands(AsyncCommandGroup):
         )
 
     async def retry(self, id: str, *, epoch: int | None = None, **options: Unpack[CallOptions]) -> Task:
-        """Reset a completed or failed task to pending, and its attempts to 0. A dead letter needs the operator token.
-        """
+        """Reset a finished task to pending, and its attempts to 0. A dead letter needs the operator token."""
         return await self._run("task.retry", Task, options, id=id, epoch=epoch)
 
     async def unassign(self, id: str, *, instance_id: str | None = None, **options: Unpack[CallOptions]) -> Task:
@@ -950,7 +958,7 @@ class AsyncTaskCommands(AsyncCommandGroup):
         )
 
     async def wait(self, id: str, *, timeout_ms: int | None = None, **options: Unpack[CallOptions]) -> Task:
-        """Return a task as soon as it is completed or failed; after `timeout_ms`, return it as it is."""
+        """Return a task as soon as it is completed, failed or cancelled; after `timeout_ms`, return it as it is."""
         return await self._run("task.wait", Task, options, id=id, timeoutMs=timeout_ms)
 
     async def why(self, id: str, **options: Unpack[CallOptions]) -> TaskExplanation:
@@ -984,6 +992,18 @@ class AsyncTraceCommands(AsyncCommandGroup):
         return await self._run("trace.list", TraceList, options, about=about, limit=limit, allWorkspaces=all_workspaces)
 
 
+class AsyncVoteCommands(AsyncCommandGroup):
+    """The commands `vote.*`."""
+
+    async def get(self, decision: str, *, timeout_ms: int | None = None, **options: Unpack[CallOptions]) -> Vote:
+        """Return a vote with the count for each value. With `timeout_ms`, wait for its end."""
+        return await self._run("vote.get", Vote, options, decision=decision, timeoutMs=timeout_ms)
+
+    async def list(self, **options: Unpack[CallOptions]) -> VoteList:
+        """List the open votes, those that expire first at the beginning."""
+        return await self._run("vote.list", VoteList, options)
+
+
 class AsyncWebhookCommands(AsyncCommandGroup):
     """The commands `webhook.*`."""
 
@@ -995,6 +1015,10 @@ class AsyncWebhookCommands(AsyncCommandGroup):
         return await self._run(
             "webhook.add", WebhookAddResult, options, url=url, events=events, description=description, retries=retries,
         )
+
+    async def get(self, id: str, **options: Unpack[CallOptions]) -> WebhookDetails:
+        """Return a webhook, how far it lags behind the log, and the number of its dead letters."""
+        return await self._run("webhook.get", WebhookDetails, options, id=id)
 
     async def list(self, **options: Unpack[CallOptions]) -> WebhookPage:
         """Return the webhooks of the workspace, without their secrets."""
@@ -1010,13 +1034,17 @@ class AsyncWebhookCommands(AsyncCommandGroup):
         """Replace the signing secret and return the new one. Messages are signed with both for `keep_seconds`."""
         return await self._run("webhook.rotate", WebhookRotateResult, options, id=id, keepSeconds=keep_seconds)
 
-    async def show(self, id: str, **options: Unpack[CallOptions]) -> WebhookDetails:
-        """Return a webhook, how far it lags behind the log, and the number of its dead letters."""
-        return await self._run("webhook.show", WebhookDetails, options, id=id)
-
     async def test(self, id: str, **options: Unpack[CallOptions]) -> WebhookTestResult:
         """Send a signed `webhook.ping` immediately, and return the status of the response."""
         return await self._run("webhook.test", WebhookTestResult, options, id=id)
+
+
+class AsyncWorkspaceCommands(AsyncCommandGroup):
+    """The commands `workspace.*`."""
+
+    async def list(self, **options: Unpack[CallOptions]) -> WorkspaceNames:
+        """Return the 50 workspaces that were changed last."""
+        return await self._run("workspace.list", WorkspaceNames, options)
 
 
 class AsyncClientCommands:
@@ -1038,9 +1066,9 @@ class AsyncClientCommands:
         return AsyncAuditCommands(self)
 
     @property
-    def ballot(self) -> AsyncBallotCommands:
-        """The commands `ballot.*`."""
-        return AsyncBallotCommands(self)
+    def batches(self) -> AsyncBatchCommands:
+        """The commands `batch.*`."""
+        return AsyncBatchCommands(self)
 
     @property
     def circuit(self) -> AsyncCircuitCommands:
@@ -1048,9 +1076,24 @@ class AsyncClientCommands:
         return AsyncCircuitCommands(self)
 
     @property
+    def command(self) -> AsyncCommandCommands:
+        """The commands `command.*`."""
+        return AsyncCommandCommands(self)
+
+    @property
+    def delivery(self) -> AsyncDeliveryCommands:
+        """The commands `delivery.*`."""
+        return AsyncDeliveryCommands(self)
+
+    @property
     def event(self) -> AsyncEventCommands:
         """The commands `event.*`."""
         return AsyncEventCommands(self)
+
+    @property
+    def fleet(self) -> AsyncFleetCommands:
+        """The commands `fleet.*`."""
+        return AsyncFleetCommands(self)
 
     @property
     def hook(self) -> AsyncHookCommands:
@@ -1073,9 +1116,19 @@ class AsyncClientCommands:
         return AsyncLimitCommands(self)
 
     @property
+    def lock(self) -> AsyncLockCommands:
+        """The commands `lock.*`."""
+        return AsyncLockCommands(self)
+
+    @property
     def pattern(self) -> AsyncPatternCommands:
         """The commands `pattern.*`."""
         return AsyncPatternCommands(self)
+
+    @property
+    def problem(self) -> AsyncProblemCommands:
+        """The commands `problem.*`."""
+        return AsyncProblemCommands(self)
 
     @property
     def record(self) -> AsyncRecordCommands:
@@ -1098,6 +1151,11 @@ class AsyncClientCommands:
         return AsyncSessionCommands(self)
 
     @property
+    def state(self) -> AsyncStateCommands:
+        """The commands `state.*`."""
+        return AsyncStateCommands(self)
+
+    @property
     def system(self) -> AsyncSystemCommands:
         """The commands `system.*`."""
         return AsyncSystemCommands(self)
@@ -1118,6 +1176,16 @@ class AsyncClientCommands:
         return AsyncTraceCommands(self)
 
     @property
+    def vote(self) -> AsyncVoteCommands:
+        """The commands `vote.*`."""
+        return AsyncVoteCommands(self)
+
+    @property
     def webhook(self) -> AsyncWebhookCommands:
         """The commands `webhook.*`."""
         return AsyncWebhookCommands(self)
+
+    @property
+    def workspaces(self) -> AsyncWorkspaceCommands:
+        """The commands `workspace.*`."""
+        return AsyncWorkspaceCommands(self)

@@ -11,20 +11,20 @@ from typing import TYPE_CHECKING, Any, Literal, Unpack
 from claudebench.client.command_group import CommandGroup, given
 from claudebench.client.generated.types import (
     AddedTasks, Answer, AnswerList, AnsweredCallList, AnsweredQuestion, AuditAcceptResult, AuditPage,
-    AuditVerifyResult, Ballot, BallotList, Batch, BatchList, CircuitInfo, CircuitPage, CommandLimits, Commands,
+    AuditVerifyResult, Batch, BatchList, CircuitInfo, CircuitPage, CommandLimits, Commands, CommentedTask,
     ComponentStatuses, ConfigDecision, ConsumerGroupDropResult, ConsumerGroupLags, DeadLetterListResult,
-    DeadLetterResult, DeliveredNote, DenialFound, DeniedCalls, Document, EmitResult, EndedSession, EventListResult,
+    DeadLetterResult, DeliveredMessage, DenialFound, DeniedCalls, Document, EmitResult, EndedSession, EventListResult,
     EventSearchResult, EventWaitResult, FinishedTask, GossipAccepted, GossipView, HaltList, HaltResult, Health,
     HeartbeatResult, HookDecision, HookProcessed, InstanceHealth, Instances, LeaderResult, LeaseAnswer, LeaseList,
-    LimitPage, LockList, LockState, Metrics, NewTask, NotedTask, PatternShares, PauseResult, PermissionAnswer,
-    Problems, QuestionList, RecentActivity, RecordStatus, RecordStep, RecordedToolUse, RegisterResult, ReleasedLeases,
+    LimitPage, LockList, LockState, Metrics, NewTask, PatternShares, PauseResult, PermissionAnswer, Problems,
+    QuestionList, RecentActivity, RecordStatus, RecordStep, RecordedToolUse, RegisterResult, ReleasedLeases,
     ReportedView, ResolveGapsResult, ResumeResult, RevokedAnswer, Schedule, ScheduleDeleteResult, ScheduleDetails,
     SchedulePage, ScheduleTriggerResult, SessionContext, SessionDetails, SessionList, SessionTimeline, StateDeletion,
     StateEntry, StateKeys, StateWritten, SwitchSteps, SwitchoverResult, TakenTask, Task, TaskAssignResult, TaskBacklog,
     TaskClaimResult, TaskComment, TaskCounts, TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory,
     TaskOffer, TaskOutput, TaskOverview, TaskPage, TaskReportResult, Todo, TodoChange, TodoLists, TraceList, TraceTree,
-    UnregisterResult, UserPromptResult, VoteResult, WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult,
-    WebhookRotateResult, WebhookTestResult, WorkspaceNames, WorkspaceState,
+    UnregisterResult, UserPromptResult, Vote, VoteList, VoteResult, WebhookAddResult, WebhookDetails, WebhookPage,
+    WebhookRemoveResult, WebhookRotateResult, WebhookTestResult, WorkspaceNames, WorkspaceState,
 )
 
 if TYPE_CHECKING:
@@ -131,12 +131,20 @@ class AuditCommands(CommandGroup):
         )
 
 
-class BallotCommands(CommandGroup):
-    """The commands `ballot.*`."""
+class BatchCommands(CommandGroup):
+    """The commands `batch.*`."""
 
-    def list(self, **options: Unpack[CallOptions]) -> BallotList:
-        """List the open ballots, those that expire first at the beginning."""
-        return self._run("ballot.list", BallotList, options)
+    def cancel(self, batch_id: str, **options: Unpack[CallOptions]) -> Batch:
+        """Cancel a batch. Up to 20 items for each processor may still run."""
+        return self._run("batch.cancel", Batch, options, batchId=batch_id)
+
+    def get(self, batch_id: str, *, failed_after: int | None = None, **options: Unpack[CallOptions]) -> Batch:
+        """Return the progress of a batch and the errors of its items. A batch is deleted a day after its end."""
+        return self._run("batch.get", Batch, options, batchId=batch_id, failedAfter=failed_after)
+
+    def list(self, **options: Unpack[CallOptions]) -> BatchList:
+        """Return the 50 newest batches of the workspace without their failures, running ones first."""
+        return self._run("batch.list", BatchList, options)
 
 
 class CircuitCommands(CommandGroup):
@@ -153,6 +161,28 @@ class CircuitCommands(CommandGroup):
     def trip(self, circuit: str, *, for_ms: int | None = None, **options: Unpack[CallOptions]) -> CircuitInfo:
         """Open a circuit, so that all servers refuse its calls for a time."""
         return self._run("circuit.trip", CircuitInfo, options, circuit=circuit, forMs=for_ms)
+
+
+class CommandCommands(CommandGroup):
+    """The commands `command.*`."""
+
+    def list(self, **options: Unpack[CallOptions]) -> Commands:
+        """List the commands of the server with their JSON Schemas, labels and transports."""
+        return self._run("command.list", Commands, options)
+
+
+class DeliveryCommands(CommandGroup):
+    """The commands `delivery.*`."""
+
+    def pause(self, **options: Unpack[CallOptions]) -> PauseResult:
+        """Pause webhooks, subscribers and schedules of all servers of the store. Events wait in the log."""
+        return self._run("delivery.pause", PauseResult, options)
+
+    def resume(
+        self, *, skip_backlog: bool | None = None, dry_run: bool | None = None, **options: Unpack[CallOptions],
+    ) -> ResumeResult:
+        """Start webhooks, subscribers and schedules again, and return what they send."""
+        return self._run("delivery.resume", ResumeResult, options, skipBacklog=skip_backlog, dryRun=dry_run)
 
 
 class EventCommands(CommandGroup):
@@ -229,6 +259,22 @@ class EventCommands(CommandGroup):
         return self._run("event.wait", EventWaitResult, options, position=position, timeoutMs=timeout_ms)
 
 
+class FleetCommands(CommandGroup):
+    """The commands `fleet.*`."""
+
+    def get(self, **options: Unpack[CallOptions]) -> GossipView:
+        """Return which servers and instances are reached by others, and the partitions between them."""
+        return self._run("fleet.get", GossipView, options)
+
+    def get_leader(self, **options: Unpack[CallOptions]) -> LeaderResult:
+        """Return the server that leads the workspace. A workspace has a leader while it has work for one."""
+        return self._run("fleet.get_leader", LeaderResult, options)
+
+    def report(self, observer: str, views: Sequence[ReportedView], **options: Unpack[CallOptions]) -> GossipAccepted:
+        """Report which servers and instances you reach. A report is valid for 2 seconds, so send one per second."""
+        return self._run("fleet.report", GossipAccepted, options, observer=observer, views=views)
+
+
 class HookCommands(CommandGroup):
     """The commands `hook.*`."""
 
@@ -282,7 +328,7 @@ class HookCommands(CommandGroup):
         cwd: str | None = None, agent: str | None = None, tool_use_id: str | None = None,
         **options: Unpack[CallOptions],
     ) -> RecordedToolUse:
-        """Record that a tool call has ended, and return notes that others sent to the session."""
+        """Record that a tool call has ended, and return messages that others sent to the session."""
         return self._run(
             "hook.post_tool", RecordedToolUse, options, tool=tool, result=result, sessionId=session_id,
             instanceId=instance_id, cwd=cwd, agent=agent, toolUseId=tool_use_id,
@@ -373,7 +419,7 @@ class HookCommands(CommandGroup):
         instance_id: str | None = None, cwd: str | None = None, agent: str | None = None,
         tool_use_id: str | None = None, **options: Unpack[CallOptions],
     ) -> UserPromptResult:
-        """Record that an agent received a prompt, and return notes that others sent to the session."""
+        """Record that an agent received a prompt, and return messages that others sent to the session."""
         return self._run(
             "hook.user_prompt", UserPromptResult, options, prompt=prompt, context=context, sessionId=session_id,
             instanceId=instance_id, cwd=cwd, agent=agent, toolUseId=tool_use_id,
@@ -383,11 +429,21 @@ class HookCommands(CommandGroup):
 class InstanceCommands(CommandGroup):
     """The commands `instance.*`."""
 
+    def check_health(self, *, timeout_ms: int | None = None, **options: Unpack[CallOptions]) -> InstanceHealth:
+        """Return which instances are healthy, suspect or failed, and release the tasks of the failed ones now."""
+        return self._run("instance.check_health", InstanceHealth, options, timeoutMs=timeout_ms)
+
     def list(
         self, *, limit: int | None = None, metadata: Mapping[str, Any] | None = None, **options: Unpack[CallOptions],
     ) -> Instances:
         """Return the registered instances, including those that went offline in the last 24 hours."""
         return self._run("instance.list", Instances, options, limit=limit, metadata=metadata)
+
+    def unregister(
+        self, instance_id: str, *, metadata: Mapping[str, Any] | None = None, **options: Unpack[CallOptions],
+    ) -> UnregisterResult:
+        """Unregister an instance and release its tasks."""
+        return self._run("instance.unregister", UnregisterResult, options, instanceId=instance_id, metadata=metadata)
 
 
 class LeaseCommands(CommandGroup):
@@ -430,8 +486,37 @@ class LimitCommands(CommandGroup):
         return self._run("limit.set", CommandLimits, options, command=command, rate=rate, burst=burst, shared=shared)
 
 
+class LockCommands(CommandGroup):
+    """The commands `lock.*`."""
+
+    def acquire(
+        self, name: str, instance_id: str, *, lease_ms: int | None = None, timeout_ms: int | None = None,
+        term: int | None = None, **options: Unpack[CallOptions],
+    ) -> LockState:
+        """Take a lock, or renew its lease. With `timeout_ms`, wait until it is free. The first call in line gets it."""
+        return self._run(
+            "lock.acquire", LockState, options, name=name, instanceId=instance_id, leaseMs=lease_ms,
+            timeoutMs=timeout_ms, term=term,
+        )
+
+    def list(self, **options: Unpack[CallOptions]) -> LockList:
+        """List the locks that are held now."""
+        return self._run("lock.list", LockList, options)
+
+    def release(
+        self, name: str, instance_id: str, *, term: int | None = None, **options: Unpack[CallOptions],
+    ) -> LockState:
+        """Release a lock, so that another instance can take it."""
+        return self._run("lock.release", LockState, options, name=name, instanceId=instance_id, term=term)
+
+
 class PatternCommands(CommandGroup):
     """The commands `pattern.*`."""
+
+    def get(self, *, component: str | None = None, **options: Unpack[CallOptions]) -> ComponentStatuses:
+        """Return the strategy of each component, the progress of its switchover, and the state of each server process.
+        """
+        return self._run("pattern.get", ComponentStatuses, options, component=component)
 
     def history(
         self, *, component: str | None = None, after: str | None = None, limit: int | None = None,
@@ -444,17 +529,22 @@ class PatternCommands(CommandGroup):
         """Count the commands by pattern and by consistency, and compare the shares with the 2025 assessment."""
         return self._run("pattern.shares", PatternShares, options)
 
-    def show(self, *, component: str | None = None, **options: Unpack[CallOptions]) -> ComponentStatuses:
-        """Return the strategy of each component, the progress of its switchover, and the state of each server process.
-        """
-        return self._run("pattern.show", ComponentStatuses, options, component=component)
-
     def switch(
         self, component: str, to: Literal["centralized", "distributed", "hybrid"], *, timeout_ms: int | None = None,
         **options: Unpack[CallOptions],
     ) -> SwitchoverResult:
         """Switch a component to another strategy while the server runs, and roll back if the new strategy fails."""
         return self._run("pattern.switch", SwitchoverResult, options, component=component, to=to, timeoutMs=timeout_ms)
+
+
+class ProblemCommands(CommandGroup):
+    """The commands `problem.*`."""
+
+    def list(
+        self, *, all_workspaces: bool | None = None, limit: int | None = None, **options: Unpack[CallOptions],
+    ) -> Problems:
+        """List what a person has to decide about: failed tasks, open circuits, and events that were not delivered."""
+        return self._run("problem.list", Problems, options, allWorkspaces=all_workspaces, limit=limit)
 
 
 class RecordCommands(CommandGroup):
@@ -539,15 +629,21 @@ class SessionCommands(CommandGroup):
         """Add tasks to the shared todo list, for yourself or other agents."""
         return self._run("session.add_tasks", AddedTasks, options, tasks=tasks)
 
+    def comment_task(
+        self, text: str, *, id: str | None = None, to: str | None = None, **options: Unpack[CallOptions],
+    ) -> CommentedTask:
+        """Write down a decision, a finding or your progress on a task, or send a message to another agent."""
+        return self._run("session.comment_task", CommentedTask, options, text=text, id=id, to=to)
+
     def finish_task(
-        self, outcome: Literal["done", "failed", "given_back"], summary: str, *, id: str | None = None,
+        self, outcome: Literal["completed", "failed", "given_back"], summary: str, *, id: str | None = None,
         **options: Unpack[CallOptions],
     ) -> FinishedTask:
-        """Mark your task complete, report that it failed, or give it back to the other agents."""
+        """Mark your task completed, report that it failed, or give it back to the other agents."""
         return self._run("session.finish_task", FinishedTask, options, outcome=outcome, summary=summary, id=id)
 
     def get(self, id: str, **options: Unpack[CallOptions]) -> SessionDetails:
-        """Return one agent session with its subagents, and the files, denied calls and notes that it remembers."""
+        """Return one agent session with its subagents, and the files, denied calls and texts that it remembers."""
         return self._run("session.get", SessionDetails, options, id=id)
 
     def list(
@@ -561,7 +657,7 @@ class SessionCommands(CommandGroup):
         return self._run("session.list_denied", DeniedCalls, options, limit=limit)
 
     def list_tasks(
-        self, *, status: Literal["completed", "failed", "in_progress", "pending"] | None = None,
+        self, *, status: Literal["cancelled", "completed", "failed", "in_progress", "pending"] | None = None,
         **options: Unpack[CallOptions],
     ) -> TaskOverview:
         """Show the shared todo list: what other agents are doing now, which files they are changing, and free tasks."""
@@ -573,15 +669,11 @@ class SessionCommands(CommandGroup):
         """Claim the next task from the todo list that all agents on this repository share."""
         return self._run("session.next_task", TakenTask, options, id=id, keepGoing=keep_going)
 
-    def note_task(
-        self, note: str, *, id: str | None = None, to: str | None = None, **options: Unpack[CallOptions],
-    ) -> NotedTask:
-        """Write down a decision, a finding or your progress on a task, or send a note to another agent."""
-        return self._run("session.note_task", NotedTask, options, note=note, id=id, to=to)
-
-    def send_note(self, to: str, text: str, *, by: str | None = None, **options: Unpack[CallOptions]) -> DeliveredNote:
-        """Send a note to an agent session. It is also a comment on the task of the session."""
-        return self._run("session.send_note", DeliveredNote, options, to=to, text=text, by=by)
+    def send_message(
+        self, to: str, text: str, *, by: str | None = None, **options: Unpack[CallOptions],
+    ) -> DeliveredMessage:
+        """Send a message to an agent session. It is also a comment on the task of the session."""
+        return self._run("session.send_message", DeliveredMessage, options, to=to, text=text, by=by)
 
     def timeline(
         self, *, instance_id: str | None = None, all_workspaces: bool | None = None, **options: Unpack[CallOptions],
@@ -592,16 +684,38 @@ class SessionCommands(CommandGroup):
         )
 
 
+class StateCommands(CommandGroup):
+    """The commands `state.*`."""
+
+    def delete(self, key: str, expected_version: int, **options: Unpack[CallOptions]) -> StateDeletion:
+        """Delete a shared value, if its version is still the expected one."""
+        return self._run("state.delete", StateDeletion, options, key=key, expectedVersion=expected_version)
+
+    def get(
+        self, key: str, *, after_version: int | None = None, timeout_ms: int | None = None,
+        **options: Unpack[CallOptions],
+    ) -> StateEntry:
+        """Return a shared value with its version. With `timeout_ms`, wait for a version other than `after_version`."""
+        return self._run("state.get", StateEntry, options, key=key, afterVersion=after_version, timeoutMs=timeout_ms)
+
+    def list(self, *, after: str | None = None, limit: int | None = None, **options: Unpack[CallOptions]) -> StateKeys:
+        """List the keys of the shared values."""
+        return self._run("state.list", StateKeys, options, after=after, limit=limit)
+
+    def sync(
+        self, key: str, *, data: Any = None, expected_version: int | None = None, site: str | None = None,
+        clock: Mapping[str, int] | None = None, written_ms: int | None = None,
+        merge: Literal["largest", "newest", "union"] | None = None, **options: Unpack[CallOptions],
+    ) -> StateWritten:
+        """Write a value that all instances share, if its version is still the expected one."""
+        return self._run(
+            "state.sync", StateWritten, options, key=key, data=data, expectedVersion=expected_version, site=site,
+            clock=clock, writtenMs=written_ms, merge=merge,
+        )
+
+
 class SystemCommands(CommandGroup):
     """The commands `system.*`."""
-
-    def batch_cancel(self, batch_id: str, **options: Unpack[CallOptions]) -> Batch:
-        """Cancel a batch. Up to 20 items for each processor may still run."""
-        return self._run("system.batch.cancel", Batch, options, batchId=batch_id)
-
-    def batch_list(self, **options: Unpack[CallOptions]) -> BatchList:
-        """Return the 50 newest batches of the workspace without their failures, running ones first."""
-        return self._run("system.batch.list", BatchList, options)
 
     def batch_process(
         self, batch_id: str, *, instance_id: str | None = None, items: Sequence[Any] | None = None,
@@ -614,31 +728,9 @@ class SystemCommands(CommandGroup):
             method=method, first=first, total=total, timeoutMs=timeout_ms,
         )
 
-    def batch_status(self, batch_id: str, *, failed_after: int | None = None, **options: Unpack[CallOptions]) -> Batch:
-        """Return the progress of a batch and the errors of its items. A batch is deleted a day after its end."""
-        return self._run("system.batch.status", Batch, options, batchId=batch_id, failedAfter=failed_after)
-
-    def check_health(self, *, timeout_ms: int | None = None, **options: Unpack[CallOptions]) -> InstanceHealth:
-        """Return which instances are healthy, suspect or failed, and release the tasks of the failed ones now."""
-        return self._run("system.check_health", InstanceHealth, options, timeoutMs=timeout_ms)
-
-    def discover(self, **options: Unpack[CallOptions]) -> Commands:
-        """List the commands of the server with their JSON Schemas, labels and transports."""
-        return self._run("system.discover", Commands, options)
-
     def get_state(self, **options: Unpack[CallOptions]) -> WorkspaceState:
         """Return the newest tasks and events of the workspace and its instances, at most ten of each."""
         return self._run("system.get_state", WorkspaceState, options)
-
-    def gossip_report(
-        self, observer: str, views: Sequence[ReportedView], **options: Unpack[CallOptions],
-    ) -> GossipAccepted:
-        """Report which servers and instances you reach. A report is valid for 2 seconds, so send one per second."""
-        return self._run("system.gossip.report", GossipAccepted, options, observer=observer, views=views)
-
-    def gossip_view(self, **options: Unpack[CallOptions]) -> GossipView:
-        """Return which servers and instances are reached by others, and the partitions between them."""
-        return self._run("system.gossip.view", GossipView, options)
 
     def health(self, **options: Unpack[CallOptions]) -> Health:
         """Return the health of the server and of each service that it uses."""
@@ -650,54 +742,12 @@ class SystemCommands(CommandGroup):
         """Report that an instance is alive, and return the tasks that it holds."""
         return self._run("system.heartbeat", HeartbeatResult, options, instanceId=instance_id, metadata=metadata)
 
-    def leader_get(self, **options: Unpack[CallOptions]) -> LeaderResult:
-        """Return the server that leads the workspace. A workspace has a leader while it has work for one."""
-        return self._run("system.leader.get", LeaderResult, options)
-
-    def list_problems(
-        self, *, all_workspaces: bool | None = None, limit: int | None = None, **options: Unpack[CallOptions],
-    ) -> Problems:
-        """List what a person has to decide about: failed tasks, open circuits, and events that were not delivered."""
-        return self._run("system.list_problems", Problems, options, allWorkspaces=all_workspaces, limit=limit)
-
-    def list_workspaces(self, **options: Unpack[CallOptions]) -> WorkspaceNames:
-        """Return the 50 workspaces that were changed last."""
-        return self._run("system.list_workspaces", WorkspaceNames, options)
-
-    def lock_acquire(
-        self, name: str, instance_id: str, *, lease_ms: int | None = None, timeout_ms: int | None = None,
-        term: int | None = None, **options: Unpack[CallOptions],
-    ) -> LockState:
-        """Take a lock, or renew its lease. With `timeout_ms`, wait until it is free. The first call in line gets it."""
-        return self._run(
-            "system.lock.acquire", LockState, options, name=name, instanceId=instance_id, leaseMs=lease_ms,
-            timeoutMs=timeout_ms, term=term,
-        )
-
-    def lock_list(self, **options: Unpack[CallOptions]) -> LockList:
-        """List the locks that are held now."""
-        return self._run("system.lock.list", LockList, options)
-
-    def lock_release(
-        self, name: str, instance_id: str, *, term: int | None = None, **options: Unpack[CallOptions],
-    ) -> LockState:
-        """Release a lock, so that another instance can take it."""
-        return self._run("system.lock.release", LockState, options, name=name, instanceId=instance_id, term=term)
-
     def metrics(
         self, *, scope: Literal["fleet", "server"] | None = None, timeout_ms: int | None = None,
         **options: Unpack[CallOptions],
     ) -> Metrics:
         """Return task counts, and what one or all servers measured since their start, such as latencies and errors."""
         return self._run("system.metrics", Metrics, options, scope=scope, timeoutMs=timeout_ms)
-
-    def pause(self, **options: Unpack[CallOptions]) -> PauseResult:
-        """Pause webhooks, subscribers and schedules of all servers of the store. Events wait in the log."""
-        return self._run("system.pause", PauseResult, options)
-
-    def quorum_status(self, decision: str, *, timeout_ms: int | None = None, **options: Unpack[CallOptions]) -> Ballot:
-        """Return a ballot with its votes. With `timeout_ms`, wait for its end."""
-        return self._run("system.quorum.status", Ballot, options, decision=decision, timeoutMs=timeout_ms)
 
     def quorum_vote(
         self, instance_id: str, decision: str, value: str, *, timeout_ms: int | None = None,
@@ -721,48 +771,6 @@ class SystemCommands(CommandGroup):
             capacity=capacity, deadAfterMs=dead_after_ms, bootId=boot_id, capabilities=capabilities, metadata=metadata,
         )
 
-    def resume(
-        self, *, skip_backlog: bool | None = None, dry_run: bool | None = None, **options: Unpack[CallOptions],
-    ) -> ResumeResult:
-        """Start webhooks, subscribers and schedules again, and return what they send."""
-        return self._run("system.resume", ResumeResult, options, skipBacklog=skip_backlog, dryRun=dry_run)
-
-    def state_delete(self, key: str, expected_version: int, **options: Unpack[CallOptions]) -> StateDeletion:
-        """Delete a shared value, if its version is still the expected one."""
-        return self._run("system.state.delete", StateDeletion, options, key=key, expectedVersion=expected_version)
-
-    def state_get(
-        self, key: str, *, after_version: int | None = None, timeout_ms: int | None = None,
-        **options: Unpack[CallOptions],
-    ) -> StateEntry:
-        """Return a shared value with its version. With `timeout_ms`, wait for a version other than `after_version`."""
-        return self._run(
-            "system.state.get", StateEntry, options, key=key, afterVersion=after_version, timeoutMs=timeout_ms,
-        )
-
-    def state_list(
-        self, *, after: str | None = None, limit: int | None = None, **options: Unpack[CallOptions],
-    ) -> StateKeys:
-        """List the keys of the shared values."""
-        return self._run("system.state.list", StateKeys, options, after=after, limit=limit)
-
-    def state_sync(
-        self, key: str, *, data: Any = None, expected_version: int | None = None, site: str | None = None,
-        clock: Mapping[str, int] | None = None, written_ms: int | None = None,
-        merge: Literal["largest", "newest", "union"] | None = None, **options: Unpack[CallOptions],
-    ) -> StateWritten:
-        """Write a value that all instances share, if its version is still the expected one."""
-        return self._run(
-            "system.state.sync", StateWritten, options, key=key, data=data, expectedVersion=expected_version,
-            site=site, clock=clock, writtenMs=written_ms, merge=merge,
-        )
-
-    def unregister(
-        self, instance_id: str, *, metadata: Mapping[str, Any] | None = None, **options: Unpack[CallOptions],
-    ) -> UnregisterResult:
-        """Unregister an instance and release its tasks."""
-        return self._run("system.unregister", UnregisterResult, options, instanceId=instance_id, metadata=metadata)
-
 
 class TaskCommands(CommandGroup):
     """The commands `task.*`."""
@@ -776,7 +784,7 @@ class TaskCommands(CommandGroup):
         return self._run("task.backlog", TaskBacklog, options)
 
     def cancel(self, id: str, *, reason: str | None = None, **options: Unpack[CallOptions]) -> Task:
-        """End an unfinished task as failed. Its holder is refused from then on. Repeating the call changes nothing."""
+        """Cancel an unfinished task. Its holder is refused from then on. Repeating the call changes nothing."""
         return self._run("task.cancel", Task, options, id=id, reason=reason)
 
     def claim(
@@ -851,7 +859,8 @@ class TaskCommands(CommandGroup):
         return self._run("task.history", TaskHistory, options, id=id, limit=limit, after=after, timeoutMs=timeout_ms)
 
     def list(
-        self, *, status: Literal["blocked", "completed", "failed", "in_progress", "pending", "reserved"] | None = None,
+        self, *,
+        status: Literal["blocked", "cancelled", "completed", "failed", "in_progress", "pending", "reserved"] | None = None,  # noqa: E501
         assigned_to: str | None = None, priority: int | None = None, priority_min: int | None = None,
         text_prefix: str | None = None, text: str | None = None, label: str | None = None, type: str | None = None,
         parent_id: str | None = None, order_by: Literal["createdAt", "priority", "updatedAt"] | None = None,
@@ -901,8 +910,7 @@ class TaskCommands(CommandGroup):
         )
 
     def retry(self, id: str, *, epoch: int | None = None, **options: Unpack[CallOptions]) -> Task:
-        """Reset a completed or failed task to pending, and its attempts to 0. A dead letter needs the operator token.
-        """
+        """Reset a finished task to pending, and its attempts to 0. A dead letter needs the operator token."""
         return self._run("task.retry", Task, options, id=id, epoch=epoch)
 
     def unassign(self, id: str, *, instance_id: str | None = None, **options: Unpack[CallOptions]) -> Task:
@@ -922,7 +930,7 @@ class TaskCommands(CommandGroup):
         return self._run("task.update", Task, options, id=id, updates=updates, instanceId=instance_id, epoch=epoch)
 
     def wait(self, id: str, *, timeout_ms: int | None = None, **options: Unpack[CallOptions]) -> Task:
-        """Return a task as soon as it is completed or failed; after `timeout_ms`, return it as it is."""
+        """Return a task as soon as it is completed, failed or cancelled; after `timeout_ms`, return it as it is."""
         return self._run("task.wait", Task, options, id=id, timeoutMs=timeout_ms)
 
     def why(self, id: str, **options: Unpack[CallOptions]) -> TaskExplanation:
@@ -956,6 +964,18 @@ class TraceCommands(CommandGroup):
         return self._run("trace.list", TraceList, options, about=about, limit=limit, allWorkspaces=all_workspaces)
 
 
+class VoteCommands(CommandGroup):
+    """The commands `vote.*`."""
+
+    def get(self, decision: str, *, timeout_ms: int | None = None, **options: Unpack[CallOptions]) -> Vote:
+        """Return a vote with the count for each value. With `timeout_ms`, wait for its end."""
+        return self._run("vote.get", Vote, options, decision=decision, timeoutMs=timeout_ms)
+
+    def list(self, **options: Unpack[CallOptions]) -> VoteList:
+        """List the open votes, those that expire first at the beginning."""
+        return self._run("vote.list", VoteList, options)
+
+
 class WebhookCommands(CommandGroup):
     """The commands `webhook.*`."""
 
@@ -967,6 +987,10 @@ class WebhookCommands(CommandGroup):
         return self._run(
             "webhook.add", WebhookAddResult, options, url=url, events=events, description=description, retries=retries,
         )
+
+    def get(self, id: str, **options: Unpack[CallOptions]) -> WebhookDetails:
+        """Return a webhook, how far it lags behind the log, and the number of its dead letters."""
+        return self._run("webhook.get", WebhookDetails, options, id=id)
 
     def list(self, **options: Unpack[CallOptions]) -> WebhookPage:
         """Return the webhooks of the workspace, without their secrets."""
@@ -982,13 +1006,17 @@ class WebhookCommands(CommandGroup):
         """Replace the signing secret and return the new one. Messages are signed with both for `keep_seconds`."""
         return self._run("webhook.rotate", WebhookRotateResult, options, id=id, keepSeconds=keep_seconds)
 
-    def show(self, id: str, **options: Unpack[CallOptions]) -> WebhookDetails:
-        """Return a webhook, how far it lags behind the log, and the number of its dead letters."""
-        return self._run("webhook.show", WebhookDetails, options, id=id)
-
     def test(self, id: str, **options: Unpack[CallOptions]) -> WebhookTestResult:
         """Send a signed `webhook.ping` immediately, and return the status of the response."""
         return self._run("webhook.test", WebhookTestResult, options, id=id)
+
+
+class WorkspaceCommands(CommandGroup):
+    """The commands `workspace.*`."""
+
+    def list(self, **options: Unpack[CallOptions]) -> WorkspaceNames:
+        """Return the 50 workspaces that were changed last."""
+        return self._run("workspace.list", WorkspaceNames, options)
 
 
 class ClientCommands:
@@ -1010,9 +1038,9 @@ class ClientCommands:
         return AuditCommands(self)
 
     @property
-    def ballot(self) -> BallotCommands:
-        """The commands `ballot.*`."""
-        return BallotCommands(self)
+    def batches(self) -> BatchCommands:
+        """The commands `batch.*`."""
+        return BatchCommands(self)
 
     @property
     def circuit(self) -> CircuitCommands:
@@ -1020,9 +1048,24 @@ class ClientCommands:
         return CircuitCommands(self)
 
     @property
+    def command(self) -> CommandCommands:
+        """The commands `command.*`."""
+        return CommandCommands(self)
+
+    @property
+    def delivery(self) -> DeliveryCommands:
+        """The commands `delivery.*`."""
+        return DeliveryCommands(self)
+
+    @property
     def event(self) -> EventCommands:
         """The commands `event.*`."""
         return EventCommands(self)
+
+    @property
+    def fleet(self) -> FleetCommands:
+        """The commands `fleet.*`."""
+        return FleetCommands(self)
 
     @property
     def hook(self) -> HookCommands:
@@ -1045,9 +1088,19 @@ class ClientCommands:
         return LimitCommands(self)
 
     @property
+    def lock(self) -> LockCommands:
+        """The commands `lock.*`."""
+        return LockCommands(self)
+
+    @property
     def pattern(self) -> PatternCommands:
         """The commands `pattern.*`."""
         return PatternCommands(self)
+
+    @property
+    def problem(self) -> ProblemCommands:
+        """The commands `problem.*`."""
+        return ProblemCommands(self)
 
     @property
     def record(self) -> RecordCommands:
@@ -1070,6 +1123,11 @@ class ClientCommands:
         return SessionCommands(self)
 
     @property
+    def state(self) -> StateCommands:
+        """The commands `state.*`."""
+        return StateCommands(self)
+
+    @property
     def system(self) -> SystemCommands:
         """The commands `system.*`."""
         return SystemCommands(self)
@@ -1090,6 +1148,16 @@ class ClientCommands:
         return TraceCommands(self)
 
     @property
+    def vote(self) -> VoteCommands:
+        """The commands `vote.*`."""
+        return VoteCommands(self)
+
+    @property
     def webhook(self) -> WebhookCommands:
         """The commands `webhook.*`."""
         return WebhookCommands(self)
+
+    @property
+    def workspaces(self) -> WorkspaceCommands:
+        """The commands `workspace.*`."""
+        return WorkspaceCommands(self)

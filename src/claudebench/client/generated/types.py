@@ -203,31 +203,8 @@ class Backlog(ApiType, kw_only=True):
     unserved: int
 
 
-class Ballot(ApiType, kw_only=True):
-    """A ballot with the votes for each value, and the voters that have not voted."""
-
-    state: str
-    quorum_reached: bool
-    vote_count: int
-    voters: int
-    """The number of instances that can vote"""
-    final_decision: str | None = None
-    """The value with the majority"""
-    decision: str
-    votes: dict[str, int]
-    missing: list[str]
-    expires_in_ms: int | None = None
-
-
-class BallotList(ApiType, kw_only=True):
-    """At most 1,000 open ballots. `total` is the number of all open ones."""
-
-    ballots: list[OpenBallot]
-    total: int
-
-
 class Batch(ApiType, kw_only=True):
-    """The progress of a batch. `failed` has at most 1,000 entries; `system.batch.status` returns further ones."""
+    """The progress of a batch. `failed` has at most 1,000 entries; `batch.get` returns further ones."""
 
     batch_id: str
     state: str
@@ -326,6 +303,14 @@ class Commands(ApiType, kw_only=True):
     commands: list[CommandInfo]
 
 
+class CommentedTask(ApiType, kw_only=True):
+    """The task that keeps the comment. Without `id`, the text is on no task."""
+
+    id: str = ""
+    hint: str
+    """The next step"""
+
+
 class ComponentMember(ApiType, kw_only=True):
     """A server process that runs the component. `epoch` is the epoch for which it reported `state`.
 
@@ -420,8 +405,8 @@ class DeadLetterView(ApiType, kw_only=True):
     event: Event
 
 
-class DeliveredNote(ApiType, kw_only=True):
-    """`hint` states when the agent reads the note."""
+class DeliveredMessage(ApiType, kw_only=True):
+    """`hint` states when the agent reads the message."""
 
     hint: str
 
@@ -545,7 +530,7 @@ class FailedDeliveries(ApiType, kw_only=True):
 
 
 class FailedTask(ApiType, kw_only=True):
-    """A task that failed in the last 24 hours and was not cancelled. Long texts and errors are cut off.
+    """A task that failed in the last 24 hours. Long texts and errors are cut off.
 
     `instance_id` had it last. Only the operator can retry a dead letter.
     """
@@ -654,7 +639,7 @@ class Health(ApiType, kw_only=True):
 
     `services` contains only the services that this server uses. `reasons` states, for each service with a problem, what
     is wrong, what still works and what to do. `paused` is the reason why webhooks, subscribers and schedules are
-    paused; `system.resume` starts them. `backlog` describes tasks that have waited long without a suitable instance.
+    paused; `delivery.resume` starts them. `backlog` describes tasks that have waited long without a suitable instance.
     They do not change `status`: an agent may start later.
     """
 
@@ -817,7 +802,7 @@ class ListedTask(ApiType, kw_only=True):
     activity: str = ""
     """What the agent does now"""
     waits_for: int = 0
-    """Number of tasks that must be done first"""
+    """Number of tasks that must be completed first"""
     type: str = ""
     """Type of a task that only a worker program can take"""
     run_at: str = ""
@@ -865,7 +850,7 @@ class MeasuredServer(ApiType, kw_only=True):
 
 
 class MemoryItem(ApiType, kw_only=True):
-    """A `file` that it changed, a `denied` call, a `task` that it finished, or a `note` that it wrote or `received`."""
+    """A `file` that it changed, a `denied` call, a `task` that it finished, or a text `written` or `received`."""
 
     kind: str
     text: str
@@ -898,24 +883,7 @@ class NewTask(ApiType, kw_only=True):
     text: str
     """What to do, so that another agent understands it without this chat"""
     after: list[str] = []
-    """Tasks that must be done first: t-7, or #1 for the first task of this call"""
-
-
-class NotedTask(ApiType, kw_only=True):
-    """The task that keeps the note. Without `id`, the note is on no task."""
-
-    id: str = ""
-    hint: str
-    """The next step"""
-
-
-class OpenBallot(ApiType, kw_only=True):
-    """A ballot without a decision. `vote_count` of its `voters` have voted."""
-
-    decision: str
-    vote_count: int
-    voters: int
-    expires_in_ms: int
+    """Tasks that must be completed first: t-7, or #1 for the first task of this call"""
 
 
 class OpenCircuit(ApiType, kw_only=True):
@@ -926,6 +894,15 @@ class OpenCircuit(ApiType, kw_only=True):
     state: str
     cause: str
     probe_in_ms: int
+
+
+class OpenVote(ApiType, kw_only=True):
+    """A vote without a decision. `vote_count` of its `voters` have voted."""
+
+    decision: str
+    vote_count: int
+    voters: int
+    expires_in_ms: int
 
 
 class PartitionLag(ApiType, kw_only=True):
@@ -1042,11 +1019,11 @@ class QuestionList(ApiType, kw_only=True):
 class RecentActivity(ApiType, kw_only=True):
     """What happened in the last hour, in intervals of `interval_ms`. The first starts at `begin`, the last is now.
 
-    `created`, `completed` and `failed` count tasks, without cancelled ones. `calls` counts the tool calls that the
-    guard decided, `denied` the denied ones. `pending` is the number of pending tasks at the end of an interval.
-    `guard_p99_us` is the 99th percentile of the time for a decision, in microseconds; it needs 100 calls.
-    `hour_guard_p99_us` is that of the whole hour. `kinds` counts the events of the hour by kind: `tasks`, `calls`,
-    `denied`, `agents`, `deliveries` and `operator`.
+    `created`, `completed` and `failed` count tasks. `calls` counts the tool calls that the guard decided, `denied` the
+    denied ones. `pending` is the number of pending tasks at the end of an interval. `guard_p99_us` is the 99th
+    percentile of the time for a decision, in microseconds; it needs 100 calls. `hour_guard_p99_us` is that of the whole
+    hour. `kinds` counts the events of the hour by kind: `tasks`, `calls`, `denied`, `agents`, `deliveries` and
+    `operator`.
     """
 
     begin: str
@@ -1113,7 +1090,7 @@ class RecordedToolUse(ApiType, kw_only=True):
 
     processed: bool
     context: str = ""
-    """Notes of others for the model, each of which is returned once"""
+    """Messages of others for the model, each of which is returned once"""
 
 
 class RegisterResult(ApiType, kw_only=True):
@@ -1511,7 +1488,6 @@ class Task(ApiType, kw_only=True):
     timeout_ms: int | None = None
     retry_delay_ms: int | None = None
     retry_delay_max_ms: int | None = None
-    cancelled: bool | None = None
     run_at: str | None = None
     """When the task can be claimed, while it is delayed"""
     waits_for: int | None = None
@@ -1519,7 +1495,7 @@ class Task(ApiType, kw_only=True):
     open_dependencies: list[str] | None = None
     """Ids of these dependencies, in replies of task.get and task.list"""
     blocked: bool | None = None
-    """Whether a dependency failed or was deleted"""
+    """Whether a dependency failed, or was cancelled or deleted"""
     assigned_to: str | None = None
     """Id of the instance that holds or finished the task"""
     result: Any = None
@@ -1535,7 +1511,7 @@ class Task(ApiType, kw_only=True):
     releases: int | None = None
     """Number of times that a worker released the task; 20 make a dead letter"""
     completed_at: str | None = None
-    """When the task was completed or failed"""
+    """When it was completed, failed or cancelled"""
     progress: TaskProgress | None = None
     comments: list[TaskComment] | None = None
     """The newest 100 comments, oldest first, in replies of task.get"""
@@ -1555,13 +1531,14 @@ class TaskAssignResult(ApiType, kw_only=True):
 class TaskBacklog(ApiType, kw_only=True):
     """The unfinished work of a workspace. `waiting_ms` is the time since the oldest ready task became ready.
 
-    `blocked` counts the tasks that wait for a failed task; it considers the 200 newest failed tasks.
+    `blocked` counts the tasks that wait for a failed or cancelled task; it considers the 200 newest of each.
     """
 
     pending: int
     in_progress: int
     completed: int
     failed: int
+    cancelled: int
     dead_letters: int
     live_instances: int
     offline_instances: int
@@ -1585,7 +1562,7 @@ class TaskClaimResult(ApiType, kw_only=True):
 
 
 class TaskComment(ApiType, kw_only=True):
-    """A comment of a person, or a note of an agent session."""
+    """A comment of a person or of an agent session."""
 
     text: str
     by: str
@@ -1599,6 +1576,7 @@ class TaskCounts(ApiType, kw_only=True):
     in_progress: int
     completed: int
     failed: int
+    cancelled: int
     dead_letters: int
 
 
@@ -1880,11 +1858,34 @@ class UserPromptResult(ApiType, kw_only=True):
     """The prompt was recorded and stays unchanged."""
 
     context: str = ""
-    """Notes of others for the model, each of which is returned once"""
+    """Messages of others for the model, each of which is returned once"""
+
+
+class Vote(ApiType, kw_only=True):
+    """A vote with the count for each value, and the voters that have not voted."""
+
+    state: str
+    quorum_reached: bool
+    vote_count: int
+    voters: int
+    """The number of instances that can vote"""
+    final_decision: str | None = None
+    """The value with the majority"""
+    decision: str
+    votes: dict[str, int]
+    missing: list[str]
+    expires_in_ms: int | None = None
+
+
+class VoteList(ApiType, kw_only=True):
+    """At most 1,000 open votes. `total` is the number of all open ones."""
+
+    votes: list[OpenVote]
+    total: int
 
 
 class VoteResult(ApiType, kw_only=True):
-    """`voted` is false if the ballot had ended before."""
+    """`voted` is false if the vote had ended before."""
 
     state: str
     quorum_reached: bool
