@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from claudebench.core.delivery.consumer import Consumer, Handler
     from claudebench.core.delivery.dead_letters import DeadLetters
     from claudebench.core.delivery.subscription import Subscription
-    from claudebench.core.feed import fanout as channel
+    from claudebench.core.feed.fanout import FeedListener
     from claudebench.core.feed.tailer import Tailer
     from claudebench.core.log.cursors import Cursors
     from claudebench.core.log.stream import EventLog, EventPage
@@ -162,7 +162,7 @@ class ConsumerPool(Generic[AnyConsumer]):
     _subscriptions: dict[str, Subscription] = field(default_factory=dict)
     _tasks: dict[str, asyncio.Task[None]] = field(default_factory=dict)
     _sync_task: asyncio.Task[None] | None = None
-    _listener: channel.FeedListener | None = None
+    _listener: FeedListener | None = None
 
     async def start(self) -> None:
         await self._sync_consumers()

@@ -1,6 +1,6 @@
 """The tables of the record that belong to no domain.
 
-The tables of a domain are in its `projection.py`. `migrations/versions` creates all of them.
+The tables of a domain are in its `projection.py` or `tables.py`. `migrations/versions` creates all of them.
 """
 
 from __future__ import annotations

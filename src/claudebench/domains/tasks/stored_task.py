@@ -82,7 +82,7 @@ class TaskState(msgspec.Struct, array_like=True):
 class TaskSpec(msgspec.Struct, rename="camel", omit_defaults=True):
     """The fields that are set when a task is created."""
 
-    text: str  # must stay first: list.lua and patch.lua read it by its offset in the JSON
+    text: str  # must stay first: Lua scripts, such as list.lua, read it by its offset in the JSON
     requires: list[str] = []
     depends_on: list[str] = []
     metadata: Raw = Raw(b"{}")

@@ -81,7 +81,7 @@ class RoleGroup:
     missed: int = 0
 
     def covers(self, required: str) -> bool:
-        """Like `covers` in `roles.lua`. Task types begin with `@`; an instance with types gets only tasks of these."""
+        """Like `covers` in `queue.lua`. Task types begin with `@`; an instance with types gets only tasks of these."""
         has_roles = all(f",{role}," in self.roles for role in required.split(",") if role)
         return has_roles and ("@" in required) == ("@" in self.roles)
 

@@ -21,7 +21,7 @@ from claudebench.domains.sessions.activity import is_own_tool
 from claudebench.errors import ClaudeBenchError, InvalidParams, NotFound, ParseError, nearest
 from claudebench.guard.facts.tools import kind_of
 from claudebench.known_agents import KNOWN_AGENTS
-from claudebench.server.transports import headers as client_headers
+from claudebench.server.transports.headers import read_clues, read_wait_s, read_worker_task
 from claudebench.server.transports.http import CLOSE_HEADER, JSON_HEADER, HttpResponse, Refused, encode_json
 
 if TYPE_CHECKING:
@@ -56,7 +56,7 @@ def read_sender(headers: Mapping[bytes, bytes], query: bytes) -> HookSender:
     return HookSender(
         server=f"{host}?{query.decode('latin-1')}" if query else host,
         entrypoint=headers.get(b"claudebench-entrypoint", b"").decode("latin-1"),
-        wait_s=client_headers.read_wait_s(headers),
+        wait_s=read_wait_s(headers),
     )
 
 
@@ -112,9 +112,9 @@ async def _decide(
     if call is None:
         return {}
     if call.command in WITH_WORKER_TASK:
-        call.params["workerTask"] = client_headers.read_worker_task(headers)
+        call.params["workerTask"] = read_worker_task(headers)
     params = encode_json({name: value for name, value in call.params.items() if value is not None})
-    clues = _merge(adapter.identify(event), client_headers.read_clues(headers))
+    clues = _merge(adapter.identify(event), read_clues(headers))
     if call.command == "hook.pre_tool" and is_own_tool(call.params.get("tool")):
         # The tool call comes after the reply.
         session = await access.session_directory.find_caller(clues, access.workspace, is_local=access.is_local)

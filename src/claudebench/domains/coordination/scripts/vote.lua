@@ -4,8 +4,8 @@
 -- uses  presence sweep overdue refuse
 -- KEYS  votes vote voters openvotes alive offline session
 -- ARGV  given_ms actor meta decision value electorate deadline_ms
--- `value` is a JSON string; `electorate` and `deadline_ms` are for a new vote (see vote.lua). `electorate` is
--- MessagePack. Returns {position or '', 1 if the vote counts, state, votes, voters, value of the decision or ''}.
+-- `value` is a JSON string; `electorate` and `deadline_ms` are for a new vote. `electorate` is MessagePack.
+-- Returns {position or '', 1 if the vote counts, state, votes, voters, value of the decision or ''}.
 
 -- Opens a vote for a fixed set of voters.
 -- Defines open_vote(decision, voters, deadline_ms) -> error or nil. The actor must be one of the voters. If `voters`
