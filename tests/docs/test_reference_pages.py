@@ -92,4 +92,4 @@ def test_every_declaration_is_on_its_page(page: str) -> None:
 
 def test_the_reference_is_up_to_date() -> None:
     """The reference pages are up to date."""
-    assert _reference()["main"](["--check"]) == 0, "the output names the outdated files"
+    assert _reference()["main"](["--check"]) == 0, "run `python scripts/reference.py`"

@@ -289,8 +289,8 @@ def test_rules_match_commands(rule: str) -> None:
     """Each rule with command tables matches its line, and not the similar one."""
     stopped, everyday = LINES[rule]
 
-    assert rule in rules_matching(stopped)
-    assert rule not in rules_matching(everyday)
+    assert rule in rules_matching(stopped), f"the rule must match `{stopped}`"
+    assert rule not in rules_matching(everyday), f"the rule must not match `{everyday}`"
 
 
 @pytest.mark.parametrize("rule", FILES)
@@ -316,9 +316,11 @@ def test_rules_match_calls(rule: str) -> None:
 
 def test_every_rule_has_a_case() -> None:
     """Each rule has a case for every kind of table in it, and each case has its rule."""
-    assert {rule.id for rule in RULES.rules if rule.command} == set(LINES)
-    assert {rule.id for rule in RULES.rules if rule.file} == set(FILES)
-    assert {rule.id for rule in RULES.rules if rule.call} == set(CALLS)
+    for kind, name, cases in (("command", "LINES", LINES), ("file", "FILES", FILES), ("call", "CALLS", CALLS)):
+        ids = {rule.id for rule in RULES.rules if getattr(rule, kind)}
+        missing, unused = sorted(ids - cases.keys()), sorted(cases.keys() - ids)
+        assert not missing, f"{missing}: add a row with a match and a near miss to {name} in {Path(__file__).name}"
+        assert not unused, f"{unused}: no such rule has a [[rule.{kind}]]; remove the row from {name}"
 
 
 def test_each_table_matches_its_example() -> None:
@@ -326,9 +328,11 @@ def test_each_table_matches_its_example() -> None:
     rules = [*RULES.rules, *(rule for pack in pack_names() for rule in pack_file(pack).rules)]
     examples = shipped_examples()
 
-    assert [rule.id for rule in rules if len(rule.command) != len(examples[rule.id])] == []
+    without_example = [rule.id for rule in rules if len(rule.command) != len(examples[rule.id])]
+    assert not without_example, "write an example behind each table: `[[rule.command]]  # terraform destroy`"
     pairs = [pair for rule in rules for pair in zip(rule.command, examples[rule.id], strict=True)]
-    assert [line for table, line in pairs if not matches(table, line)] == []
+    unmatched = [line for table, line in pairs if not matches(table, line)]
+    assert not unmatched, "the [[rule.command]] of each of these examples does not match it"
 
 
 def matches(table: CommandMatch, line: str) -> bool:
@@ -342,8 +346,11 @@ def matches(table: CommandMatch, line: str) -> bool:
 
 def test_reasons_have_two_parts() -> None:
     """Each reason states the problem and an alternative, and masking does not change it."""
-    assert [rule.id for rule in RULES.rules if rule.reason.count(".") + rule.reason.count(":") < 2] == []
-    assert [rule.id for rule in RULES.rules if redaction.masked(rule.reason) != rule.reason] == []
+    one_part = [rule.id for rule in RULES.rules if rule.reason.count(".") + rule.reason.count(":") < 2]
+    masked = [rule.id for rule in RULES.rules if redaction.masked(rule.reason) != rule.reason]
+
+    assert not one_part, "the reason needs two sentences: what would happen, and what to do instead"
+    assert not masked, "a part of the reason looks like a secret and would be masked; reword it"
 
 
 @pytest.mark.parametrize(

@@ -3,6 +3,8 @@
 # ruff: noqa: E501 - the rules are a table, a line is a row
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 from tests.support.tables import for_each_row
 
@@ -133,9 +135,11 @@ def test_every_pack_rule_has_a_case() -> None:
     """Each rule of a pack has a case for every kind of table in it, and each case has its rule."""
     rules = [rule for pack in PACKS.values() for rule in pack.rules]
 
-    assert {rule.id for rule in rules if rule.command} == set(LINES)
-    assert {rule.id for rule in rules if rule.file} == set(FILES)
-    assert {rule.id for rule in rules if rule.call} == set(CALLS)
+    for kind, name, cases in (("command", "LINES", LINES), ("file", "FILES", FILES), ("call", "CALLS", CALLS)):
+        ids = {rule.id for rule in rules if getattr(rule, kind)}
+        missing, unused = sorted(ids - cases.keys()), sorted(cases.keys() - ids)
+        assert not missing, f"{missing}: add a row with a match and a near miss to {name} in {Path(__file__).name}"
+        assert not unused, f"{unused}: no such rule has a [[rule.{kind}]]; remove the row from {name}"
 
 
 @pytest.mark.parametrize("name", PACKS)

@@ -111,8 +111,10 @@ def test_builtin_reasons_suggest_an_alternative() -> None:
     rules = builtin_rules().rules
 
     assert len(rules) >= 15
-    assert [rule.id for rule in rules if len(rule.reason.split()) < 8] == []
-    assert [rule.id for rule in rules if rule.action == "deny" and rule.reason.count(".") < 2] == []
+    assert not [rule.id for rule in rules if len(rule.reason.split()) < 8], "a reason needs at least eight words"
+    assert not [rule.id for rule in rules if rule.action == "deny" and rule.reason.count(".") < 2], (
+        "the reason of a denial needs a second sentence: what to do instead"
+    )
 
 
 def test_rules_can_be_limited_to_tools() -> None:
