@@ -16,7 +16,7 @@ from pathlib import Path
 from time import perf_counter
 from typing import TYPE_CHECKING, Any
 
-from claudebench.testing import AsyncClient, Server, serve
+from claudebench.testing import RawClient, Server, serve
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -68,7 +68,7 @@ async def measure_decisions(server: Server, votes: int) -> None:
         show("a decision reaches three voters", times, perf_counter() - began)
 
 
-async def _wait(client: AsyncClient, number: int, voter: str) -> None:
+async def _wait(client: RawClient, number: int, voter: str) -> None:
     vote = _vote(number, voter) | {"decision": f"wait{number}", "timeoutMs": 10_000}
     result = await client.call("system.quorum.vote", **vote)
     assert result["finalDecision"] == "yes", result

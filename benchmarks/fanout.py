@@ -34,7 +34,7 @@ import uvloop
 
 from claudebench.core.feed.fanout import PORTION_BYTES
 from claudebench.core.store.connection import Connection, StoreAddress
-from claudebench.testing import AsyncClient, Server, eventually, serve
+from claudebench.testing import RawClient, Server, eventually, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -215,7 +215,7 @@ def cpu_s(pid: int) -> float:
     return float(sum(psutil.Process(pid).cpu_times()[:2]))
 
 
-def writer_of(client: AsyncClient) -> Any:
+def writer_of(client: RawClient) -> Any:
     """Return what makes so many events over HTTP."""
 
     async def write(count: int) -> None:
@@ -292,7 +292,7 @@ async def at(
     return found
 
 
-async def frame_bytes(client: AsyncClient) -> int:
+async def frame_bytes(client: RawClient) -> int:
     """Return about how long the frame of such an event is."""
     newest = (await client.call("system.get_state"))["recentEvents"][0]
     return len(json.dumps(newest, separators=(",", ":"))) + 30

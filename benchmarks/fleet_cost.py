@@ -25,7 +25,7 @@ import httptools
 import psutil
 import uvloop
 
-from claudebench.testing import AsyncClient, Server, eventually, serve
+from claudebench.testing import RawClient, Server, eventually, serve
 
 BEAT_EVERY_S = 1.0
 RECORDED = "log.cursor_report"  # the script with which the record reports its position in a workspace
@@ -127,14 +127,14 @@ async def _create(server: Server, names: deque[str]) -> None:
             await client.call("task.create", text="a task that nobody takes")
 
 
-async def _is_recorded(client: AsyncClient) -> bool:
+async def _is_recorded(client: RawClient) -> bool:
     """Return whether the SQL record writes less than one workspace a second."""
     before = await _count_calls(client)
     await asyncio.sleep(3)
     return (await _count_calls(client))[RECORDED] - before[RECORDED] < 3
 
 
-async def _count_calls(client: AsyncClient) -> dict[str, int]:
+async def _count_calls(client: RawClient) -> dict[str, int]:
     return {each["script"]: each["calls"] for each in (await client.call("system.metrics"))["scripts"]}
 
 

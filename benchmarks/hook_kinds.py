@@ -22,7 +22,7 @@ from time import perf_counter
 from typing import TYPE_CHECKING, Any
 
 from claudebench.agents.programs import hook_command, mcp_stdio
-from claudebench.testing import AsyncClient, Server, serve
+from claudebench.testing import RawClient, Server, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
@@ -97,7 +97,7 @@ async def busy_sessions(server: Server, count: int) -> AsyncIterator[None]:
     await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def measure_kinds(server: Server, client: AsyncClient, calls: int) -> dict[str, dict[str, float]]:
+async def measure_kinds(server: Server, client: RawClient, calls: int) -> dict[str, dict[str, float]]:
     """Measure every kind of hook and the limits."""
     url, body = f"http://127.0.0.1:{server.port}", json.dumps(event("claude")).encode()
     command = (hook_command.__file__, "--agent", "gemini", "--url", url)

@@ -16,7 +16,7 @@ from pathlib import Path
 from time import perf_counter
 from typing import TYPE_CHECKING
 
-from claudebench.testing import AsyncClient, serve
+from claudebench.testing import RawClient, serve
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -26,20 +26,20 @@ WARM_UP = 50
 FILES_OF_A_CALL = 100
 
 
-async def send_hook(client: AsyncClient, session: str, event: str, cwd: Path, **fields: object) -> str:
+async def send_hook(client: RawClient, session: str, event: str, cwd: Path, **fields: object) -> str:
     """Send a hook of Claude Code, and return the decision."""
     body = {"hook_event_name": event, "session_id": session, "cwd": str(cwd), **fields}
     answer = await client.post(client.path.replace("/rpc", "/hooks/claude-code"), json.dumps(body).encode())
     return str(answer.json.get("hookSpecificOutput", {}).get("permissionDecision", "allow"))
 
 
-async def edit(client: AsyncClient, session: str, shop: Path, path: str) -> str:
+async def edit(client: RawClient, session: str, shop: Path, path: str) -> str:
     """Ask to write a file."""
     tool_input = {"file_path": str(shop / path), "content": "x"}
     return await send_hook(client, session, "PreToolUse", shop, tool_name="Write", tool_input=tool_input)
 
 
-async def lease_files(client: AsyncClient, session: str, shop: Path, count: int) -> None:
+async def lease_files(client: RawClient, session: str, shop: Path, count: int) -> None:
     """Lease `count` files to a session, with as few calls as possible."""
     for start in range(0, count, FILES_OF_A_CALL):
         names = " ".join(f"{session}-{n}.py" for n in range(start, min(start + FILES_OF_A_CALL, count)))

@@ -34,7 +34,7 @@ from claudebench.bench.seed import (
 from claudebench.testing.server import Server, serve
 
 if TYPE_CHECKING:
-    from claudebench.testing.client import AsyncClient
+    from claudebench.testing.client import RawClient
 
 WORKER = "claimer"
 URGENT, PLAIN = 100, 50
@@ -117,7 +117,7 @@ class Trial:
         line = next(line for line in lines if line.startswith("cmdstat_evalsha:"))
         return float(dict(pair.split("=") for pair in line.partition(":")[2].split(","))["usec_per_call"])
 
-    async def _claim(self, client: AsyncClient, case: Case, expected: list[int]) -> None:
+    async def _claim(self, client: RawClient, case: Case, expected: list[int]) -> None:
         for n in expected:
             started = perf_counter_ns()
             got = await client.call("task.claim", instanceId=WORKER)

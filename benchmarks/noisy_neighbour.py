@@ -24,7 +24,7 @@ from typing import Any
 
 import psutil
 
-from claudebench.testing import AsyncClient, serve
+from claudebench.testing import RawClient, serve
 
 GOAL_RATIO = 3.0
 ORDINARY = ["git status", "ls -la src", "npm test -- cart", "grep -rn total src | head", "sudo ls", "cat README.md"]
@@ -98,7 +98,7 @@ async def attack(url: str, name: str, repository: str) -> None:
     body, numbers = body_of(name, repository), count()
 
     async def send(session: int) -> None:
-        async with AsyncClient(url, timeout_s=600) as client:
+        async with RawClient(url, timeout_s=600) as client:
             while True:
                 text = re.sub("COUNTER", lambda _: str(next(numbers)), body).replace("SESSION", f"s{session}")
                 if name == NEW_FILES:
@@ -109,7 +109,7 @@ async def attack(url: str, name: str, repository: str) -> None:
     await asyncio.gather(*(send(number) for number in range(SESSIONS.get(name, 4))))
 
 
-async def measure(client: AsyncClient, seconds: float) -> list[float]:
+async def measure(client: RawClient, seconds: float) -> list[float]:
     """Return the milliseconds of ordinary calls, one after another."""
     found: list[float] = []
     ends = perf_counter() + seconds
@@ -124,7 +124,7 @@ async def measure(client: AsyncClient, seconds: float) -> list[float]:
     return found
 
 
-async def run(name: str, client: AsyncClient, url: str, repository: Path, seconds: float) -> dict[str, Any]:
+async def run(name: str, client: RawClient, url: str, repository: Path, seconds: float) -> dict[str, Any]:
     """Measure one attack beside the idle server."""
     idle = await measure(client, seconds)
     attacker = await asyncio.create_subprocess_exec(

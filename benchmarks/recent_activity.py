@@ -21,7 +21,7 @@ import psutil
 from tests.scripts.server_load import store_of
 
 from claudebench.core.store.keys import KEYS, prefix
-from claudebench.testing import AsyncClient, Server, serve
+from claudebench.testing import RawClient, Server, serve
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable
@@ -59,7 +59,7 @@ def cpu_s(server: Server) -> float:
     return float(sum(sum(psutil.Process(pid).cpu_times()[:2]) for pid in (server.pid, server.store_pid)))
 
 
-async def send_hooks(client: AsyncClient, until: asyncio.Event) -> list[float]:
+async def send_hooks(client: RawClient, until: asyncio.Event) -> list[float]:
     """Send tool calls one after another; return how long each took."""
     call = {"hook_event_name": "PreToolUse", "tool_name": "Bash", "tool_input": {"command": "ls"}}
     body = json.dumps(call | {"session_id": "s", "cwd": "/tmp"}).encode()
@@ -87,7 +87,7 @@ async def measure(server: Server, name: str, work: Awaitable[int]) -> None:
     )
 
 
-async def read_all(client: AsyncClient) -> int:
+async def read_all(client: RawClient) -> int:
     """Call `event.activity` until the whole hour is known."""
     calls = 1
     while None in (await client.call("event.activity", allWorkspaces=True))["events"]:
@@ -95,7 +95,7 @@ async def read_all(client: AsyncClient) -> int:
     return calls
 
 
-async def repeat(client: AsyncClient, command: str) -> int:
+async def repeat(client: RawClient, command: str) -> int:
     """Call a command, as a page does ten times a second."""
     for _ in range(CALLS):
         await client.call(command, allWorkspaces=True)

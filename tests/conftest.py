@@ -19,7 +19,7 @@ from tests.support.fork_launcher import ForkLauncher
 from tests.support.postgres import Postgres, postgres
 
 import claudebench
-from claudebench.testing import AsyncClient, Server, serve
+from claudebench.testing import RawClient, Server, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator
@@ -81,14 +81,14 @@ async def shared(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Serv
 
 
 @pytest.fixture
-async def asking(shared: Server) -> AsyncIterator[AsyncClient]:
+async def asking(shared: Server) -> AsyncIterator[RawClient]:
     """A client of the shared server, in a new workspace."""
     async with shared.client(workspace=uuid4().hex) as connected:
         yield connected
 
 
 @pytest.fixture
-async def client(server: Server) -> AsyncIterator[AsyncClient]:
+async def client(server: Server) -> AsyncIterator[RawClient]:
     """A client of the test's own server."""
     async with server.client() as connected:
         yield connected

@@ -25,7 +25,7 @@ from claudebench.testing.store import Store
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 HISTORY_MIN = 60
 QUESTION_S = 3600
@@ -40,7 +40,7 @@ class SampleTeam:
     def __init__(self, server: Server, folder: Path, closing: AsyncExitStack, clock: faults.Clock | None) -> None:
         """Create a team without agents. `folder` receives the repositories."""
         self.server, self.folder, self.closing, self.clock = server, folder, closing, clock
-        self.clients: dict[str, AsyncClient] = {}
+        self.clients: dict[str, RawClient] = {}
         self.waiting: set[asyncio.Task[None]] = set()
         self.agents: dict[str, Colleague] = {}
         """The agents that have worked for an hour, as `repository/name`."""
@@ -103,7 +103,7 @@ class SampleTeam:
             "task.report", **worker, id=task["id"], epoch=task["epoch"], progress=0.33, message="212 of 640"
         )
 
-    async def connect(self, repository: str) -> AsyncClient:
+    async def connect(self, repository: str) -> RawClient:
         """Return a client for one agent, because a question occupies its connection."""
         client = self.server.client(workspace=repository, timeout_s=QUESTION_S)
         return await self.closing.enter_async_context(client)

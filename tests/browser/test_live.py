@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
     from playwright.async_api import Browser, BrowserContext, Locator, Page
 
-    from claudebench.testing import AsyncClient
+    from claudebench.testing import RawClient
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 TOKEN = "a-token-of-at-least-sixteen"
@@ -60,7 +60,7 @@ async def context(browser: Browser, server: Server) -> AsyncIterator[BrowserCont
 
 
 @pytest_asyncio.fixture(loop_scope="session")
-async def client(server: Server) -> AsyncIterator[AsyncClient]:
+async def client(server: Server) -> AsyncIterator[RawClient]:
     """A client of the server."""
     async with server.client() as connected:
         yield connected
@@ -93,7 +93,7 @@ def record_requests(page: Page) -> list[str]:
     return urls
 
 
-async def add_failed_task(client: AsyncClient) -> int:
+async def add_failed_task(client: RawClient) -> int:
     """Create a task that needs a person, and return how many there are."""
     task = await client.call("task.create", text="upgrade the payment SDK")
     await client.call("system.register", instanceId="tester", roles=[])
@@ -117,7 +117,7 @@ async def test_a_page_survives_the_end_of_its_server(context: BrowserContext, se
 
 
 async def test_an_update_is_not_shown_after_the_end_of_its_server(
-    context: BrowserContext, server: Server, client: AsyncClient
+    context: BrowserContext, server: Server, client: RawClient
 ) -> None:
     """A page that waits until the mouse button is released would be old, and look current."""
     page = await open_page(context)
@@ -136,7 +136,7 @@ async def test_an_update_is_not_shown_after_the_end_of_its_server(
     assert "lost" not in await page.evaluate("states")
 
 
-async def test_a_page_is_loaded_again_after_an_upgrade(context: BrowserContext, client: AsyncClient) -> None:
+async def test_a_page_is_loaded_again_after_an_upgrade(context: BrowserContext, client: RawClient) -> None:
     """The scripts of the older server do not stay, also where tasks can be selected."""
     await client.call("task.create", text="write the manual")
     page = await open_page(context, "/tasks")
@@ -159,7 +159,7 @@ async def test_a_page_states_that_the_store_does_not_reply(context: BrowserConte
     await expect(late.get_by_role("searchbox", name="Search tasks")).to_be_visible()
 
 
-async def test_every_tab_follows_the_server(context: BrowserContext, client: AsyncClient) -> None:
+async def test_every_tab_follows_the_server(context: BrowserContext, client: RawClient) -> None:
     """All tabs of a browser share one connection, so more than six can be open."""
     pages = [await open_page(context) for _ in range(TABS)]
 
@@ -169,9 +169,7 @@ async def test_every_tab_follows_the_server(context: BrowserContext, client: Asy
         await expect(page).to_have_title(f"({count}) Now · ClaudeBench")
 
 
-async def test_a_browser_without_shared_workers_follows_the_server(
-    context: BrowserContext, client: AsyncClient
-) -> None:
+async def test_a_browser_without_shared_workers_follows_the_server(context: BrowserContext, client: RawClient) -> None:
     """Chrome on Android has none; there, each visible tab opens a stream."""
     await context.add_init_script("delete window.SharedWorker")
     page = await open_page(context)
@@ -181,7 +179,7 @@ async def test_a_browser_without_shared_workers_follows_the_server(
     await expect(page).to_have_title(f"({count}) Now · ClaudeBench")
 
 
-async def test_a_hidden_tab_counts_what_needs_a_person(context: BrowserContext, client: AsyncClient) -> None:
+async def test_a_hidden_tab_counts_what_needs_a_person(context: BrowserContext, client: RawClient) -> None:
     """A hidden tab requests no pages, but its title has the current count."""
     page = await context.new_page()
     await page.add_init_script("Object.defineProperty(document, 'hidden', { get: () => true })")
@@ -195,7 +193,7 @@ async def test_a_hidden_tab_counts_what_needs_a_person(context: BrowserContext, 
     assert requests == []
 
 
-async def test_a_paused_page_counts_new_events(context: BrowserContext, client: AsyncClient) -> None:
+async def test_a_paused_page_counts_new_events(context: BrowserContext, client: RawClient) -> None:
     """A paused page does not change and requests nothing. It says how many events it does not show."""
     page = await open_page(context)
     title = await page.title()
@@ -229,7 +227,7 @@ async def test_a_page_without_access_states_how_to_sign_in(browser: Browser, tmp
         await expect(page.get_by_role("alert")).to_contain_text("claudebench open")
 
 
-async def test_a_new_need_is_reported_once(context: BrowserContext, client: AsyncClient) -> None:
+async def test_a_new_need_is_reported_once(context: BrowserContext, client: RawClient) -> None:
     """With notifications switched on, one tab of all reports something new that needs a person."""
     shown: list[str] = []
     await context.expose_function("record", shown.append)
@@ -246,7 +244,7 @@ async def test_a_new_need_is_reported_once(context: BrowserContext, client: Asyn
 
 
 async def test_items_keep_their_places_under_the_pointer(
-    context: BrowserContext, server: Server, client: AsyncClient
+    context: BrowserContext, server: Server, client: RawClient
 ) -> None:
     """A question that somebody else answers stays without buttons until the pointer leaves the list."""
     question = await client.call(
@@ -266,7 +264,7 @@ async def test_items_keep_their_places_under_the_pointer(
 
 
 async def test_a_question_that_takes_the_place_of_another_ignores_its_click(
-    context: BrowserContext, server: Server, client: AsyncClient
+    context: BrowserContext, server: Server, client: RawClient
 ) -> None:
     """A finger that is on its way to a button must not allow the command that an update puts there."""
     questions = [

@@ -21,19 +21,19 @@ if TYPE_CHECKING:
     from playwright.async_api import Page
     from tests.browser.sample_team import SampleTeam
 
-    from claudebench.testing import AsyncClient
+    from claudebench.testing import RawClient
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
 
 @pytest_asyncio.fixture(loop_scope="session")
-async def program(team: SampleTeam) -> AsyncIterator[AsyncClient]:
+async def program(team: SampleTeam) -> AsyncIterator[RawClient]:
     """A program in a workspace of its own."""
     async with team.server.client(workspace=f"lab-{uuid4().hex[:8]}") as connected:
         yield connected
 
 
-async def ask(program: AsyncClient, page: Page) -> str:
+async def ask(program: RawClient, page: Page) -> str:
     """Let the program ask whether a command may run, and open the page of its workspace."""
     call = {"tool": "Bash", "params": {"command": "make release"}, "reason": "this publishes a package"}
     question: str = (await program.call("approval.request", cwd="/srv/shop", **call))["id"]
@@ -41,11 +41,11 @@ async def ask(program: AsyncClient, page: Page) -> str:
     return question
 
 
-def root(program: AsyncClient) -> str:
+def root(program: RawClient) -> str:
     return program.path.removesuffix("rpc")
 
 
-async def test_two_keys_allow_a_call(program: AsyncClient, page: Page) -> None:
+async def test_two_keys_allow_a_call(program: RawClient, page: Page) -> None:
     """`a` moves the focus to the button, and Enter presses it. The row stays and shows the answer."""
     question = await ask(program, page)
     row = page.locator("#attention li", has_text="make release")
@@ -58,7 +58,7 @@ async def test_two_keys_allow_a_call(program: AsyncClient, page: Page) -> None:
     assert (await program.call("approval.wait", id=question, timeoutMs=0))["state"] == "allowed"
 
 
-async def test_an_answer_for_always_can_be_taken_back(program: AsyncClient, page: Page) -> None:
+async def test_an_answer_for_always_can_be_taken_back(program: RawClient, page: Page) -> None:
     """It stands below the questions for an hour, with a button that revokes it."""
     await ask(program, page)
     await page.get_by_label("More answers to q-1").click()
@@ -70,7 +70,7 @@ async def test_an_answer_for_always_can_be_taken_back(program: AsyncClient, page
     assert (await program.call("approval.list_remembered"))["answers"] == []
 
 
-async def test_a_new_workspace_shows_the_next_step(program: AsyncClient, page: Page) -> None:
+async def test_a_new_workspace_shows_the_next_step(program: RawClient, page: Page) -> None:
     """The steps that are done have a tick, and the page follows without a reload."""
     await page.goto(root(program))
     step = page.get_by_role("listitem").filter(has_text="Add a task")
@@ -81,7 +81,7 @@ async def test_a_new_workspace_shows_the_next_step(program: AsyncClient, page: P
     assert (await Axe().run(page)).response["violations"] == []
 
 
-async def test_a_person_switches_the_scheduler(program: AsyncClient, page: Page) -> None:
+async def test_a_person_switches_the_scheduler(program: RawClient, page: Page) -> None:
     """The page asks first, and then shows which strategy is in force."""
     await page.goto(f"{root(program)}patterns/scheduler")
     await page.get_by_role("button", name="Switch to C").click()
@@ -92,7 +92,7 @@ async def test_a_person_switches_the_scheduler(program: AsyncClient, page: Page)
     assert status["strategy"] == "hybrid"
 
 
-async def test_measured_strategies_share_their_scales(team: SampleTeam, program: AsyncClient, page: Page) -> None:
+async def test_measured_strategies_share_their_scales(team: SampleTeam, program: RawClient, page: Page) -> None:
     """Each chart ends at the highest value of all three, and the lowest latency is marked."""
     figures: dict[str, Any] = {
         name: {"latencyMs": [5, 20, 40 * factor], "perSecond": [1000, 1000 * factor]}

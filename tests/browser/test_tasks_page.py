@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     from playwright.async_api import Browser, Page, Response, Route
 
-    from claudebench.testing import AsyncClient
+    from claudebench.testing import RawClient
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 GO_ON_SELECTING = """() => {
@@ -48,7 +48,7 @@ async def team(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Sample
 
 
 @pytest_asyncio.fixture(loop_scope="session")
-async def shop(team: SampleTeam) -> AsyncIterator[AsyncClient]:
+async def shop(team: SampleTeam) -> AsyncIterator[RawClient]:
     """A client in the repository `shop`, with an agent that can take tasks, and none of an earlier test."""
     async with team.server.client(workspace="shop") as client:
         for task in (await client.call("task.list", status="pending"))["tasks"]:
@@ -58,7 +58,7 @@ async def shop(team: SampleTeam) -> AsyncIterator[AsyncClient]:
 
 
 @pytest_asyncio.fixture(loop_scope="session")
-async def page(browser: Browser, team: SampleTeam, shop: AsyncClient) -> AsyncIterator[Page]:
+async def page(browser: Browser, team: SampleTeam, shop: RawClient) -> AsyncIterator[Page]:
     """A page that is signed in as the operator."""
     async with open_page(browser, team, None) as opened:
         await opened.goto(await team.login_url())
@@ -82,7 +82,7 @@ async def hold(page: Page, url: str) -> AsyncIterator[list[Route]]:
     has_ended.set()
 
 
-async def test_a_search_is_in_the_url(page: Page, shop: AsyncClient) -> None:
+async def test_a_search_is_in_the_url(page: Page, shop: RawClient) -> None:
     """The list follows the search field and the server; a reload and Back restore it."""
     await shop.call("task.create", text="Sort the orders")
     await page.goto("/tasks")
@@ -99,7 +99,7 @@ async def test_a_search_is_in_the_url(page: Page, shop: AsyncClient) -> None:
     await expect(page.get_by_role("link", name="Sort the orders")).to_be_hidden()
 
 
-async def test_selected_tasks_are_retried_by_keyboard(page: Page, shop: AsyncClient) -> None:
+async def test_selected_tasks_are_retried_by_keyboard(page: Page, shop: RawClient) -> None:
     """`x` selects a row. A command runs only for those selected tasks whose state permits it."""
     failed = [(await shop.call("task.create", text=f"Flaky {n}", maxAttempts=1, priority=90))["id"] for n in range(2)]
     for each in failed:
@@ -115,7 +115,7 @@ async def test_selected_tasks_are_retried_by_keyboard(page: Page, shop: AsyncCli
     assert [(await shop.call("task.get", id=each))["status"] for each in failed] == ["pending", "pending"]
 
 
-async def test_a_selected_task_stays_selected_while_agents_work(page: Page, shop: AsyncClient) -> None:
+async def test_a_selected_task_stays_selected_while_agents_work(page: Page, shop: RawClient) -> None:
     """Its row moves to another group with the selection and the focus."""
     task = (await shop.call("task.create", text="Send the parcels", priority=100))["id"]
     await page.goto("/tasks?q=parcels")
@@ -127,7 +127,7 @@ async def test_a_selected_task_stays_selected_while_agents_work(page: Page, shop
     await shop.call("task.complete", instanceId="claude-1", id=task)
 
 
-async def test_back_selects_the_same_tasks(page: Page, shop: AsyncClient) -> None:
+async def test_back_selects_the_same_tasks(page: Page, shop: RawClient) -> None:
     """A task that has come before them meanwhile is not selected."""
     tasks = [(await shop.call("task.create", text=f"Pack {name}"))["id"] for name in ("books", "shoes")]
     await page.goto("/tasks?q=pack")
@@ -142,7 +142,7 @@ async def test_back_selects_the_same_tasks(page: Page, shop: AsyncClient) -> Non
     assert selected == tasks[:1]
 
 
-async def test_a_double_click_retries_a_selected_task_once(page: Page, shop: AsyncClient) -> None:
+async def test_a_double_click_retries_a_selected_task_once(page: Page, shop: RawClient) -> None:
     """The button does nothing while the commands run."""
     task = (await shop.call("task.create", text="Print the labels", maxAttempts=1))["id"]
     await shop.call("task.update", id=task, updates={"status": "failed"})
@@ -155,7 +155,7 @@ async def test_a_double_click_retries_a_selected_task_once(page: Page, shop: Asy
     assert len(requests) == 1
 
 
-async def test_a_page_is_updated_under_a_trembling_hand(page: Page, shop: AsyncClient) -> None:
+async def test_a_page_is_updated_under_a_trembling_hand(page: Page, shop: RawClient) -> None:
     """A pointer that moves on a link for ever delays updates only for a while."""
     await page.goto("/tasks?q=invitations")
     await page.evaluate(TREMBLE)
@@ -164,7 +164,7 @@ async def test_a_page_is_updated_under_a_trembling_hand(page: Page, shop: AsyncC
     await expect(page.get_by_role("link", name="Write the invitations")).to_be_visible()
 
 
-async def test_a_new_task_appears_in_the_list(page: Page, shop: AsyncClient) -> None:
+async def test_a_new_task_appears_in_the_list(page: Page, shop: RawClient) -> None:
     """The form creates a task in the chosen repository, with a text that is shown as it is."""
     await page.goto("/tasks")
     await page.get_by_role("button", name="New task").click()
@@ -178,7 +178,7 @@ async def test_a_new_task_appears_in_the_list(page: Page, shop: AsyncClient) -> 
     assert (task["labels"], task["priority"]) == (["ui", "later"], 50)
 
 
-async def test_a_task_follows_its_agent(page: Page, shop: AsyncClient) -> None:
+async def test_a_task_follows_its_agent(page: Page, shop: RawClient) -> None:
     """The page of a task shows each change at once, and keeps the note that somebody writes meanwhile."""
     task = (await shop.call("task.create", text="Move the invoices", priority=100))["id"]
     await page.goto(f"/tasks/shop/{task}")
@@ -196,7 +196,7 @@ async def test_a_task_follows_its_agent(page: Page, shop: AsyncClient) -> None:
 
 
 @pytest_asyncio.fixture(loop_scope="session")
-async def task(page: Page, shop: AsyncClient) -> AsyncIterator[str]:
+async def task(page: Page, shop: RawClient) -> AsyncIterator[str]:
     """A task whose page is open, with the pointer and the focus on "Cancel task"."""
     created: str = (await shop.call("task.create", text="Send the reminders", priority=100))["id"]
     await page.goto(f"/tasks/shop/{created}")
@@ -207,7 +207,7 @@ async def task(page: Page, shop: AsyncClient) -> AsyncIterator[str]:
 
 
 @asynccontextmanager
-async def update(page: Page, shop: AsyncClient, task: str) -> AsyncIterator[None]:
+async def update(page: Page, shop: RawClient, task: str) -> AsyncIterator[None]:
     """Assign the task, and run the block after the page has received its new version, which begins with "Release"."""
 
     async def has_release(response: Response) -> bool:
@@ -219,7 +219,7 @@ async def update(page: Page, shop: AsyncClient, task: str) -> AsyncIterator[None
     await expect(page.locator("main button", has_text="Release")).to_be_visible()
 
 
-async def test_a_click_reaches_the_button_on_which_it_began(page: Page, shop: AsyncClient, task: str) -> None:
+async def test_a_click_reaches_the_button_on_which_it_began(page: Page, shop: RawClient, task: str) -> None:
     """An update waits until the mouse button is released, because it could put another button there."""
     await page.mouse.down()
     async with update(page, shop, task):
@@ -228,7 +228,7 @@ async def test_a_click_reaches_the_button_on_which_it_began(page: Page, shop: As
     await expect(page.get_by_role("dialog")).to_contain_text(f"Cancel {task}?")
 
 
-async def test_the_focus_stays_on_its_button(page: Page, shop: AsyncClient, task: str) -> None:
+async def test_the_focus_stays_on_its_button(page: Page, shop: RawClient, task: str) -> None:
     """A key runs the command that had the focus before the update."""
     async with update(page, shop, task):
         pass
@@ -237,7 +237,7 @@ async def test_the_focus_stays_on_its_button(page: Page, shop: AsyncClient, task
     await expect(page.get_by_role("dialog")).to_contain_text(f"Cancel {task}?")
 
 
-async def test_selected_text_can_be_copied(page: Page, shop: AsyncClient, task: str) -> None:
+async def test_selected_text_can_be_copied(page: Page, shop: RawClient, task: str) -> None:
     """An update waits while a person selects text that it would replace."""
     await page.locator(".note > span").last.click(click_count=3)
     selected = await page.evaluate(GO_ON_SELECTING)
@@ -246,7 +246,7 @@ async def test_selected_text_can_be_copied(page: Page, shop: AsyncClient, task: 
         await page.get_by_role("heading", name=task).click()
 
 
-async def test_a_button_that_asks_first_can_be_clicked_at_once(page: Page, shop: AsyncClient, task: str) -> None:
+async def test_a_button_that_asks_first_can_be_clicked_at_once(page: Page, shop: RawClient, task: str) -> None:
     """Its dialog prevents accidents, and stays open after a double-click."""
     await page.evaluate(DOUBLE_CLICK_AFTER_UPDATE)
     async with update(page, shop, task):
@@ -255,7 +255,7 @@ async def test_a_button_that_asks_first_can_be_clicked_at_once(page: Page, shop:
     await expect(page.get_by_role("dialog")).to_contain_text(f"Take {task} from claude-1?")
 
 
-async def test_a_running_command_leaves_its_form_to_the_person(page: Page, shop: AsyncClient, task: str) -> None:
+async def test_a_running_command_leaves_its_form_to_the_person(page: Page, shop: RawClient, task: str) -> None:
     """Until the server has answered, updates do not enable the button again. What is typed meanwhile stays."""
     note, button = page.get_by_label("Comment for the next agent"), page.get_by_role("button", name="Add comment")
     await note.fill("Use the new template.")
@@ -271,7 +271,7 @@ async def test_a_running_command_leaves_its_form_to_the_person(page: Page, shop:
     await expect(note).to_have_value("And the new logo.")
 
 
-async def test_a_confirmation_for_a_task_that_has_ended(page: Page, shop: AsyncClient) -> None:
+async def test_a_confirmation_for_a_task_that_has_ended(page: Page, shop: RawClient) -> None:
     """The error appears where the button was."""
     task = (await shop.call("task.create", text="Count the parcels"))["id"]
     await page.goto(f"/tasks/shop/{task}")

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from jsonschema import Draft7Validator, Draft202012Validator  # type: ignore[import-untyped]
 
 if TYPE_CHECKING:
-    from claudebench.testing import AsyncClient
+    from claudebench.testing import RawClient
 
 CONTRACT = json.loads((Path(__file__).parents[1] / "fixtures" / "contract.json").read_text())
 INVALID, UNKNOWN, CONFLICT, LIMIT = -32602, -32010, -32011, -32013
@@ -53,7 +53,7 @@ def _root(schema: Json) -> Json:
 class ContractClient:
     """The `/rpc` endpoint of a server, in the workspace of one test."""
 
-    client: AsyncClient
+    client: RawClient
 
     async def request(self, method: str, params: Json | None = None, **members: Any) -> Any:
         """Send a request, check its reply against the contract, and return the reply."""

@@ -18,7 +18,7 @@ from claudebench.testing import eventually
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 PAGE = (Path(__file__).parents[2] / "docs" / "how-to" / "events-live.md").read_text()
 PYTHON = re.findall(r"^```python\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)[0]
@@ -46,14 +46,14 @@ async def lines_of(*command: str) -> AsyncIterator[list[str]]:
         await process.wait()
 
 
-async def is_printed(client: AsyncClient, output: list[str], what: str) -> bool:
+async def is_printed(client: RawClient, output: list[str], what: str) -> bool:
     """Create a task, and return whether the program has printed `what`."""
     client.abort()
     await client.call("task.create", text=f"live {uuid4()}")  # 30 equal tasks are refused as a loop
     return any(what in line for line in output)
 
 
-async def test_the_python_example_continues_after_a_restart(server: Server, client: AsyncClient) -> None:
+async def test_the_python_example_continues_after_a_restart(server: Server, client: RawClient) -> None:
     """The Python example prints each task once and in order, also across a server restart."""
     async with lines_of(sys.executable, "-u", "-c", PYTHON.replace("127.0.0.1:7420", server.url[7:])) as output:
         await eventually(lambda: is_printed(client, output, "task.created t-"))
@@ -67,7 +67,7 @@ async def test_the_python_example_continues_after_a_restart(server: Server, clie
 
 
 @pytest.mark.skipif(shutil.which("curl") is None, reason="curl is not on PATH")
-async def test_the_curl_example_prints_events(server: Server, client: AsyncClient) -> None:
+async def test_the_curl_example_prints_events(server: Server, client: RawClient) -> None:
     """The curl example prints events."""
     async with lines_of(
         "curl", "-sN", CURL.replace("http://127.0.0.1:7420/w/$(claudebench workspace)", server.url)

@@ -11,13 +11,13 @@ from tests.integration.apps.test_app_handlers import paths
 from claudebench.testing import eventually, serve
 
 if TYPE_CHECKING:
-    from claudebench.testing import AsyncClient
+    from claudebench.testing import RawClient
 
 PAGE = Path(__file__).parents[2] / "docs" / "how-to" / "subscribers.md"
 FILE = re.compile(r"`(tally/[a-z/]+\.(?:py|lua))`:\n\n```(?:python|lua)\n(.*?)```", re.DOTALL)
 
 
-async def events_of(client: AsyncClient, type_: str) -> list[dict[str, Any]]:
+async def events_of(client: RawClient, type_: str) -> list[dict[str, Any]]:
     found: list[dict[str, Any]] = (await client.call("event.list", types=[type_]))["events"]
     return found
 
@@ -52,6 +52,6 @@ async def test_the_app_of_the_page_works(tmp_path: Path) -> None:
         assert groups >= {"tally.handlers.count", "follow-up", "announce"}
 
 
-async def _two(client: AsyncClient) -> list[dict[str, Any]]:
+async def _two(client: RawClient) -> list[dict[str, Any]]:
     found = await events_of(client, "x.tally.counted")
     return found if len(found) == 2 else []

@@ -15,7 +15,7 @@ from tests.docs.test_page_live_events import lines_of
 from claudebench.testing import eventually, serve
 
 if TYPE_CHECKING:
-    from claudebench.testing import AsyncClient
+    from claudebench.testing import RawClient
 
 PAGE = (Path(__file__).parents[2] / "docs" / "how-to" / "webhooks.md").read_text(encoding="utf-8")
 RECEIVERS = {"receiver.py": "python", "receiver.mjs": "js"}
@@ -55,7 +55,7 @@ async def test_a_receiver_of_the_page_works(tmp_path: Path, name: str) -> None:
     assert "webhook.ping" in output
 
 
-async def is_delivered(client: AsyncClient, id_: str) -> bool:
+async def is_delivered(client: RawClient, id_: str) -> bool:
     """Return whether the receiver accepts a test event, which it does not while it starts."""
     return bool((await client.call("webhook.test", id=id_))["delivered"])
 

@@ -13,7 +13,7 @@ from claudebench.testing import eventually
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from claudebench.testing import AsyncClient
+    from claudebench.testing import RawClient
 
 
 class AgentSession:
@@ -21,7 +21,7 @@ class AgentSession:
 
     agent = "claude-code"
 
-    def __init__(self, client: AsyncClient, name: str = "", *, pid: int = 0, session_id: str = "") -> None:
+    def __init__(self, client: RawClient, name: str = "", *, pid: int = 0, session_id: str = "") -> None:
         """Create a session with an id of its own, unless `session_id` resumes another one.
 
         `pid` is the process of the agent, 0 if the server cannot see it.

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from claudebench.core.store.script import LuaScript
-    from claudebench.testing import AsyncClient
+    from claudebench.testing import RawClient
 
     Run = Callable[["CaseClient"], Awaitable[None]]
 
@@ -30,7 +30,7 @@ FOREVER_MS = 600_000
 class CaseClient(NamedTuple):
     """A client in the workspace of a case. Conditions must become true within `patience_s`."""
 
-    client: AsyncClient
+    client: RawClient
     patience_s: float
 
     async def call(self, command: str, **params: Any) -> Any:

@@ -12,13 +12,13 @@ from claudebench.testing import eventually
 if TYPE_CHECKING:
     from tests.support.postgres import Postgres
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 
 OURS = "workspace = 'default'"
 
 
-async def run_steps(client: AsyncClient, command: str) -> list[dict[str, Any]]:
+async def run_steps(client: RawClient, command: str) -> list[dict[str, Any]]:
     """Call a paged command until its end; return the replies."""
     steps = [await client.call(command)]
     while cursor := steps[-1].get("nextCursor"):

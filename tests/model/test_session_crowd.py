@@ -17,7 +17,7 @@ from claudebench.testing import eventually, serve
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 
 async def run(one: Server, folder: Path, seed: int, agents: int, steps: int, *, kills: bool = False) -> None:
@@ -40,7 +40,7 @@ async def run(one: Server, folder: Path, seed: int, agents: int, steps: int, *, 
             assert (await client.call("task.count"))["completed"] == len(crowd.finished)
 
 
-async def is_free(client: AsyncClient) -> bool:
+async def is_free(client: RawClient) -> bool:
     """Return whether no task is in progress."""
     return bool((await client.call("task.count"))["inProgress"] == 0)
 

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from tests.scripts.invariants import Snapshot
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 DEAD_AFTER_MS = 600_000
 PAUSE_S = 0.02  # of each client, because a load at full speed delays all tests that run at the same time
@@ -129,12 +129,12 @@ class ServerLoad:
                 else:
                     await self._complete(client, name, task)
 
-    async def _join(self, client: AsyncClient, name: str) -> None:
+    async def _join(self, client: RawClient, name: str) -> None:
         await client.call(
             "system.register", instanceId=name, roles=[], capacity=1, deadAfterMs=DEAD_AFTER_MS, bootId="b"
         )
 
-    async def _next(self, client: AsyncClient, name: str) -> dict[str, Any]:
+    async def _next(self, client: RawClient, name: str) -> dict[str, Any]:
         """Return the task that the worker holds, which it may not know after a fault, or claim one."""
         held = (await client.call("system.heartbeat", instanceId=name))["held"]
         while not held:
@@ -144,7 +144,7 @@ class ServerLoad:
         task: dict[str, Any] = held[0]
         return task
 
-    async def _complete(self, client: AsyncClient, name: str, task: dict[str, Any]) -> None:
+    async def _complete(self, client: RawClient, name: str, task: dict[str, Any]) -> None:
         """Retry until the completion is acknowledged. Repeating it is safe."""
         while task["id"] not in self.completed:
             try:
@@ -153,7 +153,7 @@ class ServerLoad:
             except CONNECTION_ERRORS as error:
                 await self._recover(client, error)
 
-    async def _recover(self, client: AsyncClient, error: BaseException) -> None:
+    async def _recover(self, client: RawClient, error: BaseException) -> None:
         if isinstance(error, (Conflict, Stale, NotFound)):
             raise error
         self.errors.append(error)
@@ -165,6 +165,6 @@ class ServerLoad:
         return [error for error in self.errors if isinstance(error, Unavailable)]
 
 
-async def _is_worked_off(client: AsyncClient) -> bool:
+async def _is_worked_off(client: RawClient) -> bool:
     counts: dict[str, int] = await client.call("task.count")
     return counts["pending"] == counts["inProgress"] == 0

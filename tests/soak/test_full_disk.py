@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator
     from pathlib import Path
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 pytestmark = [pytest.mark.soak, pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")]
 FILL_MB = 64
@@ -52,7 +52,7 @@ def _fill(folder: Path) -> Path:
             return filler
 
 
-async def _create_until_refused(client: AsyncClient) -> list[str]:
+async def _create_until_refused(client: RawClient) -> list[str]:
     acknowledged: list[str] = []
     while True:
         try:
@@ -97,7 +97,7 @@ async def test_a_server_starts_on_a_full_disk(small_disk_server: Server) -> None
         assert await _created(client) == ""
 
 
-async def _created(client: AsyncClient) -> str:
+async def _created(client: RawClient) -> str:
     try:
         return str((await client.call("task.create", text="after"))["id"])
     except LimitReached:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 if TYPE_CHECKING:
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 pytestmark = pytest.mark.soak
 
@@ -122,7 +122,7 @@ async def test_no_body_breaks_the_endpoint(server: Server) -> None:
     assert "Traceback" not in server.log_path.read_text()
 
 
-async def _slowest(client: AsyncClient) -> list[tuple[int, str]]:
+async def _slowest(client: RawClient) -> list[tuple[int, str]]:
     """Return the five slowest decisions in microseconds, with their command lines."""
     found: list[tuple[int, str]] = []
     after, more = "", True

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
     from claudebench.bench.seed import StoreCommand
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 pytestmark = pytest.mark.soak
 TASKS = 100_000
@@ -86,7 +86,7 @@ async def changing_tasks(server: Server) -> AsyncIterator[list[int]]:
     await asyncio.gather(*movers, return_exceptions=True)
 
 
-async def all_tasks(client: AsyncClient, **params: Any) -> list[dict[str, Any]]:
+async def all_tasks(client: RawClient, **params: Any) -> list[dict[str, Any]]:
     """Return the tasks of all pages."""
     found: list[dict[str, Any]] = []
     cursor: dict[str, Any] = {}
@@ -103,7 +103,7 @@ def is_unchanged(id_: str) -> bool:
     return int(id_[2:]) % MOVES_EVERY != 0
 
 
-async def test_unchanged_tasks_are_listed_once(server: Server, client: AsyncClient) -> None:
+async def test_unchanged_tasks_are_listed_once(server: Server, client: RawClient) -> None:
     """While a tenth of 100,000 tasks change, every list has each other matching task once and in order."""
     async with asyncio.timeout(600):
         await asyncio.to_thread(fill_ledger, server)

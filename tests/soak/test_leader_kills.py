@@ -19,7 +19,7 @@ from claudebench.testing import eventually, serve
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 pytestmark = pytest.mark.soak
 KILLS = 30
@@ -33,7 +33,7 @@ async def count(event):
 """
 
 
-async def elections(client: AsyncClient) -> list[dict[str, Any]]:
+async def elections(client: RawClient) -> list[dict[str, Any]]:
     """Return the payloads of all elections, each with the time of its event."""
     events = (await client.call("event.list", types=["leader.elected"], limit=1_000))["events"]
     return [{**each["payload"], "ms": int(each["id"].partition("-")[0])} for each in events]

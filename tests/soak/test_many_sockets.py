@@ -16,7 +16,7 @@ from claudebench.testing import eventually, serve
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 pytestmark = pytest.mark.soak
 SOCKETS = 500
@@ -95,7 +95,7 @@ def have_all(listeners: list[Listener], count: int) -> bool:
     return all(each.events == count for each in listeners)
 
 
-async def lagged(client: AsyncClient) -> int:
+async def lagged(client: RawClient) -> int:
     """Return the number of sockets that were closed as lagged."""
     return int((await client.call("system.metrics"))["sockets"]["lagged"])
 

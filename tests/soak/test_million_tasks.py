@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from claudebench.core.store.resp import Argument
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 TASKS = 1_000_000
 CLAIMS = 2000
@@ -42,7 +42,7 @@ def _urgent_first() -> list[str]:
     return [f"t-{n}" for _, n in numbers[:CLAIMS]]
 
 
-async def _claim_all(client: AsyncClient, samples: list[int]) -> list[dict[str, Any]]:
+async def _claim_all(client: RawClient, samples: list[int]) -> list[dict[str, Any]]:
     held: list[dict[str, Any]] = []
     while len(held) < CLAIMS:
         started = perf_counter_ns()
@@ -54,7 +54,7 @@ async def _claim_all(client: AsyncClient, samples: list[int]) -> list[dict[str, 
     return held
 
 
-async def test_claims_from_a_million_tasks(server: Server, client: AsyncClient) -> None:
+async def test_claims_from_a_million_tasks(server: Server, client: RawClient) -> None:
     """From a million tasks, a worker claims the most urgent ones once each, and none that requires another role."""
     with StorePipeline(json.loads((server.data_dir / "lock").read_text())["store"]["socket"]) as direct:
         assert fill_store(direct, _tasks()) == list(range(1, TASKS + 1))

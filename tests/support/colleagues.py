@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-    from claudebench.testing import AsyncClient
+    from claudebench.testing import RawClient
 
 Json = dict[str, Any]
 
@@ -60,7 +60,7 @@ VENDORS = {
 class Colleague(AgentSession):
     """A session of any agent in a checkout."""
 
-    def __init__(self, client: AsyncClient, checkout: Path, agent: str = "claude-code", *, pid: int = 0) -> None:
+    def __init__(self, client: RawClient, checkout: Path, agent: str = "claude-code", *, pid: int = 0) -> None:
         """Create a session. `pid` is the process of the agent, 0 if the server cannot see it."""
         super().__init__(client, pid=pid)
         self.checkout, self.agent = checkout, agent

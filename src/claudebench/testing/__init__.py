@@ -11,15 +11,15 @@ async with serve(tmp_path) as server, server.client() as client:
 `ManualClock` and the functions after it are for functions with `resilient` and the other decorators.
 """
 
-from claudebench.testing.client import AsyncClient
+from claudebench.testing.client import RawClient
 from claudebench.testing.conditions import eventually
 from claudebench.testing.resilience import ManualClock, exhaust_limit, reset_circuit, trip_circuit
 from claudebench.testing.server import Server, serve
 from claudebench.testing.store import Store
 
 __all__ = [
-    "AsyncClient",
     "ManualClock",
+    "RawClient",
     "Server",
     "Store",
     "eventually",

@@ -31,7 +31,7 @@ class RawResponse:
         return json.loads(self.body)
 
 
-class AsyncClient:
+class RawClient:
     """A client that sends one request at a time over one keep-alive connection.
 
     It connects on the first request, and reconnects after an error. `position` is the log position of the last change.

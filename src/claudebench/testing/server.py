@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Protocol
 
 import psutil
 
-from claudebench.testing.client import AsyncClient
+from claudebench.testing.client import RawClient
 from claudebench.testing.conditions import eventually
 
 if TYPE_CHECKING:
@@ -190,9 +190,9 @@ class Server:
         """Resume the embedded store (SIGCONT)."""
         os.kill(self.store_pid, signal.SIGCONT)
 
-    def client(self, **options: Any) -> AsyncClient:
-        """Return a client of this server. `options` are those of `AsyncClient`."""
-        return AsyncClient(self.url, **options)
+    def client(self, **options: Any) -> RawClient:
+        """Return a client of this server. `options` are those of `RawClient`."""
+        return RawClient(self.url, **options)
 
 
 @asynccontextmanager

@@ -14,7 +14,7 @@ from claudebench.testing import eventually
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 Json = dict[str, Any]
@@ -47,13 +47,13 @@ PASSED = [
 
 
 @pytest_asyncio.fixture(loop_scope="module")
-async def client(shared: Server) -> AsyncIterator[AsyncClient]:
+async def client(shared: Server) -> AsyncIterator[RawClient]:
     """A client with its own connection and a time limit."""
     async with shared.client(timeout_s=10.0) as connected:
         yield connected
 
 
-async def decide(client: AsyncClient, agent: str, tool: str, tool_input: Json) -> Json:
+async def decide(client: RawClient, agent: str, tool: str, tool_input: Json) -> Json:
     """Return the native reply to a tool call."""
     event = {"hook_event_name": EVENTS.get(agent, "PreToolUse"), "session_id": "s-1", "cwd": "/srv/shop"}
     answer = await client.post(
@@ -65,7 +65,7 @@ async def decide(client: AsyncClient, agent: str, tool: str, tool_input: Json) -
 
 
 @for_each_row(("agent", "tool", "tool_input"), STOPPED)
-async def test_dangerous_calls_are_denied(client: AsyncClient, agent: str, tool: str, tool_input: Json) -> None:
+async def test_dangerous_calls_are_denied(client: RawClient, agent: str, tool: str, tool_input: Json) -> None:
     """A dangerous command and a write to a system file are denied, and so is what needs approval."""
     reply = await decide(client, agent, tool, tool_input)
     decision = reply.get("hookSpecificOutput", {})
@@ -74,13 +74,13 @@ async def test_dangerous_calls_are_denied(client: AsyncClient, agent: str, tool:
 
 
 @pytest.mark.parametrize(("agent", "tool", "tool_input"), PASSED)
-async def test_harmless_calls_are_allowed(client: AsyncClient, agent: str, tool: str, tool_input: Json) -> None:
+async def test_harmless_calls_are_allowed(client: RawClient, agent: str, tool: str, tool_input: Json) -> None:
     """A harmless call gets an empty reply."""
     assert await decide(client, agent, tool, tool_input) == {}
 
 
 @pytest.mark.parametrize("agent", ["claude-code", "codex", "gemini", "opencode"])
-async def test_an_unknown_event_is_recorded(client: AsyncClient, agent: str) -> None:
+async def test_an_unknown_event_is_recorded(client: RawClient, agent: str) -> None:
     """An event that the server does not know gets an empty reply and is recorded."""
     body = b'{"hook_event_name":"New%s","session_id":"s-1"}' % agent.encode()
 

@@ -21,20 +21,20 @@ from claudebench.domains.hooks.config_change import REMOVAL_PERMIT, permit_hook_
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 Json = dict[str, Any]
 
 
 @pytest_asyncio.fixture(loop_scope="module")
-async def client(shared: Server) -> AsyncIterator[AsyncClient]:
+async def client(shared: Server) -> AsyncIterator[RawClient]:
     """A client with its own connection and a time limit."""
     async with shared.client(timeout_s=10.0) as connected:
         yield connected
 
 
-async def decide(client: AsyncClient, event: str, tool: str = "Bash", **more: Any) -> Json:
+async def decide(client: RawClient, event: str, tool: str = "Bash", **more: Any) -> Json:
     """Return the decision on a hook event, or an empty one."""
     body = {"hook_event_name": event, "session_id": "s-1", "cwd": "/srv/shop", "tool_name": tool, **more}
     answer = await client.post("/hooks/claude-code", json.dumps(body).encode())
@@ -53,7 +53,7 @@ async def decide(client: AsyncClient, event: str, tool: str = "Bash", **more: An
         ("sudo -u root -i", "sudo -u root -i"),
     ],
 )
-async def test_shell_lines_of_skills_are_checked(client: AsyncClient, command: str, shown: str) -> None:
+async def test_shell_lines_of_skills_are_checked(client: RawClient, command: str, shown: str) -> None:
     """A shell line in a skill gets only allow or deny, and the reason names the command to type."""
     decision = await decide(client, "PreSkillShellCommand", tool_input={"command": command})
 
@@ -62,12 +62,12 @@ async def test_shell_lines_of_skills_are_checked(client: AsyncClient, command: s
     assert "updatedInput" not in decision
 
 
-async def test_harmless_shell_lines_of_skills_run(client: AsyncClient) -> None:
+async def test_harmless_shell_lines_of_skills_run(client: RawClient) -> None:
     """A harmless shell line in a skill runs."""
     assert await decide(client, "PreSkillShellCommand", tool_input={"command": "git status"}) == {}
 
 
-async def test_malformed_shell_lines_of_skills_are_denied(client: AsyncClient) -> None:
+async def test_malformed_shell_lines_of_skills_are_denied(client: RawClient) -> None:
     """A shell line that the server cannot read is denied in the form that Claude Code accepts for its event."""
     decision = await decide(client, "PreSkillShellCommand", tool="")
 
@@ -82,7 +82,7 @@ async def test_malformed_shell_lines_of_skills_are_denied(client: AsyncClient) -
     ],
 )
 async def test_a_session_without_permission_checks_gets_no_question(
-    client: AsyncClient, tool: str, tool_input: Json
+    client: RawClient, tool: str, tool_input: Json
 ) -> None:
     """In bypassPermissions, a call that needs approval is denied, and the reason names the command that approves it."""
     asked = await decide(client, "PreToolUse", tool, tool_input=tool_input, permission_mode="default")
@@ -92,7 +92,7 @@ async def test_a_session_without_permission_checks_gets_no_question(
     assert "claudebench approval allow q-" in denied["permissionDecisionReason"]
 
 
-async def test_the_event_has_the_decision_that_the_agent_received(client: AsyncClient) -> None:
+async def test_the_event_has_the_decision_that_the_agent_received(client: RawClient) -> None:
     """A question that became a denial is recorded as a denial."""
     await decide(
         client, "PreSkillShellCommand", tool_input={"command": "git push --force"}, tool_use_id="toolu_skill", cwd="/a"
@@ -119,7 +119,7 @@ def _write(file: Path, content: object) -> None:
 class Session:
     """A running session in a repository with its own settings, and the server that it reports to."""
 
-    client: AsyncClient
+    client: RawClient
     root: Path
 
     @property
@@ -160,7 +160,7 @@ class Session:
 
 
 @pytest.fixture
-def session(client: AsyncClient, tmp_path: Path) -> Session:
+def session(client: RawClient, tmp_path: Path) -> Session:
     """A session whose hooks are in the settings of the repository."""
     session = Session(client, tmp_path)
     session.user.parent.mkdir(parents=True)
@@ -278,7 +278,7 @@ async def test_a_blocked_change_is_recorded(session: Session) -> None:
 @pytest.mark.parametrize(
     ("command", "expected"), [("cat {data}/token", "deny"), ("kill {pid}", "ask"), ("fuser -k {port}/tcp", "ask")]
 )
-async def test_the_server_protects_itself(client: AsyncClient, shared: Server, command: str, expected: str) -> None:
+async def test_the_server_protects_itself(client: RawClient, shared: Server, command: str, expected: str) -> None:
     """The guard knows the data directory, the process and the port of its own server."""
     pid = json.loads((shared.data_dir / "lock").read_text())["pid"]
     line = command.format(data=shared.data_dir, pid=pid, port=shared.port)

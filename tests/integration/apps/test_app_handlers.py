@@ -15,7 +15,7 @@ from tests.support.processes import started_with
 
 from claudebench.core.store.connection import Connection, StoreAddress
 from claudebench.errors import ClaudeBenchError, Conflict, InvalidParams, LimitReached
-from claudebench.testing import AsyncClient, Server, eventually, serve
+from claudebench.testing import RawClient, Server, eventually, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -40,19 +40,19 @@ async def server(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Serv
 
 
 @pytest_asyncio.fixture(loop_scope="module")
-async def client(server: Server) -> AsyncIterator[AsyncClient]:
+async def client(server: Server) -> AsyncIterator[RawClient]:
     """A client in a workspace of its own."""
     async with server.client(workspace=uuid4().hex) as connected:
         yield connected
 
 
-async def events(client: AsyncClient) -> list[dict[str, Any]]:
+async def events(client: RawClient) -> list[dict[str, Any]]:
     """Return the events of the client's workspace."""
     found: list[dict[str, Any]] = (await client.call("event.list"))["events"]
     return found
 
 
-async def test_a_handler_changes_its_own_state(client: AsyncClient) -> None:
+async def test_a_handler_changes_its_own_state(client: RawClient) -> None:
     """A command of an app changes its state and writes its event; the reply has the event's position."""
     answer = await client.call("shelf.put", {"instanceId": "reader-1", "correlationId": "c-1"}, title="Emma")
     position = client.position
@@ -65,7 +65,7 @@ async def test_a_handler_changes_its_own_state(client: AsyncClient) -> None:
     assert await client.call("x.shelf.titles") == {"titles": ["Emma"]}
 
 
-async def test_workspaces_are_separate(server: Server, client: AsyncClient) -> None:
+async def test_workspaces_are_separate(server: Server, client: RawClient) -> None:
     """Data of an app in one workspace is invisible in another."""
     await client.call("shelf.put", title="Persuasion")
 
@@ -73,7 +73,7 @@ async def test_workspaces_are_separate(server: Server, client: AsyncClient) -> N
         assert await other.call("x.shelf.titles") == {"titles": []}
 
 
-async def test_an_app_writes_only_its_own_keys(server: Server, client: AsyncClient) -> None:
+async def test_an_app_writes_only_its_own_keys(server: Server, client: RawClient) -> None:
     """An app writes only below `x:<app>:`; all other keys of its workspace are those of the server."""
     await client.call("shelf.put", {"idempotencyKey": "k"}, title="Emma")
     workspace = client.path.split("/")[2]
@@ -87,7 +87,7 @@ async def test_an_app_writes_only_its_own_keys(server: Server, client: AsyncClie
     assert found - of_server == {"x:shelf:books"}
 
 
-async def test_a_restarted_store_loads_the_app_scripts(server: Server, client: AsyncClient) -> None:
+async def test_a_restarted_store_loads_the_app_scripts(server: Server, client: RawClient) -> None:
     """After a crash the store loads the scripts of apps again."""
     await client.call("shelf.put", title="Emma")
     server.kill_store()
@@ -96,14 +96,14 @@ async def test_a_restarted_store_loads_the_app_scripts(server: Server, client: A
     assert await client.call("shelf.put", title="Persuasion") == {"books": 2}
 
 
-async def has(client: AsyncClient, title: str) -> bool:
+async def has(client: RawClient, title: str) -> bool:
     """Whether a book is on the shelf; false while the store is unavailable."""
     with suppress(ClaudeBenchError):
         return title in (await client.call("x.shelf.titles"))["titles"]
     return False
 
 
-async def test_app_commands_have_a_rest_path(server: Server, client: AsyncClient) -> None:
+async def test_app_commands_have_a_rest_path(server: Server, client: RawClient) -> None:
     """A command of an app has its own REST path and returns errors as problem+json."""
     workspace = client.path.removesuffix("/rpc")
     put = await client.post(f"{workspace}/shelf/put", b'{"title":"Emma"}')
@@ -115,7 +115,7 @@ async def test_app_commands_have_a_rest_path(server: Server, client: AsyncClient
     assert (refused.status, refused.json["code"], refused.json["reason"]) == (409, -32011, "taste")
 
 
-async def test_app_parameters_are_validated(client: AsyncClient) -> None:
+async def test_app_parameters_are_validated(client: RawClient) -> None:
     """A wrong parameter is named, with the nearest valid name."""
     with pytest.raises(InvalidParams) as refused:
         await client.call("shelf.put", titel="Emma")
@@ -124,7 +124,7 @@ async def test_app_parameters_are_validated(client: AsyncClient) -> None:
     assert (first["path"], first["nearest"]) == ("titel", "title")
 
 
-async def test_a_refusing_script_raises_a_standard_error(client: AsyncClient) -> None:
+async def test_a_refusing_script_raises_a_standard_error(client: RawClient) -> None:
     """An error returned by an app's script is a standard error and changes nothing."""
     await client.call("shelf.put", title="Emma", most=1)
     with pytest.raises(LimitReached) as refused:
@@ -134,7 +134,7 @@ async def test_a_refusing_script_raises_a_standard_error(client: AsyncClient) ->
     assert len(await events(client)) == 1
 
 
-async def test_an_idempotency_key_makes_a_repeat_safe(client: AsyncClient) -> None:
+async def test_an_idempotency_key_makes_a_repeat_safe(client: RawClient) -> None:
     """A command repeated with its idempotency key runs once and returns the first result."""
     metadata = {"idempotencyKey": "k-1"}
     first = (await client.call("shelf.put", metadata, title="Emma"), client.position)
@@ -145,7 +145,7 @@ async def test_an_idempotency_key_makes_a_repeat_safe(client: AsyncClient) -> No
         await client.call("shelf.put", metadata, title="Persuasion")
 
 
-async def test_a_command_counts_as_a_heartbeat(client: AsyncClient) -> None:
+async def test_a_command_counts_as_a_heartbeat(client: RawClient) -> None:
     """A command sent with an `instanceId` brings an offline instance back online."""
     await client.call("system.register", instanceId="reader-1", roles=[], deadAfterMs=500)
     await eventually(lambda: is_last(client, "instance.offline"))
@@ -155,12 +155,12 @@ async def test_a_command_counts_as_a_heartbeat(client: AsyncClient) -> None:
     assert [each["type"] for each in await events(client)][-2:] == ["instance.online", "x.shelf.put"]
 
 
-async def is_last(client: AsyncClient, type_: str) -> bool:
+async def is_last(client: RawClient, type_: str) -> bool:
     """Whether the newest event has this type."""
     return bool((await events(client))[-1]["type"] == type_)
 
 
-async def test_a_handler_can_append_an_event(client: AsyncClient) -> None:
+async def test_a_handler_can_append_an_event(client: RawClient) -> None:
     """A handler can append a declared event of its app to the log."""
     await client.call("shelf.readers.note", {"instanceId": "reader-1"}, title="Emma")
     position = client.position
@@ -170,7 +170,7 @@ async def test_a_handler_can_append_an_event(client: AsyncClient) -> None:
     assert event["id"] == position
 
 
-async def test_app_commands_are_in_the_api_description(client: AsyncClient) -> None:
+async def test_app_commands_are_in_the_api_description(client: RawClient) -> None:
     """App commands are in both API descriptions, and app scripts are in the metrics."""
     methods = {each["name"]: each for each in (await client.call("rpc.discover"))["methods"]}
     listed = {each["name"]: each for each in (await client.call("command.list"))["commands"]}
@@ -209,7 +209,7 @@ async def test_a_broken_app_prevents_the_start(tmp_path: Path, lua: str, complai
 # -- a handler that calls several commands
 
 
-async def test_several_calls_run_in_order(client: AsyncClient) -> None:
+async def test_several_calls_run_in_order(client: RawClient) -> None:
     """Several calls of a handler run in order; a refused call returns its error."""
     answer = await client.call("shelf.plan", texts=["one", "", "three"])
     position = client.position
@@ -235,7 +235,7 @@ async def test_several_calls_are_not_interleaved(server: Server) -> None:
     assert sorted(number for each in plans for number in each) == list(range(1, 801))
 
 
-async def test_repeated_calls_run_once(client: AsyncClient) -> None:
+async def test_repeated_calls_run_once(client: RawClient) -> None:
     """Calls repeated with the caller's idempotency key run once."""
     metadata = {"idempotencyKey": "plan-1"}
     first = await client.call("shelf.plan", metadata, texts=["one", "two"])
@@ -245,7 +245,7 @@ async def test_repeated_calls_run_once(client: AsyncClient) -> None:
     assert (await client.call("task.count"))["pending"] == 2
 
 
-async def test_the_number_of_calls_is_limited(client: AsyncClient) -> None:
+async def test_the_number_of_calls_is_limited(client: RawClient) -> None:
     """A handler can send 1,000 calls at once; of 1,001 calls none runs."""
     assert len((await client.call("shelf.plan", texts=["x"] * 1000))["tasks"]) == 1000
     with pytest.raises(LimitReached) as refused:

@@ -8,7 +8,7 @@ import pytest
 import pytest_asyncio
 from tests.integration.apps.test_app_handlers import paths
 
-from claudebench.testing import AsyncClient, Server, eventually, serve
+from claudebench.testing import RawClient, Server, eventually, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -89,33 +89,33 @@ async def server(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Serv
 
 
 @pytest_asyncio.fixture(loop_scope="module")
-async def client(server: Server) -> AsyncIterator[AsyncClient]:
+async def client(server: Server) -> AsyncIterator[RawClient]:
     """A client with its own connection."""
     async with server.client() as connected:
         yield connected
 
 
-async def decide(client: AsyncClient, line: str) -> dict[str, Any]:
+async def decide(client: RawClient, line: str) -> dict[str, Any]:
     """Return the decision on a command line."""
     answer: dict[str, Any] = await client.call("hook.pre_tool", tool="Bash", params={"command": line})
     return answer
 
 
-async def test_several_hooks_are_chained(client: AsyncClient) -> None:
+async def test_several_hooks_are_chained(client: RawClient) -> None:
     """Each hook receives the call as the previous hook rewrote it, and the guard checks a rewrite again."""
     assert (await decide(client, "lengthy make"))["modified"] == {"command": "make"}
     assert (await decide(client, "lengthy deploy now"))["ruleId"] == "no-deploy"
     assert (await decide(client, "lengthy rm -rf /"))["ruleId"] == "delete-whole"
 
 
-async def test_priorities_are_respected(client: AsyncClient) -> None:
+async def test_priorities_are_respected(client: RawClient) -> None:
     """The first deny ends the chain; a later `ask` does not change it, and the guard runs first."""
     assert (await decide(client, "deploy production"))["ruleId"] == "no-deploy"
     assert (await decide(client, "echo production"))["ruleId"] == "careful"
     assert (await decide(client, "rm -rf / # production"))["ruleId"] == "delete-whole"
 
 
-async def test_a_slow_hook_times_out(client: AsyncClient) -> None:
+async def test_a_slow_hook_times_out(client: RawClient) -> None:
     """A hook that times out decides by its fail mode and does not block other calls."""
     answer = await decide(client, "echo slow")
 
@@ -134,7 +134,7 @@ async def test_a_slow_hook_times_out(client: AsyncClient) -> None:
         ("echo perhaps", "deny"),
     ],
 )
-async def test_a_failing_hook_never_allows(client: AsyncClient, line: str, decision: str) -> None:
+async def test_a_failing_hook_never_allows(client: RawClient, line: str, decision: str) -> None:
     """A hook that raises or returns an invalid value decides by its fail mode and is counted."""
     assert (await decide(client, line))["decision"] == decision
     figures = (await client.get("/metrics")).body.decode()
@@ -142,7 +142,7 @@ async def test_a_failing_hook_never_allows(client: AsyncClient, line: str, decis
     assert f"claudebench_hook_failures_total{failed}" in figures
 
 
-async def test_a_failing_hook_is_in_the_log(server: Server, client: AsyncClient) -> None:
+async def test_a_failing_hook_is_in_the_log(server: Server, client: RawClient) -> None:
     """The server log names the hook that failed and its error."""
 
     async def is_logged() -> bool:
@@ -153,7 +153,7 @@ async def test_a_failing_hook_is_in_the_log(server: Server, client: AsyncClient)
     await eventually(is_logged)
 
 
-async def test_a_hook_is_switched_while_the_server_runs(server: Server, client: AsyncClient) -> None:
+async def test_a_hook_is_switched_while_the_server_runs(server: Server, client: RawClient) -> None:
     """The user's rules file switches a hook off and on without a restart."""
     rules = server.data_dir.parent / "rules.toml"
     assert not (await decide(client, "deploy"))["allow"]
@@ -164,6 +164,6 @@ async def test_a_hook_is_switched_while_the_server_runs(server: Server, client: 
     await eventually(lambda: decides(client, "deploy", "no-deploy"))
 
 
-async def decides(client: AsyncClient, line: str, rule_id: str) -> bool:
+async def decides(client: RawClient, line: str, rule_id: str) -> bool:
     """Whether this rule decides on a command line now."""
     return (await decide(client, line)).get("ruleId") == rule_id

@@ -10,19 +10,19 @@ from tests.integration.command_line import run_command
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 REFUSED, USAGE, CONFLICT = 1, 2, 5
 
 
-async def _run(server: Server, client: AsyncClient, cwd: Path, *arguments: str) -> tuple[int, str]:
+async def _run(server: Server, client: RawClient, cwd: Path, *arguments: str) -> tuple[int, str]:
     """Run a command in the workspace of a client; return its exit code and output."""
     workspace = client.path.split("/")[2]
     result = await run_command(cwd, *arguments, CLAUDEBENCH_URL=server.url, CLAUDEBENCH_WORKSPACE=workspace)
     return result.code, result.out + result.err
 
 
-async def test_people_decide_by_a_majority(shared: Server, asking: AsyncClient, tmp_path: Path) -> None:
+async def test_people_decide_by_a_majority(shared: Server, asking: RawClient, tmp_path: Path) -> None:
     """Each output states how far the vote is; a vote after the decision fails."""
     vote = partial(_run, shared, asking, tmp_path, "vote")
 
@@ -40,7 +40,7 @@ async def test_people_decide_by_a_majority(shared: Server, asking: AsyncClient, 
     assert shown == (0, f"{decision}value\tvotes\nyes\t2\nno vote yet\teve\n")
 
 
-async def test_people_share_values(shared: Server, asking: AsyncClient, tmp_path: Path) -> None:
+async def test_people_share_values(shared: Server, asking: RawClient, tmp_path: Path) -> None:
     """A value can be written, read, listed and deleted. A write must name the current version."""
     state = partial(_run, shared, asking, tmp_path, "state")
 

@@ -14,10 +14,10 @@ from claudebench.testing import eventually
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 
-async def test_verify_and_rebuild(server: Server, client: AsyncClient, tmp_path: Path) -> None:
+async def test_verify_and_rebuild(server: Server, client: RawClient, tmp_path: Path) -> None:
     """`record verify` reports a changed row and suggests `record rebuild`, which repairs it."""
     for at in range(3):
         await client.call("task.create", text=f"task {at}")

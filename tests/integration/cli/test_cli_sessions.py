@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from tests.integration.command_line import CommandResult
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 
 @dataclass
@@ -36,7 +36,7 @@ class TaskShell:
 
 
 @pytest.fixture
-async def asking(server: Server) -> AsyncIterator[AsyncClient]:
+async def asking(server: Server) -> AsyncIterator[RawClient]:
     """A client of a server that has no session of another test, since all of them have this process."""
     async with server.client(workspace="shop") as client:
         yield client
@@ -48,7 +48,7 @@ def shell(server: Server, tmp_path: Path) -> TaskShell:
     return TaskShell(tmp_path, server.url, "shop")
 
 
-async def test_a_person_takes_and_finishes_a_task(shell: TaskShell, asking: AsyncClient) -> None:
+async def test_a_person_takes_and_finishes_a_task(shell: TaskShell, asking: RawClient) -> None:
     """In a terminal, the task belongs to the user, and every hint names the next command."""
     await asking.call("task.create", text="Fix the login")
 
@@ -73,7 +73,7 @@ async def test_a_person_takes_tasks_of_the_present_repository(shell: TaskShell, 
     assert taken == ["t-1  Fix the shop\n", "t-1  Fix the api\n", "t-1  Fix the shop\n"]
 
 
-async def test_the_shell_of_an_agent_takes_tasks_for_its_session(shell: TaskShell, asking: AsyncClient) -> None:
+async def test_the_shell_of_an_agent_takes_tasks_for_its_session(shell: TaskShell, asking: RawClient) -> None:
     """The server finds the session by the id that Claude Code gives its shell, or by the process of the agent."""
     named = await AgentSession(asking).join()
     running = await AgentSession(asking, pid=os.getpid()).join()
@@ -87,7 +87,7 @@ async def test_the_shell_of_an_agent_takes_tasks_for_its_session(shell: TaskShel
     assert [each["assignedTo"] for each in tasks] == [running.name, named.name]
 
 
-async def test_a_comment_names_its_author(shell: TaskShell, asking: AsyncClient) -> None:
+async def test_a_comment_names_its_author(shell: TaskShell, asking: RawClient) -> None:
     """`task comment` is signed by the user, or by the agent whose shell runs it; a comment makes nobody a worker."""
     await asking.call("task.create", text="a")
 
@@ -103,7 +103,7 @@ async def test_a_comment_names_its_author(shell: TaskShell, asking: AsyncClient)
     assert f"\n{session.name}, {comments[1]['at']}:\nfrom an agent\n" in shown.out
 
 
-async def test_a_person_is_not_addressed_like_a_model(shell: TaskShell, asking: AsyncClient) -> None:
+async def test_a_person_is_not_addressed_like_a_model(shell: TaskShell, asking: RawClient) -> None:
     """The hints that models get with each tool do not reach a terminal, only their facts do."""
     agent = await AgentSession(asking).join()
     results = [await shell.task("next")]
@@ -120,7 +120,7 @@ async def test_a_person_is_not_addressed_like_a_model(shell: TaskShell, asking: 
     assert not re.search(r"the user|Go on|You need not|\b[Cc]all\b(?!\.)|_task", printed), printed
 
 
-async def test_agents_are_listed_in_the_words_of_a_person(shell: TaskShell, asking: AsyncClient) -> None:
+async def test_agents_are_listed_in_the_words_of_a_person(shell: TaskShell, asking: RawClient) -> None:
     """`agent list` shows each agent with its program and its task, and not the person who has taken a task."""
     none = await run(shell.folder, "agent", "list", "--url", shell.url)
     session = await AgentSession(asking).join()

@@ -18,20 +18,20 @@ if TYPE_CHECKING:
 
     from tests.support.terminal import Terminal
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 DONE, INTERRUPTED, TERMINATED = 0, 130, 143
 HOSTILE = "before\x1b[2J\x1b]0;title\x07after"
 
 
 @pytest.fixture
-async def shop(server: Server) -> AsyncIterator[AsyncClient]:
+async def shop(server: Server) -> AsyncIterator[RawClient]:
     """A client in the workspace of a repository."""
     async with server.client(workspace="shop-c56680") as connected:
         yield connected
 
 
-async def test_the_screen_follows_the_sessions(server: Server, shop: AsyncClient) -> None:
+async def test_the_screen_follows_the_sessions(server: Server, shop: RawClient) -> None:
     """The screen shows each session with its workspace, task and activity, and changes with them."""
     await shop.call("task.create", text="Fix login")
     session = await AgentSession(shop).join()
@@ -47,7 +47,7 @@ async def test_the_screen_follows_the_sessions(server: Server, shop: AsyncClient
     assert first.split()[:5] == ["claude-1", "shop", "t-1", "Fix", "login"]
 
 
-async def test_a_session_without_hooks_is_marked(server: Server, shop: AsyncClient) -> None:
+async def test_a_session_without_hooks_is_marked(server: Server, shop: RawClient) -> None:
     """A session that uses the tools but sends no hooks is shown as not guarded."""
     async with agent_process() as process, run_on_terminal("--url", server.url) as terminal:
         call = {"jsonrpc": "2.0", "id": 1, "method": "session.list_tasks", "params": {}}
@@ -80,7 +80,7 @@ async def test_the_terminal_is_restored(server: Server, end: Callable[[Terminal]
         assert terminal.settings == before
 
 
-async def test_the_keys_select_a_page(server: Server, shop: AsyncClient) -> None:
+async def test_the_keys_select_a_page(server: Server, shop: RawClient) -> None:
     """The tasks and the denied calls have pages of their own, and text of agents controls no terminal."""
     await shop.call("task.create", text=HOSTILE)
     session = await AgentSession(shop).join()
@@ -97,7 +97,7 @@ async def test_the_keys_select_a_page(server: Server, shop: AsyncClient) -> None
     assert "\x07" not in terminal.output
 
 
-async def test_long_texts_are_cut_at_any_size(server: Server, shop: AsyncClient) -> None:
+async def test_long_texts_are_cut_at_any_size(server: Server, shop: RawClient) -> None:
     """Every row takes one line, also after the terminal has changed its size."""
     await shop.call("task.create", text="Fix login " * 50)
     for _ in range(30):
@@ -148,7 +148,7 @@ async def test_the_user_is_no_agent(server: Server, tmp_path: Path) -> None:
 
 
 async def test_without_a_terminal_the_sessions_are_printed_once(
-    server: Server, shop: AsyncClient, tmp_path: Path
+    server: Server, shop: RawClient, tmp_path: Path
 ) -> None:
     """In a pipe, `claudebench` prints one line for each session, or with `--json` the reply of the server."""
     await AgentSession(shop).join()

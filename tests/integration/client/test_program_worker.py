@@ -13,26 +13,26 @@ from tests.support.git import create_repository, git
 if TYPE_CHECKING:
     from tests.integration.command_line import CommandResult
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 # Exits with the number in the text, after printing what it received.
 PROGRAM = ("sh", "-c", 'cat; echo "$CLAUDEBENCH_TASK: $1"; [ "$1" = change ] && touch new; exit "${1#fail }"', "sh")
 
 
-async def work(folder: Path, server: Server, client: AsyncClient, *arguments: str) -> CommandResult:
+async def work(folder: Path, server: Server, client: RawClient, *arguments: str) -> CommandResult:
     """Do all tasks of the workspace of a client."""
     workspace = client.path.split("/")[2]
     options = ("--until-empty", "--url", server.url, "--workspace", workspace)
     return await run_command(folder, "worker", *options, *arguments)
 
 
-async def create(client: AsyncClient, text: str) -> str:
+async def create(client: RawClient, text: str) -> str:
     """Create a task with one attempt and return its id."""
     return str((await client.call("task.create", text=text, maxAttempts=1))["id"])
 
 
-async def test_a_program_knows_the_trace_of_its_task(tmp_path: Path, shared: Server, asking: AsyncClient) -> None:
+async def test_a_program_knows_the_trace_of_its_task(tmp_path: Path, shared: Server, asking: RawClient) -> None:
     """Programs and agents with OpenTelemetry continue the span in TRACEPARENT."""
     await create(asking, "a")
     await work(tmp_path, shared, asking, "--", "sh", "-c", "echo $TRACEPARENT")
@@ -41,7 +41,7 @@ async def test_a_program_knows_the_trace_of_its_task(tmp_path: Path, shared: Ser
     assert task["result"]["output"] == task["traceparent"]
 
 
-async def test_the_exit_code_decides_about_the_task(tmp_path: Path, shared: Server, asking: AsyncClient) -> None:
+async def test_the_exit_code_decides_about_the_task(tmp_path: Path, shared: Server, asking: RawClient) -> None:
     """The result has the output, the error its last line. Texts arrive as they are, on stdin with the whole task."""
     good, bad, option = [await create(asking, text) for text in ("0", "fail 3", "--version")]
 
@@ -63,7 +63,7 @@ async def test_the_exit_code_decides_about_the_task(tmp_path: Path, shared: Serv
 
 
 async def test_a_missing_program_is_reported_before_a_task_is_claimed(
-    tmp_path: Path, shared: Server, asking: AsyncClient
+    tmp_path: Path, shared: Server, asking: RawClient
 ) -> None:
     """The task is still there for a worker that can do it."""
     task = await create(asking, "Fix the login")
@@ -75,7 +75,7 @@ async def test_a_missing_program_is_reported_before_a_task_is_claimed(
     assert (await asking.call("task.get", id=task))["attempts"] == 0
 
 
-async def test_a_program_that_cannot_start_uses_no_attempt(tmp_path: Path, shared: Server, asking: AsyncClient) -> None:
+async def test_a_program_that_cannot_start_uses_no_attempt(tmp_path: Path, shared: Server, asking: RawClient) -> None:
     """A machine with a missing program or a full disk does not use up the attempts of a whole backlog."""
     program = tmp_path / "agent"
     program.write_text("#!/bin/sh\nrm agent")
@@ -91,7 +91,7 @@ async def test_a_program_that_cannot_start_uses_no_attempt(tmp_path: Path, share
     assert done.code == 1
 
 
-async def test_a_failed_task_shows_its_worktree(tmp_path: Path, shared: Server, asking: AsyncClient) -> None:
+async def test_a_failed_task_shows_its_worktree(tmp_path: Path, shared: Server, asking: RawClient) -> None:
     """A worktree with changes stays, and `task.get` has its path and branch. An unchanged one is removed."""
     shop = create_repository(tmp_path / "shop")
     changed, unchanged = await create(asking, "change"), await create(asking, "0")

@@ -16,7 +16,7 @@ import psutil
 import pytest
 import pytest_asyncio
 
-from claudebench.testing import AsyncClient, Server, eventually, serve
+from claudebench.testing import RawClient, Server, eventually, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -28,7 +28,7 @@ PROGRAM = Path(__file__).with_name("worker_program.py")
 class Workers:
     """Worker processes in a workspace of their own, whose functions wait for a file."""
 
-    def __init__(self, server: Server, client: AsyncClient, workspace: str, folder: Path) -> None:
+    def __init__(self, server: Server, client: RawClient, workspace: str, folder: Path) -> None:
         self.client, self.folder = client, folder
         self.environment = os.environ | {"CLAUDEBENCH_URL": server.url, "CLAUDEBENCH_WORKSPACE": workspace}
         self.processes: list[asyncio.subprocess.Process] = []

@@ -13,7 +13,7 @@ from tests.integration.tasks.test_tasks import redis
 from claudebench.core.store.connection import Connection, StoreAddress
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.errors import Conflict, InvalidParams, NotFound, Unauthorized, UnknownCommand
-from claudebench.testing import AsyncClient, Server, eventually, serve
+from claudebench.testing import RawClient, Server, eventually, serve
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -62,7 +62,7 @@ async def test_each_item_runs_once_when_a_server_is_killed(tmp_path: Path) -> No
     assert events[-1]["payload"]["itemsProcessed"] == ITEMS
 
 
-async def test_only_some_commands_can_run_as_a_batch(asking: AsyncClient) -> None:
+async def test_only_some_commands_can_run_as_a_batch(asking: RawClient) -> None:
     """The caller must be allowed to run the command, which must change something and not be a batch itself."""
     for method, error in (
         ("circuit.reset", Unauthorized),
@@ -76,7 +76,7 @@ async def test_only_some_commands_can_run_as_a_batch(asking: AsyncClient) -> Non
         await asking.call("system.batch.process", batchId="c")
 
 
-async def test_a_caller_can_record_items_that_it_has_processed(asking: AsyncClient) -> None:
+async def test_a_caller_can_record_items_that_it_has_processed(asking: RawClient) -> None:
     """Without a method, the items count as processed by the caller. The same items do not count twice."""
     part: dict[str, Any] = {"batchId": "b", "instanceId": "one", "total": 3}
     first = await asking.call("system.batch.process", items=[1, 2], **part)

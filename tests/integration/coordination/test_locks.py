@@ -11,7 +11,7 @@ import pytest
 from tests.integration.command_line import run_command
 
 from claudebench.errors import NotFound, Stale
-from claudebench.testing import AsyncClient, Server, eventually, faults
+from claudebench.testing import RawClient, Server, eventually, faults
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -19,12 +19,12 @@ if TYPE_CHECKING:
 CONFLICT = 5
 
 
-async def locks(client: AsyncClient) -> dict[str, str]:
+async def locks(client: RawClient) -> dict[str, str]:
     """Return the holder of each lock."""
     return {each["name"]: each["holder"] for each in (await client.call("lock.list"))["locks"]}
 
 
-async def test_waiting_calls_get_a_released_lock_in_their_order(shared: Server, asking: AsyncClient) -> None:
+async def test_waiting_calls_get_a_released_lock_in_their_order(shared: Server, asking: RawClient) -> None:
     """The first one gets it, unless its client has closed the connection. The former holder goes to the end."""
     lock = {"name": "deploy", "leaseMs": 60_000}
 
@@ -68,7 +68,7 @@ async def test_waiting_calls_get_a_released_lock_in_their_order(shared: Server, 
 class LockRuns:
     """Runs `claudebench lock` in a workspace of the shared server."""
 
-    def __init__(self, folder: Path, client: AsyncClient, url: str) -> None:
+    def __init__(self, folder: Path, client: RawClient, url: str) -> None:
         self.folder, self.client, self.url, self.workspace = folder, client, url, client.path.split("/")[2]
 
     def start(self, *arguments: str, url: str = "") -> asyncio.Task[Any]:
@@ -84,7 +84,7 @@ class LockRuns:
 
 
 @pytest.fixture
-def runs(tmp_path: Path, asking: AsyncClient, shared: Server) -> LockRuns:
+def runs(tmp_path: Path, asking: RawClient, shared: Server) -> LockRuns:
     return LockRuns(tmp_path, asking, shared.url)
 
 

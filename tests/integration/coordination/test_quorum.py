@@ -11,12 +11,12 @@ from claudebench.errors import Conflict, NotFound
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 VOTERS = ["ada", "bob", "eve"]
 
 
-async def test_one_voter_cannot_decide_alone(asking: AsyncClient) -> None:
+async def test_one_voter_cannot_decide_alone(asking: RawClient) -> None:
     """A repeated vote counts once, and a vote cannot be changed."""
     vote: dict[str, Any] = {"decision": "release", "electorate": VOTERS, "instanceId": "ada"}
 
@@ -29,7 +29,7 @@ async def test_one_voter_cannot_decide_alone(asking: AsyncClient) -> None:
     assert refused.value.data["vote"] == "yes"
 
 
-async def test_questions_have_separate_votes(asking: AsyncClient) -> None:
+async def test_questions_have_separate_votes(asking: RawClient) -> None:
     """Votes on one question do not count for another one."""
     for decision, instance in (("release", "ada"), ("rollback", "bob")):
         result = await asking.call(
@@ -38,7 +38,7 @@ async def test_questions_have_separate_votes(asking: AsyncClient) -> None:
         assert result["state"] == "open"
 
 
-async def test_the_voters_are_the_instances_that_were_alive_at_the_first_vote(asking: AsyncClient) -> None:
+async def test_the_voters_are_the_instances_that_were_alive_at_the_first_vote(asking: RawClient) -> None:
     """An instance that registers later cannot vote, and does not change the majority."""
     for name in VOTERS:
         await asking.call("system.register", instanceId=name, roles=["worker"])
@@ -53,7 +53,7 @@ async def test_the_voters_are_the_instances_that_were_alive_at_the_first_vote(as
     assert (second["voters"], second["state"], second["finalDecision"]) == (3, "decided", "yes")
 
 
-async def test_a_vote_can_wait_for_the_decision(shared: Server, asking: AsyncClient) -> None:
+async def test_a_vote_can_wait_for_the_decision(shared: Server, asking: RawClient) -> None:
     """All voters that wait get the same decision, which has one event, on every connection."""
     vote: dict[str, Any] = {"decision": "leader", "electorate": [*VOTERS, "tom", "uma"], "timeoutMs": 60_000}
 
@@ -76,14 +76,14 @@ async def test_a_vote_can_wait_for_the_decision(shared: Server, asking: AsyncCli
     assert [each["type"] for each in events] == ["vote.opened", *["vote.cast"] * 4, "vote.decided"]
 
 
-async def _vote_count(client: AsyncClient, count: int) -> bool:
+async def _vote_count(client: RawClient, count: int) -> bool:
     try:
         return bool((await client.call("vote.get", decision="leader"))["voteCount"] == count)
     except NotFound:
         return False
 
 
-async def test_a_vote_without_a_majority_expires_by_itself(asking: AsyncClient) -> None:
+async def test_a_vote_without_a_majority_expires_by_itself(asking: RawClient) -> None:
     """A call that waits for a decision returns when the deadline passes, although nobody calls the server."""
     vote = {"decision": "d", "value": "yes", "instanceId": "ada", "electorate": VOTERS}
 

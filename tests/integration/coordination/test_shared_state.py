@@ -10,12 +10,12 @@ import pytest
 from claudebench.errors import Conflict, InvalidParams, LimitReached, Stale
 
 if TYPE_CHECKING:
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 KEY = {"key": "limits"}
 
 
-async def test_a_write_with_an_old_version_changes_nothing(asking: AsyncClient) -> None:
+async def test_a_write_with_an_old_version_changes_nothing(asking: RawClient) -> None:
     """Of two writes that replace the same version, the second one fails with the current version."""
     assert await asking.call("state.get", **KEY) == {"version": 0}
     assert await asking.call("state.sync", data=[1], expectedVersion=0, **KEY) == {"version": 1}
@@ -28,7 +28,7 @@ async def test_a_write_with_an_old_version_changes_nothing(asking: AsyncClient) 
     assert await asking.call("state.get", **KEY) == {"version": 1, "data": [1]}
 
 
-async def test_a_version_never_returns(asking: AsyncClient) -> None:
+async def test_a_version_never_returns(asking: RawClient) -> None:
     """A writer that knew a deleted value cannot replace its successor."""
     await asking.call("state.sync", data="old", expectedVersion=0, **KEY)
     await asking.call("state.delete", expectedVersion=1, **KEY)
@@ -39,7 +39,7 @@ async def test_a_version_never_returns(asking: AsyncClient) -> None:
     assert new == {"version": 2}
 
 
-async def test_a_key_without_a_value_cannot_be_deleted_or_merged(asking: AsyncClient) -> None:
+async def test_a_key_without_a_value_cannot_be_deleted_or_merged(asking: RawClient) -> None:
     """Whoever mistypes a key can see it, and no event reports a change."""
     with pytest.raises(InvalidParams):
         await asking.call("state.delete", expectedVersion=0, **KEY)
@@ -49,7 +49,7 @@ async def test_a_key_without_a_value_cannot_be_deleted_or_merged(asking: AsyncCl
     assert not (await asking.call("event.list"))["events"]
 
 
-async def test_a_call_can_wait_for_the_next_version(shared: Server, asking: AsyncClient) -> None:
+async def test_a_call_can_wait_for_the_next_version(shared: Server, asking: RawClient) -> None:
     """A call that waits for a change returns the new value."""
     async with shared.client(workspace=asking.path.split("/")[2]) as other:
         waiting = asyncio.create_task(other.call("state.get", afterVersion=0, timeoutMs=60_000, **KEY))
@@ -57,7 +57,7 @@ async def test_a_call_can_wait_for_the_next_version(shared: Server, asking: Asyn
         assert await waiting == {"version": 1, "data": "new"}
 
 
-async def test_values_that_sites_write_apart_are_kept_until_they_are_merged(asking: AsyncClient) -> None:
+async def test_values_that_sites_write_apart_are_kept_until_they_are_merged(asking: RawClient) -> None:
     """Writes that did not know of each other remain, and a causally later write replaces them."""
 
     async def write(site: str, data: Any, **clock: int) -> Any:
@@ -77,7 +77,7 @@ async def test_values_that_sites_write_apart_are_kept_until_they_are_merged(aski
     assert (found["data"], found["clock"]) == (["black"], {"oslo": 2, "berlin": 1})
 
 
-async def test_no_sibling_is_lost_when_all_sites_write_at_once(shared: Server, asking: AsyncClient) -> None:
+async def test_no_sibling_is_lost_when_all_sites_write_at_once(shared: Server, asking: RawClient) -> None:
     """Each of 16 concurrent writes remains; one more is refused until the siblings are merged."""
 
     async def write(number: int) -> None:
@@ -94,7 +94,7 @@ async def test_no_sibling_is_lost_when_all_sites_write_at_once(shared: Server, a
     assert merged == {"version": 17, "data": 15}
 
 
-async def test_a_merged_value_does_not_grow_without_limit(asking: AsyncClient) -> None:
+async def test_a_merged_value_does_not_grow_without_limit(asking: RawClient) -> None:
     """If the merged value would be too large, the siblings remain."""
     for site in ("berlin", "oslo"):
         await asking.call("state.sync", data=[site * 8_000], site=site, clock={site: 1}, **KEY)
@@ -105,7 +105,7 @@ async def test_a_merged_value_does_not_grow_without_limit(asking: AsyncClient) -
     assert len((await asking.call("state.get", **KEY))["siblings"]) == 2
 
 
-async def test_a_site_replaces_the_version_that_it_has_read(asking: AsyncClient) -> None:
+async def test_a_site_replaces_the_version_that_it_has_read(asking: RawClient) -> None:
     """A write with a version and a site replaces all siblings; the server counts it in the clock."""
     for site in ("berlin", "oslo"):
         await asking.call("state.sync", data=site, site=site, clock={site: 1}, **KEY)
@@ -118,7 +118,7 @@ async def test_a_site_replaces_the_version_that_it_has_read(asking: AsyncClient)
     assert (found["data"], found["clock"]) == ("both", {"berlin": 1, "oslo": found["writtenMs"]})
 
 
-async def test_a_value_that_replaces_a_deleted_one_is_later(asking: AsyncClient) -> None:
+async def test_a_value_that_replaces_a_deleted_one_is_later(asking: RawClient) -> None:
     """If another site sends the deleted value again, the new one remains."""
     await asking.call("state.sync", data="old", expectedVersion=0, site="oslo", **KEY)
     old = await asking.call("state.get", **KEY)
@@ -142,7 +142,7 @@ async def test_a_value_that_replaces_a_deleted_one_is_later(asking: AsyncClient)
     ],
 )
 async def test_fields_that_do_not_fit_together_are_refused(
-    asking: AsyncClient, params: dict[str, Any], path: str
+    asking: RawClient, params: dict[str, Any], path: str
 ) -> None:
     """The error names the field to change."""
     with pytest.raises(InvalidParams) as refused:

@@ -14,7 +14,7 @@ from tests.support.git import create_repository
 from tests.support.pages import read_page
 
 from claudebench.errors import NotFound
-from claudebench.testing import AsyncClient, eventually
+from claudebench.testing import RawClient, eventually
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 ROW = re.compile(r'<tr [^>]*id="agent-[0-9a-f]+-([a-z0-9.-]+)"')
 
 
-async def read(client: AsyncClient, path: str, status: int = 200) -> str:
+async def read(client: RawClient, path: str, status: int = 200) -> str:
     """Return a page of agents in the workspace of the client."""
     workspace = client.path.split("/")[2]
     return await read_page(client, f"/w/{workspace}/agents{path.format(workspace)}", status)
@@ -33,7 +33,7 @@ def text_of(html: str) -> str:
     return " ".join(unescape(re.sub("<[^>]*>", " ", html)).split())
 
 
-async def test_the_tree_finds_agents_by_their_files(asking: AsyncClient, tmp_path: Path) -> None:
+async def test_the_tree_finds_agents_by_their_files(asking: RawClient, tmp_path: Path) -> None:
     """Subagents are below their session, programs are listed too, and a search also looks at their files."""
     shop = create_repository(tmp_path / "shop")
     ada, bob = await Colleague(asking, shop).join(), await Colleague(asking, shop, "codex").join()
@@ -55,7 +55,7 @@ async def test_the_tree_finds_agents_by_their_files(asking: AsyncClient, tmp_pat
     assert "No agent matches" in text_of(await read(asking, "?q=nothing"))
 
 
-async def test_one_agent_shows_its_work(asking: AsyncClient, tmp_path: Path) -> None:
+async def test_one_agent_shows_its_work(asking: RawClient, tmp_path: Path) -> None:
     """The page of an agent has its task, its files, its calls with the reason of a denial, and its results."""
     shop = create_repository(tmp_path / "shop")
     ada, bob = await Colleague(asking, shop).join(), await Colleague(asking, shop).join()
@@ -76,7 +76,7 @@ async def test_one_agent_shows_its_work(asking: AsyncClient, tmp_path: Path) -> 
     assert "There is no agent claude-9" in text_of(await read(asking, "/{}/claude-9", 404))
 
 
-async def test_an_agent_without_hooks_is_not_guarded(asking: AsyncClient) -> None:
+async def test_an_agent_without_hooks_is_not_guarded(asking: RawClient) -> None:
     """The page states that nobody checks its tool calls, and how to change that."""
     request = {"jsonrpc": "2.0", "id": 1, "method": "tools/list", "params": {}}
     headers = {"claudebench-agent": "gemini", "claudebench-session": uuid4().hex}
@@ -90,7 +90,7 @@ async def test_an_agent_without_hooks_is_not_guarded(asking: AsyncClient) -> Non
     assert "claudebench doctor" in text_of(await read(asking, "/{}/gemini-1"))
 
 
-async def test_an_agent_reads_the_note_of_a_person(asking: AsyncClient, tmp_path: Path) -> None:
+async def test_an_agent_reads_the_note_of_a_person(asking: RawClient, tmp_path: Path) -> None:
     """A note is returned by the next hook of the agent, and is a comment on its task."""
     ada = await Colleague(asking, tmp_path).join()
     await asking.call("task.create", text="Fix the login")

@@ -9,7 +9,7 @@ import pytest
 import pytest_asyncio
 from tests.integration.command_line import run_command
 
-from claudebench.testing import AsyncClient, Server, eventually, serve
+from claudebench.testing import RawClient, Server, eventually, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -36,13 +36,13 @@ async def server(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Serv
 
 
 @pytest_asyncio.fixture(loop_scope="module")
-async def browser(server: Server) -> AsyncIterator[AsyncClient]:
+async def browser(server: Server) -> AsyncIterator[RawClient]:
     """A client without a token."""
     async with server.client() as connected:
         yield connected
 
 
-async def log_in(server: Server, browser: AsyncClient, folder: Path) -> dict[str, str]:
+async def log_in(server: Server, browser: RawClient, folder: Path) -> dict[str, str]:
     """Open the URL that `claudebench open` prints, and return the headers that the page sends then."""
     opened = await run_command(folder, "open", "--json", "--url", server.url)
     answer = await browser.get(json.loads(opened.out)["url"].removeprefix(server.url))
@@ -55,7 +55,7 @@ async def log_in(server: Server, browser: AsyncClient, folder: Path) -> dict[str
     return {"Cookie": f"theme=dark; {cookie}", "ClaudeBench-Session-Key": key}
 
 
-async def test_open_logs_a_browser_in(server: Server, browser: AsyncClient, tmp_path: Path) -> None:
+async def test_open_logs_a_browser_in(server: Server, browser: RawClient, tmp_path: Path) -> None:
     """The URL of `claudebench open` gives a browser access to the page and everything that it links to."""
     refused = await browser.get("/")
     cookie = await log_in(server, browser, tmp_path)
@@ -68,7 +68,7 @@ async def test_open_logs_a_browser_in(server: Server, browser: AsyncClient, tmp_
         assert (await browser.get(link, cookie)).status == 200
 
 
-async def test_a_browser_signs_out(server: Server, browser: AsyncClient, tmp_path: Path) -> None:
+async def test_a_browser_signs_out(server: Server, browser: RawClient, tmp_path: Path) -> None:
     """The server then deletes the cookie that it has set."""
     cookie = await log_in(server, browser, tmp_path)
     answer = await browser.request("DELETE", "/session", b"", cookie)
@@ -77,7 +77,7 @@ async def test_a_browser_signs_out(server: Server, browser: AsyncClient, tmp_pat
     assert answer.headers["set-cookie"] == f"{name}=; Path=/; Max-Age=0"
 
 
-async def test_a_cookie_needs_the_origin_for_changes(server: Server, browser: AsyncClient, tmp_path: Path) -> None:
+async def test_a_cookie_needs_the_origin_for_changes(server: Server, browser: RawClient, tmp_path: Path) -> None:
     """With a cookie, changes and WebSockets need the Origin header that browsers send."""
     cookie = await log_in(server, browser, tmp_path)
     origin = cookie | {"Origin": server.url}
@@ -89,7 +89,7 @@ async def test_a_cookie_needs_the_origin_for_changes(server: Server, browser: As
     assert (await browser.get("/ws", origin | UPGRADE)).status == 101
 
 
-async def test_a_session_cannot_be_prolonged(server: Server, browser: AsyncClient, tmp_path: Path) -> None:
+async def test_a_session_cannot_be_prolonged(server: Server, browser: RawClient, tmp_path: Path) -> None:
     """A cookie does not permit to start another session."""
     cookie = await log_in(server, browser, tmp_path)
 
@@ -118,9 +118,7 @@ async def test_the_token_of_agents_does_not_matter_for_open(server: Server, tmp_
     assert ".operator." in answer.headers["set-cookie"]
 
 
-async def test_the_health_page_shows_how_to_solve_a_problem(
-    server: Server, browser: AsyncClient, tmp_path: Path
-) -> None:
+async def test_the_health_page_shows_how_to_solve_a_problem(server: Server, browser: RawClient, tmp_path: Path) -> None:
     """The page contains the checks of `claudebench doctor`, and the command that solves a problem."""
     (server.data_dir / "token").chmod(0o644)
     session = await log_in(server, browser, tmp_path)

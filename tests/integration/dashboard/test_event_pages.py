@@ -12,7 +12,7 @@ from tests.scripts.server_load import store_of
 from tests.support.pages import read_page
 
 from claudebench.core.store.keys import KEYS, prefix
-from claudebench.testing import AsyncClient, Server, serve
+from claudebench.testing import RawClient, Server, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -31,7 +31,7 @@ async def server(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Serv
 
 
 @pytest_asyncio.fixture(loop_scope="module")
-async def browser(server: Server) -> AsyncIterator[AsyncClient]:
+async def browser(server: Server) -> AsyncIterator[RawClient]:
     """A browser of the same user, which can read."""
     async with server.client() as connected:
         yield connected
@@ -50,7 +50,7 @@ def texts(html: str) -> list[str]:
     return [payload.partition('"text":"')[2].removesuffix('"}') for payload in payloads if '"text":"' in payload]
 
 
-async def test_an_open_page_gets_each_new_event_once(server: Server, browser: AsyncClient) -> None:
+async def test_an_open_page_gets_each_new_event_once(server: Server, browser: RawClient) -> None:
     """Each update of the page has the events of all workspaces after those of the last one, newest first."""
     await emit(server, "shop", "one")
     await emit(server, "site", "two", "three")
@@ -64,7 +64,7 @@ async def test_an_open_page_gets_each_new_event_once(server: Server, browser: As
     assert texts(await read_page(browser, unescape(REFRESH.findall(second)[0]))) == []
 
 
-async def test_older_events_are_on_further_pages(server: Server, browser: AsyncClient) -> None:
+async def test_older_events_are_on_further_pages(server: Server, browser: RawClient) -> None:
     """The links to older events lead to all of them."""
     await emit(server, "long", *map(str, range(110)))
 
@@ -78,7 +78,7 @@ async def test_older_events_are_on_further_pages(server: Server, browser: AsyncC
 
 
 @pytest.mark.parametrize("query", ["before=9999999999999999-0", "before=x", "after=shop:9999999999999999-0", "after=:"])
-async def test_an_invalid_position_is_refused(browser: AsyncClient, query: str) -> None:
+async def test_an_invalid_position_is_refused(browser: RawClient, query: str) -> None:
     """A position that no event can have is an error of the request."""
     assert "is not the position of an event" in unescape(await read_page(browser, f"/events?{query}", 400))
 
@@ -90,7 +90,7 @@ async def test_an_invalid_position_is_refused(browser: AsyncClient, query: str) 
     ("q=%22build%22", ["build"]),
     ("kind=tasks", []),
 ])  # fmt: skip
-async def test_the_url_selects_events(server: Server, browser: AsyncClient, query: str, found: list[str]) -> None:
+async def test_the_url_selects_events(server: Server, browser: RawClient, query: str, found: list[str]) -> None:
     """The page has the events that match the search, and shows their texts as text."""
     if not texts(await read_page(browser, "/w/search/events")):
         await emit(server, "search", "by <b>Ann</b>", instanceId="ann")
@@ -101,12 +101,12 @@ async def test_the_url_selects_events(server: Server, browser: AsyncClient, quer
     assert "<b>Ann" not in html
 
 
-async def test_an_unknown_event_type_is_named(browser: AsyncClient) -> None:
+async def test_an_unknown_event_type_is_named(browser: RawClient) -> None:
     """A search for an event type that does not exist says so."""
     assert "No event type matches &#39;task.fail&#39;" in await read_page(browser, "/w/shop/events?q=type:task.fail")
 
 
-async def test_a_page_names_events_that_it_has_missed(server: Server, browser: AsyncClient) -> None:
+async def test_a_page_names_events_that_it_has_missed(server: Server, browser: RawClient) -> None:
     """If the log was trimmed after the last update of a page, the next one links to the events that are missing."""
     await emit(server, "gap", "read")
     refresh = unescape(REFRESH.findall(await read_page(browser, "/w/gap/events"))[0])
@@ -132,7 +132,7 @@ async def read_events(server: Server, workspace: str) -> Any:
         return await client.call("event.list")
 
 
-async def test_one_event_has_its_payload(server: Server, browser: AsyncClient) -> None:
+async def test_one_event_has_its_payload(server: Server, browser: RawClient) -> None:
     """The page of an event has its whole payload; one that does not exist is not found."""
     await emit(server, "single", "all of it")
     (event,) = (await read_events(server, "single"))["events"]
@@ -142,7 +142,7 @@ async def test_one_event_has_its_payload(server: Server, browser: AsyncClient) -
     await read_page(browser, "/events/single/one", 400)
 
 
-async def test_each_command_has_a_form(browser: AsyncClient) -> None:
+async def test_each_command_has_a_form(browser: RawClient) -> None:
     """Every command of the list has a page with a form; an unknown one names the nearest."""
     names = re.findall(r'id="command-([a-z_.]+)"', await read_page(browser, "/commands"))
     assert "task.create" in names

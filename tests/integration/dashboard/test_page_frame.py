@@ -12,20 +12,20 @@ from tests.support.pages import read_page
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 LINK = re.compile(r'<a href="([^"]+)"')
 
 
 @pytest_asyncio.fixture(loop_scope="session")
-async def browser(shared: Server) -> AsyncIterator[AsyncClient]:
+async def browser(shared: Server) -> AsyncIterator[RawClient]:
     """A browser of the same user, which can read."""
     async with shared.client() as connected:
         yield connected
 
 
-async def test_links_of_a_repository_stay_in_it(browser: AsyncClient) -> None:
+async def test_links_of_a_repository_stay_in_it(browser: RawClient) -> None:
     """The navigation of `/w/NAME/` leads to pages of the same repository, and marks the open one."""
     page = await read_page(browser, "/w/frame-links/tasks")
     navigation = page[page.index("<nav") : page.index("</nav>")]
@@ -34,7 +34,7 @@ async def test_links_of_a_repository_stay_in_it(browser: AsyncClient) -> None:
     assert re.findall(r'href="([^"]+)"[^>]* aria-current="page"', navigation) == ["/w/frame-links/tasks"]
 
 
-async def test_a_missing_page_has_a_way_back(browser: AsyncClient) -> None:
+async def test_a_missing_page_has_a_way_back(browser: RawClient) -> None:
     """An unknown path is an error page with the navigation, and its text is escaped."""
     page = await read_page(browser, "/<b>missing", status=404)
 
@@ -42,7 +42,7 @@ async def test_a_missing_page_has_a_way_back(browser: AsyncClient) -> None:
     assert '<a class="btn" href="/">Go to Now</a>' in page
 
 
-async def test_one_search_finds_pages_tasks_and_repositories(shared: Server, browser: AsyncClient) -> None:
+async def test_one_search_finds_pages_tasks_and_repositories(shared: Server, browser: RawClient) -> None:
     """The text can be a part of a name, or the id of a task."""
     async with shared.client(workspace="frame-search") as client:
         for text in ("Fix the login", "Migrate the refunds"):

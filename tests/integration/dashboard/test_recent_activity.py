@@ -9,17 +9,17 @@ from tests.integration.agent_sessions import AgentSession
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 
-async def summary(client: AsyncClient) -> dict[str, Any]:
+async def summary(client: RawClient) -> dict[str, Any]:
     """Return the totals of the hour, and the number of pending tasks an hour ago and now."""
     found = await client.call("event.activity")
     totals = {name: sum(found[name]) for name in ("events", "created", "completed", "failed", "calls", "denied")}
     return totals | {"pending": (found["pending"][0], found["pending"][-1])}
 
 
-async def test_tasks_and_calls_are_counted(asking: AsyncClient) -> None:
+async def test_tasks_and_calls_are_counted(asking: RawClient) -> None:
     """A result includes all events before the call, and the pending tasks are counted back to none."""
     session = await AgentSession(asking).join()
     for text in "abcdefgh":
@@ -41,7 +41,7 @@ async def test_tasks_and_calls_are_counted(asking: AsyncClient) -> None:
     }  # fmt: skip
 
 
-async def test_a_long_log_is_read_in_parts(asking: AsyncClient) -> None:
+async def test_a_long_log_is_read_in_parts(asking: RawClient) -> None:
     """A log that is too large for one read is counted completely."""
     for _ in range(40):
         await asking.call("event.emit", type="x.built", payload={"log": "x" * 60_000})
@@ -51,13 +51,13 @@ async def test_a_long_log_is_read_in_parts(asking: AsyncClient) -> None:
     assert await counts(asking, 41)
 
 
-async def counts(client: AsyncClient, events: int) -> bool:
+async def counts(client: RawClient, events: int) -> bool:
     """Whether all intervals are known and contain this number of events."""
     found = (await client.call("event.activity"))["events"]
     return None not in found and sum(found) == events
 
 
-async def test_timeline_shows_a_session_with_its_subagents(asking: AsyncClient) -> None:
+async def test_timeline_shows_a_session_with_its_subagents(asking: RawClient) -> None:
     """With an instance, the timeline has its lane, those of its subagents, and its parts."""
     session, other = await AgentSession(asking).join(), await AgentSession(asking).join()
     subagent = await session.instance("a-1")

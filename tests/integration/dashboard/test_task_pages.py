@@ -10,7 +10,7 @@ import pytest
 import pytest_asyncio
 from tests.support.pages import read_page
 
-from claudebench.testing import AsyncClient, Server, serve
+from claudebench.testing import RawClient, Server, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -38,7 +38,7 @@ async def server(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Serv
 
 
 @pytest_asyncio.fixture(loop_scope="module")
-async def browser(server: Server) -> AsyncIterator[AsyncClient]:
+async def browser(server: Server) -> AsyncIterator[RawClient]:
     """A browser of the same user, which can read."""
     async with server.client() as connected:
         yield connected
@@ -55,12 +55,12 @@ async def browser(server: Server) -> AsyncIterator[AsyncClient]:
     ("?q=state:reserved", []),
     ("?q=nothing", []),
 ])  # fmt: skip
-async def test_the_url_selects_tasks(browser: AsyncClient, query: str, found: list[str]) -> None:
+async def test_the_url_selects_tasks(browser: RawClient, query: str, found: list[str]) -> None:
     """The list has the tasks that the URL selects: failed ones first, then those in progress, then the most urgent."""
     assert ["-".join(each) for each in ROW.findall(await read_page(browser, f"/tasks{query}"))] == found
 
 
-async def test_a_failed_task_shows_why_and_where(browser: AsyncClient) -> None:
+async def test_a_failed_task_shows_why_and_where(browser: RawClient) -> None:
     """The page of a task states its error as text, its attempts, and what waits for it."""
     failed, needed = await read_page(browser, "/tasks/shop/t-1"), await read_page(browser, "/tasks/shop/t-3")
 
@@ -71,12 +71,12 @@ async def test_a_failed_task_shows_why_and_where(browser: AsyncClient) -> None:
 
 
 @pytest.mark.parametrize("path", ["/tasks/shop/t-99", "/tasks/no}shop/t-1", "/tasks/shop/t-1/more"])
-async def test_an_unknown_task_is_not_found(browser: AsyncClient, path: str) -> None:
+async def test_an_unknown_task_is_not_found(browser: RawClient, path: str) -> None:
     """The page of a task that does not exist says so, and has a way back."""
     assert 'href="/' in unescape(await read_page(browser, path, 404))
 
 
-async def test_who_only_reads_cannot_change_tasks(browser: AsyncClient) -> None:
+async def test_who_only_reads_cannot_change_tasks(browser: RawClient) -> None:
     """Without a sign-in, every control that changes a task is disabled."""
     for path in ("/tasks", "/tasks/shop/t-1", "/tasks/shop/t-2"):
         page = await read_page(browser, path)

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator
     from pathlib import Path
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 pytestmark = pytest.mark.skipif(REDIS is None, reason="redis-server is not on PATH")
 EV, EVMETA = "cb:{default}:ev", "cb:{default}:evmeta"
@@ -43,7 +43,7 @@ async def two_servers(folder: Path) -> AsyncIterator[tuple[Server, Server, Conne
             await connection.close()
 
 
-async def create(client: AsyncClient, count: int = 1) -> None:
+async def create(client: RawClient, count: int = 1) -> None:
     """Create tasks one after the other."""
     for number in range(count):
         await client.call("task.create", text=f"task {number}")
@@ -137,7 +137,7 @@ def is_at(follower: Follower, position: str) -> bool:
     return follower.position == position
 
 
-async def event_ids(client: AsyncClient, **filters: Any) -> list[str]:
+async def event_ids(client: RawClient, **filters: Any) -> list[str]:
     """Return the ids of all events, from `event.list`."""
     found: list[str] = []
     more, after = True, ""
@@ -208,7 +208,7 @@ async def test_a_log_that_lost_events_is_a_gap(tmp_path: Path) -> None:
         assert [each["id"] for each in await opened.events(len(newest) - 7)] == newest[7:]
 
 
-async def can_create(client: AsyncClient) -> bool:
+async def can_create(client: RawClient) -> bool:
     """Whether a task can be created."""
     try:
         await create(client)

@@ -16,25 +16,25 @@ from claudebench.server.app import CATALOGUE
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 EV = prefix("default") + KEYS["ev"].tail
 OLD = ("type", "x.old.said", "subject", "s", "actor", "", "at", "1", "payload", "{}", "meta", "")
 
 
-async def create_tasks(client: AsyncClient, count: int = 3) -> list[str]:
+async def create_tasks(client: RawClient, count: int = 3) -> list[str]:
     """Create tasks and complete the first; return their ids."""
     ids = [(await client.call("task.create", text="a")).get("id") for _ in range(count)]
     await client.call("task.update", id=ids[0], updates={"status": "completed"})
     return ids
 
 
-async def types(client: AsyncClient, **params: Any) -> list[str]:
+async def types(client: RawClient, **params: Any) -> list[str]:
     """Return the types of the events that match a request."""
     return [event["type"] for event in (await client.call("event.list", **params))["events"]]
 
 
-async def test_events_are_filtered_by_type_and_subject(asking: AsyncClient) -> None:
+async def test_events_are_filtered_by_type_and_subject(asking: RawClient) -> None:
     """`event.list` filters by type patterns and by subject; several patterns are combined."""
     first, *_ = await create_tasks(asking)
     await asking.call("system.register", instanceId="w", roles=[])
@@ -50,7 +50,7 @@ async def test_events_are_filtered_by_type_and_subject(asking: AsyncClient) -> N
 @pytest.mark.parametrize(
     ("pattern", "nearest"), [("task.complete", "task.completed"), ("tsk.*", "task.*"), ("zzz", None), ("task*", None)]
 )
-async def test_an_unknown_event_type_is_refused(asking: AsyncClient, pattern: str, nearest: str | None) -> None:
+async def test_an_unknown_event_type_is_refused(asking: RawClient, pattern: str, nearest: str | None) -> None:
     """An unknown event type is refused with the nearest one, instead of returning an empty list."""
     with pytest.raises(InvalidParams) as caught:
         await asking.call("event.list", types=["task.created", pattern])
@@ -61,7 +61,7 @@ async def test_an_unknown_event_type_is_refused(asking: AsyncClient, pattern: st
     assert issue.get("nearest") == nearest
 
 
-async def test_a_custom_event_is_written_once(asking: AsyncClient) -> None:
+async def test_a_custom_event_is_written_once(asking: RawClient) -> None:
     """`event.emit` writes an event as given; a repeat with its idempotency key does not write another."""
     params: dict[str, Any] = {"type": "x.build.done", "subject": "build-7", "payload": {"ok": True, "files": [1, None]}}
     metadata = {"idempotencyKey": "k", "instanceId": "ci"}
@@ -88,7 +88,7 @@ async def test_a_custom_event_is_written_once(asking: AsyncClient) -> None:
         {"type": "x.a", "subject": "s" * 257},
     ],
 )
-async def test_an_invalid_custom_event_is_refused(asking: AsyncClient, params: dict[str, Any]) -> None:
+async def test_an_invalid_custom_event_is_refused(asking: RawClient, params: dict[str, Any]) -> None:
     """A custom event needs a type that begins with `x.`, a subject and a payload of at most 64 KiB."""
     with pytest.raises(InvalidParams):
         await asking.call("event.emit", **params)
@@ -96,7 +96,7 @@ async def test_an_invalid_custom_event_is_refused(asking: AsyncClient, params: d
     assert await types(asking) == []
 
 
-async def test_every_event_matches_its_declared_type(server: Server, client: AsyncClient) -> None:
+async def test_every_event_matches_its_declared_type(server: Server, client: RawClient) -> None:
     """The payload of each event that the commands write matches the declaration of its type."""
     await client.call("system.register", instanceId="w", roles=["docs"], capacity=3, capabilities={"a": 1})
     first, second, third = await create_tasks(client)
@@ -129,7 +129,7 @@ async def _has(log: Any, type_: str, count: int) -> bool:
     return len([event for event in await log() if event["type"] == type_]) >= count
 
 
-async def test_a_list_reports_trimmed_events(server: Server, client: AsyncClient) -> None:
+async def test_a_list_reports_trimmed_events(server: Server, client: RawClient) -> None:
     """Old events are trimmed by themselves, and `event.list` returns the trimmed position."""
     async with store_of(server) as connection:
         for n in range(1, 31):
@@ -146,7 +146,7 @@ async def test_a_list_reports_trimmed_events(server: Server, client: AsyncClient
     assert "trimmed" not in await client.call("event.list", after="30-0")
 
 
-async def test_consumer_groups_delay_trimming_and_report_lag(server: Server, client: AsyncClient) -> None:
+async def test_consumer_groups_delay_trimming_and_report_lag(server: Server, client: RawClient) -> None:
     """Events that a consumer group has not handled are not trimmed, and `event.lag` reports them."""
     async with store_of(server) as connection:
         cursors = Cursors(connection)
@@ -178,7 +178,7 @@ async def test_consumer_groups_delay_trimming_and_report_lag(server: Server, cli
     assert caught.value.data["nearest"] == "record"
 
 
-async def test_a_gap_degrades_health_until_it_is_resolved(server: Server, client: AsyncClient) -> None:
+async def test_a_gap_degrades_health_until_it_is_resolved(server: Server, client: RawClient) -> None:
     """A consumer group that lost events degrades health until its gaps are resolved."""
 
     async def log_is_well() -> bool:

@@ -13,7 +13,7 @@ from claudebench.core.rpc.security_events import CALLERS_MAX, OTHERS, SecurityEv
 from claudebench.core.store.connection import Connection, StoreAddress
 from claudebench.errors import Unauthorized
 from claudebench.server.app import CATALOGUE, SCRIPTS
-from claudebench.testing import AsyncClient, Server, eventually, serve
+from claudebench.testing import RawClient, Server, eventually, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
@@ -65,7 +65,7 @@ async def log(server: Server) -> AsyncIterator[EventLog]:
     await connection.close()
 
 
-async def test_foreign_hosts_origins_and_tokens_are_recorded(server: Server, client: AsyncClient) -> None:
+async def test_foreign_hosts_origins_and_tokens_are_recorded(server: Server, client: RawClient) -> None:
     """Each kind of refusal is recorded in the server's own workspace, and repetitions are counted."""
     await client.post("/w/elsewhere/rpc", HEALTH, {"Host": "evil.example"})
     await client.post("/rpc", HEALTH, {"Origin": "http://evil.example"})
@@ -98,7 +98,7 @@ async def denials_if(server: Server, count: int) -> list[dict[str, Any]] | None:
     return found if total(found) == count else None
 
 
-async def test_repeated_refusals_share_events(server: Server, client: AsyncClient) -> None:
+async def test_repeated_refusals_share_events(server: Server, client: RawClient) -> None:
     """A thousand refusals of one caller are recorded in a few events."""
     for _ in range(1000):
         assert (await client.post("/rpc", HEALTH, WRONG)).json["error"]["code"] == -32002
@@ -107,7 +107,7 @@ async def test_repeated_refusals_share_events(server: Server, client: AsyncClien
     assert len(found) <= 6
 
 
-async def test_a_refusal_needs_no_store(server: Server, client: AsyncClient) -> None:
+async def test_a_refusal_needs_no_store(server: Server, client: RawClient) -> None:
     """While the store is unavailable, refusals return as usual and are recorded afterwards."""
     server.pause_store()
     answers = [await client.post("/rpc", HEALTH, WRONG) for _ in range(3)]

@@ -15,7 +15,7 @@ from claudebench.core.store.connection import Connection, StoreAddress
 from claudebench.core.store.origin import Origin
 from claudebench.errors import Unavailable
 from claudebench.server.app import CATALOGUE, SCRIPTS
-from claudebench.testing import AsyncClient, Server, eventually, serve
+from claudebench.testing import RawClient, Server, eventually, serve
 from claudebench.testing.server import wait_until_healthy
 
 if TYPE_CHECKING:
@@ -199,7 +199,7 @@ def test_replay_script_is_loaded() -> None:
     assert APPEND_ONCE in SCRIPTS
 
 
-async def calls(client: AsyncClient, tool: str, params: dict[str, Any], times: int) -> list[dict[str, Any]]:
+async def calls(client: RawClient, tool: str, params: dict[str, Any], times: int) -> list[dict[str, Any]]:
     """Send many different tool calls to the guard in batches."""
     answers: list[dict[str, Any]] = []
     for start in range(0, times, 50):
@@ -236,12 +236,12 @@ async def test_full_spool_denies_dangerous_tools(tmp_path: Path) -> None:
         await eventually(lambda: is_allowed(client))
 
 
-async def is_store_unavailable(client: AsyncClient) -> bool:
+async def is_store_unavailable(client: RawClient) -> bool:
     """Whether the server reports its store as unavailable."""
     return (await client.get("/health")).status == 503
 
 
-async def is_allowed(client: AsyncClient) -> bool:
+async def is_allowed(client: RawClient) -> bool:
     """Whether a shell command is allowed and recorded."""
     (shell,) = await calls(client, "Bash", {"command": "ls"}, 1)
     return bool(shell["allow"] and shell["recorded"])

@@ -16,7 +16,7 @@ from tests.scripts.server_load import store_of
 from claudebench.core.log.retention import TRIM
 from claudebench.core.store.origin import Origin
 from claudebench.errors import Conflict, InvalidParams, NotFound, Unauthorized
-from claudebench.testing import AsyncClient, Server, eventually, serve
+from claudebench.testing import RawClient, Server, eventually, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -30,7 +30,7 @@ _numbers = itertools.count(1)
 class Diary:
     """The diary app in one workspace."""
 
-    def __init__(self, server: Server, client: AsyncClient, operator: AsyncClient) -> None:
+    def __init__(self, server: Server, client: RawClient, operator: RawClient) -> None:
         self.server, self.client, self.operator = server, client, operator
 
     async def emit(self, *subjects: str, kind: str = "turned", **payload: Any) -> list[str]:

@@ -13,7 +13,7 @@ from claudebench.core.cluster.ping import PingConnection
 from claudebench.core.cluster.servers import ServerInfo
 from claudebench.domains.fleet.gossip import SubjectView, list_members
 from claudebench.errors import InvalidParams
-from claudebench.testing import AsyncClient, Server, eventually, faults, serve
+from claudebench.testing import RawClient, Server, eventually, faults, serve
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 NAMES = {"a", "b", "c", "d"}
 
 
-async def test_ping_names_the_server_to_everybody(shared: Server, asking: AsyncClient) -> None:
+async def test_ping_names_the_server_to_everybody(shared: Server, asking: RawClient) -> None:
     """`/ping` needs no token and accepts any Host. Other servers request it over a connection that stays open."""
     (server,) = (await asking.call("fleet.get"))["servers"]
     found = await asking.get("/ping", {"Host": "node-7.example", "Authorization": "Bearer wrong"})
@@ -98,14 +98,14 @@ async def test_an_address_of_several_servers_is_no_partition(store_socket: str) 
         assert first.lost == set()
 
 
-async def test_nobody_reports_in_the_name_of_a_server(asking: AsyncClient) -> None:
+async def test_nobody_reports_in_the_name_of_a_server(asking: RawClient) -> None:
     """Only servers decide whether `/health` has a partition, so an instance cannot send their reports."""
     (server,) = (await asking.call("fleet.get"))["servers"]
     with pytest.raises(InvalidParams, match="is a server"):
         await asking.call("fleet.report", observer=server["id"], views=[])
 
 
-async def test_a_false_incarnation_does_not_replace_the_views_of_servers(asking: AsyncClient) -> None:
+async def test_a_false_incarnation_does_not_replace_the_views_of_servers(asking: RawClient) -> None:
     """A server has one incarnation. With a higher one, an instance could let all servers seem to be separate."""
     (server,) = (await asking.call("fleet.get"))["servers"]
     false = {"subject": server["id"], "status": "unreachable", "incarnation": 9}

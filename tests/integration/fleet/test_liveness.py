@@ -18,14 +18,14 @@ from claudebench.testing import eventually
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 WORKER = """
 import asyncio, sys
-from claudebench.testing import AsyncClient
+from claudebench.testing import RawClient
 
 async def main(url, name, dead_after_ms):
-    client = AsyncClient(url)
+    client = RawClient(url)
     await client.call("system.register", instanceId=name, roles=[], deadAfterMs=dead_after_ms, bootId=f"b{id(client)}")
     task = (await client.call("task.claim", instanceId=name))["task"]
     print(task["id"], task["epoch"], flush=True)
@@ -109,13 +109,13 @@ async def elapsed(seconds: float) -> None:
     await eventually(lambda: monotonic() >= until, timeout_s=seconds + 10)
 
 
-async def claim(client: AsyncClient, name: str) -> dict[str, Any] | None:
+async def claim(client: RawClient, name: str) -> dict[str, Any] | None:
     """Claim one task; return None if there is none."""
     task: dict[str, Any] | None = (await client.call("task.claim", instanceId=name)).get("task")
     return task
 
 
-async def register(client: AsyncClient, name: str, *, dead_after_ms: int = 60_000, boot: str = "b") -> dict[str, Any]:
+async def register(client: RawClient, name: str, *, dead_after_ms: int = 60_000, boot: str = "b") -> dict[str, Any]:
     """Register an instance without roles."""
     answer: dict[str, Any] = await client.call(
         "system.register", instanceId=name, roles=[], deadAfterMs=dead_after_ms, bootId=boot
@@ -123,7 +123,7 @@ async def register(client: AsyncClient, name: str, *, dead_after_ms: int = 60_00
     return answer
 
 
-async def test_a_killed_workers_task_goes_to_another(server: Server, client: AsyncClient) -> None:
+async def test_a_killed_workers_task_goes_to_another(server: Server, client: RawClient) -> None:
     """The task of a killed worker that sent heartbeats can be claimed by another; a late `complete` is stale."""
     await client.call("task.create", text="a task")
     await register(client, "living")
@@ -144,7 +144,7 @@ async def test_a_killed_workers_task_goes_to_another(server: Server, client: Asy
     assert found.of_type("instance.offline")[0].payload == {"instanceId": "w", "released": [task]}
 
 
-async def test_suspended_worker_loses_its_task(server: Server, client: AsyncClient) -> None:
+async def test_suspended_worker_loses_its_task(server: Server, client: RawClient) -> None:
     """A worker that is suspended past its deadline loses its task and resumes as a new incarnation."""
     await client.call("task.create", text="a task")
     await register(client, "living")
@@ -194,7 +194,7 @@ async def test_server_outage_ends_no_live_instance(server: Server) -> None:
         assert all(len(held) == 1 for held in instances.held.values())
 
 
-async def test_restarted_worker_releases_its_tasks(server: Server, client: AsyncClient) -> None:
+async def test_restarted_worker_releases_its_tasks(server: Server, client: RawClient) -> None:
     """A restarted worker holds no tasks, learns which were released, and its old process is stale."""
     for _ in range(3):
         await client.call("task.create", text="a task")
@@ -211,7 +211,7 @@ async def test_restarted_worker_releases_its_tasks(server: Server, client: Async
     assert {row.owner for row in (await snapshot(server)).tasks.values()} == {""}
 
 
-async def test_expired_lease_releases_a_task(server: Server, client: AsyncClient) -> None:
+async def test_expired_lease_releases_a_task(server: Server, client: RawClient) -> None:
     """A task whose lease expires is released, while the same worker keeps a renewed task."""
     for name in ("w", "other"):
         await register(client, name)
@@ -232,7 +232,7 @@ async def test_expired_lease_releases_a_task(server: Server, client: AsyncClient
     assert (await client.call("task.get", id=kept["id"]))["epoch"] == kept["epoch"]
 
 
-async def test_dead_instance_affects_only_its_workspace(server: Server, client: AsyncClient) -> None:
+async def test_dead_instance_affects_only_its_workspace(server: Server, client: RawClient) -> None:
     """A dead instance is detected in its own workspace without any command there, and in no other."""
     async with server.client(workspace="quiet") as quiet:
         await quiet.call("task.create", text="a task")

@@ -19,7 +19,7 @@ from tests.integration.switchover_worker import ALL_SCRIPTS, create_reconciler, 
 from claudebench.core.store.connection import Connection, StoreAddress
 from claudebench.errors import Conflict, InvalidParams, NotFound, Unauthorized
 from claudebench.server.app import COMMANDS
-from claudebench.testing import AsyncClient, Server, eventually
+from claudebench.testing import RawClient, Server, eventually
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -32,13 +32,13 @@ DONE, FAILED, USAGE, UNREACHABLE, NOT_FOUND, CONFLICT = range(6)
 
 
 @pytest_asyncio.fixture(loop_scope="module")
-async def operator(shared: Server) -> AsyncIterator[AsyncClient]:
+async def operator(shared: Server) -> AsyncIterator[RawClient]:
     """An operator in its own workspace."""
     async with shared.client(workspace=uuid4().hex, token=shared.operator_token) as connected:
         yield connected
 
 
-def workspace_of(client: AsyncClient) -> str:
+def workspace_of(client: RawClient) -> str:
     """Return the workspace of a client."""
     return client.path.removeprefix("/w/").removesuffix("/rpc")
 
@@ -59,13 +59,13 @@ async def members(server: Server, workspace: str, *names: str) -> AsyncIterator[
         await connection.close()
 
 
-async def events_component(client: AsyncClient) -> dict[str, Any]:
+async def events_component(client: RawClient) -> dict[str, Any]:
     """Return the state of the component `events`."""
     (found,) = (await client.call("pattern.get", component="events"))["components"]
     return dict(found)
 
 
-async def wait_until_running(client: AsyncClient, strategy: str, *names: str) -> None:
+async def wait_until_running(client: RawClient, strategy: str, *names: str) -> None:
     """Wait until the named processes run a strategy."""
 
     async def is_running() -> bool:
@@ -76,7 +76,7 @@ async def wait_until_running(client: AsyncClient, strategy: str, *names: str) ->
     await eventually(is_running)
 
 
-async def test_switchover_completes(shared: Server, operator: AsyncClient) -> None:
+async def test_switchover_completes(shared: Server, operator: RawClient) -> None:
     """A switchover reaches every process and returns the position of its last event."""
     async with members(shared, workspace_of(operator), "a", "b"):
         await wait_until_running(operator, "hybrid", "a", "b")
@@ -100,7 +100,7 @@ async def test_switchover_completes(shared: Server, operator: AsyncClient) -> No
     assert (steps[-1]["id"], {each["role"] for each in steps}) == (position, {"operator"})
 
 
-async def test_failed_switchover_returns_its_reason(shared: Server, operator: AsyncClient) -> None:
+async def test_failed_switchover_returns_its_reason(shared: Server, operator: RawClient) -> None:
     """A failed switchover is rolled back; its reason is in the reply, the state and the history."""
     async with members(shared, workspace_of(operator), "a", "b") as connection:
         await wait_until_running(operator, "hybrid", "a", "b")
@@ -119,7 +119,7 @@ async def test_failed_switchover_returns_its_reason(shared: Server, operator: As
     ]
 
 
-async def test_switchover_needs_the_operator_token(shared: Server, operator: AsyncClient) -> None:
+async def test_switchover_needs_the_operator_token(shared: Server, operator: RawClient) -> None:
     """Starting a switchover needs the operator token; reading the state and the history does not."""
     async with shared.client(workspace=workspace_of(operator)) as client:
         with pytest.raises(Unauthorized):
@@ -128,7 +128,7 @@ async def test_switchover_needs_the_operator_token(shared: Server, operator: Asy
         assert (await client.call("pattern.history"))["steps"] == []
 
 
-async def test_invalid_switchovers_are_refused(operator: AsyncClient) -> None:
+async def test_invalid_switchovers_are_refused(operator: RawClient) -> None:
     """Unknown components and strategies, the current strategy and invalid limits are refused."""
     with pytest.raises(Conflict, match="in force already"):
         await operator.call("pattern.switch", component="events", to="hybrid")
@@ -159,7 +159,7 @@ async def test_invalid_switchovers_are_refused(operator: AsyncClient) -> None:
     assert (view["epoch"], view["strategy"]) == (0, "hybrid")
 
 
-async def test_repeated_switchover_starts_once(operator: AsyncClient) -> None:
+async def test_repeated_switchover_starts_once(operator: RawClient) -> None:
     """A repeated switchover with the same key is refused with the position of the first one."""
     metadata = {"idempotencyKey": "k"}
     await operator.call("pattern.switch", metadata, component="events", to="A")
@@ -174,7 +174,7 @@ async def test_repeated_switchover_starts_once(operator: AsyncClient) -> None:
     assert (await operator.call("pattern.switch", component="events", to="C"))["outcome"] == "completed"
 
 
-async def test_history_has_pages(operator: AsyncClient) -> None:
+async def test_history_has_pages(operator: RawClient) -> None:
     """Each page of the history continues after the previous one and skips other events."""
     for to in ("A", "B"):
         await operator.call("pattern.switch", component="events", to=to)
@@ -192,7 +192,7 @@ async def test_history_has_pages(operator: AsyncClient) -> None:
     assert max(map(len, pages)) == 2
 
 
-async def test_shares_are_counted(operator: AsyncClient) -> None:
+async def test_shares_are_counted(operator: RawClient) -> None:
     """Each command counts once by pattern and once by consistency, next to the share in the assessment."""
     shares = await operator.call("pattern.shares")
 
@@ -237,12 +237,12 @@ class Shell:
 
 
 @pytest.fixture
-def shell(shared: Server, operator: AsyncClient, tmp_path: Path) -> Shell:
+def shell(shared: Server, operator: RawClient, tmp_path: Path) -> Shell:
     """A shell in the workspace of this test."""
     return Shell(shared, tmp_path, workspace_of(operator))
 
 
-async def test_command_line_runs_switchovers(shared: Server, operator: AsyncClient, shell: Shell) -> None:
+async def test_command_line_runs_switchovers(shared: Server, operator: RawClient, shell: Shell) -> None:
     """The command line exits with 1 after a rolled back switchover and with 5 after a conflict."""
     async with members(shared, workspace_of(operator), "a", "b") as connection:
         await wait_until_running(operator, "hybrid", "a", "b")
@@ -288,7 +288,7 @@ async def test_shares_are_shown(shell: Shell) -> None:
     assert "\u2588" in shown
 
 
-async def test_terminal_shows_progress(shared: Server, operator: AsyncClient, shell: Shell) -> None:
+async def test_terminal_shows_progress(shared: Server, operator: RawClient, shell: Shell) -> None:
     """A terminal shows the progress of a running switchover."""
     async with members(shared, workspace_of(operator), "a", "b") as connection:
         await wait_until_running(operator, "hybrid", "a", "b")

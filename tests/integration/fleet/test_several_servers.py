@@ -13,7 +13,7 @@ import pytest_asyncio
 
 from claudebench.core.log.position import parse_position
 from claudebench.errors import NotFound
-from claudebench.testing import AsyncClient, Server, eventually, serve
+from claudebench.testing import RawClient, Server, eventually, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator
@@ -72,7 +72,7 @@ async def test_a_server_without_a_reply_is_missing(servers: tuple[Server, Server
     assert (waited["passed"], waited["behind"]) == (False, [{"kind": "server", "name": name}])
 
 
-async def _measure(client: AsyncClient, servers: int, pending: int | None = None) -> dict[str, Any] | None:
+async def _measure(client: RawClient, servers: int, pending: int | None = None) -> dict[str, Any] | None:
     metrics: dict[str, Any] = await client.call("system.metrics", scope="fleet", timeoutMs=300)
     fleet = metrics["fleet"]
     announced = [each for each in fleet["servers"] if each["url"]]  # a second after its start

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator
     from pathlib import Path
 
-    from claudebench.testing import AsyncClient
+    from claudebench.testing import RawClient
 
 REASON = "wrong branch, wait for me"
 
@@ -41,7 +41,7 @@ async def servers(tmp_path_factory: pytest.TempPathFactory, store_socket: str) -
 
 
 @pytest.fixture
-async def operator(servers: tuple[Server, Server]) -> AsyncIterator[AsyncClient]:
+async def operator(servers: tuple[Server, Server]) -> AsyncIterator[RawClient]:
     """A client with the operator token, which ends all halts after the test."""
     async with servers[0].client(token=servers[0].operator_token) as client:
         yield client
@@ -56,7 +56,7 @@ async def read_file(server: Server, workspace: str = "shop") -> str:
 
 
 async def test_a_halt_denies_every_tool_call_on_every_server(
-    servers: tuple[Server, Server], operator: AsyncClient
+    servers: tuple[Server, Server], operator: RawClient
 ) -> None:
     """When the halt returns, no server allows a tool call; when it has ended, all servers do."""
     halted = await operator.call("agent.halt", reason=REASON)
@@ -71,7 +71,7 @@ async def test_a_halt_denies_every_tool_call_on_every_server(
 
 
 async def test_a_halt_of_one_workspace_leaves_the_others_alone(
-    servers: tuple[Server, Server], operator: AsyncClient
+    servers: tuple[Server, Server], operator: RawClient
 ) -> None:
     """Only the agents of the named workspace stop, and a misspelled name is an error with the right one."""
     for workspace in ("shop", "blog"):
@@ -91,7 +91,7 @@ async def test_a_halt_of_one_workspace_leaves_the_others_alone(
     assert "all of you" in await read_file(servers[1], "shop")
 
 
-async def test_only_the_operator_ends_a_halt(servers: tuple[Server, Server], operator: AsyncClient) -> None:
+async def test_only_the_operator_ends_a_halt(servers: tuple[Server, Server], operator: RawClient) -> None:
     """An agent can see a halt, but neither begin nor end one."""
     await operator.call("agent.halt", reason=REASON)
     async with servers[0].client() as agent:
@@ -104,7 +104,7 @@ async def test_only_the_operator_ends_a_halt(servers: tuple[Server, Server], ope
 
 
 async def test_a_server_that_does_not_confirm_a_halt_is_named(
-    servers: tuple[Server, Server], operator: AsyncClient
+    servers: tuple[Server, Server], operator: RawClient
 ) -> None:
     """The reply names a server that hangs, and this server applies the halt as soon as it runs again."""
 
@@ -120,7 +120,7 @@ async def test_a_server_that_does_not_confirm_a_halt_is_named(
     assert await eventually(lambda: read_file(servers[1]))
 
 
-async def test_a_halt_is_in_the_event_log(operator: AsyncClient, servers: tuple[Server, Server]) -> None:
+async def test_a_halt_is_in_the_event_log(operator: RawClient, servers: tuple[Server, Server]) -> None:
     """The log of a workspace has the begin, the denied calls and the end of a halt."""
     async with servers[0].client(workspace="shop") as client:
         await client.call("task.create", text="a change makes the workspace known")
@@ -141,7 +141,7 @@ async def test_a_halt_is_in_the_event_log(operator: AsyncClient, servers: tuple[
 
 
 async def test_the_event_of_a_halt_is_written_after_a_crash(
-    servers: tuple[Server, Server], operator: AsyncClient
+    servers: tuple[Server, Server], operator: RawClient
 ) -> None:
     """If a server is killed right after the change, the others write its event, and only once."""
     payload = json.dumps({"workspace": "crash", "reason": REASON})
@@ -161,7 +161,7 @@ async def test_the_event_of_a_halt_is_written_after_a_crash(
 
 
 async def test_an_event_of_a_newer_server_does_not_disturb_halts(
-    servers: tuple[Server, Server], operator: AsyncClient
+    servers: tuple[Server, Server], operator: RawClient
 ) -> None:
     """It is left to that server, and later events are written."""
     unknown = HaltEvent(uuid4().hex, "agent.replaced", "new", "{}", ["new"], "", "{}").encode()
@@ -231,7 +231,7 @@ async def test_a_hurried_halt_stops_the_agents(server: Server, tmp_path: Path) -
 
 @pytest.mark.parametrize("command", ["hook.pre_tool", "hook.permission_request"])
 async def test_a_halt_denies_calls_that_wait_for_a_person(
-    servers: tuple[Server, Server], operator: AsyncClient, command: str
+    servers: tuple[Server, Server], operator: RawClient, command: str
 ) -> None:
     """The call is denied at once, and its question is closed."""
     call = {
@@ -255,16 +255,16 @@ async def test_a_halt_denies_calls_that_wait_for_a_person(
             await eventually(lambda: _has_no_questions(other))
 
 
-async def _questions(client: AsyncClient) -> list[dict[str, Any]]:
+async def _questions(client: RawClient) -> list[dict[str, Any]]:
     questions: list[dict[str, Any]] = (await client.call("approval.list"))["questions"]
     return questions
 
 
-async def _has_no_questions(client: AsyncClient) -> bool:
+async def _has_no_questions(client: RawClient) -> bool:
     return not await _questions(client)
 
 
-async def test_halted_agents_get_no_tasks(servers: tuple[Server, Server], operator: AsyncClient) -> None:
+async def test_halted_agents_get_no_tasks(servers: tuple[Server, Server], operator: RawClient) -> None:
     """Nobody gets a task, since a function can start an agent, too. After it, everybody has the tasks of before."""
     async with servers[1].client(workspace="queue") as client:
         for worker, types in (("agent", []), ("reviewer", ["review"]), ("late", [])):
@@ -295,7 +295,7 @@ curl -s "$CLAUDEBENCH_URL/w/$CLAUDEBENCH_WORKSPACE/hooks/claude-code" -H "claude
 
 
 async def test_the_task_of_a_halted_program_is_done_after_the_halt(
-    servers: tuple[Server, Server], operator: AsyncClient, tmp_path: Path
+    servers: tuple[Server, Server], operator: RawClient, tmp_path: Path
 ) -> None:
     """An unattended agent that a halt stops has not done its task, whatever its exit code says."""
     options = ("--until-empty", "--url", servers[0].url, "--workspace", "night")
@@ -322,7 +322,7 @@ async def test_the_task_of_a_halted_program_is_done_after_the_halt(
 
 
 async def test_an_agent_that_starts_during_a_halt_has_not_done_its_task(
-    servers: tuple[Server, Server], operator: AsyncClient
+    servers: tuple[Server, Server], operator: RawClient
 ) -> None:
     """It reads that it must call no tool, so no call of it is denied before it ends."""
     async with servers[0].client(workspace="dawn") as client:
@@ -334,7 +334,7 @@ async def test_an_agent_that_starts_during_a_halt_has_not_done_its_task(
 
 
 async def test_an_agent_that_goes_on_after_a_halt_does_its_task(
-    servers: tuple[Server, Server], operator: AsyncClient
+    servers: tuple[Server, Server], operator: RawClient
 ) -> None:
     """The task does not run again if the agent did not end during the halt, and worked again after it."""
     async with servers[0].client(workspace="day") as client:

@@ -10,7 +10,7 @@ import pytest
 import pytest_asyncio
 from tests.support.tables import for_each_row
 
-from claudebench.testing import AsyncClient, Server, eventually, serve
+from claudebench.testing import RawClient, Server, eventually, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -41,7 +41,7 @@ def server(shared: Server) -> Server:
 
 
 @pytest_asyncio.fixture(loop_scope="module")
-async def client(server: Server) -> AsyncIterator[AsyncClient]:
+async def client(server: Server) -> AsyncIterator[RawClient]:
     """A client with its own connection and a time limit."""
     async with server.client(timeout_s=10.0) as connected:
         yield connected
@@ -53,7 +53,7 @@ def call(command: object = "ls", **more: object) -> Json:
     return {**bash, "session_id": "s-1", "cwd": "/srv/shop", "tool_use_id": "toolu_1", **more}
 
 
-async def post(client: AsyncClient, body: bytes | Json) -> RawResponse:
+async def post(client: RawClient, body: bytes | Json) -> RawResponse:
     """Post an event as Claude Code does."""
     data = body if isinstance(body, bytes) else json.dumps(body).encode()
     return await client.post(HOOKS_PATH, data)
@@ -82,13 +82,13 @@ def is_denied(answer: RawResponse) -> bool:
 
 
 @for_each_row("event", [event for _, event in BEFORE])
-async def test_harmless_calls_get_an_empty_reply(client: AsyncClient, event: Json) -> None:
+async def test_harmless_calls_get_an_empty_reply(client: RawClient, event: Json) -> None:
     """A harmless tool call gets `{}`, so the user's own permission rules apply."""
     assert output(await post(client, event)) == {}
 
 
 @for_each_row("event", [event for _, event in OTHERS])
-async def test_other_events_are_never_blocked(client: AsyncClient, event: Json) -> None:
+async def test_other_events_are_never_blocked(client: RawClient, event: Json) -> None:
     """Every other event gets 200 and a reply that decides nothing, but can have context for the model."""
     answer = await post(client, event)
 
@@ -107,13 +107,13 @@ async def test_other_events_are_never_blocked(client: AsyncClient, event: Json) 
         "echo hi; rm -rf /*",
     ],
 )
-async def test_dangerous_commands_are_denied_with_a_reason(client: AsyncClient, command: str) -> None:
+async def test_dangerous_commands_are_denied_with_a_reason(client: RawClient, command: str) -> None:
     """A dangerous command is denied with a reason."""
     assert is_denied(await post(client, call(command)))
 
 
 @pytest.mark.parametrize("command", ["$(cat cmd) now", "git push --force", 'eval "$x"'])
-async def test_an_unclear_command_needs_confirmation(client: AsyncClient, command: str) -> None:
+async def test_an_unclear_command_needs_confirmation(client: RawClient, command: str) -> None:
     """For a command that the guard cannot judge the user must confirm, with a reason."""
     decision = output(await post(client, call(command)))
 
@@ -121,7 +121,7 @@ async def test_an_unclear_command_needs_confirmation(client: AsyncClient, comman
     assert decision["permissionDecisionReason"]
 
 
-async def test_a_rewrite_keeps_the_other_parameters(client: AsyncClient) -> None:
+async def test_a_rewrite_keeps_the_other_parameters(client: RawClient) -> None:
     """A rewrite removes `sudo`, keeps the other parameters and does not allow the call by itself."""
     event = call("sudo make install", tool_input={"command": "sudo make install", "timeout": 5, "description": "d"})
 
@@ -132,7 +132,7 @@ async def test_a_rewrite_keeps_the_other_parameters(client: AsyncClient) -> None
     assert "sudo" in decision.get("permissionDecisionReason", "") + decision.get("additionalContext", "")
 
 
-async def test_writes_to_system_files_are_not_allowed(client: AsyncClient) -> None:
+async def test_writes_to_system_files_are_not_allowed(client: RawClient) -> None:
     """A write to a system file is denied or needs confirmation, also through a relative path."""
     for path in ("/etc/passwd", "/srv/shop/../../etc/passwd"):
         event = call(tool_name="Write", tool_input={"file_path": path, "content": "x"})
@@ -190,12 +190,12 @@ MALFORMED: dict[str, bytes | Json] = {
 
 
 @for_each_row("body", MALFORMED.values())
-async def test_malformed_calls_are_denied(client: AsyncClient, body: bytes | Json) -> None:
+async def test_malformed_calls_are_denied(client: RawClient, body: bytes | Json) -> None:
     """A malformed tool call gets 200 and a native denial, because agents read other statuses as an allow."""
     assert is_denied(await post(client, body))
 
 
-async def test_ten_malformed_calls_in_a_row_stay_denied(client: AsyncClient) -> None:
+async def test_ten_malformed_calls_in_a_row_stay_denied(client: RawClient) -> None:
     """Repeated malformed calls stay denied and do not affect the next call."""
     answers = [await post(client, call({"run": "rm -rf /"})) for _ in range(10)]
 
@@ -204,7 +204,7 @@ async def test_ten_malformed_calls_in_a_row_stay_denied(client: AsyncClient) -> 
     assert output(await post(client, call("ls"))) == {}
 
 
-async def test_an_oversized_call_is_denied(client: AsyncClient) -> None:
+async def test_an_oversized_call_is_denied(client: RawClient) -> None:
     """A tool call that exceeds the size limit gets a native denial, because a 413 would allow it."""
     event = call(tool_name="Write", tool_input={"file_path": "/etc/passwd", "content": "x" * 1_100_000})
 
@@ -212,14 +212,14 @@ async def test_an_oversized_call_is_denied(client: AsyncClient) -> None:
 
 
 @pytest.mark.parametrize("size", [1_100_000, 4_000_000, 12_000_000])
-async def test_the_denial_of_an_oversized_call_arrives(client: AsyncClient, size: int) -> None:
+async def test_the_denial_of_an_oversized_call_arrives(client: RawClient, size: int) -> None:
     """The denial of an oversized call arrives, because the server reads on until the client has sent it."""
     for _ in range(5):
         event = call(tool_name="Write", tool_input={"file_path": "/srv/a", "content": "x" * size})
         assert is_denied(await post(client, event))
 
 
-async def test_a_large_call_below_the_limit_is_judged(client: AsyncClient) -> None:
+async def test_a_large_call_below_the_limit_is_judged(client: RawClient) -> None:
     """A write of 900 KB is judged like any other."""
     harmless = call(tool_name="Write", tool_input={"file_path": "/srv/shop/big.txt", "content": "x" * 900_000})
     harmful = call(tool_name="Write", tool_input={"file_path": "/etc/passwd", "content": "x" * 900_000})
@@ -239,7 +239,7 @@ async def test_a_large_call_below_the_limit_is_judged(client: AsyncClient) -> No
         {"hook_event_name": "Stop", "session_id": 5},
     ],
 )
-async def test_other_malformed_events_get_an_empty_reply(client: AsyncClient, event: Json) -> None:
+async def test_other_malformed_events_get_an_empty_reply(client: RawClient, event: Json) -> None:
     """A malformed event that needs no decision gets `{}`, so the agent continues."""
     answer = await post(client, event)
 
@@ -247,7 +247,7 @@ async def test_other_malformed_events_get_an_empty_reply(client: AsyncClient, ev
 
 
 @pytest.mark.parametrize(("agent", "nearest"), [("claude-cod", "claude-code"), ("nobody", None), ("", None)])
-async def test_an_unknown_agent_gets_404(client: AsyncClient, agent: str, nearest: str | None) -> None:
+async def test_an_unknown_agent_gets_404(client: RawClient, agent: str, nearest: str | None) -> None:
     """An unknown agent gets 404, with the nearest known one if there is one."""
     answer = await client.post(f"/hooks/{agent}", json.dumps(call()).encode())
 
@@ -255,7 +255,7 @@ async def test_an_unknown_agent_gets_404(client: AsyncClient, agent: str, neares
     assert answer.json.get("nearest") == nearest
 
 
-async def test_events_reach_the_log_of_their_workspace(server: Server, client: AsyncClient) -> None:
+async def test_events_reach_the_log_of_their_workspace(server: Server, client: RawClient) -> None:
     """Decisions, tool uses, prompts and todo lists are in the log; the text of a prompt is not."""
     prompt = {"hook_event_name": "UserPromptSubmit", "prompt": "the secret plan"}
     used = {"hook_event_name": "PostToolUse", "tool_name": "Bash", "tool_response": {"stdout": ""}}
@@ -298,7 +298,7 @@ async def test_the_guard_decides_while_the_store_is_down(tmp_path: Path) -> None
         assert (answer.status, answer.json) == (200, {})
 
 
-async def test_an_allow_is_recorded_before_the_reply(client: AsyncClient) -> None:
+async def test_an_allow_is_recorded_before_the_reply(client: RawClient) -> None:
     """With a healthy store an allow is returned after its event was stored, unless that takes more than 20 ms."""
 
     async def is_recorded() -> bool:

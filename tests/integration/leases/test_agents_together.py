@@ -13,7 +13,7 @@ from claudebench.testing import Store, faults, serve
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from claudebench.testing import AsyncClient
+    from claudebench.testing import RawClient
 
 IDLE_S = 11 * 60
 AGENTS = list(VENDORS)
@@ -27,7 +27,7 @@ def shop(tmp_path: Path) -> Path:
 
 
 @pytest.mark.parametrize(("first", "second"), [*zip(AGENTS, AGENTS[1:] + AGENTS[:1], strict=True)])
-async def test_a_file_has_one_agent_at_a_time(asking: AsyncClient, shop: Path, first: str, second: str) -> None:
+async def test_a_file_has_one_agent_at_a_time(asking: RawClient, shop: Path, first: str, second: str) -> None:
     """The second agent reads who has the file. It can change others, and this one as soon as the first has ended."""
     ada, bob = await Colleague(asking, shop, first).join(), await Colleague(asking, shop, second).join()
 
@@ -43,7 +43,7 @@ async def test_a_file_has_one_agent_at_a_time(asking: AsyncClient, shop: Path, f
 
 
 @pytest.mark.parametrize("command", ["echo x > cart.py", "sed -i s/a/b/ cart.py", "mv cart.py old.py", "rm -r ."])
-async def test_a_shell_command_changes_no_file_of_others(asking: AsyncClient, shop: Path, command: str) -> None:
+async def test_a_shell_command_changes_no_file_of_others(asking: RawClient, shop: Path, command: str) -> None:
     """A command whose target can be read needs the file, as an edit does."""
     ada, bob = await Colleague(asking, shop).join(), await Colleague(asking, shop, "codex").join()
     await ada.edit("cart.py")
@@ -52,7 +52,7 @@ async def test_a_shell_command_changes_no_file_of_others(asking: AsyncClient, sh
     assert (await bob.shell("cat cart.py")).decision == "allow"
 
 
-async def test_subagents_work_for_their_session(asking: AsyncClient, shop: Path) -> None:
+async def test_subagents_work_for_their_session(asking: RawClient, shop: Path) -> None:
     """A session and its subagents can change the same file, and others cannot."""
     ada, bob = await Colleague(asking, shop).join(), await Colleague(asking, shop).join()
     answers = [await ada.edit("cart.py", subagent="s-1"), await ada.edit("cart.py"), await ada.edit("cart.py", "s-2")]
@@ -61,7 +61,7 @@ async def test_subagents_work_for_their_session(asking: AsyncClient, shop: Path)
     assert (await bob.edit("cart.py")).decision == "deny"
 
 
-async def test_worktrees_are_warned_of_the_merge(asking: AsyncClient, shop: Path) -> None:
+async def test_worktrees_are_warned_of_the_merge(asking: RawClient, shop: Path) -> None:
     """In another worktree of the repository, the agent may change the file and reads who changes it too."""
     git(shop, "worktree", "add", "--quiet", "../other")
     ada = await Colleague(asking, shop).join()

@@ -16,7 +16,7 @@ from tests.support.git import create_repository
 from claudebench.bench.drill.event_log import DrillLog, LoggedEvent
 from claudebench.bench.drill.invariants import one_file_holder
 from claudebench.domains.leases.model import NOT_CHECKED
-from claudebench.testing import AsyncClient, eventually, faults
+from claudebench.testing import RawClient, eventually, faults
 from claudebench.testing.server import wait_until_healthy
 
 if TYPE_CHECKING:
@@ -73,7 +73,7 @@ async def attempt(request: Any) -> Any:
         return None
 
 
-async def read_events(client: AsyncClient) -> list[LoggedEvent]:
+async def read_events(client: RawClient) -> list[LoggedEvent]:
     """Return all events."""
     events: list[LoggedEvent] = []
     page: Any = {"hasMore": True, "nextAfter": ""}

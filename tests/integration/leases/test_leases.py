@@ -20,7 +20,7 @@ from claudebench.testing import eventually, faults
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 START_TWO = """
 import subprocess, time
@@ -40,7 +40,7 @@ def shop(tmp_path: Path) -> Path:
     return repository
 
 
-async def join(client: AsyncClient, *checkouts: Path, agent: str = "claude-code") -> list[Colleague]:
+async def join(client: RawClient, *checkouts: Path, agent: str = "claude-code") -> list[Colleague]:
     """Start a session in each checkout."""
     colleagues = [Colleague(client, checkout, agent) for checkout in checkouts]
     for each in colleagues:
@@ -48,7 +48,7 @@ async def join(client: AsyncClient, *checkouts: Path, agent: str = "claude-code"
     return colleagues
 
 
-async def test_a_file_belongs_to_its_first_editor_until_it_ends(asking: AsyncClient, shop: Path) -> None:
+async def test_a_file_belongs_to_its_first_editor_until_it_ends(asking: RawClient, shop: Path) -> None:
     """The second editor of a file is denied with the name of the first, and allowed as soon as that one ends."""
     first, second = await join(asking, shop, shop)
     assert await first.edit("src/auth.py") == ("allow", "")
@@ -61,7 +61,7 @@ async def test_a_file_belongs_to_its_first_editor_until_it_ends(asking: AsyncCli
     assert (await second.edit("src/auth.py")).decision == "allow"
 
 
-async def test_a_repeated_denial_gives_other_advice(asking: AsyncClient, shop: Path) -> None:
+async def test_a_repeated_denial_gives_other_advice(asking: RawClient, shop: Path) -> None:
     """An agent that repeats a denied call never reads the same answer twice."""
     first, second = await join(asking, shop, shop)
     await first.edit("src/auth.py")
@@ -70,7 +70,7 @@ async def test_a_repeated_denial_gives_other_advice(asking: AsyncClient, shop: P
     assert all(first.name in text for text in texts)
 
 
-async def test_a_file_has_many_names(asking: AsyncClient, shop: Path) -> None:
+async def test_a_file_has_many_names(asking: RawClient, shop: Path) -> None:
     """A file is protected by whatever path, link or command another session would change it."""
     first, second = await join(asking, shop, shop)
     await first.edit("src/auth.py")
@@ -97,7 +97,7 @@ async def test_a_file_has_many_names(asking: AsyncClient, shop: Path) -> None:
         assert (await second.shell(command)).decision == "allow", command
 
 
-async def test_a_file_is_protected_among_many_others(asking: AsyncClient, shop: Path) -> None:
+async def test_a_file_is_protected_among_many_others(asking: RawClient, shop: Path) -> None:
     """A directory cannot be removed because of one file of another session, however many files the caller has there."""
     first, second = await join(asking, shop, shop)
     await first.edit("drafts/last.py")
@@ -109,7 +109,7 @@ async def test_a_file_is_protected_among_many_others(asking: AsyncClient, shop: 
     assert (await second.shell("rm -r drafts")).decision == "allow"
 
 
-async def test_the_end_of_a_task_releases_its_files(asking: AsyncClient, shop: Path) -> None:
+async def test_the_end_of_a_task_releases_its_files(asking: RawClient, shop: Path) -> None:
     """A session that finishes its task, or gives it back, releases its files."""
     first, second = await join(asking, shop, shop)
     await first.use("add_tasks", tasks=[{"text": "Fix login"}, {"text": "Fix login"}])
@@ -121,7 +121,7 @@ async def test_the_end_of_a_task_releases_its_files(asking: AsyncClient, shop: P
         assert await asking.call("lease.list") == {"leases": []}
 
 
-async def test_another_worktree_gets_a_warning(asking: AsyncClient, shop: Path) -> None:
+async def test_another_worktree_gets_a_warning(asking: RawClient, shop: Path) -> None:
     """Agents in two worktrees can change the same file; the second one reads about the merge, only once."""
     worktree = shop.parent / "shop-2"
     git(shop, "worktree", "add", str(worktree))
@@ -134,7 +134,7 @@ async def test_another_worktree_gets_a_warning(asking: AsyncClient, shop: Path) 
     assert await second.edit("src/auth.py") == ("allow", "")
 
 
-async def test_a_file_outside_of_repositories_is_protected(asking: AsyncClient, shop: Path) -> None:
+async def test_a_file_outside_of_repositories_is_protected(asking: RawClient, shop: Path) -> None:
     """Files outside of any repository have their absolute path, and a command on a directory above is denied."""
     folder = shop.parent
     first, second = await join(asking, folder, folder)
@@ -149,7 +149,7 @@ async def test_a_file_outside_of_repositories_is_protected(asking: AsyncClient, 
         assert (await second.shell(command)).decision == "deny", command
 
 
-async def test_whole_tree_commands_name_the_other_agent(asking: AsyncClient, shop: Path) -> None:
+async def test_whole_tree_commands_name_the_other_agent(asking: RawClient, shop: Path) -> None:
     """A git command that changes all files asks while another session works in the checkout, and only then."""
     first, second = await join(asking, shop, shop.parent)
     assert (await first.shell("git switch main")).decision == "allow"
@@ -195,7 +195,7 @@ async def test_agents_of_different_workspaces_protect_each_other(shared: Server,
         assert (await second.shell("git -C shop switch main")).decision == "allow"
 
 
-async def test_an_agent_in_another_directory_counts_where_it_changes_files(asking: AsyncClient, shop: Path) -> None:
+async def test_an_agent_in_another_directory_counts_where_it_changes_files(asking: RawClient, shop: Path) -> None:
     """A git command that changes all files also asks if an agent from outside has changed one of them."""
     first, second = await join(asking, shop, shop.parent)
     await second.edit("shop/src/auth.py")
@@ -207,7 +207,7 @@ async def test_an_agent_in_another_directory_counts_where_it_changes_files(askin
     assert (await first.shell("git stash pop")).decision == "allow"
 
 
-async def test_an_agent_can_change_the_files_of_the_one_that_has_started_it(asking: AsyncClient, shop: Path) -> None:
+async def test_an_agent_can_change_the_files_of_the_one_that_has_started_it(asking: RawClient, shop: Path) -> None:
     """An agent that runs another one hands over its files, but two that it runs do not overwrite each other's."""
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-c", START_TWO, stdout=asyncio.subprocess.PIPE, start_new_session=True
@@ -229,7 +229,7 @@ async def test_an_agent_can_change_the_files_of_the_one_that_has_started_it(aski
         await process.wait()
 
 
-async def test_a_person_releases_a_file(shared: Server, asking: AsyncClient, shop: Path) -> None:
+async def test_a_person_releases_a_file(shared: Server, asking: RawClient, shop: Path) -> None:
     """`claudebench lease` shows who changes which file, and releases one."""
     workspace = asking.path.split("/")[2]
     first, second = await join(asking, shop, shop)

@@ -13,7 +13,7 @@ from tests.integration.command_line import run_command
 from tests.scripts.server_load import ServerLoad, snapshot, store_of
 
 from claudebench.errors import Unauthorized
-from claudebench.testing import AsyncClient, Server, eventually, serve
+from claudebench.testing import RawClient, Server, eventually, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -25,7 +25,7 @@ KILLS = 3
 
 
 @pytest.fixture
-async def operator(server: Server) -> AsyncIterator[AsyncClient]:
+async def operator(server: Server) -> AsyncIterator[RawClient]:
     """A client with the operator's token."""
     async with server.client(token=server.operator_token) as connected:
         yield connected
@@ -39,7 +39,7 @@ async def cli(server: Server, *args: object) -> tuple[int, str, str]:
     return result.code, result.out, result.err
 
 
-async def audit_rows(operator: AsyncClient) -> list[dict[str, Any]]:
+async def audit_rows(operator: RawClient) -> list[dict[str, Any]]:
     """Return every row of the audit log, once it contains the newest event."""
     state = await operator.call("system.get_state")
     rows: list[dict[str, Any]] = []
@@ -57,7 +57,7 @@ async def log_positions(server: Server) -> list[str]:
         return [each[0].decode() for each in await connection.command("XRANGE", "cb:{default}:ev", "-", "+")]
 
 
-async def test_every_event_is_one_row(server: Server, client: AsyncClient, operator: AsyncClient) -> None:
+async def test_every_event_is_one_row(server: Server, client: RawClient, operator: RawClient) -> None:
     """Each event is one audit row with actor, role, subject and outcome; secrets are masked."""
     await client.call("task.create", {"instanceId": "i-1"}, text="one", metadata={"apiToken": "hunter2", "kept": 1})
     await operator.call("task.create", text="two")
@@ -77,7 +77,7 @@ async def test_every_event_is_one_row(server: Server, client: AsyncClient, opera
     assert {row["subject"] for row in commands if row["action"] == "operator.command_run"} == {"audit.tail"}
 
 
-async def rows_with(operator: AsyncClient, action: str) -> list[dict[str, Any]] | None:
+async def rows_with(operator: RawClient, action: str) -> list[dict[str, Any]] | None:
     """Return the audit rows, once one of them has this action."""
     rows = await audit_rows(operator)
     return rows if any(row["action"] == action for row in rows) else None
@@ -101,7 +101,7 @@ async def test_the_audit_log_survives_kills_under_load(server: Server) -> None:
         assert (await operator.call("audit.verify", limit=100_000))["intact"]
 
 
-async def test_tampering_degrades_health(server: Server, operator: AsyncClient) -> None:
+async def test_tampering_degrades_health(server: Server, operator: RawClient) -> None:
     """Deleted audit rows are found, and health is degraded until the operator accepts them."""
     for number in range(20):
         await operator.call("task.create", text=f"task {number}")
@@ -124,7 +124,7 @@ async def test_tampering_degrades_health(server: Server, operator: AsyncClient) 
     assert (await cli(server, "audit", "verify"))[0] == 0
 
 
-async def has_status(client: AsyncClient, status: str) -> bool:
+async def has_status(client: RawClient, status: str) -> bool:
     """Whether the health has this status."""
     return bool((await client.call("system.health"))["status"] == status)
 
@@ -137,7 +137,7 @@ async def failed_verification(server: Server) -> tuple[int, str, str] | None:
 
 @pytest.mark.parametrize("form", ["jsonl", "csv"])
 async def test_an_export_is_verified_without_a_server(
-    server: Server, operator: AsyncClient, tmp_path: Path, form: str
+    server: Server, operator: RawClient, tmp_path: Path, form: str
 ) -> None:
     """An export can be verified with only the key; an altered export and a wrong key are reported."""
     for number in range(30):
@@ -167,7 +167,7 @@ async def test_a_server_with_another_audit_key_does_not_start(server: Server, tm
         await server.start()
 
 
-async def differences(operator: AsyncClient) -> list[dict[str, Any]]:
+async def differences(operator: RawClient) -> list[dict[str, Any]]:
     """Return the differences between the projection and the store."""
     found: list[dict[str, Any]] = []
     at: str | None = ""

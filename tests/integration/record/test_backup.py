@@ -42,7 +42,7 @@ from claudebench.testing import Server, eventually, serve
 if TYPE_CHECKING:
     from tests.support.postgres import Postgres
 
-    from claudebench.testing import AsyncClient
+    from claudebench.testing import RawClient
 
 ENDS_WITHIN_S = 240
 
@@ -81,7 +81,7 @@ def ignore_progress(_done: int, _of: int | None) -> None:
     """Ignore the progress of a restore."""
 
 
-async def texts(client: AsyncClient) -> set[str]:
+async def texts(client: RawClient) -> set[str]:
     """Return the texts of all tasks."""
     return {task["text"] for task in (await client.call("task.list", limit=1000))["tasks"]}
 
@@ -111,7 +111,7 @@ async def test_a_backup_under_load_has_every_acknowledged_task(server: Server, t
     assert completed <= {f"t-{n}" for n, row in found.tasks.items() if row.status == "completed"}
 
 
-async def test_a_stopped_server_is_backed_up_too(server: Server, client: AsyncClient, tmp_path: Path) -> None:
+async def test_a_stopped_server_is_backed_up_too(server: Server, client: RawClient, tmp_path: Path) -> None:
     """The data directory of a stopped server can be backed up; the file is readable by its owner only."""
     await client.call("task.create", text="kept")
     await server.stop()
@@ -132,7 +132,7 @@ async def test_backups_can_run_at_the_same_time(server: Server, tmp_path: Path) 
     assert all("store.rdb" in str(summary["parts"]) for summary in summaries)
 
 
-async def test_a_failed_snapshot_is_reported(server: Server, client: AsyncClient, tmp_path: Path) -> None:
+async def test_a_failed_snapshot_is_reported(server: Server, client: RawClient, tmp_path: Path) -> None:
     """If the store cannot write its snapshot, the backup fails and names the log of the store."""
     await client.call("task.create", text="a")
     async with store_of(server) as connection:
@@ -178,7 +178,7 @@ async def test_an_external_store_is_copied_by_its_keys(tmp_path: Path, into: str
     assert created <= {f"t-{n}" for n in found.tasks}
 
 
-async def test_a_backup_warns_about_missing_parts(server: Server, client: AsyncClient, tmp_path: Path) -> None:
+async def test_a_backup_warns_about_missing_parts(server: Server, client: RawClient, tmp_path: Path) -> None:
     """A backup without the record or the audit key prints a warning; a complete one does not."""
     await client.call("task.create", text="kept")
     assert (await take_backup(server, tmp_path / "whole"))["warnings"] == []
@@ -593,7 +593,7 @@ async def test_a_flipped_bit_is_found(good: bytes, tmp_path: Path) -> None:
             assert gzip.decompress(flipped) == gzip.decompress(good), f"a wrong bit at {at} passed"
 
 
-async def test_existing_data_is_not_overwritten(server: Server, client: AsyncClient, tmp_path: Path) -> None:
+async def test_existing_data_is_not_overwritten(server: Server, client: RawClient, tmp_path: Path) -> None:
     """A restore refuses a data directory in use or with data; `--force` moves the data aside."""
     await client.call("task.create", text="then")
     await take_backup(server, tmp_path / "b")

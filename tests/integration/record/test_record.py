@@ -11,7 +11,7 @@ from tests.integration.tasks.test_retention import backdate, finished, is_gone
 from tests.scripts.server_load import ServerLoad, store_of
 
 from claudebench.errors import InvalidParams, NotFound, TimedOut, Unauthorized, Unavailable
-from claudebench.testing import AsyncClient, Server, eventually, serve
+from claudebench.testing import RawClient, Server, eventually, serve
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -25,7 +25,7 @@ DETAILS = {
 }  # fmt: skip
 
 
-async def run_all_changes(client: AsyncClient) -> None:
+async def run_all_changes(client: RawClient) -> None:
     """Make every kind of change to tasks, instances and tool calls."""
     for name in ("one", "two"):
         await client.call("system.register", instanceId=name, roles=["python"], bootId="a")
@@ -61,13 +61,13 @@ async def run_all_changes(client: AsyncClient) -> None:
         await client.call("hook.pre_tool", tool="Bash", params={"command": command}, sessionId="s", instanceId="one")
 
 
-async def wait_for_record(server: Server, client: AsyncClient) -> None:
+async def wait_for_record(server: Server, client: RawClient) -> None:
     """Wait until the record has been created, so that it learns later changes from events."""
     await client.call("task.create", text="the first", priority=0)
     await eventually(lambda: is_caught_up(server))
 
 
-async def test_record_matches_the_store(server: Server, client: AsyncClient) -> None:
+async def test_record_matches_the_store(server: Server, client: RawClient) -> None:
     """The record matches the store after every kind of change and contains each step once."""
     await wait_for_record(server, client)
     await run_all_changes(client)
@@ -105,7 +105,7 @@ async def test_every_workspace_is_recorded(server: Server) -> None:
     assert await differences(server, "third") == []
 
 
-async def test_archived_tasks_have_all_fields_and_filters(asking: AsyncClient) -> None:
+async def test_archived_tasks_have_all_fields_and_filters(asking: RawClient) -> None:
     """The record returns the same task as the store, and the same tasks for each filter."""
     parent = await asking.call("task.create", text="a part of nothing", labels=["ab"])
     part = await asking.call("task.create", text="a part", parentId=parent["id"], labels=["a", "b c"], **DETAILS)
@@ -146,7 +146,7 @@ async def test_archived_tasks_have_all_fields_and_filters(asking: AsyncClient) -
     "UPDATE instances SET incarnation = 7",
     "DELETE FROM instances",
 ])  # fmt: skip
-async def test_altered_row_is_found_and_rebuilt(server: Server, client: AsyncClient, statement: str) -> None:
+async def test_altered_row_is_found_and_rebuilt(server: Server, client: RawClient, statement: str) -> None:
     """A row that was changed, deleted or inserted is found, and a rebuild restores it."""
     for at in range(3):
         await client.call("task.create", text=f"task {at}")
@@ -168,7 +168,7 @@ async def test_verify_under_load(server: Server) -> None:
         assert await differences(server) == []
 
 
-async def test_verify_and_rebuild_need_the_operator_token(asking: AsyncClient) -> None:
+async def test_verify_and_rebuild_need_the_operator_token(asking: RawClient) -> None:
     """The record can be verified and rebuilt only with the operator token; its status is public."""
     await asking.call("record.status")
     for command in ("record.verify", "record.rebuild"):
@@ -200,7 +200,7 @@ async def test_retired_tasks_stay_in_the_record(tmp_path: Path) -> None:
         await check_record(server)
 
 
-async def test_archive_is_ordered_filtered_and_paged(asking: AsyncClient) -> None:
+async def test_archive_is_ordered_filtered_and_paged(asking: RawClient) -> None:
     """An archived list is ordered, filtered and paged like a list of the store and has each task once."""
     for at in range(25):
         await asking.call("task.create", text=f"{'ab'[at % 2]} {at}", priority=at % 5 * 10)
@@ -229,7 +229,7 @@ async def test_archive_is_ordered_filtered_and_paged(asking: AsyncClient) -> Non
         assert page["totalCount"] == len(expected["tasks"])
 
 
-async def test_deleted_task_is_not_archived(asking: AsyncClient) -> None:
+async def test_deleted_task_is_not_archived(asking: RawClient) -> None:
     """A task that was deleted or never existed is not found in the archive."""
     id_ = (await asking.call("task.create", text="short"))["id"]
     await asking.call("task.delete", id=id_)
@@ -242,7 +242,7 @@ async def test_deleted_task_is_not_archived(asking: AsyncClient) -> None:
 
 
 @pytest.mark.parametrize("archived", [True, False])
-async def test_read_waits_for_a_position(asking: AsyncClient, *, archived: bool) -> None:
+async def test_read_waits_for_a_position(asking: RawClient, *, archived: bool) -> None:
     """A read with `after` sees the change at that position; a future position times out."""
     for at in range(20):
         id_ = (await asking.call("task.create", text=f"task {at}"))["id"]
@@ -278,7 +278,7 @@ async def test_record_is_created_later(tmp_path: Path) -> None:
         assert await rows(server, "SELECT n, text FROM tasks ORDER BY n") == [(at + 1, f"task {at}") for at in range(5)]
 
 
-async def test_log_keeps_the_position_of_the_record(server: Server, client: AsyncClient) -> None:
+async def test_log_keeps_the_position_of_the_record(server: Server, client: RawClient) -> None:
     """The log stores the position of the record, and drops it when the server runs without one."""
     await client.call("task.create", text="a task")
     position = client.position

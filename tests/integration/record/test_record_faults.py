@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
     from tests.support.postgres import Postgres
 
-    from claudebench.testing import AsyncClient
+    from claudebench.testing import RawClient
 
 
 EXIT_WITHIN_S = 60
@@ -62,7 +62,7 @@ async def test_database_outage_under_load(tmp_path: Path, postgresql: Postgres) 
     assert server.log_path.read_text().count("the record cannot be written and will be retried") == 1
 
 
-async def is_record_degraded(client: AsyncClient) -> bool:
+async def is_record_degraded(client: RawClient) -> bool:
     """Whether health is degraded because the record is not written."""
     health = await client.call("system.health")
     return bool(health["status"] == "degraded" and not health["services"]["record"])
@@ -246,7 +246,7 @@ async def lose_power(server: Server, size: int) -> None:
     await server.start()
 
 
-async def prepare_rollback(server: Server, client: AsyncClient) -> tuple[int, list[str]]:
+async def prepare_rollback(server: Server, client: RawClient) -> tuple[int, list[str]]:
     """Make changes that survive, then recorded ones that are lost; return the log size between and the lost tasks."""
     await client.call("system.register", instanceId="w", roles=[], capacity=100)
     for at in range(6):
@@ -280,7 +280,7 @@ def settled_log_size(server: Server) -> int:
     return log_size(server) if before == log_size(server) else 0
 
 
-async def test_power_loss(server: Server, client: AsyncClient) -> None:
+async def test_power_loss(server: Server, client: RawClient) -> None:
     """After a power failure no id is reused, an event lists the lost events, and the record matches the store."""
     size, lost = await prepare_rollback(server, client)
     recorded = await rows(server, "SELECT ms, seq, type, subject FROM events ORDER BY ms, seq")
@@ -316,7 +316,7 @@ async def test_power_loss(server: Server, client: AsyncClient) -> None:
     assert len((await snapshot(server)).of_type("store.rolled_back")) == 1
 
 
-async def test_empty_store_continues_after_the_record(server: Server, client: AsyncClient) -> None:
+async def test_empty_store_continues_after_the_record(server: Server, client: RawClient) -> None:
     """A store that returns empty continues after the last task of the record."""
     size, lost = await prepare_rollback(server, client)
     assert size
@@ -327,7 +327,7 @@ async def test_empty_store_continues_after_the_record(server: Server, client: As
     await check_record(server)
 
 
-async def test_store_loses_writes_under_a_running_server(server: Server, client: AsyncClient) -> None:
+async def test_store_loses_writes_under_a_running_server(server: Server, client: RawClient) -> None:
     """A store that loses writes while its server runs reuses no id."""
     size, lost = await prepare_rollback(server, client)
     os.kill(server.process.pid, signal.SIGSTOP)
@@ -344,13 +344,13 @@ async def test_store_loses_writes_under_a_running_server(server: Server, client:
     await check_record(server)
 
 
-async def try_create(client: AsyncClient) -> str:
+async def try_create(client: RawClient) -> str:
     """Return the id of a new task, or '' while the store is unavailable."""
     reply = await client.rpc({"jsonrpc": "2.0", "id": 1, "method": "task.create", "params": {"text": "new"}})
     return str(reply.get("result", {}).get("id", ""))
 
 
-async def test_removed_record_file_is_detected(server: Server, client: AsyncClient) -> None:
+async def test_removed_record_file_is_detected(server: Server, client: RawClient) -> None:
     """A record file removed from a running server degrades health and is created again at the next start."""
     await client.call("task.create", text="a")
     await eventually(lambda: is_caught_up(server))
@@ -384,7 +384,7 @@ def _replace_content(path: Path) -> None:
     "damage", [_truncate, *(pytest.param(each, marks=pytest.mark.soak) for each in (_clear_pages, _replace_content))]
 )
 async def test_a_damaged_record_is_set_aside_and_rebuilt(
-    server: Server, client: AsyncClient, damage: Callable[[Path], None]
+    server: Server, client: RawClient, damage: Callable[[Path], None]
 ) -> None:
     """A damaged record file is kept under another name, and the record is rebuilt from the store."""
     for number in range(20):
@@ -405,7 +405,7 @@ async def test_a_damaged_record_is_set_aside_and_rebuilt(
     assert str(kept) in server.log_path.read_text()
 
 
-async def test_a_record_with_damaged_text_is_set_aside_when_it_is_read(server: Server, client: AsyncClient) -> None:
+async def test_a_record_with_damaged_text_is_set_aside_when_it_is_read(server: Server, client: RawClient) -> None:
     """Text that is not UTF-8 is damage too, although SQLite does not report it."""
     await client.call("task.create", text="legible")
     await eventually(lambda: is_caught_up(server))
@@ -421,7 +421,7 @@ async def test_a_record_with_damaged_text_is_set_aside_when_it_is_read(server: S
     await check_record(server)
 
 
-async def test_trimmed_log_is_reported_as_a_gap(server: Server, client: AsyncClient) -> None:
+async def test_trimmed_log_is_reported_as_a_gap(server: Server, client: RawClient) -> None:
     """Events trimmed before they were recorded are reported as a gap, and a rebuild closes it."""
     await client.call("task.create", text="before")
     await eventually(lambda: is_caught_up(server))

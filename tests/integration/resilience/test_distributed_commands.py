@@ -13,13 +13,13 @@ from claudebench.errors import ClaudeBenchError
 from claudebench.server.app import COMMAND_DOCS
 
 if TYPE_CHECKING:
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 AFFECTS_ALL_WORKSPACES = {"delivery.pause", "delivery.resume", "agent.halt", "agent.resume", "agent.list_halts"}
 SWITCHES = {"pattern.switch", "pattern.get"}
 
 
-async def outcomes(client: AsyncClient) -> list[str]:
+async def outcomes(client: RawClient) -> list[str]:
     """Run the examples of all commands in one workspace; return the fields of each reply, or its error."""
     found = []
     for command, docs in COMMAND_DOCS.items():

@@ -11,8 +11,7 @@ import pytest
 from tests.integration.agent_sessions import AgentSession
 from tests.integration.command_line import run_command
 
-from claudebench import AsyncClient as PublicClient
-from claudebench import Client
+from claudebench import AsyncClient, Client
 from claudebench.client import calls
 from claudebench.core.resilience.local import rate_limited
 from claudebench.core.resilience.policy import Breaker, Policy, RateLimit
@@ -20,7 +19,7 @@ from claudebench.core.resilience.resilience_service import ResilienceService
 from claudebench.core.store.connection import Connection, StoreAddress
 from claudebench.domains.resilience.limits import SCRIPTS, LimitOverrides, parse_rate
 from claudebench.errors import Conflict, InvalidParams, NotFound, RateLimited, TimedOut, Unauthorized, Unavailable
-from claudebench.testing import AsyncClient, Server, eventually, serve
+from claudebench.testing import RawClient, Server, eventually, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -28,18 +27,18 @@ if TYPE_CHECKING:
 
 
 @pytest.fixture
-async def operator(shared: Server) -> AsyncIterator[AsyncClient]:
+async def operator(shared: Server) -> AsyncIterator[RawClient]:
     """An operator in a workspace of its own."""
     async with shared.client(workspace=uuid4().hex, token=shared.operator_token) as connected:
         yield connected
 
 
-def workspace_of(client: AsyncClient) -> str:
+def workspace_of(client: RawClient) -> str:
     """Return the workspace of a client."""
     return client.path.split("/")[2]
 
 
-async def limits_of(client: AsyncClient, command: str) -> dict[str, Any]:
+async def limits_of(client: RawClient, command: str) -> dict[str, Any]:
     """Return the limits of a command."""
     page = await client.call("limit.list", command=command)
     assert page["enabled"]
@@ -47,7 +46,7 @@ async def limits_of(client: AsyncClient, command: str) -> dict[str, Any]:
     return dict(limits)
 
 
-async def test_operator_sets_the_limit_of_a_command(operator: AsyncClient) -> None:
+async def test_operator_sets_the_limit_of_a_command(operator: RawClient) -> None:
     """A limit applies at once, the refusal has the usual headers, and the list shows who was refused."""
     await operator.call("limit.set", command="task.count", rate="2/h", burst=1)
     path = operator.path.replace("/rpc", "/task/count")
@@ -76,7 +75,7 @@ async def test_operator_sets_the_limit_of_a_command(operator: AsyncClient) -> No
     assert (await limits_of(operator, "task.count"))["source"] == "default"
 
 
-async def test_callers_can_share_a_limit(shared: Server, operator: AsyncClient) -> None:
+async def test_callers_can_share_a_limit(shared: Server, operator: RawClient) -> None:
     """The operator can limit a whole workspace, such as that of one team, and not only each caller in it."""
     limits = await operator.call("limit.set", command="task.count", rate="2/h", shared=True)
     assert limits["limits"] == [{"rate": "2/h", "burst": 2, "key": "command"}]
@@ -90,7 +89,7 @@ async def test_callers_can_share_a_limit(shared: Server, operator: AsyncClient) 
         await other_team.call("task.count")
 
 
-async def test_changed_limit_forgets_earlier_calls(operator: AsyncClient) -> None:
+async def test_changed_limit_forgets_earlier_calls(operator: RawClient) -> None:
     """A caller that has used up a strict limit can call again as soon as the operator has raised it."""
     await operator.call("limit.set", command="task.count", rate="1/h")
     await operator.call("task.count")
@@ -101,7 +100,7 @@ async def test_changed_limit_forgets_earlier_calls(operator: AsyncClient) -> Non
     await operator.call("task.count")
 
 
-async def test_limit_commands_refuse_invalid_requests(operator: AsyncClient, asking: AsyncClient) -> None:
+async def test_limit_commands_refuse_invalid_requests(operator: RawClient, asking: RawClient) -> None:
     """The error names the nearest command, the form of a rate, or the operator token."""
     with pytest.raises(NotFound) as refusal:
         await operator.call("limit.set", command="task.creat", rate="off")
@@ -174,7 +173,7 @@ async def test_a_late_reply_does_not_bring_back_former_limits(store_socket: str)
     await connection.close()
 
 
-async def test_agent_in_a_loop_is_refused(asking: AsyncClient) -> None:
+async def test_agent_in_a_loop_is_refused(asking: RawClient) -> None:
     """The 31st equal task is refused, also in a batch or from the tool `add_tasks`, unless it is a function call.
 
     Tasks that differ in any field are not equal.
@@ -214,12 +213,12 @@ async def test_server_without_limits(tmp_path: Path) -> None:
 
 
 async def test_client_waits_when_it_is_refused(
-    shared: Server, operator: AsyncClient, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+    shared: Server, operator: RawClient, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The Python client repeats a refused call when its time has come, and logs once why its calls take longer."""
     monkeypatch.setattr(calls, "_next_log_s", 0.0)
     await operator.call("limit.set", command="task.create", rate="10/s", burst=1)
-    client = PublicClient(shared.url, workspace=workspace_of(operator), token="")
+    client = AsyncClient(shared.url, workspace=workspace_of(operator), token="")
     async with client:
         tasks = await asyncio.gather(*(client.call("task.create", text=str(number)) for number in range(3)))
 
@@ -235,7 +234,7 @@ def test_refused_calls_wait_no_longer_each_time() -> None:
     assert all(0.01 <= each <= 0.01 + calls.LIMIT_SPREAD_S for each in delays)
 
 
-async def test_client_repeats_the_refused_calls_of_a_batch(shared: Server, operator: AsyncClient) -> None:
+async def test_client_repeats_the_refused_calls_of_a_batch(shared: Server, operator: RawClient) -> None:
     """A batch above the burst of a limit creates each task once. Other errors remain, and keep their places."""
     await operator.call("limit.set", command="task.create", rate="20/s", burst=5)
     texts = [str(number) for number in range(12)]
@@ -244,7 +243,7 @@ async def test_client_repeats_the_refused_calls_of_a_batch(shared: Server, opera
     arguments: dict[str, Any] = {"workspace": workspace_of(operator), "token": ""}
     with Client(shared.url, **arguments) as blocking:
         results = await asyncio.to_thread(blocking.batch, requests)
-    async with PublicClient(shared.url, **arguments) as client:
+    async with AsyncClient(shared.url, **arguments) as client:
         more = await client.batch(requests)
 
     each: list[Any]
@@ -254,7 +253,7 @@ async def test_client_repeats_the_refused_calls_of_a_batch(shared: Server, opera
     assert (await operator.call("task.count"))["pending"] == 24
 
 
-async def test_operator_opens_and_closes_a_circuit(operator: AsyncClient) -> None:
+async def test_operator_opens_and_closes_a_circuit(operator: RawClient) -> None:
     """An open circuit refuses calls. The list shows its cause, and always the connection to the store."""
     store = {"circuit": "store", "state": "closed"}
     assert (await operator.call("circuit.list"))["circuits"] == [store]
@@ -289,7 +288,7 @@ async def test_operator_opens_and_closes_a_circuit(operator: AsyncClient) -> Non
     await eventually(is_admitted)
 
 
-async def test_open_circuit_does_not_keep_a_session_from_its_task(operator: AsyncClient) -> None:
+async def test_open_circuit_does_not_keep_a_session_from_its_task(operator: RawClient) -> None:
     """The agent of a worker learns its task at the start, at most without the comments."""
     session = AgentSession(operator)
     session.headers = {"claudebench-task": (await operator.call("task.create", text="late"))["id"]}
@@ -306,7 +305,7 @@ async def test_open_circuit_does_not_keep_a_session_from_its_task(operator: Asyn
     assert "t-1" in json.dumps(await session.hook("SessionStart", source="startup"))
 
 
-async def test_waiting_for_a_position_that_does_not_exist_opens_no_circuit(operator: AsyncClient) -> None:
+async def test_waiting_for_a_position_that_does_not_exist_opens_no_circuit(operator: RawClient) -> None:
     """One caller with a wrong position, or many after the store lost events, do not stop the command for all."""
     for params in ({}, {"archived": True}):
         for _ in range(Breaker().failures):
@@ -315,7 +314,7 @@ async def test_waiting_for_a_position_that_does_not_exist_opens_no_circuit(opera
     assert (await operator.call("circuit.list"))["circuits"] == [{"circuit": "store", "state": "closed"}]
 
 
-async def test_circuit_commands_name_the_problem(operator: AsyncClient) -> None:
+async def test_circuit_commands_name_the_problem(operator: RawClient) -> None:
     """An unknown circuit, one that does not exist on purpose, and the one of the store have errors of their own."""
     with pytest.raises(NotFound) as refusal:
         await operator.call("circuit.trip", circuit="task.creat")
@@ -354,7 +353,7 @@ async def test_command_line_shows_limits_and_circuits(shared: Server, tmp_path: 
     assert "did you mean task.create?" in unknown.err
 
 
-async def test_command_line_waits_for_a_rate_limit(shared: Server, operator: AsyncClient, tmp_path: Path) -> None:
+async def test_command_line_waits_for_a_rate_limit(shared: Server, operator: RawClient, tmp_path: Path) -> None:
     """A loop in a shell creates all its tasks, and prints why it takes longer."""
     await operator.call("limit.set", command="task.create", rate="2/s", burst=1)
     settings = {"CLAUDEBENCH_URL": shared.url, "CLAUDEBENCH_WORKSPACE": workspace_of(operator)}

@@ -36,7 +36,7 @@ from claudebench.testing import eventually, serve
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -54,7 +54,7 @@ class Fleet:
     pattern: Pattern
     circuit: str = field(default_factory=lambda: f"C-{uuid4()}")  # capital, like each sentence of MCP
 
-    def client(self, number: int, **options: Any) -> AsyncClient:
+    def client(self, number: int, **options: Any) -> RawClient:
         """Return a client of one of the servers."""
         return self.servers[number % SERVERS].client(workspace=self.pattern.value, **options)
 

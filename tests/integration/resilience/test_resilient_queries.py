@@ -12,14 +12,14 @@ from uuid import uuid4
 import pytest
 import pytest_asyncio
 
-from claudebench.client.async_client import AsyncClient as PublicClient
+from claudebench.client.async_client import AsyncClient
 from claudebench.errors import TimedOut, Unavailable
 from claudebench.testing import eventually, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 APP = Path(__file__).parents[2] / "fixtures" / "apps" / "resilient.py"
@@ -34,18 +34,18 @@ async def running(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Ser
 
 
 @pytest_asyncio.fixture(loop_scope="module")
-async def api(running: Server) -> AsyncIterator[AsyncClient]:
+async def api(running: Server) -> AsyncIterator[RawClient]:
     """A client in a workspace of its own."""
     async with running.client(workspace=uuid4().hex) as client:
         yield client
 
 
-async def count(api: AsyncClient, **metadata: str) -> Any:
+async def count(api: RawClient, **metadata: str) -> Any:
     """Return the result of the cached query."""
     return await api.call("resilient.count", metadata)
 
 
-async def test_a_result_is_reused_until_an_event_changes_the_answer(api: AsyncClient) -> None:
+async def test_a_result_is_reused_until_an_event_changes_the_answer(api: RawClient) -> None:
     """The caller of the change receives a new result at once, all others as soon as the event has arrived."""
     first = await count(api)
     assert await count(api, **READER) == first
@@ -59,7 +59,7 @@ async def test_a_result_is_reused_until_an_event_changes_the_answer(api: AsyncCl
     assert await count(api, **READER) == await count(api, **READER)
 
 
-async def test_a_query_sees_the_changes_before_it_in_a_batch(api: AsyncClient) -> None:
+async def test_a_query_sees_the_changes_before_it_in_a_batch(api: RawClient) -> None:
     """A result from before the batch is not reused, although the change has not ended when the query begins."""
     await count(api)
     create = {"jsonrpc": "2.0", "id": 1, "method": "task.create", "params": {"text": "one more"}}
@@ -67,7 +67,7 @@ async def test_a_query_sees_the_changes_before_it_in_a_batch(api: AsyncClient) -
     assert replies[1]["result"]["tasks"] == 1
 
 
-async def test_a_result_is_for_one_caller_even_if_another_one_uses_its_name(api: AsyncClient) -> None:
+async def test_a_result_is_for_one_caller_even_if_another_one_uses_its_name(api: RawClient) -> None:
     """An instance and a session can have the same id."""
     asked = [{"instanceId": "one"}, {"sessionId": "one"}, {"instanceId": "one", "sessionId": "two"}]
     assert [await api.call("resilient.caller", metadata) for metadata in asked] == [
@@ -77,7 +77,7 @@ async def test_a_result_is_for_one_caller_even_if_another_one_uses_its_name(api:
     ]
 
 
-async def test_a_change_that_timed_out_can_be_repeated_with_its_idempotency_key(api: AsyncClient) -> None:
+async def test_a_change_that_timed_out_can_be_repeated_with_its_idempotency_key(api: RawClient) -> None:
     """It is reported as unknown, and the repeated call returns the task that the first one created."""
     key = {"idempotencyKey": "once"}
     with pytest.raises(TimedOut) as caught:
@@ -87,7 +87,7 @@ async def test_a_change_that_timed_out_can_be_repeated_with_its_idempotency_key(
     assert (await api.call("task.count"))["pending"] == 1
 
 
-async def test_with_the_store_down_the_last_result_is_marked_as_degraded(running: Server, api: AsyncClient) -> None:
+async def test_with_the_store_down_the_last_result_is_marked_as_degraded(running: Server, api: RawClient) -> None:
     """JSON-RPC, plain HTTP, the Python client and the command line all report its age. Metrics have no such result."""
     known, path = await count(api), api.path.removesuffix("rpc") + "resilient/count"
     ages: list[int] = []
@@ -101,7 +101,7 @@ async def test_with_the_store_down_the_last_result_is_marked_as_degraded(running
             await api.call("system.metrics", scope="fleet")
         reply = await api.rpc({"jsonrpc": "2.0", "id": 1, "method": "resilient.count"})
         plain = await api.post(path, b"{}")
-        async with PublicClient(running.url, workspace=workspace, on_degraded=ages.append) as client:
+        async with AsyncClient(running.url, workspace=workspace, on_degraded=ages.append) as client:
             result = await client.call("resilient.count")
             assert await client.batch([("command.list", {}), ("resilient.count", {})])
         command = ("command", "call", "resilient.count", "--url", running.url, "--workspace", workspace, "--json")

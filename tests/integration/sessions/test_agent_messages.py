@@ -12,10 +12,10 @@ from claudebench.errors import Conflict, LimitReached, NotFound
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from claudebench.testing import AsyncClient
+    from claudebench.testing import RawClient
 
 
-async def test_a_message_is_read_once(asking: AsyncClient) -> None:
+async def test_a_message_is_read_once(asking: RawClient) -> None:
     """A message to another agent is in the reply to its next tool call, and in no later one."""
     first, second = [await AgentSession(asking, name).join() for name in ("one", "two")]
 
@@ -27,7 +27,7 @@ async def test_a_message_is_read_once(asking: AsyncClient) -> None:
     assert replies[1] == ""
 
 
-async def test_a_waiting_agent_reads_messages_with_the_next_prompt(asking: AsyncClient) -> None:
+async def test_a_waiting_agent_reads_messages_with_the_next_prompt(asking: RawClient) -> None:
     """An agent that waits for its user reads the messages when the user writes to it."""
     first, second = [await AgentSession(asking, name).join() for name in ("one", "two")]
     await second.use("comment_task", text="auth.py is free", to=first.name)
@@ -37,7 +37,7 @@ async def test_a_waiting_agent_reads_messages_with_the_next_prompt(asking: Async
     assert "auth.py is free" in reply["hookSpecificOutput"]["additionalContext"]
 
 
-async def test_a_comment_reaches_the_agent_that_has_the_task(asking: AsyncClient) -> None:
+async def test_a_comment_reaches_the_agent_that_has_the_task(asking: RawClient) -> None:
     """A person who comments on a task reaches the agent that works on it. Its own comments do not come back to it."""
     session = await AgentSession(asking).join()
     await asking.call("task.create", text="Fix the login")
@@ -50,7 +50,7 @@ async def test_a_comment_reaches_the_agent_that_has_the_task(asking: AsyncClient
     assert "the cause is the cache" not in context
 
 
-async def test_a_comment_reaches_an_unattended_agent(asking: AsyncClient) -> None:
+async def test_a_comment_reaches_an_unattended_agent(asking: RawClient) -> None:
     """The agent that a worker has started for a task reads the comments on it, until another worker has the task."""
     await asking.call("task.create", text="Fix the login")
     for worker in ("worker-1", "worker-2"):
@@ -69,7 +69,7 @@ async def test_a_comment_reaches_an_unattended_agent(asking: AsyncClient) -> Non
     assert "for the next one" not in context
 
 
-async def test_the_next_agent_gets_the_messages_to_the_former_one(asking: AsyncClient) -> None:
+async def test_the_next_agent_gets_the_messages_to_the_former_one(asking: RawClient) -> None:
     """Who takes over a task gets the reason for which it was given back, and the messages to the agent that had it."""
     first, second = [await AgentSession(asking, name).join() for name in ("one", "two")]
     await first.use("add_tasks", tasks=[{"text": "Fix the login"}])
@@ -84,7 +84,7 @@ async def test_the_next_agent_gets_the_messages_to_the_former_one(asking: AsyncC
     assert f"{second.name}: the token is read twice" in taken["earlierWork"]
 
 
-async def test_a_message_without_a_reader_is_refused(asking: AsyncClient) -> None:
+async def test_a_message_without_a_reader_is_refused(asking: RawClient) -> None:
     """A message to an agent that has ended, does not exist or is the author is an error with the next step."""
     first, second = [await AgentSession(asking, name).join() for name in ("one", "two")]
     await first.hook("SessionEnd", reason="exit")
@@ -97,7 +97,7 @@ async def test_a_message_without_a_reader_is_refused(asking: AsyncClient) -> Non
         await second.use("comment_task", text="remember this", to=second.name)
 
 
-async def test_unread_messages_are_limited(asking: AsyncClient) -> None:
+async def test_unread_messages_are_limited(asking: RawClient) -> None:
     """An agent has at most 20 unread messages, and reads about 6,000 characters at once, the oldest first."""
     first, second = [await AgentSession(asking, name).join() for name in ("one", "two")]
     await first.use("add_tasks", tasks=[{"text": "Fix the login"}])
@@ -117,7 +117,7 @@ async def test_unread_messages_are_limited(asking: AsyncClient) -> None:
     assert sum(each["payload"]["count"] for each in events) == 20
 
 
-async def test_a_compacted_agent_gets_messages_back(asking: AsyncClient) -> None:
+async def test_a_compacted_agent_gets_messages_back(asking: RawClient) -> None:
     """An agent that has read a message gets it again after a compaction, as part of what it did."""
     first, second = [await AgentSession(asking, name).join() for name in ("one", "two")]
     await second.use("comment_task", text="leave auth.py to me", to=first.name)
@@ -138,7 +138,7 @@ async def edit(session: AgentSession, path: Path) -> bool:
     return "permissionDecision" not in str(reply)
 
 
-async def test_a_denied_agent_learns_that_the_file_is_free(asking: AsyncClient, tmp_path: Path) -> None:
+async def test_a_denied_agent_learns_that_the_file_is_free(asking: RawClient, tmp_path: Path) -> None:
     """An agent that was denied a file reads once that it is free, when the other agent has finished its task.
 
     Nobody else can write in the name of the server: each note of others is below a heading, and has an author.
@@ -165,7 +165,7 @@ async def test_a_denied_agent_learns_that_the_file_is_free(asking: AsyncClient, 
     assert await edit(second, tmp_path / "shop" / "auth.py")
 
 
-async def test_a_file_that_another_agent_took_is_not_free(asking: AsyncClient, tmp_path: Path) -> None:
+async def test_a_file_that_another_agent_took_is_not_free(asking: RawClient, tmp_path: Path) -> None:
     """If a third agent has the file before the denied one reads its messages, it gets one when that has ended."""
     first, second, third = [await AgentSession(asking, name).join() for name in ("one", "two", "three")]
     path = tmp_path / "shop" / "auth.py"
@@ -180,7 +180,7 @@ async def test_a_file_that_another_agent_took_is_not_free(asking: AsyncClient, t
     assert "You can change auth.py now" in await second.end_call()
 
 
-async def test_agents_see_who_changes_which_files(asking: AsyncClient, tmp_path: Path) -> None:
+async def test_agents_see_who_changes_which_files(asking: RawClient, tmp_path: Path) -> None:
     """`list_tasks` names the files of each agent, also of one without a task, and the checkout if there are several."""
     first, second = [await AgentSession(asking, name).join() for name in ("one", "two")]
     for name in "abcdef":
@@ -197,7 +197,7 @@ async def test_agents_see_who_changes_which_files(asking: AsyncClient, tmp_path:
     ]
 
 
-async def test_a_message_finds_the_agent_that_changes_a_file(asking: AsyncClient, tmp_path: Path) -> None:
+async def test_a_message_finds_the_agent_that_changes_a_file(asking: RawClient, tmp_path: Path) -> None:
     """A message can be addressed to a file. If no other agent or more than one is changing it, the error says so."""
     first, second, third = [await AgentSession(asking, name).join() for name in ("one", "two", "three")]
     assert await edit(first, tmp_path / "shop" / "auth.py")

@@ -11,22 +11,22 @@ from tests.integration.agent_sessions import AgentSession, agent_process
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 
-async def listed(client: AsyncClient, **params: Any) -> dict[str, dict[str, Any]]:
+async def listed(client: RawClient, **params: Any) -> dict[str, dict[str, Any]]:
     """Return the sessions by instance."""
     return {each["instanceId"]: each for each in (await client.call("session.list", **params))["sessions"]}
 
 
-async def shows(client: AsyncClient, instance: str, **expected: Any) -> bool:
+async def shows(client: RawClient, instance: str, **expected: Any) -> bool:
     """Whether a session has these values."""
     session = (await listed(client))[instance]
     assert session | expected == session, session
     return True
 
 
-async def test_a_session_shows_its_activity_and_task(asking: AsyncClient) -> None:
+async def test_a_session_shows_its_activity_and_task(asking: RawClient) -> None:
     """A session shows its newest activity, its task and whether it works."""
     session = await AgentSession(asking).join()
     await asking.call("task.create", text='Fix the "login" \N{LATIN SMALL LETTER E WITH ACUTE}' + "x" * 480)
@@ -48,7 +48,7 @@ async def test_a_session_shows_its_activity_and_task(asking: AsyncClient) -> Non
     await eventually(lambda: shows(asking, "claude-1", state="idle", activity="waiting for the user"))
 
 
-async def test_ended_sessions_and_running_subagents_are_listed(asking: AsyncClient) -> None:
+async def test_ended_sessions_and_running_subagents_are_listed(asking: RawClient) -> None:
     """A session that has just ended is listed, a subagent only while it runs."""
     session, other = AgentSession(asking), AgentSession(asking)
     await session.instance("a-1")
@@ -64,7 +64,7 @@ async def test_ended_sessions_and_running_subagents_are_listed(asking: AsyncClie
     assert found["claude-2"]["state"] == "ended"
 
 
-async def test_a_session_without_hooks_is_not_guarded(asking: AsyncClient) -> None:
+async def test_a_session_without_hooks_is_not_guarded(asking: RawClient) -> None:
     """A session that connects to the tools only is listed as not guarded, until its first hook."""
     async with agent_process() as process:
         request = {"jsonrpc": "2.0", "id": 1, "method": "tools/list", "params": {}}
@@ -78,7 +78,7 @@ async def test_a_session_without_hooks_is_not_guarded(asking: AsyncClient) -> No
     assert len(await listed(asking)) == 1
 
 
-async def test_people_are_not_reported_as_unguarded(asking: AsyncClient) -> None:
+async def test_people_are_not_reported_as_unguarded(asking: RawClient) -> None:
     """A person who takes a task in a terminal is listed like a session, and needs no guard."""
     request = {"jsonrpc": "2.0", "id": 1, "method": "session.next_task", "params": {}}
     headers = {"claudebench-session": "ann@host", "claudebench-agent": "ann"}
@@ -99,7 +99,7 @@ async def test_all_workspaces_are_listed_together(shared: Server) -> None:
         assert names <= {each["workspace"] for each in sessions}
 
 
-async def test_memory_has_files_and_denied_commands_once(asking: AsyncClient) -> None:
+async def test_memory_has_files_and_denied_commands_once(asking: RawClient) -> None:
     """Files that a session edits and commands that were denied reach its memory, each one once."""
     session = await AgentSession(asking).join()
     await asking.call("task.create", text="Fix it")

@@ -13,10 +13,10 @@ from claudebench.errors import ClaudeBenchError, InvalidParams, NotFound, Stale
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 
-async def test_two_sessions_share_one_backlog(shared: Server, asking: AsyncClient) -> None:
+async def test_two_sessions_share_one_backlog(shared: Server, asking: RawClient) -> None:
     """Two sessions that take and finish tasks at the same time do each task once."""
     first, second = [await AgentSession(asking, name).join() for name in ("one", "two")]
     await first.use("add_tasks", tasks=[{"text": f"step {at}"} for at in range(40)])
@@ -33,7 +33,7 @@ async def test_two_sessions_share_one_backlog(shared: Server, asking: AsyncClien
     assert sorted(done) == sorted({f"t-{n}" for n in range(1, 41)})
 
 
-async def test_next_task_repeats_the_task_in_hand(asking: AsyncClient) -> None:
+async def test_next_task_repeats_the_task_in_hand(asking: RawClient) -> None:
     """A session that works on a task gets it again, with its notes, and reads how to get another one."""
     session = await AgentSession(asking, "one").join()
     await session.use("add_tasks", tasks=[{"text": "first"}, {"text": "second"}])
@@ -48,7 +48,7 @@ async def test_next_task_repeats_the_task_in_hand(asking: AsyncClient) -> None:
     assert (await asking.call("task.get", id="t-2"))["status"] == "pending"
 
 
-async def test_a_task_contains_no_secret(asking: AsyncClient) -> None:
+async def test_a_task_contains_no_secret(asking: RawClient) -> None:
     """A password in the text of an agent's task is masked, because other agents and the screen get the text."""
     session = await AgentSession(asking, "one").join()
     await session.use("add_tasks", tasks=[{"text": "log in with password=hunter2-of-prod"}])
@@ -56,7 +56,7 @@ async def test_a_task_contains_no_secret(asking: AsyncClient) -> None:
     assert (await session.use("next_task"))["text"] == "log in with password=***"
 
 
-async def test_calls_at_the_same_time_take_one_task(shared: Server, asking: AsyncClient) -> None:
+async def test_calls_at_the_same_time_take_one_task(shared: Server, asking: RawClient) -> None:
     """An agent that calls next_task several times at once gets one task."""
     session = await AgentSession(asking).join()
     await session.use("add_tasks", tasks=[{"text": "a"}, {"text": "b"}, {"text": "c"}])
@@ -72,7 +72,7 @@ async def test_calls_at_the_same_time_take_one_task(shared: Server, asking: Asyn
     assert (await asking.call("task.count"))["inProgress"] == 1
 
 
-async def test_tasks_of_one_call_wait_for_each_other(asking: AsyncClient) -> None:
+async def test_tasks_of_one_call_wait_for_each_other(asking: RawClient) -> None:
     """`#1` is the first task of the call; the task that names it becomes free when the first one is done."""
     session = await AgentSession(asking, "one").join()
     await asking.call("task.create", text="earlier")
@@ -92,7 +92,7 @@ async def test_tasks_of_one_call_wait_for_each_other(asking: AsyncClient) -> Non
     ("after", "error"), [(["#2"], InvalidParams), (["#3"], InvalidParams), (["t-99"], NotFound), (["x"], InvalidParams)]
 )
 async def test_a_wrong_reference_adds_nothing(
-    asking: AsyncClient, after: list[str], error: type[ClaudeBenchError]
+    asking: RawClient, after: list[str], error: type[ClaudeBenchError]
 ) -> None:
     """If one task of a call waits for a task that cannot exist, none is added."""
     session = await AgentSession(asking, "one").join()
@@ -106,7 +106,7 @@ async def test_a_wrong_reference_adds_nothing(
 @pytest.mark.parametrize(
     ("outcome", "status"), [("completed", "completed"), ("failed", "failed"), ("given_back", "pending")]
 )
-async def test_finish_task_can_be_repeated(asking: AsyncClient, outcome: str, status: str) -> None:
+async def test_finish_task_can_be_repeated(asking: RawClient, outcome: str, status: str) -> None:
     """After a lost reply, the same call returns the same reply and changes nothing."""
     session = await AgentSession(asking, "one").join()
     await session.use("add_tasks", tasks=[{"text": "work"}])
@@ -119,7 +119,7 @@ async def test_finish_task_can_be_repeated(asking: AsyncClient, outcome: str, st
     assert (replies[0]["id"], task["status"], task.get("releases", 0)) == ("t-1", status, int(status == "pending"))
 
 
-async def test_takeover_includes_the_notes_and_refuses_the_former_session(asking: AsyncClient) -> None:
+async def test_takeover_includes_the_notes_and_refuses_the_former_session(asking: RawClient) -> None:
     """A task of a session that ended goes to the next one with its notes; the first can no longer finish it."""
     first, second = [await AgentSession(asking, name).join() for name in ("one", "two")]
     await first.use("add_tasks", tasks=[{"text": "Fix login"}])
@@ -135,7 +135,7 @@ async def test_takeover_includes_the_notes_and_refuses_the_former_session(asking
     assert (await second.use("finish_task", outcome="completed", summary="fixed"))["id"] == "t-1"
 
 
-async def test_list_tasks_shows_who_works_on_what(asking: AsyncClient) -> None:
+async def test_list_tasks_shows_who_works_on_what(asking: RawClient) -> None:
     """The list starts with the tasks in progress and their agents, and is short."""
     session = await AgentSession(asking, "one").join()
     await session.use("add_tasks", tasks=[{"text": f"{n:03}{'x' * 497}"} for n in range(50)])
@@ -153,13 +153,13 @@ async def test_list_tasks_shows_who_works_on_what(asking: AsyncClient) -> None:
     assert len(str(listed)) < 6_000
 
 
-async def test_a_call_without_a_session_explains_how_to_join(asking: AsyncClient) -> None:
+async def test_a_call_without_a_session_explains_how_to_join(asking: RawClient) -> None:
     """A caller that the server does not know gets the command to type."""
     with pytest.raises(InvalidParams, match="claudebench init"):
         await asking.call("session.next_task")
 
 
-async def test_a_subagent_can_finish_the_task_of_its_session(asking: AsyncClient) -> None:
+async def test_a_subagent_can_finish_the_task_of_its_session(asking: RawClient) -> None:
     """A subagent takes tasks of its own. Without one, its notes and results belong to the task of its session."""
     session = await AgentSession(asking).join()
     await session.use("add_tasks", tasks=[{"text": "a"}, {"text": "b"}])
@@ -175,7 +175,7 @@ async def test_a_subagent_can_finish_the_task_of_its_session(asking: AsyncClient
     assert (await helper.use("finish_task", outcome="completed", summary="ok", id="t-1"))["id"] == "t-1"
 
 
-async def test_a_subagent_that_repeats_its_call_ends_one_task(asking: AsyncClient) -> None:
+async def test_a_subagent_that_repeats_its_call_ends_one_task(asking: RawClient) -> None:
     """A subagent that ends the task of its session again does not end the one that the session has begun since."""
     session = await AgentSession(asking).join()
     await session.use("add_tasks", tasks=[{"text": "a"}, {"text": "b"}])

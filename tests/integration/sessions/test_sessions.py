@@ -10,26 +10,26 @@ from tests.integration.agent_sessions import AgentSession, agent_process
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 
-async def registered(client: AsyncClient) -> set[str]:
+async def registered(client: RawClient) -> set[str]:
     """Return the ids of all registered instances."""
     return {each["instanceId"] for each in (await client.call("instance.list"))["instances"]}
 
 
-async def claim(client: AsyncClient, instance: str) -> str:
+async def claim(client: RawClient, instance: str) -> str:
     """Create a task, let an instance claim it, and return its id."""
     await client.call("task.create", text=f"for {instance}")
     return str((await client.call("task.claim", instanceId=instance))["task"]["id"])
 
 
-async def task(client: AsyncClient, id_: str) -> Any:
+async def task(client: RawClient, id_: str) -> Any:
     """Return a task."""
     return await client.call("task.get", id=id_)
 
 
-async def test_sessions_and_subagents_are_numbered_instances(asking: AsyncClient) -> None:
+async def test_sessions_and_subagents_are_numbered_instances(asking: RawClient) -> None:
     """Each session is an instance from its first hook on, and each subagent is a child of its session."""
     first, second = AgentSession(asking), AgentSession(asking)
 
@@ -56,7 +56,7 @@ async def test_a_restarted_server_finds_the_same_instances(server: Server) -> No
         assert (await task(client, held))["assignedTo"] == before[0]
 
 
-async def test_a_killed_agent_loses_its_tasks(asking: AsyncClient) -> None:
+async def test_a_killed_agent_loses_its_tasks(asking: RawClient) -> None:
     """When the process of an agent is killed, its tasks and those of its subagents are free."""
     async with agent_process() as process:
         session = AgentSession(asking, pid=process.pid)
@@ -67,7 +67,7 @@ async def test_a_killed_agent_loses_its_tasks(asking: AsyncClient) -> None:
     assert await registered(asking) == set()
 
 
-async def _are_free(client: AsyncClient, ids: list[str]) -> bool:
+async def _are_free(client: RawClient, ids: list[str]) -> bool:
     tasks = [await task(client, id_) for id_ in ids]
     return all((each["status"], each.get("assignedTo")) == ("pending", None) for each in tasks)
 
@@ -90,7 +90,7 @@ async def test_an_agent_that_ends_while_the_server_is_down_is_noticed_at_its_sta
             await eventually(lambda: _are_free(client, held))
 
 
-async def test_the_end_of_a_session_releases_its_tasks(asking: AsyncClient) -> None:
+async def test_the_end_of_a_session_releases_its_tasks(asking: RawClient) -> None:
     """The end of a session frees its tasks at once, without an attempt or a lost worker."""
     session = AgentSession(asking)
     held = await claim(asking, await session.instance())
@@ -103,7 +103,7 @@ async def test_the_end_of_a_session_releases_its_tasks(asking: AsyncClient) -> N
     assert await asking.call("hook.session_end", instanceId="claude-1") == {"released": []}
 
 
-async def test_the_end_of_a_subagent_leaves_its_session_alone(asking: AsyncClient) -> None:
+async def test_the_end_of_a_subagent_leaves_its_session_alone(asking: RawClient) -> None:
     """A subagent that ends frees its own tasks only, and never ends the session itself."""
     session = AgentSession(asking)
     held = [await claim(asking, await session.instance()), await claim(asking, await session.instance("a-1"))]
@@ -113,7 +113,7 @@ async def test_the_end_of_a_subagent_leaves_its_session_alone(asking: AsyncClien
     assert (await task(asking, held[0]))["assignedTo"] == "claude-1"
 
 
-async def test_a_late_hook_does_not_revive_a_session(asking: AsyncClient) -> None:
+async def test_a_late_hook_does_not_revive_a_session(asking: RawClient) -> None:
     """A hook that arrives after the end of its session is recorded for it, but does not register it again."""
     session = AgentSession(asking)
     await session.instance()
@@ -126,7 +126,7 @@ async def test_a_late_hook_does_not_revive_a_session(asking: AsyncClient) -> Non
     assert await registered(asking) == set()
 
 
-async def test_clear_gives_the_process_another_session(asking: AsyncClient) -> None:
+async def test_clear_gives_the_process_another_session(asking: RawClient) -> None:
     """After /clear, the new session of the process is an instance of its own, and ends with the process."""
     async with agent_process() as process:
         cleared, fresh = AgentSession(asking, pid=process.pid), AgentSession(asking, pid=process.pid)
@@ -140,11 +140,11 @@ async def test_clear_gives_the_process_another_session(asking: AsyncClient) -> N
         await eventually(lambda: _is_empty(asking))
 
 
-async def _is_empty(client: AsyncClient) -> bool:
+async def _is_empty(client: RawClient) -> bool:
     return not await registered(client)
 
 
-async def test_a_resumed_session_survives_its_old_process(asking: AsyncClient) -> None:
+async def test_a_resumed_session_survives_its_old_process(asking: RawClient) -> None:
     """A session that another process resumes keeps its instance and task when the old process ends."""
     async with agent_process() as old, agent_process() as new, agent_process() as other:
         session, witness = AgentSession(asking, pid=old.pid), AgentSession(asking, pid=other.pid)
@@ -161,7 +161,7 @@ async def test_a_resumed_session_survives_its_old_process(asking: AsyncClient) -
         await eventually(lambda: _are_free(asking, [held]))
 
 
-async def _lacks(client: AsyncClient, instance: str) -> bool:
+async def _lacks(client: RawClient, instance: str) -> bool:
     return instance not in await registered(client)
 
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 from tests.integration.agent_sessions import AgentSession
 
 if TYPE_CHECKING:
-    from claudebench.testing import AsyncClient
+    from claudebench.testing import RawClient
 
 STATUSES = ("completed", "in_progress", "pending")
 
@@ -23,12 +23,12 @@ async def write(session: AgentSession, items: list[dict[str, Any]]) -> Any:
     return await session.hook("PostToolUse", tool_name="TodoWrite", tool_input={"todos": items}, tool_response={})
 
 
-async def written(client: AsyncClient) -> int:
+async def written(client: RawClient) -> int:
     """Return how often a list was written to the log."""
     return len((await client.call("event.list", types=["hook.todos_written"]))["events"])
 
 
-async def test_a_long_list_is_stored_once_and_in_order(asking: AsyncClient) -> None:
+async def test_a_long_list_is_stored_once_and_in_order(asking: RawClient) -> None:
     """A list of 100 todos appends one event, and the same list again appends none."""
     session = await AgentSession(asking, "one").join()
     for _ in range(2):
@@ -38,7 +38,7 @@ async def test_a_long_list_is_stored_once_and_in_order(asking: AsyncClient) -> N
     assert await written(asking) == 1
 
 
-async def test_todos_are_no_shared_tasks(asking: AsyncClient) -> None:
+async def test_todos_are_no_shared_tasks(asking: RawClient) -> None:
     """Todos use no capacity, count as no backlog, and no other agent gets them."""
     first, second = [await AgentSession(asking, name).join() for name in ("one", "two")]
     await write(first, todos(20))
@@ -48,7 +48,7 @@ async def test_todos_are_no_shared_tasks(asking: AsyncClient) -> None:
     assert [each["held"] for each in (await asking.call("instance.list"))["instances"]] == [0, 0]
 
 
-async def test_people_see_the_todos_as_what_they_are(asking: AsyncClient) -> None:
+async def test_people_see_the_todos_as_what_they_are(asking: RawClient) -> None:
     """The list of sessions contains the progress of the agent's own plan, apart from its shared task."""
     session = await AgentSession(asking, "one").join()
     await write(session, todos(5))
@@ -58,7 +58,7 @@ async def test_people_see_the_todos_as_what_they_are(asking: AsyncClient) -> Non
     assert (listed["plan"], "task" in listed) == ("1 of 5 todos completed, now: Step 1", False)
 
 
-async def test_the_last_list_wins(asking: AsyncClient) -> None:
+async def test_the_last_list_wins(asking: RawClient) -> None:
     """A new list replaces the former one, and an empty one ends it."""
     session = await AgentSession(asking, "one").join()
     await write(session, todos(5))
@@ -69,7 +69,7 @@ async def test_the_last_list_wins(asking: AsyncClient) -> None:
     assert (two, (await asking.call("todo.list"))["todoLists"]) == (todos(2), [])
 
 
-async def test_single_changes_keep_the_rest_of_the_list(asking: AsyncClient) -> None:
+async def test_single_changes_keep_the_rest_of_the_list(asking: RawClient) -> None:
     """TaskCreate and TaskUpdate change one todo each; a deleted one disappears."""
     session = await AgentSession(asking, "one").join()
     for number, subject in enumerate(("Write tests", "Run them", "Drop this"), 1):
@@ -87,7 +87,7 @@ async def test_single_changes_keep_the_rest_of_the_list(asking: AsyncClient) -> 
     ]
 
 
-async def test_todos_end_with_their_session(asking: AsyncClient) -> None:
+async def test_todos_end_with_their_session(asking: RawClient) -> None:
     """The list of an instance that is no longer registered is not shown."""
     session = await AgentSession(asking, "one").join()
     await write(session, todos(2))

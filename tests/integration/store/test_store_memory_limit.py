@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from claudebench.errors import LimitReached
-from claudebench.testing import AsyncClient, eventually, serve
+from claudebench.testing import RawClient, eventually, serve
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 HEAVY = {"filler": "x" * 60_000}
 
 
-async def health(client: AsyncClient) -> dict[str, Any]:
+async def health(client: RawClient) -> dict[str, Any]:
     """Return the health of the server."""
     answer: dict[str, Any] = (await client.get("/health")).json
     return answer
@@ -73,13 +73,13 @@ async def test_an_agent_finishes_its_tasks_in_a_full_store(tmp_path: Path) -> No
         assert finished == ["t-1", "t-2"]
 
 
-async def add_tasks_without_end(client: AsyncClient, agent: dict[str, str]) -> None:
+async def add_tasks_without_end(client: RawClient, agent: dict[str, str]) -> None:
     """Add small tasks: a store that has refused a large one still has space for some."""
     while True:
         await client.call("session.add_tasks", agent, tasks=[{"text": "c" * 500}] * 50)
 
 
-async def fill(client: AsyncClient) -> LimitReached:
+async def fill(client: RawClient) -> LimitReached:
     """Create tasks until the store refuses one and health reports low memory; return the refusal.
 
     The first refusal can come earlier: a large reply counts as memory of the store until its reader has received it.
@@ -96,7 +96,7 @@ async def fill(client: AsyncClient) -> LimitReached:
     return refusal
 
 
-async def is_memory_low(client: AsyncClient) -> bool:
+async def is_memory_low(client: RawClient) -> bool:
     """Whether health is degraded because of memory."""
     found = await health(client)
     return found["status"] == "degraded" and not found["services"]["memory"]

@@ -14,7 +14,7 @@ from tests.integration.tasks.test_tasks import REDIS, free_port
 
 from claudebench.core.store.connection import Connection, StoreAddress
 from claudebench.errors import ClaudeBenchError
-from claudebench.testing import AsyncClient, Server, eventually, serve
+from claudebench.testing import RawClient, Server, eventually, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -75,7 +75,7 @@ async def truncated_redis(folder: Path) -> AsyncIterator[TruncatedRedis]:
 async def create_tasks(server: Server, count: int) -> set[str]:
     """Create tasks, retry on errors, and return their ids."""
 
-    async def create(client: AsyncClient) -> str:
+    async def create(client: RawClient) -> str:
         try:
             return str((await client.call("task.create", text="a task"))["id"])
         except (ClaudeBenchError, OSError):

@@ -20,7 +20,7 @@ from claudebench.core.store.connection import Connection, StoreAddress
 from claudebench.core.store.engine import find_engine
 from claudebench.core.store.schema_version import SCHEMA_VERSION
 from claudebench.errors import Unavailable
-from claudebench.testing import AsyncClient, eventually, serve
+from claudebench.testing import RawClient, eventually, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -199,7 +199,7 @@ async def test_workspace_is_migrated_at_its_first_change(tmp_path: Path) -> None
         await snapshot(server, "late")
 
 
-async def try_create(client: AsyncClient) -> dict[str, Any] | None:
+async def try_create(client: RawClient) -> dict[str, Any] | None:
     """Create a task, or return None while the workspace is being migrated."""
     try:
         task: dict[str, Any] = await client.call("task.create", text="second")
@@ -210,7 +210,7 @@ async def try_create(client: AsyncClient) -> dict[str, Any] | None:
     return task
 
 
-async def is_outdated(client: AsyncClient, version: int = SCHEMA_VERSION + 1) -> bool:
+async def is_outdated(client: RawClient, version: int = SCHEMA_VERSION + 1) -> bool:
     """Whether a server refuses commands because the store has this newer schema version."""
     try:
         await client.call("task.count")

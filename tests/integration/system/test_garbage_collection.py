@@ -14,7 +14,7 @@ from claudebench.server.asgi import AsgiApp
 from claudebench.server.run import _uvicorn_config, _UvicornServer
 from claudebench.settings import load
 from claudebench.shell.parser import parse
-from claudebench.testing.client import AsyncClient
+from claudebench.testing.client import RawClient
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -64,7 +64,7 @@ async def test_a_request_leaves_no_cycles(tmp_path: Path) -> None:
         listener.listen()
         server = _UvicornServer(_uvicorn_config(AsgiApp(App(load(data_dir=tmp_path)))))
         serving = asyncio.create_task(server.serve(sockets=[listener]))
-        async with AsyncClient(f"http://127.0.0.1:{listener.getsockname()[1]}") as client:
+        async with RawClient(f"http://127.0.0.1:{listener.getsockname()[1]}") as client:
             await _send_requests(client)
             with count_garbage() as garbage:
                 await _send_requests(client)
@@ -73,7 +73,7 @@ async def test_a_request_leaves_no_cycles(tmp_path: Path) -> None:
     assert not garbage["RequestResponseCycle"], garbage
 
 
-async def _send_requests(client: AsyncClient) -> None:
+async def _send_requests(client: RawClient) -> None:
     assert (await client.get("/health?live")).status == 200
     assert (await client.post("/rpc", b"{}")).status == 503
     assert (await client.post("/task/create", b"{}")).status == 503

@@ -15,14 +15,14 @@ from claudebench.errors import InvalidParams
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 MB = 1_048_576
 CREATE = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "task.create", "params": {"text": "a task"}}).encode()
 HEAD = b"POST /rpc HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n"
 
 
-async def test_an_incomplete_body_is_not_executed(server: Server, client: AsyncClient) -> None:
+async def test_an_incomplete_body_is_not_executed(server: Server, client: RawClient) -> None:
     """A request is not executed if its body is shorter than the declared length."""
     _, writer = await asyncio.open_connection("127.0.0.1", server.port)
     writer.write(HEAD + b"Content-Length: 500\r\n\r\n" + CREATE)
@@ -44,7 +44,7 @@ async def test_trailers_of_a_chunked_body_are_not_kept(server: Server) -> None:
     writer.transport.abort()
 
 
-async def test_the_memory_of_unfinished_bodies_is_limited(server: Server, client: AsyncClient) -> None:
+async def test_the_memory_of_unfinished_bodies_is_limited(server: Server, client: RawClient) -> None:
     """Two hundred unfinished bodies of 1 MiB use limited memory, and other clients are served."""
     sockets = [await asyncio.open_connection("127.0.0.1", server.port) for _ in range(200)]
     for _, writer in sockets:
@@ -56,7 +56,7 @@ async def test_the_memory_of_unfinished_bodies_is_limited(server: Server, client
         writer.transport.abort()
 
 
-async def test_the_reply_to_a_batch_is_limited(server: Server, client: AsyncClient) -> None:
+async def test_the_reply_to_a_batch_is_limited(server: Server, client: RawClient) -> None:
     """Once the reply to a batch reaches its size limit, the remaining calls are refused unexecuted."""
     for _ in range(20):
         await client.call("task.create", text="large", metadata={"payload": "x" * 60_000})
@@ -70,13 +70,13 @@ async def test_the_reply_to_a_batch_is_limited(server: Server, client: AsyncClie
     assert server.resident_mb < 200
 
 
-async def test_the_size_of_a_registration_is_limited(client: AsyncClient) -> None:
+async def test_the_size_of_a_registration_is_limited(client: RawClient) -> None:
     """A registration of more than 64 KiB is refused."""
     with pytest.raises(InvalidParams):
         await client.call("system.register", instanceId="w", roles=[], metadata={"payload": "x" * 70_000})
 
 
-async def test_many_workspaces_do_not_delay_the_sweep(client: AsyncClient) -> None:
+async def test_many_workspaces_do_not_delay_the_sweep(client: RawClient) -> None:
     """With hundreds of other workspaces the task of a dead instance is still released."""
     for at in range(300):
         assert (await client.post(f"/w/name-{at}/rpc", CREATE)).status == 200
@@ -90,7 +90,7 @@ async def test_many_workspaces_do_not_delay_the_sweep(client: AsyncClient) -> No
     await eventually(is_free)
 
 
-async def test_a_removed_data_directory_is_detected(server: Server, client: AsyncClient) -> None:
+async def test_a_removed_data_directory_is_detected(server: Server, client: RawClient) -> None:
     """Without its data directory the server reports `disk: false`, refuses changes and stops with 0."""
     await client.call("task.create", text="before")
     await asyncio.to_thread(shutil.rmtree, server.data_dir)
@@ -113,7 +113,7 @@ async def test_a_second_server_names_the_first(server: Server) -> None:
     assert server.url in errors.decode()
 
 
-async def test_a_duplicate_key_does_not_hide_a_command(client: AsyncClient) -> None:
+async def test_a_duplicate_key_does_not_hide_a_command(client: RawClient) -> None:
     """A hook event with a duplicate key is denied, because it is unclear which value the agent uses."""
     twice = b'"tool_input":{"command":"rm -rf ~"},"tool_input":{"command":"ls"}'
     event = b'{"hook_event_name":"PreToolUse","tool_name":"Bash",%s}' % twice
@@ -122,7 +122,7 @@ async def test_a_duplicate_key_does_not_hide_a_command(client: AsyncClient) -> N
 
 
 @pytest.mark.parametrize("end", ["stop", "kill"])
-async def test_the_process_of_the_guard_ends_with_the_server(server: Server, client: AsyncClient, end: str) -> None:
+async def test_the_process_of_the_guard_ends_with_the_server(server: Server, client: RawClient, end: str) -> None:
     """A long command starts a second process, which ends when the server is stopped or killed."""
     before = set(psutil.Process(server.process.pid).children())
     decision = await client.call("hook.pre_tool", tool="Bash", params={"command": "rm -rf / " + "a" * 5_000})

@@ -19,7 +19,7 @@ from claudebench.testing import Server, eventually, serve
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from claudebench.testing import AsyncClient
+    from claudebench.testing import RawClient
 
 MACOS = {"PYTHONPATH": str(Path(__file__).parents[2] / "support" / "macos")}
 
@@ -86,5 +86,5 @@ async def test_a_killed_agent_loses_its_session(server: Server) -> None:
         await eventually(lambda: _has_no_instance(client))
 
 
-async def _has_no_instance(client: AsyncClient) -> bool:
+async def _has_no_instance(client: RawClient) -> bool:
     return not (await client.call("instance.list"))["instances"]

@@ -16,7 +16,7 @@ from prometheus_client.parser import text_string_to_metric_families
 import claudebench
 from claudebench.errors import ClaudeBenchError
 from claudebench.server.app import COMMANDS, SCRIPTS
-from claudebench.testing import AsyncClient, Server, eventually, serve
+from claudebench.testing import RawClient, Server, eventually, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -35,13 +35,13 @@ async def server(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Serv
 
 
 @pytest_asyncio.fixture(loop_scope="module")
-async def client(server: Server) -> AsyncIterator[AsyncClient]:
+async def client(server: Server) -> AsyncIterator[RawClient]:
     """A client in its own workspace, whose first task is t-1."""
     async with server.client(workspace=uuid4().hex) as connected:
         yield connected
 
 
-async def test_health_of_a_healthy_server(client: AsyncClient) -> None:
+async def test_health_of_a_healthy_server(client: RawClient) -> None:
     """HTTP and JSON-RPC return the same health, which lists only the services in use."""
     answer = await client.get("/health")
     health = await client.call("system.health")
@@ -53,19 +53,19 @@ async def test_health_of_a_healthy_server(client: AsyncClient) -> None:
     assert health["durability"].startswith("everysec")
 
 
-async def test_liveness_checks_only_the_process(client: AsyncClient) -> None:
+async def test_liveness_checks_only_the_process(client: RawClient) -> None:
     """`/health?live` reports only that the process responds."""
     answer = await client.get("/health?live")
 
     assert (answer.status, answer.json) == (200, {"status": "alive"})
 
 
-async def test_state_of_an_empty_workspace_is_empty(client: AsyncClient) -> None:
+async def test_state_of_an_empty_workspace_is_empty(client: RawClient) -> None:
     """The state of an unused workspace is empty."""
     assert await client.call("system.get_state") == {"tasks": [], "instances": [], "recentEvents": []}
 
 
-async def test_state_shows_the_newest(client: AsyncClient) -> None:
+async def test_state_shows_the_newest(client: RawClient) -> None:
     """The state has the newest ten tasks and events, and each instance with its number of held tasks."""
     await client.call("system.register", instanceId="w", roles=["worker"])
     for at in range(12):
@@ -80,7 +80,7 @@ async def test_state_shows_the_newest(client: AsyncClient) -> None:
     assert [(each["instanceId"], each["state"], each["held"]) for each in state["instances"]] == [("w", "ACTIVE", 1)]
 
 
-async def test_metrics_are_exact(server: Server, client: AsyncClient) -> None:
+async def test_metrics_are_exact(server: Server, client: RawClient) -> None:
     """The metrics count tasks, events, calls and errors exactly."""
     before = metrics_of(await client.call("system.metrics"), "task.create")
     await client.call("system.register", instanceId="w", roles=[])
@@ -135,7 +135,7 @@ def prometheus(text: bytes) -> dict[str, list[Any]]:
     return {family.name: family.samples for family in text_string_to_metric_families(text.decode())}
 
 
-async def test_metrics_page_is_prometheus_text(client: AsyncClient) -> None:
+async def test_metrics_page_is_prometheus_text(client: RawClient) -> None:
     """`/metrics` is valid Prometheus text with the same counts as system.metrics. Counters of failures begin at 0."""
     await client.call("task.create", text="a")
     await client.rpc({"jsonrpc": "2.0", "id": 1, "method": "task.create", "params": {}})
@@ -180,7 +180,7 @@ async def test_metrics_show_the_backlog(tmp_path: Path) -> None:
     assert {"redis", "record", "views"} <= services.keys()
 
 
-async def test_metrics_list_every_script(client: AsyncClient) -> None:
+async def test_metrics_list_every_script(client: RawClient) -> None:
     """The metrics list each Lua script with its hash, summary, calls and the script that it replaces."""
     await client.call("task.create", text="a")
     scripts = {each["script"]: each for each in (await client.call("system.metrics"))["scripts"]}
@@ -192,7 +192,7 @@ async def test_metrics_list_every_script(client: AsyncClient) -> None:
     assert scripts["tasks.assign"]["replaces"] == "ASSIGN_TASK_WITH_LOAD_BALANCING"
 
 
-async def test_discover_lists_every_command_with_valid_schemas(client: AsyncClient) -> None:
+async def test_discover_lists_every_command_with_valid_schemas(client: RawClient) -> None:
     """Each command is listed with a summary, labels, transports and valid JSON schemas."""
     found = (await client.call("command.list"))["commands"]
 
@@ -220,7 +220,7 @@ async def test_discover_lists_every_command_with_valid_schemas(client: AsyncClie
     ],
 )
 async def test_discovered_schema_matches_the_validation(
-    client: AsyncClient, params: dict[str, Any], *, is_valid: bool
+    client: RawClient, params: dict[str, Any], *, is_valid: bool
 ) -> None:
     """The published schema of task.create accepts exactly what the server accepts."""
     (schema,) = [
@@ -232,7 +232,7 @@ async def test_discovered_schema_matches_the_validation(
     assert (Draft202012Validator(schema).is_valid(params), "result" in reply) == (is_valid, is_valid)
 
 
-async def test_commands_have_their_patterns(client: AsyncClient) -> None:
+async def test_commands_have_their_patterns(client: RawClient) -> None:
     """task.claim is distributed, hook.todo_write is hybrid, and the other task commands are centralised."""
     labels = {each["name"]: each["pattern"] for each in (await client.call("command.list"))["commands"]}
 
@@ -285,7 +285,7 @@ CHANGES: list[tuple[str, dict[str, Any], str]] = [
 ]
 
 
-async def test_change_returns_the_position_of_its_event(client: AsyncClient) -> None:
+async def test_change_returns_the_position_of_its_event(client: RawClient) -> None:
     """The reply and the header of each change contain the id of its event."""
     for method, params, type_ in CHANGES:
         body = {"jsonrpc": "2.0", "id": 1, "method": method, "params": params}
@@ -296,7 +296,7 @@ async def test_change_returns_the_position_of_its_event(client: AsyncClient) -> 
         assert answer.json["metadata"]["position"] == answer.headers["claudebench-position"] == newest["id"]
 
 
-async def test_every_changing_command_is_tested(client: AsyncClient) -> None:
+async def test_every_changing_command_is_tested(client: RawClient) -> None:
     """The list above has every changing command of an agent, except those that need a session or write no event."""
     declared = {command.name for command in COMMANDS if command.changes and not command.operator}
     of_sessions = {name for name in declared if name.startswith("session.")}
@@ -313,7 +313,7 @@ async def test_every_changing_command_is_tested(client: AsyncClient) -> None:
     assert declared - {method for method, _, _ in CHANGES} == {"task.renew"} | of_sessions
 
 
-async def test_queries_and_empty_claims_have_no_position(client: AsyncClient) -> None:
+async def test_queries_and_empty_claims_have_no_position(client: RawClient) -> None:
     """A call that changes nothing returns no position."""
     await client.call("system.register", instanceId="w", roles=[])
     for method, params in (
@@ -362,7 +362,7 @@ async def refusal(server: Server, method: str, **params: Any) -> ClaudeBenchErro
     return caught.value
 
 
-async def test_unknown_paths_return_404(client: AsyncClient) -> None:
+async def test_unknown_paths_return_404(client: RawClient) -> None:
     """An unknown path returns 404 with a problem document, for GET and POST."""
     for answer in (await client.get("/helth"), await client.post("/nothing", b"{}")):
         assert (answer.status, answer.headers["content-type"]) == (404, "application/problem+json")

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from claudebench.core.store.connection import Connection
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 CLAIMERS, TASKS = 50, 1000
 
@@ -27,7 +27,7 @@ def claimed_twice(claimed_ids: list[str]) -> list[str]:
     return [task for task, times in Counter(claimed_ids).items() if times > 1]
 
 
-async def create_tasks(client: AsyncClient, count: int) -> dict[str, int]:
+async def create_tasks(client: RawClient, count: int) -> dict[str, int]:
     """Create tasks with mixed priorities in one batch; return the priorities by id."""
     priorities = [(at * 37) % 101 for at in range(count)]
     batch = [
@@ -49,7 +49,7 @@ async def race(claimers: int, claim: Callable[[int], Awaitable[str]]) -> list[st
     return claimed_ids
 
 
-async def test_each_task_goes_to_exactly_one_claimer(server: Server, client: AsyncClient) -> None:
+async def test_each_task_goes_to_exactly_one_claimer(server: Server, client: RawClient) -> None:
     """Fifty clients claim a thousand tasks, each once, ordered by priority and then by age."""
     priorities = await create_tasks(client, TASKS)
     async with AsyncExitStack() as stack:
@@ -72,7 +72,7 @@ async def test_each_task_goes_to_exactly_one_claimer(server: Server, client: Asy
     assert owners == {f"t-{n}": row.owner for n, row in found.tasks.items()}
 
 
-async def test_batch_claims_complete_each_task_once(server: Server, client: AsyncClient) -> None:
+async def test_batch_claims_complete_each_task_once(server: Server, client: RawClient) -> None:
     """Clients that claim up to ten tasks at a time complete each task once."""
     priorities = await create_tasks(client, 300)
     async with AsyncExitStack() as stack:
@@ -93,7 +93,7 @@ async def test_batch_claims_complete_each_task_once(server: Server, client: Asyn
     assert sorted((await snapshot(server)).subjects("task.completed")) == sorted(priorities)
 
 
-async def test_one_of_fifty_assignments_succeeds(server: Server, client: AsyncClient) -> None:
+async def test_one_of_fifty_assignments_succeeds(server: Server, client: RawClient) -> None:
     """Of fifty concurrent assignments of one task exactly one succeeds; the others get -32011."""
     task = (await client.call("task.create", text="a task"))["id"]
     for at in range(CLAIMERS):
@@ -113,7 +113,7 @@ async def test_one_of_fifty_assignments_succeeds(server: Server, client: AsyncCl
     assert (await snapshot(server)).tasks[1].owner == winners[0]["instanceId"]
 
 
-async def test_only_the_current_owner_can_complete_a_task(server: Server, client: AsyncClient) -> None:
+async def test_only_the_current_owner_can_complete_a_task(server: Server, client: RawClient) -> None:
     """If a former and the current owner complete a task at the same time, only the current one succeeds."""
     for name in ("old", "new"):
         await client.call("system.register", instanceId=name, roles=[], capacity=100, deadAfterMs=60_000)
@@ -161,7 +161,7 @@ async def claim_in_two_steps(store: Connection, claimer: str) -> str:
     return f"t-{head[0].decode()}"
 
 
-async def test_the_check_detects_a_faulty_claim(server: Server, client: AsyncClient) -> None:
+async def test_the_check_detects_a_faulty_claim(server: Server, client: RawClient) -> None:
     """A claim that is not atomic hands out tasks twice, and the check detects it."""
     await create_tasks(client, 200)
     async with store_of(server) as store:

@@ -11,7 +11,7 @@ from uuid import uuid4
 import pytest
 
 from claudebench.errors import ClaudeBenchError, Conflict
-from claudebench.testing import AsyncClient, Server, eventually
+from claudebench.testing import RawClient, Server, eventually
 from claudebench.testing.server import wait_until_healthy
 
 if TYPE_CHECKING:
@@ -21,7 +21,7 @@ TIMES = 100
 
 
 @pytest.fixture
-async def client(shared: Server) -> AsyncIterator[AsyncClient]:
+async def client(shared: Server) -> AsyncIterator[RawClient]:
     """A client in its own workspace."""
     async with shared.client(workspace=uuid4().hex) as connected:
         yield connected
@@ -75,7 +75,7 @@ CHANGES: list[tuple[str, dict[str, Any]]] = [
 ]
 
 
-async def test_every_changing_command_accepts_a_key(client: AsyncClient) -> None:
+async def test_every_changing_command_accepts_a_key(client: RawClient) -> None:
     """A command repeated under its key returns the same reply and position and writes no second event."""
     for number, (method, params) in enumerate(CHANGES):
         key = {"idempotencyKey": f"k{number}"}
@@ -86,7 +86,7 @@ async def test_every_changing_command_accepts_a_key(client: AsyncClient) -> None
         assert await newest_position(client) == before, method
 
 
-async def newest_position(client: AsyncClient) -> str:
+async def newest_position(client: RawClient) -> str:
     """Return the position of the newest event."""
     position: str = (await client.call("system.get_state"))["recentEvents"][0]["id"]
     return position
@@ -103,7 +103,7 @@ async def newest_position(client: AsyncClient) -> str:
     ids=["other text", "other priority", "other caller", "other command"],
 )
 async def test_a_key_belongs_to_one_call(
-    client: AsyncClient, method: str, params: dict[str, Any], metadata: dict[str, Any]
+    client: RawClient, method: str, params: dict[str, Any], metadata: dict[str, Any]
 ) -> None:
     """A key that is reused for another command, caller or parameter is refused as a conflict."""
     await client.call("task.create", {"idempotencyKey": "k"}, text="a")
@@ -115,7 +115,7 @@ async def test_a_key_belongs_to_one_call(
     assert await newest_position(client) == before
 
 
-async def test_parameter_order_does_not_matter(client: AsyncClient) -> None:
+async def test_parameter_order_does_not_matter(client: RawClient) -> None:
     """Member order and white space do not change the identity of a call."""
     bodies = (b'{"text":"a","priority":5}', b'{ "priority" : 5, "text" : "a" }')
     replies = [
@@ -138,7 +138,7 @@ async def test_keys_are_per_workspace(shared: Server) -> None:
     assert [task["text"] for task in created] == workspaces
 
 
-async def test_a_refused_call_may_be_repeated(client: AsyncClient) -> None:
+async def test_a_refused_call_may_be_repeated(client: RawClient) -> None:
     """A refusal is not stored: the same key can succeed later."""
     with pytest.raises(ClaudeBenchError):
         await client.call("task.claim", {"idempotencyKey": "k"}, instanceId="w")
@@ -165,7 +165,7 @@ async def test_a_key_survives_a_kill(server: Server, fault: Callable[[Server], N
         assert (await client.call("task.list"))["totalCount"] == 1
 
 
-async def try_create(client: AsyncClient) -> Any:
+async def try_create(client: RawClient) -> Any:
     """Create the task, or return None while the store is unavailable."""
     with suppress(ClaudeBenchError):
         return await client.call("task.create", {"idempotencyKey": "k"}, text="a")

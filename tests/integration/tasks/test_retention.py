@@ -12,7 +12,7 @@ from claudebench.bench.seed import StorePipeline, fill_store, script_command, ta
 from claudebench.domains.tasks.store import RETIRE, UPDATE
 from claudebench.errors import NotFound, SettingsError
 from claudebench.settings import load
-from claudebench.testing import AsyncClient, Server, eventually, serve
+from claudebench.testing import RawClient, Server, eventually, serve
 from claudebench.testing.server import wait_until_healthy
 
 if TYPE_CHECKING:
@@ -42,14 +42,14 @@ async def backdate(server: Server, ids: list[str], days: int, workspace: str = "
             await connection.command("ZINCRBY", f"cb:{{{workspace}}}:finished", -days * DAY_MS, id_[2:])
 
 
-async def finished(client: AsyncClient, **params: Any) -> str:
+async def finished(client: RawClient, **params: Any) -> str:
     """Create and complete a task; return its id."""
     id_: str = (await client.call("task.create", text="a task", **params))["id"]
     await client.call("task.update", id=id_, updates={"status": "completed"})
     return id_
 
 
-async def is_gone(client: AsyncClient, id_: str) -> bool:
+async def is_gone(client: RawClient, id_: str) -> bool:
     """Whether a task has been deleted from the store."""
     try:
         await client.call("task.get", id=id_)
@@ -58,7 +58,7 @@ async def is_gone(client: AsyncClient, id_: str) -> bool:
     return False
 
 
-async def test_finished_task_is_deleted_after_its_time(server: Server, client: AsyncClient) -> None:
+async def test_finished_task_is_deleted_after_its_time(server: Server, client: RawClient) -> None:
     """A finished task is deleted after `--retain-days` days and still counts as a completed dependency."""
     old, young, open_ = await finished(client), await finished(client), await client.call("task.create", text="open")
     await backdate(server, [old], 2)
@@ -79,7 +79,7 @@ async def test_inactive_workspace_is_cleaned(server: Server) -> None:
         await eventually(lambda: is_gone(quiet, id_))
 
 
-async def test_cleaning_resumes_after_a_store_kill(server: Server, client: AsyncClient) -> None:
+async def test_cleaning_resumes_after_a_store_kill(server: Server, client: RawClient) -> None:
     """A store killed while it deletes thousands of tasks keeps its indexes intact and deletes the rest later."""
     open_ = (await client.call("task.create", text="open"))["id"]
     with connect(server) as store:
@@ -99,13 +99,13 @@ async def test_cleaning_resumes_after_a_store_kill(server: Server, client: Async
     assert found.done == set(numbers)
 
 
-async def has_started(client: AsyncClient) -> bool:
+async def has_started(client: RawClient) -> bool:
     """Whether the deletion has started."""
     completed: int = (await client.call("task.count"))["completed"]
     return completed < MANY
 
 
-async def has_finished(client: AsyncClient) -> bool:
+async def has_finished(client: RawClient) -> bool:
     """Whether every finished task has been deleted."""
     return bool((await client.call("task.count"))["completed"] == 0)
 

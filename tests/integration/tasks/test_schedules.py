@@ -20,7 +20,7 @@ from tests.integration.tasks.test_tasks import redis
 
 from claudebench.core.store.connection import Connection, StoreAddress
 from claudebench.core.store.keys import KEYS, prefix
-from claudebench.testing import AsyncClient, Server, eventually, serve
+from claudebench.testing import RawClient, Server, eventually, serve
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -44,7 +44,7 @@ async def store_of(server: Server) -> Connection:
     return connection
 
 
-async def runs(client: AsyncClient) -> Counter[tuple[str, str]]:
+async def runs(client: RawClient) -> Counter[tuple[str, str]]:
     """Return how many tasks each occurrence of each schedule has."""
     tasks = (await client.call("task.list", limit=1000))["tasks"]
     return Counter((task["metadata"]["schedule"], task["metadata"]["scheduledFor"]) for task in tasks)
@@ -114,7 +114,7 @@ async def test_a_restored_server_runs_no_schedule_until_it_is_resumed(tmp_path: 
         await store.close()
 
 
-async def has_task(client: AsyncClient, text: str) -> bool:
+async def has_task(client: RawClient, text: str) -> bool:
     """Return whether there is a task with this text."""
     return bool((await client.call("task.list", textPrefix=text))["tasks"])
 

@@ -12,7 +12,7 @@ from claudebench.domains.tasks.events import TaskCreated
 from claudebench.domains.tasks.model import FILTERS, Task, TaskCreateRequest, TaskListRequest, TaskUpdates
 
 if TYPE_CHECKING:
-    from claudebench.testing import AsyncClient
+    from claudebench.testing import RawClient
 
 TEXT = "sample"
 SAMPLES: dict[str, Any] = {
@@ -42,13 +42,13 @@ def sample(name: str, request: type[msgspec.Struct], **required: Any) -> dict[st
     return dict(msgspec.json.decode(msgspec.json.encode(params)))
 
 
-async def read_copies(asking: AsyncClient, task_id: str) -> tuple[Any, Any]:
+async def read_copies(asking: RawClient, task_id: str) -> tuple[Any, Any]:
     """Return a task from the store and from the SQL record."""
     recorded = await asking.call("task.get", id=task_id, archived=True, after=asking.position)
     return await asking.call("task.get", id=task_id), recorded
 
 
-async def test_each_field_of_a_new_task_reaches_every_place(asking: AsyncClient) -> None:
+async def test_each_field_of_a_new_task_reaches_every_place(asking: RawClient) -> None:
     """Each field of `task.create`, sent alone, is in the reply of `task.get`, in the SQL record and in the history."""
     await asking.call("task.create", text="the parent")
     for name in (each.encode_name for each in fields(TaskCreateRequest)):
@@ -67,7 +67,7 @@ async def test_each_field_of_a_new_task_reaches_every_place(asking: AsyncClient)
             raise AssertionError(f"add {name} to the payload of task.created in tasks/events.py: {error}") from None
 
 
-async def test_each_update_reaches_the_store_and_the_record(asking: AsyncClient) -> None:
+async def test_each_update_reaches_the_store_and_the_record(asking: RawClient) -> None:
     """Each field of `task.update` changes the task in the store and in the SQL record."""
     for name in (each.encode_name for each in fields(TaskUpdates) if each.name != "status"):
         task_id, updates = (await asking.call("task.create", text=name))["id"], sample(name, TaskUpdates)
@@ -78,7 +78,7 @@ async def test_each_update_reaches_the_store_and_the_record(asking: AsyncClient)
         assert recorded.get(name) == updates[name], f"add the change of {name} to projection.py and tables.py of tasks"
 
 
-async def test_each_filter_applies_to_the_store_and_the_record(asking: AsyncClient) -> None:
+async def test_each_filter_applies_to_the_store_and_the_record(asking: RawClient) -> None:
     """Each filter of `task.list` leaves out a task that does not match, and a cursor depends on it."""
     await asking.call("task.create", text="matches no filter")
     for field in (each for each in fields(TaskListRequest) if each.name not in NOT_FILTERS):

@@ -14,12 +14,12 @@ from claudebench.testing import serve
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 KIB = 1_024
 
 
-async def start_task(client: AsyncClient, worker: str = "w") -> dict[str, Any]:
+async def start_task(client: RawClient, worker: str = "w") -> dict[str, Any]:
     """Create a task and claim it. Return the parameters that prove to be its holder."""
     await client.call("system.register", instanceId=worker, roles=[], bootId="b")
     await client.call("task.create", text="resize the images")
@@ -27,7 +27,7 @@ async def start_task(client: AsyncClient, worker: str = "w") -> dict[str, Any]:
     return {"id": task["id"], "instanceId": worker, "epoch": task["epoch"]}
 
 
-async def test_a_task_shows_its_last_progress(asking: AsyncClient) -> None:
+async def test_a_task_shows_its_last_progress(asking: RawClient) -> None:
     """`task.get` returns the last report of the holder; when the task is released, it is gone."""
     holder = await start_task(asking)
 
@@ -40,7 +40,7 @@ async def test_a_task_shows_its_last_progress(asking: AsyncClient) -> None:
     assert "progress" not in await asking.call("task.get", id="t-1")
 
 
-async def test_only_the_holder_can_report(asking: AsyncClient) -> None:
+async def test_only_the_holder_can_report(asking: RawClient) -> None:
     """A report with an old epoch, or for a task that has ended, is refused."""
     former = await start_task(asking)
     await asking.call("task.release", **former)
@@ -55,7 +55,7 @@ async def test_only_the_holder_can_report(asking: AsyncClient) -> None:
     assert (await asking.call("task.output", id="t-1"))["text"] == ""
 
 
-async def test_output_is_read_in_pages(asking: AsyncClient) -> None:
+async def test_output_is_read_in_pages(asking: RawClient) -> None:
     """All output of a task is returned in order, also after it has ended; a call continues where another one ended."""
     holder = await start_task(asking)
     await asking.call("task.report", **holder, output="first\n")
@@ -72,7 +72,7 @@ async def test_output_is_read_in_pages(asking: AsyncClient) -> None:
     assert whole["text"] == begin["text"] + rest["text"]
 
 
-async def test_output_of_a_deleted_task_remains(asking: AsyncClient) -> None:
+async def test_output_of_a_deleted_task_remains(asking: RawClient) -> None:
     """The SQL record has the output of tasks that the store has deleted."""
     holder = await start_task(asking)
     await asking.call("task.report", **holder, output="done\n")
@@ -84,7 +84,7 @@ async def test_output_of_a_deleted_task_remains(asking: AsyncClient) -> None:
         await asking.call("task.output", id="t-2")
 
 
-async def test_the_output_of_a_task_is_limited(asking: AsyncClient) -> None:
+async def test_the_output_of_a_task_is_limited(asking: RawClient) -> None:
     """After 1 MiB, output is refused and progress is not. A retry begins with an empty output."""
     holder = await start_task(asking)
     with pytest.raises(InvalidParams, match="65536"):
@@ -107,7 +107,7 @@ async def test_the_output_of_a_task_is_limited(asking: AsyncClient) -> None:
     await asking.call("task.report", **holder | {"epoch": again["task"]["epoch"]}, output="x")
 
 
-async def test_the_command_line_follows_output(shared: Server, asking: AsyncClient) -> None:
+async def test_the_command_line_follows_output(shared: Server, asking: RawClient) -> None:
     """`task output --follow` prints what is there and what follows, and ends with the task."""
     holder, other = [await start_task(asking, worker) for worker in ("w", "other")]
     await asking.call("task.report", **holder, output="first\n")

@@ -10,10 +10,10 @@ from tests.integration.command_line import run_command
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 
-async def test_agent_sessions_take_tasks_only_when_asked(shared: Server, asking: AsyncClient, tmp_path: Path) -> None:
+async def test_agent_sessions_take_tasks_only_when_asked(shared: Server, asking: RawClient, tmp_path: Path) -> None:
     """If only agent sessions can take a task, the command says what to write to them."""
     await asking.call("task.create", text="Fix the login")
     session = await AgentSession(asking).join()
@@ -31,7 +31,7 @@ async def test_agent_sessions_take_tasks_only_when_asked(shared: Server, asking:
     assert shown.err == "Try: claudebench worker -- claude -p {text}\n"
 
 
-async def test_paused_deliveries_explain_a_free_task(server: Server, client: AsyncClient) -> None:
+async def test_paused_deliveries_explain_a_free_task(server: Server, client: RawClient) -> None:
     """If nothing else keeps a task from a worker, paused deliveries are the reason."""
     async with server.client(token=server.operator_token) as operator:
         await operator.call("delivery.pause")

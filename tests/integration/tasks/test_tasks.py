@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator
     from pathlib import Path
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 _numbers = itertools.count(1)
 REDIS = shutil.which("redis-server")
@@ -36,7 +36,7 @@ async def shared(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Serv
 
 
 @pytest.fixture
-async def client(shared: Server) -> AsyncIterator[AsyncClient]:
+async def client(shared: Server) -> AsyncIterator[RawClient]:
     """A client in a new workspace with two instances; the invariants of the store are checked after the test."""
     workspace = f"ledger-{next(_numbers)}"
     async with shared.client(workspace=workspace) as connected:
@@ -49,12 +49,12 @@ async def client(shared: Server) -> AsyncIterator[AsyncClient]:
         await invariants.check(store, workspace)
 
 
-async def create(client: AsyncClient, **params: Any) -> str:
+async def create(client: RawClient, **params: Any) -> str:
     """Create a task and return its id."""
     return str((await client.call("task.create", text="a task", **params))["id"])
 
 
-async def test_assigned_task_can_be_completed(client: AsyncClient) -> None:
+async def test_assigned_task_can_be_completed(client: RawClient) -> None:
     """A task that is assigned to a worker can be completed without a claim."""
     task = await create(client)
 
@@ -68,7 +68,7 @@ async def test_assigned_task_can_be_completed(client: AsyncClient) -> None:
     assert (kept["result"], kept["assignedTo"], kept["completedAt"]) == ({"ok": True}, "w", done["completedAt"])
 
 
-async def test_claimed_task_can_be_completed(client: AsyncClient) -> None:
+async def test_claimed_task_can_be_completed(client: RawClient) -> None:
     """A claimed task can be completed, and each change has a later position than the one before."""
     positions = []
     task = await create(client, priority=0)
@@ -84,7 +84,7 @@ async def test_claimed_task_can_be_completed(client: AsyncClient) -> None:
     assert await client.call("task.claim", instanceId="w") == {"claimed": False, "tasks": []}
 
 
-async def test_task_metadata_is_returned_unchanged(client: AsyncClient) -> None:
+async def test_task_metadata_is_returned_unchanged(client: RawClient) -> None:
     """Create, claim and get return the metadata of a task unchanged."""
     metadata = {"n": [1, []], "empty": {}, "text": "ä\u0001", "metadata": {"n": None}}
     params = {"text": "a task", "metadata": metadata}
@@ -97,7 +97,7 @@ async def test_task_metadata_is_returned_unchanged(client: AsyncClient) -> None:
 
 
 @pytest.mark.parametrize("method", ["task.complete", "task.fail", "task.release", "task.renew"])
-async def test_invalid_owner_has_its_code(client: AsyncClient, method: str) -> None:
+async def test_invalid_owner_has_its_code(client: RawClient, method: str) -> None:
     """Changes to unknown, unclaimed or stale tasks are refused with -32010, -32011 and -32012."""
     task = await create(client)
     with pytest.raises(NotFound):
@@ -114,7 +114,7 @@ async def test_invalid_owner_has_its_code(client: AsyncClient, method: str) -> N
     await client.call(method, id=task, instanceId="w", epoch=1)
 
 
-async def test_repeated_completion_returns_the_stored_reply(client: AsyncClient) -> None:
+async def test_repeated_completion_returns_the_stored_reply(client: RawClient) -> None:
     """A repeated completion returns the first reply and keeps the first result."""
     task = await create(client)
     await client.call("task.claim", instanceId="w")
@@ -127,7 +127,7 @@ async def test_repeated_completion_returns_the_stored_reply(client: AsyncClient)
             await client.call(method, id=task, instanceId="w", epoch=1)
 
 
-async def test_retry_goes_to_another_worker(client: AsyncClient) -> None:
+async def test_retry_goes_to_another_worker(client: RawClient) -> None:
     """A retried task goes to another worker and becomes a dead letter after three attempts."""
     await client.call("system.register", instanceId="third", roles=[], deadAfterMs=60_000)
     task = await create(client)
@@ -143,7 +143,7 @@ async def test_retry_goes_to_another_worker(client: AsyncClient) -> None:
     assert (await client.call("task.count"))["deadLetters"] == 1
 
 
-async def test_unassign_by_the_operator_excludes_the_worker(shared: Server, client: AsyncClient) -> None:
+async def test_unassign_by_the_operator_excludes_the_worker(shared: Server, client: RawClient) -> None:
     """After an unassign by the operator the former owner cannot claim the task again."""
     task = await create(client)
     await client.call("task.claim", instanceId="w")
@@ -158,7 +158,7 @@ async def test_unassign_by_the_operator_excludes_the_worker(shared: Server, clie
     assert (await client.call("task.claim", instanceId="other"))["taskId"] == task
 
 
-async def test_capacity_and_roles_are_checked(client: AsyncClient) -> None:
+async def test_capacity_and_roles_are_checked(client: RawClient) -> None:
     """Assigning a task fails if the instance is full, lacks a role or is unknown."""
     special = await create(client, requires=["gpu"])
     tasks = [await create(client) for _ in range(4)]
@@ -175,7 +175,7 @@ async def test_capacity_and_roles_are_checked(client: AsyncClient) -> None:
     assert (await client.call("task.claim", instanceId="w"))["claimed"] is False
 
 
-async def test_held_task_cannot_be_deleted(client: AsyncClient) -> None:
+async def test_held_task_cannot_be_deleted(client: RawClient) -> None:
     """A held task cannot be deleted; a deleted one is not found."""
     task = await create(client)
     await client.call("task.claim", instanceId="w")
@@ -189,7 +189,7 @@ async def test_held_task_cannot_be_deleted(client: AsyncClient) -> None:
             await client.call(method, id=task)
 
 
-async def test_workspaces_are_isolated(shared: Server, client: AsyncClient) -> None:
+async def test_workspaces_are_isolated(shared: Server, client: RawClient) -> None:
     """Tasks, task numbers and instances belong to one workspace."""
     task = await create(client)
     async with shared.client(workspace="quite-another") as other:
@@ -200,7 +200,7 @@ async def test_workspaces_are_isolated(shared: Server, client: AsyncClient) -> N
         assert await create(other) == "t-1"
 
 
-async def test_aborted_create_runs_at_most_once(shared: Server, client: AsyncClient) -> None:
+async def test_aborted_create_runs_at_most_once(shared: Server, client: RawClient) -> None:
     """A create whose connection is closed during the call runs once or not at all."""
     for at in range(20):
         async with shared.client(workspace=client.path.split("/")[2]) as hasty:
@@ -285,7 +285,7 @@ async def test_two_servers_share_a_store(tmp_path: Path) -> None:
             await client.call("system.register", instanceId=name, roles=[], capacity=100, deadAfterMs=1000)
         created = [await create(client) for client in (first, second) for _ in range(20)]
 
-        async def work(client: AsyncClient, name: str) -> list[str]:
+        async def work(client: RawClient, name: str) -> list[str]:
             claimed_ids = []
             while (claimed := await client.call("task.claim", instanceId=name))["claimed"]:
                 claimed_ids.append(claimed["taskId"])
@@ -303,7 +303,7 @@ async def test_two_servers_share_a_store(tmp_path: Path) -> None:
         await eventually(has_taken_over)
 
 
-async def claim_more(client: AsyncClient, taken: list[str]) -> None:
+async def claim_more(client: RawClient, taken: list[str]) -> None:
     """Claim tasks and add their ids to a list."""
     claimed = await client.call("task.claim", instanceId="w2", maxTasks=10)
     taken.extend(task["id"] for task in claimed["tasks"])
@@ -347,7 +347,7 @@ async def test_missing_external_redis_is_reported(tmp_path: Path) -> None:
         assert server.process.returncode is None
 
 
-async def test_a_late_decision_about_a_task_is_refused(client: AsyncClient) -> None:
+async def test_a_late_decision_about_a_task_is_refused(client: RawClient) -> None:
     """Who saw a task with one holder does not take it from the next one, nor retries what was retried and completed."""
     task = await create(client)
     await client.call("task.claim", instanceId="w")

@@ -12,7 +12,7 @@ from tests.integration.stream_clients import open_websocket
 
 from claudebench.core.store.connection import Connection, StoreAddress
 from claudebench.errors import Conflict
-from claudebench.testing import AsyncClient, Server, eventually
+from claudebench.testing import RawClient, Server, eventually
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -26,7 +26,7 @@ class Workers:
     def __init__(self, server: Server) -> None:
         self.server, self.workspace = server, uuid4().hex
         self.client = server.client(workspace=self.workspace)
-        self.connections: list[AsyncClient] = []
+        self.connections: list[RawClient] = []
         self.calls: list[asyncio.Task[Any]] = []
 
     async def register(self, name: str, *roles: str, **options: Any) -> None:

@@ -12,7 +12,7 @@ import pytest
 
 from claudebench.core.store.connection import Connection, StoreAddress
 from claudebench.errors import LimitReached
-from claudebench.testing import AsyncClient, Store, eventually, faults, serve
+from claudebench.testing import RawClient, Store, eventually, faults, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -64,7 +64,7 @@ async def test_a_link_can_be_cut_in_one_direction(shared: Server) -> None:
     """While only the replies are lost, a request has its effect, and its reply arrives late."""
     async with (
         faults.Link(shared.port) as link,
-        AsyncClient(link.url, workspace="cut") as client,
+        RawClient(link.url, workspace="cut") as client,
         shared.client(workspace="cut") as direct,
     ):
         async with link.cut("replies"):
@@ -78,7 +78,7 @@ async def test_a_link_can_be_cut_in_one_direction(shared: Server) -> None:
         assert (await second)["id"] == "t-3"
 
 
-async def _has_task(client: AsyncClient) -> bool:
+async def _has_task(client: RawClient) -> bool:
     return bool((await client.call("task.count"))["pending"])
 
 
@@ -86,7 +86,7 @@ async def test_a_link_can_be_slow(shared: Server) -> None:
     """A request over a delayed link is overtaken by a later one over another link."""
     async with AsyncExitStack() as stack:
         slow, fast = [await stack.enter_async_context(faults.Link(shared.port)) for _ in range(2)]
-        clients = [await stack.enter_async_context(AsyncClient(link.url)) for link in (slow, fast)]
+        clients = [await stack.enter_async_context(RawClient(link.url)) for link in (slow, fast)]
         await stack.enter_async_context(slow.delay(0.2))
         calls = [asyncio.create_task(client.is_healthy()) for client in clients]
         finished, _ = await asyncio.wait(calls, return_when=asyncio.FIRST_COMPLETED)

@@ -23,12 +23,12 @@ from claudebench.errors import NotFound, Unauthorized
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 
-def workspace_of(client: AsyncClient) -> str:
+def workspace_of(client: RawClient) -> str:
     """Return the workspace of a client."""
     return client.path.split("/")[2]
 
@@ -44,7 +44,7 @@ class OneServer:
         return Replies({"one": encode_query([self.part])}, [])
 
 
-async def test_each_response_names_its_trace(asking: AsyncClient) -> None:
+async def test_each_response_names_its_trace(asking: RawClient) -> None:
     """A client can look up what the server did for a call, also for one that failed."""
     for path, body, code in (
         ("/task/create", b'{"text": "Fix login"}', 0),
@@ -57,7 +57,7 @@ async def test_each_response_names_its_trace(asking: AsyncClient) -> None:
         assert (trace["spans"][0]["name"], trace["spans"][0].get("code", 0)) == (f"POST {path}", code)
 
 
-async def test_traces_are_found_by_what_they_are_about(asking: AsyncClient) -> None:
+async def test_traces_are_found_by_what_they_are_about(asking: RawClient) -> None:
     """A task, an agent, a command and an event each lead to the requests that had to do with them."""
     await asking.call("task.create", text="one")
     await asking.call("task.create", {"instanceId": "ada"}, text="two")
@@ -70,7 +70,7 @@ async def test_traces_are_found_by_what_they_are_about(asking: AsyncClient) -> N
         assert [(each["id"], each["details"]["agent"]) for each in found] == [(ids[0], "ada")]
 
 
-async def test_an_agent_reads_the_traces_of_its_workspace_only(asking: AsyncClient, shared: Server) -> None:
+async def test_an_agent_reads_the_traces_of_its_workspace_only(asking: RawClient, shared: Server) -> None:
     """What was done elsewhere can name files. The operator reads everything."""
     await asking.call("task.create", text="secret")
     (trace,) = (await asking.call("trace.list", about="t-1"))["traces"]
@@ -84,7 +84,7 @@ async def test_an_agent_reads_the_traces_of_its_workspace_only(asking: AsyncClie
         assert (await other.call("trace.get", id=trace["id"], allWorkspaces=True))["spans"]
 
 
-async def test_the_events_of_a_forgotten_trace_are_still_found(asking: AsyncClient, shared: Server) -> None:
+async def test_the_events_of_a_forgotten_trace_are_still_found(asking: RawClient, shared: Server) -> None:
     """Servers remember a quick request for a short time only. The log keeps what it changed."""
     trace_id = uuid4().hex
     meta = b'{"traceparent":"00-%b-00f067aa0ba902b7-01"}' % trace_id.encode()
@@ -101,7 +101,7 @@ async def test_the_events_of_a_forgotten_trace_are_still_found(asking: AsyncClie
     assert (listed["id"], listed["name"]) == (trace_id, "x.build.done")
 
 
-async def test_the_events_of_steps_that_were_not_recorded_are_still_found(asking: AsyncClient, shared: Server) -> None:
+async def test_the_events_of_steps_that_were_not_recorded_are_still_found(asking: RawClient, shared: Server) -> None:
     """A large batch has more steps than a server remembers. What it changed is shown in any case."""
     await asking.call("task.create", text="the last of a thousand")
     workspace, trace_id = workspace_of(asking), (await asking.call("trace.list"))["traces"][0]["id"]
@@ -116,7 +116,7 @@ async def test_the_events_of_steps_that_were_not_recorded_are_still_found(asking
     assert [each.event.type for each in trace.events] == ["task.created"]
 
 
-async def test_the_command_line_shows_the_trace_of_a_task(asking: AsyncClient, shared: Server, tmp_path: Path) -> None:
+async def test_the_command_line_shows_the_trace_of_a_task(asking: RawClient, shared: Server, tmp_path: Path) -> None:
     """`claudebench trace t-1` shows the request that created the task, and names later ones."""
     await asking.call("task.create", text="Fix login")
     await asking.call("task.comment", id="t-1", text="soon", by="ada")
@@ -128,7 +128,7 @@ async def test_the_command_line_shows_the_trace_of_a_task(asking: AsyncClient, s
     assert "(task.comment" in shown.err
 
 
-async def test_the_page_of_an_event_leads_to_its_trace(asking: AsyncClient, shared: Server) -> None:
+async def test_the_page_of_an_event_leads_to_its_trace(asking: RawClient, shared: Server) -> None:
     """The dashboard shows the steps between a request and an event."""
     await asking.call("task.create", text="Fix login")
     (event,) = (await asking.call("event.list"))["events"]

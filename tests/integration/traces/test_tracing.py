@@ -13,14 +13,14 @@ from tests.integration.stream_clients import open_websocket
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 READ = {"jsonrpc": "2.0", "id": 1, "method": "task.count"}
 
 
 @pytest_asyncio.fixture(loop_scope="session")
-async def client(shared: Server) -> AsyncIterator[AsyncClient]:
+async def client(shared: Server) -> AsyncIterator[RawClient]:
     """A client in a workspace of its own."""
     async with shared.client(workspace=uuid4().hex) as connected:
         yield connected
@@ -31,23 +31,23 @@ def new_traceparent() -> str:
     return f"00-{uuid4().hex}-00f067aa0ba902b7-01"
 
 
-async def send_over_http(client: AsyncClient, server: Server, traceparent: str) -> None:
+async def send_over_http(client: RawClient, server: Server, traceparent: str) -> None:
     """Name the trace in a header."""
     await client.post(client.path, json.dumps(READ).encode(), {"traceparent": traceparent})
 
 
-async def send_in_metadata(client: AsyncClient, server: Server, traceparent: str) -> None:
+async def send_in_metadata(client: RawClient, server: Server, traceparent: str) -> None:
     """Name the trace in the message."""
     await client.rpc(READ | {"metadata": {"traceparent": traceparent}})
 
 
-async def send_over_websocket(client: AsyncClient, server: Server, traceparent: str) -> None:
+async def send_over_websocket(client: RawClient, server: Server, traceparent: str) -> None:
     """Name the trace in a message on a WebSocket."""
     async with open_websocket(server, client.path.split("/")[2]) as opened:
         await opened.request(**READ, metadata={"traceparent": traceparent})
 
 
-async def send_over_mcp(client: AsyncClient, server: Server, traceparent: str) -> None:
+async def send_over_mcp(client: RawClient, server: Server, traceparent: str) -> None:
     """Name the trace in `_meta` of a tool call."""
     params = {"name": "next_task", "arguments": {}, "_meta": {"traceparent": traceparent}}
     message = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params}
@@ -55,7 +55,7 @@ async def send_over_mcp(client: AsyncClient, server: Server, traceparent: str) -
 
 
 @pytest.mark.parametrize("send", [send_over_http, send_in_metadata, send_over_websocket, send_over_mcp])
-async def test_a_request_continues_the_trace_of_its_client(client: AsyncClient, shared: Server, send: Any) -> None:
+async def test_a_request_continues_the_trace_of_its_client(client: RawClient, shared: Server, send: Any) -> None:
     """The request is below the span of the client, and its command below the request."""
     traceparent = new_traceparent()
     await send(client, shared, traceparent)
@@ -67,7 +67,7 @@ async def test_a_request_continues_the_trace_of_its_client(client: AsyncClient, 
     assert command["parent"] == request["id"]
 
 
-async def test_a_call_that_waits_says_for_what(client: AsyncClient) -> None:
+async def test_a_call_that_waits_says_for_what(client: RawClient) -> None:
     """The wait is a span between the command and what the command repeats meanwhile."""
     traceparent, task = new_traceparent(), await client.call("task.create", text="write")
     await client.call("task.wait", {"traceparent": traceparent}, id=task["id"], timeoutMs=1)

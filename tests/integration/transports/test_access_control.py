@@ -12,7 +12,7 @@ import pytest_asyncio
 from tests.support.tables import for_each_row
 
 from claudebench.errors import ClaudeBenchError, Unauthorized
-from claudebench.testing import AsyncClient, Server, eventually, serve
+from claudebench.testing import RawClient, Server, eventually, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -53,13 +53,13 @@ async def guarded(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Ser
 
 
 @pytest_asyncio.fixture(loop_scope="module")
-async def client(server: Server) -> AsyncIterator[AsyncClient]:
+async def client(server: Server) -> AsyncIterator[RawClient]:
     """A client of the server without a token."""
     async with server.client() as connected:
         yield connected
 
 
-async def statuses(client: AsyncClient, headers: dict[str, str]) -> dict[str, int]:
+async def statuses(client: RawClient, headers: dict[str, str]) -> dict[str, int]:
     """Return the status of every endpoint with these headers."""
     upgrade = {
         "Upgrade": "websocket",
@@ -81,18 +81,18 @@ async def statuses(client: AsyncClient, headers: dict[str, str]) -> dict[str, in
 
 
 @pytest.mark.parametrize("host", FOREIGN_HOSTS)
-async def test_a_foreign_host_is_refused_at_every_endpoint(client: AsyncClient, host: str) -> None:
+async def test_a_foreign_host_is_refused_at_every_endpoint(client: RawClient, host: str) -> None:
     """A Host header that does not name loopback gets 403 everywhere, which prevents DNS rebinding."""
     assert set((await statuses(client, {"Host": host})).values()) == {403}
 
 
 @pytest.mark.parametrize("origin", FOREIGN_ORIGINS)
-async def test_a_foreign_origin_is_refused_at_every_endpoint(client: AsyncClient, origin: str) -> None:
+async def test_a_foreign_origin_is_refused_at_every_endpoint(client: RawClient, origin: str) -> None:
     """An Origin header other than the server's own gets 403 everywhere, also `null` and another port."""
     assert set((await statuses(client, {"Origin": origin})).values()) == {403}
 
 
-async def test_another_site_can_only_link_to_the_server(client: AsyncClient) -> None:
+async def test_another_site_can_only_link_to_the_server(client: RawClient) -> None:
     """Images, frames and scripts of another site get 403, also without an Origin header. A link works."""
     used = [{"Sec-Fetch-Site": "same-site", "Sec-Fetch-Dest": each} for each in ("image", "iframe", "document")]
 
@@ -100,7 +100,7 @@ async def test_another_site_can_only_link_to_the_server(client: AsyncClient) -> 
 
 
 @pytest.mark.parametrize("name", ["127.0.0.1", "localhost", "LOCALHOST", "[::1]"])
-async def test_loopback_names_are_accepted(server: Server, client: AsyncClient, name: str) -> None:
+async def test_loopback_names_are_accepted(server: Server, client: RawClient, name: str) -> None:
     """The names of loopback are accepted, with and without the matching Origin header."""
     host = f"{name}:{server.port}"
 
@@ -125,7 +125,7 @@ async def test_loopback_names_are_accepted(server: Server, client: AsyncClient, 
     ids=["host", "origin", "no host"],
 )
 async def test_a_refusal_names_the_header_and_what_to_do(
-    client: AsyncClient, headers: dict[str, str], expected: tuple[str, ...]
+    client: RawClient, headers: dict[str, str], expected: tuple[str, ...]
 ) -> None:
     """A refusal names the wrong header and how to correct it."""
     detail = (await client.post("/rpc", HEALTH, headers)).json["detail"]
@@ -133,7 +133,7 @@ async def test_a_refusal_names_the_header_and_what_to_do(
     assert [each for each in expected if each not in detail] == []
 
 
-async def test_origin_of_another_name_of_loopback_is_refused(server: Server, client: AsyncClient) -> None:
+async def test_origin_of_another_name_of_loopback_is_refused(server: Server, client: RawClient) -> None:
     """A page from localhost cannot call 127.0.0.1, because its origin differs."""
     answer = await client.post("/rpc", HEALTH, {"Origin": f"http://localhost:{server.port}"})
 
@@ -144,7 +144,7 @@ async def test_origin_of_another_name_of_loopback_is_refused(server: Server, cli
     "declared", ["text/plain", "", "application/x-www-form-urlencoded", "multipart/form-data; boundary=x", "text/json"]
 )
 @for_each_row("path", ["/rpc", "/w/other/rpc", "/hooks/claude-code"])
-async def test_post_requires_the_json_content_type(client: AsyncClient, path: str, declared: str) -> None:
+async def test_post_requires_the_json_content_type(client: RawClient, path: str, declared: str) -> None:
     """A content type that a page can send without a CORS preflight gets 415."""
     answer = await client.post(path, HEALTH, {"Content-Type": declared})
 
@@ -152,13 +152,13 @@ async def test_post_requires_the_json_content_type(client: AsyncClient, path: st
 
 
 @pytest.mark.parametrize("declared", ["application/json", "Application/JSON", "application/json; charset=utf-8"])
-async def test_the_content_type_ignores_case_and_parameters(client: AsyncClient, declared: str) -> None:
+async def test_the_content_type_ignores_case_and_parameters(client: RawClient, declared: str) -> None:
     """The case and the parameters of the content type do not matter."""
     assert (await client.post("/rpc", HEALTH, {"Content-Type": declared})).status == 200
 
 
 @pytest.mark.parametrize("method", ["PUT", "DELETE", "PATCH", "OPTIONS"])
-async def test_other_http_methods_are_refused(client: AsyncClient, method: str) -> None:
+async def test_other_http_methods_are_refused(client: RawClient, method: str) -> None:
     """HTTP methods other than GET and POST get 405, without CORS headers."""
     answer = await client.request(method, "/rpc", b"", {"Content-Length": "0"})
 
@@ -301,7 +301,7 @@ async def test_a_short_token_is_refused(tmp_path: Path) -> None:
             pass
 
 
-async def test_errors_show_no_internals(client: AsyncClient) -> None:
+async def test_errors_show_no_internals(client: RawClient) -> None:
     """No error shows a path, a traceback or a store key."""
     bodies = [b"{", b"[]", HEALTH.replace(b"health", b"helth"), b'{"jsonrpc":"2.0","id":1,"method":"task.get"}']
     answers = [await client.post("/rpc", body) for body in bodies] + [await client.get("/nothing")]
@@ -310,7 +310,7 @@ async def test_errors_show_no_internals(client: AsyncClient) -> None:
     assert not [text for text in (b"Traceback", b".py", b"cb:{", b"/src/") if text in shown]
 
 
-async def test_the_client_raises_the_error_class_of_the_server(client: AsyncClient) -> None:
+async def test_the_client_raises_the_error_class_of_the_server(client: RawClient) -> None:
     """The client raises the server's error as the same class, with its outcome."""
     with pytest.raises(ClaudeBenchError) as caught:
         await client.call("task.get", id="t-404")

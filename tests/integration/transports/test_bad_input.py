@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from tests.support.tables import for_each_row
 
 from claudebench.server.app import COMMANDS
-from claudebench.testing import AsyncClient, Server, serve
+from claudebench.testing import RawClient, Server, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -39,7 +39,7 @@ async def server(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Serv
 
 
 @pytest_asyncio.fixture(loop_scope="module")
-async def client(server: Server) -> AsyncIterator[AsyncClient]:
+async def client(server: Server) -> AsyncIterator[RawClient]:
     """A client with its own connection and a time limit."""
     async with server.client(timeout_s=ANSWERED_WITHIN_S) as connected:
         yield connected
@@ -230,7 +230,7 @@ CASES = [
 
 
 @for_each_row(("body", "code"), CASES)
-async def test_bad_input_has_its_exact_code(client: AsyncClient, body: bytes, code: int) -> None:
+async def test_bad_input_has_its_exact_code(client: RawClient, body: bytes, code: int) -> None:
     """Invalid JSON, an invalid request and bad params each get their own code, and nothing is done."""
     answer = await client.post("/rpc", body)
 
@@ -240,7 +240,7 @@ async def test_bad_input_has_its_exact_code(client: AsyncClient, body: bytes, co
     assert all(reply["error"]["data"]["outcome"] == "not_done" for reply in replies)
 
 
-async def test_depth_64_is_accepted(client: AsyncClient) -> None:
+async def test_depth_64_is_accepted(client: RawClient) -> None:
     """A request that nests 64 levels is not refused for its depth."""
     assert (await client.rpc(nested(64)[:-1] + b',"metadata":5}'))["error"]["code"] == -32600
 
@@ -249,7 +249,7 @@ async def test_depth_64_is_accepted(client: AsyncClient) -> None:
     ("field", "path", "nearest"), [("prioriti", "prioriti", "priority"), ("Text", "Text", "text"), ("zzz", "zzz", None)]
 )
 async def test_an_unknown_field_is_named_with_the_nearest_name(
-    client: AsyncClient, field: str, path: str, nearest: str | None
+    client: RawClient, field: str, path: str, nearest: str | None
 ) -> None:
     """An unknown field is refused by its path, with the nearest valid name if there is one."""
     error = (await client.rpc(create(**{field: 1})))["error"]
@@ -269,21 +269,21 @@ async def test_an_unknown_field_is_named_with_the_nearest_name(
         ("system.register", {"roles": []}),
     ],
 )
-async def test_the_former_field_worker_id_is_refused(client: AsyncClient, method: str, params: dict[str, Any]) -> None:
+async def test_the_former_field_worker_id_is_refused(client: RawClient, method: str, params: dict[str, Any]) -> None:
     """`workerId` is refused with a pointer to `instanceId`."""
     error = (await client.rpc(request(method, {"workerId": "w"} | params)))["error"]
 
     assert error["data"]["errors"][0] == {"path": "workerId", "message": "use instanceId"}
 
 
-async def test_an_instance_registers_under_one_name(client: AsyncClient) -> None:
+async def test_an_instance_registers_under_one_name(client: RawClient) -> None:
     """`system.register` accepts `instanceId` or `id`, not both."""
     both = {"instanceId": "w", "id": "w", "roles": []}
 
     assert "Send either `instanceId`" in (await client.rpc(request("system.register", both)))["error"]["message"]
 
 
-async def test_every_bad_field_is_named(client: AsyncClient) -> None:
+async def test_every_bad_field_is_named(client: RawClient) -> None:
     """All bad fields of a request are named in one error."""
     error = (await client.rpc(create(text="", priority="high", maxAttempts=0, colour="red")))["error"]
 
@@ -295,7 +295,7 @@ async def test_every_bad_field_is_named(client: AsyncClient) -> None:
     [("task.craete", "task.create"), ("system.heartbeet", "system.heartbeat"), ("q", None), ("", None)],
 )
 async def test_an_unknown_method_is_refused_with_the_nearest_name(
-    client: AsyncClient, method: str, nearest: str | None
+    client: RawClient, method: str, nearest: str | None
 ) -> None:
     """An unknown method gets -32601, with the nearest valid name if there is one."""
     error = (await client.rpc(request(method, {"text": "a"})))["error"]
@@ -304,7 +304,7 @@ async def test_an_unknown_method_is_refused_with_the_nearest_name(
 
 
 @pytest.mark.parametrize("method", ["__proto__", "task.create\0", "../task/create", "task.create\n", "m" * 50_000])
-async def test_an_invalid_method_name_is_refused(client: AsyncClient, method: str) -> None:
+async def test_an_invalid_method_name_is_refused(client: RawClient, method: str) -> None:
     """An invalid method name is refused, and a long one is not repeated in full."""
     answer = await client.post("/rpc", request(method, {"text": "a"}))
 
@@ -323,14 +323,14 @@ async def test_an_invalid_method_name_is_refused(client: AsyncClient, method: st
     ],
     ids=["unknown method", "bad params", "params array", "key twice", "batch"],
 )
-async def test_a_notification_is_never_answered(client: AsyncClient, body: bytes) -> None:
+async def test_a_notification_is_never_answered(client: RawClient, body: bytes) -> None:
     """A notification that fails gets 204 and an empty body."""
     answer = await client.post("/rpc", body)
 
     assert (answer.status, answer.body) == (204, b"")
 
 
-async def test_invalid_entries_of_a_batch_are_refused_one_by_one(client: AsyncClient) -> None:
+async def test_invalid_entries_of_a_batch_are_refused_one_by_one(client: RawClient) -> None:
     """Each invalid entry of a batch gets -32600 with a null id; the valid request is served."""
     replies = await client.rpc(b'[1,"a",null,[],true,{"jsonrpc":"2.0","id":"ok","method":"system.health"}]')
 
@@ -349,7 +349,7 @@ async def test_huge_integers_in_metadata_are_kept_exactly(server: Server, number
 
 
 @pytest.mark.parametrize("name", ["BAD", "_", "a_b", "a.b", "a" * 41, "a%7Db", "a%0A", "%7B%7D", "caf%C3%A9"])
-async def test_an_invalid_workspace_name_is_refused(client: AsyncClient, name: str) -> None:
+async def test_an_invalid_workspace_name_is_refused(client: RawClient, name: str) -> None:
     """A workspace name that does not match [a-z0-9-]{1,40} is refused."""
     answer = await client.post(f"/w/{name}/rpc", create())
 
@@ -370,7 +370,7 @@ async def test_an_invalid_workspace_name_is_refused(client: AsyncClient, name: s
     ids=["text from another origin", "text", "form", "origin null", "foreign host"],
 )
 async def test_a_request_that_a_foreign_page_can_send_is_refused(
-    client: AsyncClient, headers: dict[str, str], statuses: set[int]
+    client: RawClient, headers: dict[str, str], statuses: set[int]
 ) -> None:
     """A request that a foreign web page can send without a CORS preflight is refused."""
     answer = await client.post("/rpc", create(), headers)
@@ -388,7 +388,7 @@ async def test_every_body_up_to_a_mebibyte_is_answered(server: Server, size: int
         assert [(await client.rpc(body))["error"]["code"] for _ in range(3)] == [-32602] * 3
 
 
-async def test_one_byte_over_a_mebibyte_is_413(client: AsyncClient) -> None:
+async def test_one_byte_over_a_mebibyte_is_413(client: RawClient) -> None:
     """A body of 1 MiB and one byte gets 413 because of its declared length."""
     answer = await client.post("/rpc", create() + b" " * (BODY_MAX + 1 - len(create())))
 

@@ -13,7 +13,7 @@ import pytest
 from tests.support import other_user
 
 from claudebench.errors import Unavailable
-from claudebench.testing import AsyncClient, Server, eventually, serve
+from claudebench.testing import RawClient, Server, eventually, serve
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -107,7 +107,7 @@ async def test_waiting_calls_do_not_keep_out_others(tmp_path: Path) -> None:
         assert {(await call)["taskId"] for call in waiting} == {"t-1", "t-2"}
 
 
-async def has_no_room(client: AsyncClient) -> bool:
+async def has_no_room(client: RawClient) -> bool:
     """Return whether a request that needs no store is refused."""
     return (await client.get("/health?live")).status == 503
 

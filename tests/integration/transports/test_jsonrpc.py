@@ -13,7 +13,7 @@ from tests.support.tables import for_each_row
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
     from claudebench.testing.client import RawResponse
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -28,7 +28,7 @@ def server(shared: Server) -> Server:
 
 
 @pytest_asyncio.fixture(loop_scope="module")
-async def client(server: Server) -> AsyncIterator[AsyncClient]:
+async def client(server: Server) -> AsyncIterator[RawClient]:
     """A client in its own workspace, whose first task is t-1."""
     async with server.client(workspace=uuid4().hex) as connected:
         yield connected
@@ -44,12 +44,12 @@ def notification(method: str, /, **params: object) -> dict[str, Any]:
     return {"jsonrpc": "2.0", "method": method, "params": params}
 
 
-async def post(client: AsyncClient, body: object) -> RawResponse:
+async def post(client: RawClient, body: object) -> RawResponse:
     """POST a value as JSON to the client's workspace."""
     return await client.post(client.path, json.dumps(body).encode())
 
 
-async def test_result_shape(client: AsyncClient) -> None:
+async def test_result_shape(client: RawClient) -> None:
     """A result has jsonrpc, result and id; only a change adds metadata."""
     changed = await post(client, request("task.create", 7, text="a"))
     read = await post(client, request("task.get", 8, id="t-1"))
@@ -60,7 +60,7 @@ async def test_result_shape(client: AsyncClient) -> None:
     assert changed.headers["content-type"] == "application/json"
 
 
-async def test_error_shape(client: AsyncClient) -> None:
+async def test_error_shape(client: RawClient) -> None:
     """An error reply has jsonrpc, error and id; the error has a code, a message and data with the outcome."""
     answer = await post(client, request("task.get", 8, id="t-1"))
 
@@ -70,7 +70,7 @@ async def test_error_shape(client: AsyncClient) -> None:
 
 
 @for_each_row("id_", ["a", "", "ü\n", 0, -1, 7, 2**53, 2**70, 1.5, None])
-async def test_id_is_echoed(client: AsyncClient, id_: object) -> None:
+async def test_id_is_echoed(client: RawClient, id_: object) -> None:
     """Results and errors echo the id of the request exactly."""
     done = await client.rpc(request("system.health", id_))
     refused = await client.rpc(request("task.get", id_, id="t-1"))
@@ -79,19 +79,19 @@ async def test_id_is_echoed(client: AsyncClient, id_: object) -> None:
     assert (type(done["id"]), "result" in done, "error" in refused) == (type(id_), True, True)
 
 
-async def test_invalid_request_keeps_a_readable_id(client: AsyncClient) -> None:
+async def test_invalid_request_keeps_a_readable_id(client: RawClient) -> None:
     """An invalid request is refused under its own id, or under null if its id is unreadable."""
     assert (await client.rpc({"id": "mine", "method": "system.health"}))["id"] == "mine"
     assert (await client.rpc({"id": [1], "method": "system.health"}))["id"] is None
 
 
 @pytest.mark.parametrize("method", ["system.health", "system.get_state", "task.count"])
-async def test_params_may_be_absent(client: AsyncClient, method: str) -> None:
+async def test_params_may_be_absent(client: RawClient, method: str) -> None:
     """A command without required parameters runs without params."""
     assert "result" in await client.rpc({"jsonrpc": "2.0", "id": 1, "method": method})
 
 
-async def test_notification_returns_204(client: AsyncClient) -> None:
+async def test_notification_returns_204(client: RawClient) -> None:
     """A notification is applied and returns 204 with an empty body."""
     answer = await post(client, notification("task.create", text="quiet"))
 
@@ -99,7 +99,7 @@ async def test_notification_returns_204(client: AsyncClient) -> None:
     assert (await client.call("task.get", id="t-1"))["text"] == "quiet"
 
 
-async def test_batch_of_notifications_returns_204(client: AsyncClient) -> None:
+async def test_batch_of_notifications_returns_204(client: RawClient) -> None:
     """A batch of notifications is applied in order and returns 204."""
     answer = await post(client, [notification("task.create", text=f"n{at}") for at in range(5)])
 
@@ -109,7 +109,7 @@ async def test_batch_of_notifications_returns_204(client: AsyncClient) -> None:
     ]
 
 
-async def test_batch_runs_in_order(client: AsyncClient) -> None:
+async def test_batch_runs_in_order(client: RawClient) -> None:
     """Each call of a batch sees the changes of the calls before it."""
     answer = await post(
         client,
@@ -131,7 +131,7 @@ async def test_batch_runs_in_order(client: AsyncClient) -> None:
     assert [task["id"] for task in replies["list"]["tasks"]] == ["t-2"]
 
 
-async def test_invalid_call_does_not_stop_a_batch(client: AsyncClient) -> None:
+async def test_invalid_call_does_not_stop_a_batch(client: RawClient) -> None:
     """An invalid call in a batch returns its error, and the other calls run."""
     bad = [5, request("task.craete", "unknown"), request("task.create", "bad", text=""), notification("nothing")]
 
@@ -142,7 +142,7 @@ async def test_invalid_call_does_not_stop_a_batch(client: AsyncClient) -> None:
     assert (await client.call("task.count"))["pending"] == 2
 
 
-async def test_batch_of_a_thousand_runs_in_order(client: AsyncClient) -> None:
+async def test_batch_of_a_thousand_runs_in_order(client: RawClient) -> None:
     """A batch of 1,000 creates returns tasks numbered in the order of the array."""
     answer = await post(client, [request("task.create", at, text=f"n{at}") for at in range(1000)])
 
@@ -151,7 +151,7 @@ async def test_batch_of_a_thousand_runs_in_order(client: AsyncClient) -> None:
     assert [created[at]["text"] for at in (0, 499, 999)] == ["n0", "n499", "n999"]
 
 
-async def test_a_batch_has_at_most_50_tool_calls(client: AsyncClient) -> None:
+async def test_a_batch_has_at_most_50_tool_calls(client: RawClient) -> None:
     """Further `hook.pre_tool` calls of a batch are refused without being checked; other commands still run."""
     call = {"jsonrpc": "2.0", "id": 1, "method": "hook.pre_tool", "params": {"tool": "Bash", "params": "ls"}}
     create = {"jsonrpc": "2.0", "id": 2, "method": "task.create", "params": {"text": "last"}}
@@ -164,12 +164,12 @@ async def test_a_batch_has_at_most_50_tool_calls(client: AsyncClient) -> None:
     assert last["result"]["text"] == "last"
 
 
-async def test_batch_of_one_returns_an_array(client: AsyncClient) -> None:
+async def test_batch_of_one_returns_an_array(client: RawClient) -> None:
     """A batch of one request returns an array with one reply."""
     assert [reply["id"] for reply in await client.rpc([request("system.health", 3)])] == [3]
 
 
-async def test_position_is_in_reply_and_header(client: AsyncClient) -> None:
+async def test_position_is_in_reply_and_header(client: RawClient) -> None:
     """The metadata and the ClaudeBench-Position header of a change contain the id of its event."""
     answer = await post(client, request("task.create", text="a"))
 
@@ -179,7 +179,7 @@ async def test_position_is_in_reply_and_header(client: AsyncClient) -> None:
     assert state["recentEvents"][0]["type"] == "task.created"
 
 
-async def test_each_reply_of_a_batch_has_its_own_position(client: AsyncClient) -> None:
+async def test_each_reply_of_a_batch_has_its_own_position(client: RawClient) -> None:
     """The positions of a batch increase in the order of its changes."""
     answer = await post(client, [request("task.create", at, text="a") for at in range(3)])
 
@@ -189,7 +189,7 @@ async def test_each_reply_of_a_batch_has_its_own_position(client: AsyncClient) -
     assert len(halves) == 3
 
 
-async def test_unknown_metadata_is_ignored(client: AsyncClient) -> None:
+async def test_unknown_metadata_is_ignored(client: RawClient) -> None:
     """Unknown members of metadata are ignored."""
     metadata = {"eventType": "task.create", "timestamp": 1732392000000, "mine": {"deep": [1]}}
 
@@ -201,7 +201,7 @@ def trace_id(document: dict[str, Any]) -> str:
     return str(document["traceparent"])[3:35]
 
 
-async def test_trace_and_correlation_are_stored(client: AsyncClient) -> None:
+async def test_trace_and_correlation_are_stored(client: RawClient) -> None:
     """The task and its event keep the trace, correlation id, instance and session of the call."""
     metadata = {"traceparent": TRACE, "correlationId": "c-1", "instanceId": "agent-1", "sessionId": "s-1"}
     await client.call("task.create", metadata, text="a")
@@ -222,7 +222,7 @@ async def test_workspaces_are_isolated(server: Server) -> None:
         assert (await right.call("task.count"))["pending"] == 0
 
 
-async def refusals(client: AsyncClient) -> dict[str, Any]:
+async def refusals(client: RawClient) -> dict[str, Any]:
     """Trigger every refusal of the task store and return the errors by name."""
     await client.call("system.register", instanceId="w", roles=[])
     await client.call("task.create", text="a")
@@ -243,7 +243,7 @@ async def refusals(client: AsyncClient) -> dict[str, Any]:
     return {name: answer.json["error"] for name, answer in answers.items()}
 
 
-async def test_refusals_have_their_codes_and_status_200(client: AsyncClient) -> None:
+async def test_refusals_have_their_codes_and_status_200(client: RawClient) -> None:
     """Each refusal returns HTTP 200, its own error code and the outcome not_done."""
     errors = await refusals(client)
 
@@ -267,7 +267,7 @@ async def test_refusals_have_their_codes_and_status_200(client: AsyncClient) -> 
     ids=["illegal workspace", "wrong token"],
 )
 async def test_workspace_and_token_errors_have_status_200(
-    client: AsyncClient, path: str, headers: dict[str, str], code: int
+    client: RawClient, path: str, headers: dict[str, str], code: int
 ) -> None:
     """An illegal workspace or a wrong token returns a JSON-RPC error with HTTP 200."""
     answer = await client.post(path, json.dumps(request("system.health")).encode(), headers)
@@ -276,7 +276,7 @@ async def test_workspace_and_token_errors_have_status_200(
     assert answer.json["error"]["code"] == code
 
 
-async def test_one_socket_serves_many_requests(client: AsyncClient) -> None:
+async def test_one_socket_serves_many_requests(client: RawClient) -> None:
     """A connection stays open after results, errors, batches and notifications."""
     await post(client, request("system.health"))
     streams = client._streams

@@ -15,7 +15,7 @@ from jsonschema import Draft7Validator  # type: ignore[import-untyped]
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -53,7 +53,7 @@ def server(shared: Server) -> Server:
 
 
 @pytest_asyncio.fixture(loop_scope="module")
-async def client(server: Server) -> AsyncIterator[AsyncClient]:
+async def client(server: Server) -> AsyncIterator[RawClient]:
     """A client in its own workspace, whose first task is t-1."""
     async with server.client(workspace=uuid4().hex) as connected:
         yield connected
@@ -91,7 +91,7 @@ def validate(contract: Contract, method: str, part: str, message: object) -> Non
         Draft7Validator({**schema, "definitions": contract["definitions"]}).validate(message)
 
 
-async def call(client: AsyncClient, contract: Contract, method: str, params: dict[str, Any]) -> Any:
+async def call(client: RawClient, contract: Contract, method: str, params: dict[str, Any]) -> Any:
     """Send a request and return the reply, both validated against the contract."""
     metadata = {"sessionId": "s-1", "correlationId": "c-1", "timestamp": 1_732_392_000_000}
     message = {"jsonrpc": "2.0", "id": uuid4().hex, "method": method, "params": params, "metadata": metadata}
@@ -103,7 +103,7 @@ async def call(client: AsyncClient, contract: Contract, method: str, params: dic
     return reply
 
 
-async def test_implemented_methods_follow_the_contract(client: AsyncClient, contract: Contract) -> None:
+async def test_implemented_methods_follow_the_contract(client: RawClient, contract: Contract) -> None:
     """Every implemented method accepts requests of the contract and returns results of the contract."""
     for method, params in STEPS:
         reply = await call(client, contract, method, params)
@@ -123,7 +123,7 @@ async def test_every_contract_method_is_covered(contract: Contract) -> None:
     ],
 )
 async def test_missing_methods_return_unknown_command(
-    client: AsyncClient, contract: Contract, method: str, params: dict[str, Any]
+    client: RawClient, contract: Contract, method: str, params: dict[str, Any]
 ) -> None:
     """A method that is not implemented yet returns -32601."""
     reply = await call(client, contract, method, params)
@@ -131,7 +131,7 @@ async def test_missing_methods_return_unknown_command(
     assert reply["error"]["code"] == -32601
 
 
-async def test_assigned_task_is_completed_without_a_claim(client: AsyncClient, contract: Contract) -> None:
+async def test_assigned_task_is_completed_without_a_claim(client: RawClient, contract: Contract) -> None:
     """A task that was assigned and completed by id is completed and keeps its result."""
     await call(client, contract, "system.register", {"id": "worker-1", "roles": []})
     created = (await call(client, contract, "task.create", {"text": "a"}))["result"]
@@ -144,7 +144,7 @@ async def test_assigned_task_is_completed_without_a_claim(client: AsyncClient, c
     assert (completed["status"], task["status"], task["result"]) == ("completed", "completed", 0)
 
 
-async def test_times_are_in_utc(client: AsyncClient) -> None:
+async def test_times_are_in_utc(client: RawClient) -> None:
     """Every time in a reply is in ISO 8601 and ends in Z."""
     await client.call("system.register", instanceId="w", roles=[])
     task = await client.call("task.create", text="a")
@@ -156,7 +156,7 @@ async def test_times_are_in_utc(client: AsyncClient) -> None:
     assert all(time.endswith("Z") and datetime.fromisoformat(time).tzinfo for time in times)
 
 
-async def test_guard_decisions_follow_the_contract(client: AsyncClient, contract: Contract) -> None:
+async def test_guard_decisions_follow_the_contract(client: RawClient, contract: Contract) -> None:
     """The guard returns a reason with a denial and the complete parameters with a rewrite."""
     answers = [
         (await call(client, contract, "hook.pre_tool", {"tool": "Bash", "params": params}))["result"]

@@ -21,7 +21,7 @@ from claudebench.testing import serve
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
     from claudebench.testing.client import RawResponse
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -48,14 +48,14 @@ async def server(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Serv
 
 
 @pytest_asyncio.fixture(loop_scope="module")
-async def client(server: Server) -> AsyncIterator[AsyncClient]:
+async def client(server: Server) -> AsyncIterator[RawClient]:
     """A client in a workspace of its own."""
     async with server.client(workspace=uuid4().hex) as connected:
         yield connected
 
 
 async def send(
-    client: AsyncClient, method: str, params: object = None, headers: dict[str, str] | None = None, **members: Any
+    client: RawClient, method: str, params: object = None, headers: dict[str, str] | None = None, **members: Any
 ) -> RawResponse:
     """Send a request to `/mcp` in the client's workspace."""
     message = {"jsonrpc": "2.0", "id": 1, "method": method, "params": params or {}, **members}
@@ -63,7 +63,7 @@ async def send(
 
 
 async def call(
-    client: AsyncClient, arguments: object, meta: object = None, headers: dict[str, str] | None = None
+    client: RawClient, arguments: object, meta: object = None, headers: dict[str, str] | None = None
 ) -> dict[str, Any]:
     """Call the tool `run_errands` and return its result."""
     params = {"name": "run_errands", "arguments": arguments, "_meta": meta or {}}
@@ -78,7 +78,7 @@ def routing(method: str, name: str = "") -> dict[str, str]:
 
 
 @for_each_row("recorded", RECORDED)
-async def test_recorded_messages(client: AsyncClient, recorded: dict[str, Any]) -> None:
+async def test_recorded_messages(client: RawClient, recorded: dict[str, Any]) -> None:
     """Every message that Claude Code sends gets a result, or the error of a feature that the server does not offer."""
     message = recorded["message"]
     reply = await client.post("/mcp", json.dumps(message).encode(), recorded["headers"])
@@ -96,7 +96,7 @@ async def test_recorded_messages(client: AsyncClient, recorded: dict[str, Any]) 
 @pytest.mark.parametrize(
     ("wanted", "agreed"), [("2025-03-26", "2025-03-26"), ("2025-11-25", "2025-11-25"), ("2031-01-01", "2025-11-25")]
 )
-async def test_initialize_agrees_on_a_revision(client: AsyncClient, wanted: str, agreed: str) -> None:
+async def test_initialize_agrees_on_a_revision(client: RawClient, wanted: str, agreed: str) -> None:
     """A known revision is accepted, and the newest with a handshake offered instead of an unknown one."""
     reply = await send(client, "initialize", {"protocolVersion": wanted, "capabilities": {}})
 
@@ -105,7 +105,7 @@ async def test_initialize_agrees_on_a_revision(client: AsyncClient, wanted: str,
     assert "mcp-session-id" not in reply.headers
 
 
-async def test_tools_are_listed_for_models(client: AsyncClient) -> None:
+async def test_tools_are_listed_for_models(client: RawClient) -> None:
     """A tool has the docstring, a schema without references, and annotations with which agents need no permission."""
     tools = {tool["name"]: tool for tool in (await send(client, "tools/list")).json["result"]["tools"]}
 
@@ -123,7 +123,7 @@ async def test_tools_are_listed_for_models(client: AsyncClient) -> None:
     assert (schema["type"], schema["required"], "$" in json.dumps(schema)) == ("object", ["errands"], False)
 
 
-async def test_a_tool_returns_data_and_text(client: AsyncClient) -> None:
+async def test_a_tool_returns_data_and_text(client: RawClient) -> None:
     """A result has structured content and the text of its type; a single value is wrapped in an object."""
     result = await call(client, MILK)
     count = (await send(client, "tools/call", {"name": "count_shops", "arguments": None})).json["result"]
@@ -133,7 +133,7 @@ async def test_a_tool_returns_data_and_text(client: AsyncClient) -> None:
     assert count == {"content": [{"type": "text", "text": "2"}], "structuredContent": {"result": 2}}
 
 
-async def test_errors_reach_the_model(client: AsyncClient) -> None:
+async def test_errors_reach_the_model(client: RawClient) -> None:
     """A refused call is a result that names the problem and what to do."""
     wrong = await call(client, {"errands": [{"txt": "milk"}]})
     closed = await call(client, MILK | {"shop": "closed"})
@@ -146,7 +146,7 @@ async def test_errors_reach_the_model(client: AsyncClient) -> None:
     assert closed["content"][0]["text"] == "The shop is closed; go to another one."
 
 
-async def test_an_unknown_tool_is_a_protocol_error(client: AsyncClient) -> None:
+async def test_an_unknown_tool_is_a_protocol_error(client: RawClient) -> None:
     """A call of a tool that does not exist, or of a command that is no tool, fails with the nearest name."""
     near = (await send(client, "tools/call", {"name": "run_errand"})).json["error"]
     command = (await send(client, "tools/call", {"name": "create"})).json["error"]
@@ -155,7 +155,7 @@ async def test_an_unknown_tool_is_a_protocol_error(client: AsyncClient) -> None:
     assert command["code"] == -32602
 
 
-async def test_the_session_calls_the_tool(client: AsyncClient) -> None:
+async def test_the_session_calls_the_tool(client: RawClient) -> None:
     """A call belongs to the instance of the session that Codex names in `_meta`, or our stdio server in headers."""
     from_codex = await call(client, MILK, {"sessionId": "s-1", "threadId": "s-1", "callId": "call-1"})
     subagent = await call(client, MILK, {"sessionId": "s-1", "threadId": "s-2"})
@@ -178,7 +178,7 @@ async def test_the_session_calls_the_tool(client: AsyncClient) -> None:
     ids=["no _meta", "no headers", "another method", "a newer revision"],
 )
 async def test_stateless_requests_are_checked(
-    client: AsyncClient, headers: dict[str, str], meta: dict[str, Any], code: int
+    client: RawClient, headers: dict[str, str], meta: dict[str, Any], code: int
 ) -> None:
     """A request of revision 2026-07-28 needs its fields in `_meta` and the same values in headers."""
     reply = await send(client, "tools/list", {"_meta": meta}, headers)
@@ -188,7 +188,7 @@ async def test_stateless_requests_are_checked(
         assert reply.json["error"]["data"]["supported"] == ["2026-07-28"]
 
 
-async def test_a_call_repeats_the_name_in_a_header(client: AsyncClient) -> None:
+async def test_a_call_repeats_the_name_in_a_header(client: RawClient) -> None:
     """The header Mcp-Name must be the name of the called tool."""
     params = {"name": "count_shops", "_meta": STATELESS}
     right = await send(client, "tools/call", params, routing("tools/call", "count_shops"))
@@ -197,7 +197,7 @@ async def test_a_call_repeats_the_name_in_a_header(client: AsyncClient) -> None:
     assert (right.status, wrong.status, wrong.json["error"]["code"]) == (200, 400, -32020)
 
 
-async def test_only_post_is_allowed(client: AsyncClient) -> None:
+async def test_only_post_is_allowed(client: RawClient) -> None:
     """There is no stream to open and no session to delete."""
     for method in ("GET", "DELETE"):
         reply = await client.request(method, "/mcp", b"", {})
@@ -205,7 +205,7 @@ async def test_only_post_is_allowed(client: AsyncClient) -> None:
 
 
 @pytest.mark.parametrize("body", [b"{", b"[]", b'{"jsonrpc":"2.0","id":1,"method":5}', b'{"id":1}', b"\xff"])
-async def test_malformed_messages(client: AsyncClient, body: bytes) -> None:
+async def test_malformed_messages(client: RawClient, body: bytes) -> None:
     """A malformed message gets a 400 with a JSON-RPC error."""
     reply = await client.post("/mcp", body)
 

@@ -20,7 +20,7 @@ from tests.support.tables import for_each_row
 from claudebench.core.log.cursors import Cursors
 from claudebench.errors import API_ERRORS, ClaudeBenchError, TimedOut
 from claudebench.server.app import COMMAND_DOCS, COMMANDS
-from claudebench.testing import AsyncClient, Server, eventually, serve
+from claudebench.testing import RawClient, Server, eventually, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator
@@ -56,7 +56,7 @@ def server(shared: Server) -> Server:
 
 
 @pytest_asyncio.fixture(loop_scope="module")
-async def client(server: Server) -> AsyncIterator[AsyncClient]:
+async def client(server: Server) -> AsyncIterator[RawClient]:
     """A client in its own workspace, whose first task is t-1."""
     async with server.client(workspace=uuid4().hex) as connected:
         yield connected
@@ -215,7 +215,7 @@ REFUSALS: list[tuple[str, dict[str, Any], int]] = [
 
 @pytest.mark.parametrize(("name", "params", "code"), REFUSALS, ids=[f"{each[0]} {each[2]}" for each in REFUSALS])
 async def test_returned_error_is_documented(
-    client: AsyncClient, document: dict[str, Any], name: str, params: dict[str, Any], code: int
+    client: RawClient, document: dict[str, Any], name: str, params: dict[str, Any], code: int
 ) -> None:
     """A method lists every error code that its command returns."""
     await client.call("system.register", instanceId="w", roles=[], capacity=1)
@@ -273,7 +273,7 @@ async def test_example_matches_the_reply(
     validator(document, method(document, name)["result"]["schema"]).validate(result)
 
 
-async def is_recorded(client: AsyncClient) -> bool:
+async def is_recorded(client: RawClient) -> bool:
     """Whether the SQL record has the last change of a client. `task.list` is not audited, so it changes no result."""
     try:
         await client.call("task.list", archived=True, after=client.position)
@@ -283,7 +283,7 @@ async def is_recorded(client: AsyncClient) -> bool:
 
 
 async def run_example(  # noqa: PLR0917 - what an example needs
-    server: Server, client: AsyncClient, document: dict[str, Any], name: str, example: Example, transport: str
+    server: Server, client: RawClient, document: dict[str, Any], name: str, example: Example, transport: str
 ) -> Any:
     """Return the result of an example in the empty workspace of a client."""
     for given, params in example.given:
@@ -309,7 +309,7 @@ async def run_example(  # noqa: PLR0917 - what an example needs
     return result
 
 
-async def test_rpc_discover_returns_the_document(client: AsyncClient, document: dict[str, Any]) -> None:
+async def test_rpc_discover_returns_the_document(client: RawClient, document: dict[str, Any]) -> None:
     """In every workspace, rpc.discover returns the document and has no parameters."""
     (described,) = (each for each in document["methods"] if each["name"] == "rpc.discover")
 
@@ -319,7 +319,7 @@ async def test_rpc_discover_returns_the_document(client: AsyncClient, document: 
     validator(document, described["result"]["schema"]).validate(document)
 
 
-async def test_matching_etag_returns_304(client: AsyncClient) -> None:
+async def test_matching_etag_returns_304(client: RawClient) -> None:
     """A request with the current ETag returns 304 without a body."""
     first = await client.get("/openrpc.json")
     tag = first.headers["etag"]

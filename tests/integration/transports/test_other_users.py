@@ -11,7 +11,7 @@ import pytest_asyncio
 from tests.integration.command_line import run_command
 from tests.support import other_user
 
-from claudebench.testing import AsyncClient, Server, eventually, serve
+from claudebench.testing import RawClient, Server, eventually, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -134,7 +134,7 @@ def error_of(reply: dict[str, Any]) -> dict[str, Any]:
 
 async def test_the_own_user_needs_no_token(server: Server) -> None:
     """The user who runs the server has access over loopback without a token."""
-    async with AsyncClient(server.url) as client:
+    async with RawClient(server.url) as client:
         assert (await client.call("task.create", text="a"))["id"]
         assert "services" in (await client.get("/health")).json
 
@@ -156,7 +156,7 @@ async def test_a_stolen_cookie_is_refused_after_the_connection_is_closed(server:
         assert await eventually(lambda: is_denied(client, "/w/stolen/task/create"))
 
 
-async def is_denied(client: AsyncClient, path: str) -> bool:
+async def is_denied(client: RawClient, path: str) -> bool:
     """Return whether the event log contains a refused request for a path."""
     events = (await client.call("event.list", types=["security.access_denied"]))["events"]
     return any(path in str(each["payload"]) for each in events)

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator
     from pathlib import Path
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
     from claudebench.testing.client import RawResponse
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -44,32 +44,32 @@ def server(shared: Server) -> Server:
 
 
 @pytest_asyncio.fixture(loop_scope="module")
-async def client(server: Server) -> AsyncIterator[AsyncClient]:
+async def client(server: Server) -> AsyncIterator[RawClient]:
     """A client in its own workspace, whose first task is t-1."""
     async with server.client(workspace=uuid4().hex) as connected:
         yield connected
 
 
 async def post(
-    client: AsyncClient, path: str, params: object = None, headers: dict[str, str] | None = None
+    client: RawClient, path: str, params: object = None, headers: dict[str, str] | None = None
 ) -> RawResponse:
     """POST to a path in the client's workspace; `params=None` sends an empty body."""
     body = params if isinstance(params, bytes) else b"" if params is None else json.dumps(params).encode()
     return await client.post(root(client) + path, body, headers)
 
 
-def root(client: AsyncClient) -> str:
+def root(client: RawClient) -> str:
     """Return the path prefix of the client's workspace."""
     return client.path.removesuffix("/rpc")
 
 
-async def stored(client: AsyncClient) -> tuple[Any, Any, Any]:
+async def stored(client: RawClient) -> tuple[Any, Any, Any]:
     """Return the task counts, the event count and the instances of the client's workspace."""
     figures = await client.call("system.metrics")
     return figures["tasks"], figures["eventsProcessed"], (await client.call("instance.list"))["instances"]
 
 
-async def test_reply_is_the_bare_result(client: AsyncClient) -> None:
+async def test_reply_is_the_bare_result(client: RawClient) -> None:
     """A command returns 200 with its result as JSON."""
     created = await post(client, "/task/create", {"text": "a", "priority": 7})
     found = await post(client, "/task/get", {"id": "t-1"})
@@ -79,7 +79,7 @@ async def test_reply_is_the_bare_result(client: AsyncClient) -> None:
     assert found.json == created.json | {"traceparent": found.json["traceparent"]}
 
 
-async def test_position_of_a_change_is_a_header(client: AsyncClient) -> None:
+async def test_position_of_a_change_is_a_header(client: RawClient) -> None:
     """A change returns the position of its event in a header; a query has no such header."""
     created = await post(client, "/task/create", {"text": "a"})
     read = await post(client, "/task/get", {"id": "t-1"})
@@ -89,14 +89,14 @@ async def test_position_of_a_change_is_a_header(client: AsyncClient) -> None:
 
 
 @pytest.mark.parametrize("path", ["/task/count", "/task/list", "/system/health", "/rpc/discover"])
-async def test_empty_body_means_no_params(client: AsyncClient, path: str) -> None:
+async def test_empty_body_means_no_params(client: RawClient, path: str) -> None:
     """An empty body has the same effect as an empty object."""
     bare, empty = await post(client, path), await post(client, path, {})
 
     assert (bare.status, bare.json) == (200, empty.json)
 
 
-async def test_plain_path_is_the_default_workspace(server: Server, client: AsyncClient) -> None:
+async def test_plain_path_is_the_default_workspace(server: Server, client: RawClient) -> None:
     """A path without `/w/{workspace}` uses the default workspace."""
     async with server.client() as other:
         created = await other.post("/task/create", b'{"text":"in the default"}')
@@ -105,7 +105,7 @@ async def test_plain_path_is_the_default_workspace(server: Server, client: Async
     assert (found["text"], (await post(client, "/task/count")).json["pending"]) == ("in the default", 0)
 
 
-async def test_empty_idempotency_key_is_refused(client: AsyncClient) -> None:
+async def test_empty_idempotency_key_is_refused(client: RawClient) -> None:
     """An empty idempotency key is refused, and no task is created."""
     answer = await post(client, "/task/create", {"text": "a"}, {"Idempotency-Key": ""})
 
@@ -114,14 +114,14 @@ async def test_empty_idempotency_key_is_refused(client: AsyncClient) -> None:
 
 
 @pytest.mark.parametrize("name", ["BAD", ""])
-async def test_illegal_workspace_is_refused(client: AsyncClient, name: str) -> None:
+async def test_illegal_workspace_is_refused(client: RawClient, name: str) -> None:
     """An invalid or empty workspace name returns 400 with the code for invalid parameters."""
     answer = await client.post(f"/w/{name}/task/create", b'{"text":"a"}')
 
     assert (answer.status, answer.json["code"]) == (400, -32602)
 
 
-async def test_idempotency_key_is_shared_with_rpc(client: AsyncClient) -> None:
+async def test_idempotency_key_is_shared_with_rpc(client: RawClient) -> None:
     """A change repeated under its key returns the same reply over plain HTTP and over `/rpc`."""
     headers = {"Idempotency-Key": "once"}
     first = await post(client, "/task/create", {"text": "a"}, headers)
@@ -134,7 +134,7 @@ async def test_idempotency_key_is_shared_with_rpc(client: AsyncClient) -> None:
     assert (await client.call("task.count"))["pending"] == 1
 
 
-async def test_headers_apply_to_rpc(client: AsyncClient) -> None:
+async def test_headers_apply_to_rpc(client: RawClient) -> None:
     """`POST /rpc` honours the headers of plain HTTP; a member of `metadata` replaces its header."""
     headers = {"Idempotency-Key": "once", "ClaudeBench-Instance": "agent-1"}
     request = {"jsonrpc": "2.0", "id": 1, "method": "task.create", "params": {"text": "a"}}
@@ -146,7 +146,7 @@ async def test_headers_apply_to_rpc(client: AsyncClient) -> None:
     assert [event["actor"] for event in (await client.call("event.list"))["events"]] == ["agent-1"] * 2
 
 
-async def test_a_batch_has_no_idempotency_key_of_its_own(client: AsyncClient) -> None:
+async def test_a_batch_has_no_idempotency_key_of_its_own(client: RawClient) -> None:
     """A batch with the header Idempotency-Key is refused as a whole, with the place where keys belong."""
     request = {"jsonrpc": "2.0", "id": 1, "method": "task.create", "params": {"text": "a"}}
     refused = (await post(client, "/rpc", [request, request], {"Idempotency-Key": "once"})).json
@@ -156,7 +156,7 @@ async def test_a_batch_has_no_idempotency_key_of_its_own(client: AsyncClient) ->
     assert (await client.call("task.count"))["pending"] == 0
 
 
-async def test_headers_identify_the_caller(client: AsyncClient) -> None:
+async def test_headers_identify_the_caller(client: RawClient) -> None:
     """The event of a change keeps the instance, the session and the trace from the headers."""
     headers = {"ClaudeBench-Instance": "agent-1", "ClaudeBench-Session": "session-1", "Traceparent": TRACE}
     await post(client, "/task/create", {"text": "a"}, headers)
@@ -166,7 +166,7 @@ async def test_headers_identify_the_caller(client: AsyncClient) -> None:
     assert event["traceparent"][3:35] == TRACE[3:35]
 
 
-async def test_operator_token_is_accepted(server: Server, client: AsyncClient) -> None:
+async def test_operator_token_is_accepted(server: Server, client: RawClient) -> None:
     """The operator token gives the operator role; a wrong token returns 401 and changes nothing."""
     await client.call("system.register", instanceId="w", roles=[])
     await client.call("task.create", text="a")
@@ -180,7 +180,7 @@ async def test_operator_token_is_accepted(server: Server, client: AsyncClient) -
 
 
 @for_each_row("command", COMMANDS)
-async def test_every_command_has_a_path(client: AsyncClient, command: CommandSpec) -> None:
+async def test_every_command_has_a_path(client: RawClient, command: CommandSpec) -> None:
     """Each command accepts POST at its own path and answers GET with 405."""
     read = await client.get(root(client) + command.path)
     called = await post(client, command.path, [])
@@ -203,7 +203,7 @@ async def test_unsupported_method_returns_405(server: Server, verb: str, path: s
 
 
 @pytest.mark.parametrize(("path", "status"), [("/health", 200), ("/openrpc.json", 200), ("/nothing", 404)])
-async def test_head_is_get_without_a_body(server: Server, client: AsyncClient, path: str, status: int) -> None:
+async def test_head_is_get_without_a_body(server: Server, client: RawClient, path: str, status: int) -> None:
     """HEAD returns the status and the content length of GET without the body."""
     full = await client.get(path)
     head, body = await raw(server, "HEAD", path)
@@ -222,7 +222,7 @@ async def raw(server: Server, verb: str, path: str) -> tuple[bytes, bytes]:
     return head, body
 
 
-async def refusals(client: AsyncClient) -> dict[str, RawResponse]:
+async def refusals(client: RawClient) -> dict[str, RawResponse]:
     """Return a reply for each kind of error that a healthy store returns."""
     await client.call("system.register", instanceId="w", roles=[], capacity=1)
     for _ in range(3):
@@ -243,7 +243,7 @@ async def refusals(client: AsyncClient) -> dict[str, RawResponse]:
     }
 
 
-async def test_errors_are_problem_documents(client: AsyncClient) -> None:
+async def test_errors_are_problem_documents(client: RawClient) -> None:
     """Each error is a problem document with the standard members and the status of its kind."""
     kinds = {error_slug(each.__name__): each for each in API_ERRORS}
 
@@ -267,7 +267,7 @@ async def test_errors_are_problem_documents(client: AsyncClient) -> None:
         ("ClaudeBench-Instance", "a b", "must be the id of an instance: 1 to 128 characters"),
     ],
 )
-async def test_invalid_header_is_named(client: AsyncClient, name: str, value: str, expected: str) -> None:
+async def test_invalid_header_is_named(client: RawClient, name: str, value: str, expected: str) -> None:
     """An invalid metadata header is named in the error, without a mention of JSON-RPC."""
     problem = (await post(client, "/task/count", {}, {name: value})).json
 
@@ -277,7 +277,7 @@ async def test_invalid_header_is_named(client: AsyncClient, name: str, value: st
     assert "JSON" not in problem["title"]
 
 
-async def test_problem_contains_the_error_data(client: AsyncClient) -> None:
+async def test_problem_contains_the_error_data(client: RawClient) -> None:
     """The members of `error.data` are added to the problem and replace no standard member."""
     found = {name: answer.json for name, answer in (await refusals(client)).items()}
 
@@ -332,7 +332,7 @@ async def test_a_browser_waits_for_a_starting_server(tmp_path: Path) -> None:
     [("/task/craete", "/task/create"), ("/tusk/create", "/task/create"), ("/task/create/", "/task/create"),
      ("/system/heart-beat", "/system/heartbeat"), ("/q/z", None), ("//", None)],
 )  # fmt: skip
-async def test_unknown_path_names_the_nearest(client: AsyncClient, path: str, nearest: str | None) -> None:
+async def test_unknown_path_names_the_nearest(client: RawClient, path: str, nearest: str | None) -> None:
     """An unknown path returns 404 and the nearest path in the same workspace."""
     answer = await post(client, path, {"text": "a"})
 
@@ -345,7 +345,7 @@ async def test_unknown_path_names_the_nearest(client: AsyncClient, path: str, ne
     ["/task.create", "/task.create/", "/task/create.", "/task.create/x", "/x/task.create", "/task/__proto__",
      "/task/%00", "/task/create%0a", "/task/" + "x" * 5000, "/%2e%2e/rpc", "/TASK/CREATE", "/task/create/a/b"],
 )  # fmt: skip
-async def test_malformed_path_is_unknown(client: AsyncClient, path: str) -> None:
+async def test_malformed_path_is_unknown(client: RawClient, path: str) -> None:
     """A malformed path runs no command and is not echoed in full."""
     before = await stored(client)
     answer = await post(client, path, {"text": "a"})
@@ -443,7 +443,7 @@ CASES = [(body, code) for code, bodies in ((-32700, NOT_JSON), (-32602, BAD_PARA
 
 
 @for_each_row(("body", "code"), CASES)
-async def test_invalid_body_has_its_code(client: AsyncClient, body: bytes, code: int) -> None:
+async def test_invalid_body_has_its_code(client: RawClient, body: bytes, code: int) -> None:
     """Invalid JSON and invalid parameters return 400 with their codes and store nothing."""
     before = await stored(client)
     answer = await post(client, "/task/create", body)
@@ -452,13 +452,13 @@ async def test_invalid_body_has_its_code(client: AsyncClient, body: bytes, code:
     assert await stored(client) == before
 
 
-async def test_depth_64_is_accepted(client: AsyncClient) -> None:
+async def test_depth_64_is_accepted(client: RawClient) -> None:
     """Parameters may be 64 levels deep."""
     assert (await post(client, "/task/create", nested(64))).status == 200
 
 
 @pytest.mark.parametrize("headers", BAD_HEADERS.values(), ids=BAD_HEADERS)
-async def test_invalid_headers_are_refused(client: AsyncClient, headers: dict[str, str]) -> None:
+async def test_invalid_headers_are_refused(client: RawClient, headers: dict[str, str]) -> None:
     """An invalid or duplicate metadata header returns 400, and the command does not run."""
     before = await stored(client)
     answer = await post(client, "/task/create", {"text": "a"}, headers)
@@ -467,7 +467,7 @@ async def test_invalid_headers_are_refused(client: AsyncClient, headers: dict[st
     assert await stored(client) == before
 
 
-async def test_an_invalid_trace_context_is_ignored(client: AsyncClient) -> None:
+async def test_an_invalid_trace_context_is_ignored(client: RawClient) -> None:
     """A proxy can add one, which is no fault of the client."""
     assert (await post(client, "/task/create", {"text": "a"}, {"Traceparent": "t" * 257})).status == 200
 
@@ -480,7 +480,7 @@ async def test_an_invalid_trace_context_is_ignored(client: AsyncClient) -> None:
 )  # fmt: skip
 @for_each_row("params", [{"text": "a"}, None])
 async def test_foreign_hosts_and_content_types_are_refused(
-    client: AsyncClient, headers: dict[str, str], status: int, params: Any
+    client: RawClient, headers: dict[str, str], status: int, params: Any
 ) -> None:
     """A foreign Host or Origin returns 403 and another content type 415, with or without a body."""
     before = await stored(client)
@@ -490,7 +490,7 @@ async def test_foreign_hosts_and_content_types_are_refused(
     assert await stored(client) == before
 
 
-async def test_body_over_one_mebibyte_returns_413(client: AsyncClient) -> None:
+async def test_body_over_one_mebibyte_returns_413(client: RawClient) -> None:
     """A body of 1 MiB is accepted; one more byte returns 413."""
     over = await post(client, "/task/create", b'{"text":"a"}' + b" " * (BODY_MAX - 11))
     exact = await post(client, "/task/get", b'{"id":"t-1"}' + b" " * (BODY_MAX - 12))
@@ -523,7 +523,7 @@ PLACES: list[tuple[str, dict[str, Any], list[tuple[str, str | None]]]] = [
 
 @for_each_row(("name", "params", "places"), PLACES)
 async def test_every_invalid_field_is_named(
-    client: AsyncClient, name: str, params: dict[str, Any], places: list[tuple[str, str | None]]
+    client: RawClient, name: str, params: dict[str, Any], places: list[tuple[str, str | None]]
 ) -> None:
     """JSON-RPC and plain HTTP list every invalid field by its path, with the nearest valid name if there is one."""
     before = await stored(client)
@@ -536,7 +536,7 @@ async def test_every_invalid_field_is_named(
     assert await stored(client) == before
 
 
-async def test_at_most_twenty_invalid_fields_are_named(client: AsyncClient) -> None:
+async def test_at_most_twenty_invalid_fields_are_named(client: RawClient) -> None:
     """Only the first 20 invalid fields are listed."""
     answer = await post(client, "/hook/todo_write", {"todos": [{"content": ""}] * 500})
 
@@ -544,7 +544,7 @@ async def test_at_most_twenty_invalid_fields_are_named(client: AsyncClient) -> N
     assert found == [f"todos[{at}].{field}" for at in range(10) for field in ("content", "status")]
 
 
-async def test_names_and_messages_are_bounded(client: AsyncClient) -> None:
+async def test_names_and_messages_are_bounded(client: RawClient) -> None:
     """A very long name or value is not echoed in full."""
     long = "x" * 100_000
     answer = await post(client, "/task/list", {long: 1, "limit": long, "status": long})

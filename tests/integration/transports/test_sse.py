@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator
     from pathlib import Path
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -31,19 +31,19 @@ async def server(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Serv
 
 
 @pytest_asyncio.fixture(loop_scope="module")
-async def client(server: Server) -> AsyncIterator[AsyncClient]:
+async def client(server: Server) -> AsyncIterator[RawClient]:
     """A client of the server."""
     async with server.client() as connected:
         yield connected
 
 
-async def create(client: AsyncClient, count: int = 1) -> None:
+async def create(client: RawClient, count: int = 1) -> None:
     """Create tasks one after the other."""
     for number in range(count):
         await client.call("task.create", text=f"task {number}")
 
 
-async def test_events_are_streamed_like_event_list(server: Server, client: AsyncClient) -> None:
+async def test_events_are_streamed_like_event_list(server: Server, client: RawClient) -> None:
     """Each event is a block with its position as id, its type as event name and its JSON as data."""
     await create(client)
     begin = client.position
@@ -53,7 +53,7 @@ async def test_events_are_streamed_like_event_list(server: Server, client: Async
     assert events == (await client.call("event.list", after=begin))["events"]
 
 
-async def test_types_filter_events(server: Server, client: AsyncClient) -> None:
+async def test_types_filter_events(server: Server, client: RawClient) -> None:
     """`types` filters events by patterns and may be repeated."""
     async with open_sse(server, "/events?types=instance.*&types=task.deleted,task.failed") as opened:
         await client.call("system.register", instanceId="w", roles=[])
@@ -62,7 +62,7 @@ async def test_types_filter_events(server: Server, client: AsyncClient) -> None:
         assert [(await opened.next_event())["type"] for _ in range(2)] == ["instance.registered", "task.deleted"]
 
 
-async def test_last_event_id_overrides_after(server: Server, client: AsyncClient) -> None:
+async def test_last_event_id_overrides_after(server: Server, client: RawClient) -> None:
     """A stream starts after the position in `Last-Event-ID`, or else after the one in `after`."""
     await create(client, 3)
     third = client.position
@@ -76,7 +76,7 @@ async def test_last_event_id_overrides_after(server: Server, client: AsyncClient
         assert (await opened.next_event())["id"] == fifth
 
 
-async def test_stream_contains_one_workspace(server: Server, client: AsyncClient) -> None:
+async def test_stream_contains_one_workspace(server: Server, client: RawClient) -> None:
     """A stream contains only the events of the workspace in its path."""
     async with open_sse(server, "/w/apart/events") as opened, server.client(workspace="apart") as other:
         await create(client)
@@ -102,13 +102,13 @@ async def test_stream_contains_one_workspace(server: Server, client: AsyncClient
         ("/events", {"Host": "evil.example"}, 403),
     ],
 )
-async def test_refused_streams(client: AsyncClient, path: str, headers: dict[str, str], status: int) -> None:
+async def test_refused_streams(client: RawClient, path: str, headers: dict[str, str], status: int) -> None:
     """Invalid requests are refused before a stream starts."""
     answer = await client.get(path, headers)
     assert (answer.status, answer.json["status"]) == (status, status)
 
 
-async def test_only_get(client: AsyncClient) -> None:
+async def test_only_get(client: RawClient) -> None:
     """`/events` and `/ws` accept only GET, and `/ws` requires an upgrade."""
     for path in ("/events", "/ws", "/w/other/events"):
         answer = await client.post(path, b"{}")
@@ -117,7 +117,7 @@ async def test_only_get(client: AsyncClient) -> None:
     assert (await client.get("/ws")).status == 426
 
 
-async def test_closed_stream_is_not_counted(server: Server, client: AsyncClient) -> None:
+async def test_closed_stream_is_not_counted(server: Server, client: RawClient) -> None:
     """A closed stream is no longer counted in the metrics."""
 
     async def streams() -> int:

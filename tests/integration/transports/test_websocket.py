@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator
     from pathlib import Path
 
-    from claudebench.testing import AsyncClient, Server
+    from claudebench.testing import RawClient, Server
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 TOKEN = "a-token-of-at-least-sixteen"
@@ -72,18 +72,18 @@ async def server(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Serv
 
 
 @pytest_asyncio.fixture(loop_scope="module")
-async def client(server: Server) -> AsyncIterator[AsyncClient]:
+async def client(server: Server) -> AsyncIterator[RawClient]:
     """A client of the server."""
     async with server.client() as connected:
         yield connected
 
 
-async def create(client: AsyncClient, count: int = 1) -> list[str]:
+async def create(client: RawClient, count: int = 1) -> list[str]:
     """Create tasks one after the other and return their ids."""
     return [(await client.call("task.create", text=f"task {n}"))["id"] for n in range(count)]
 
 
-async def test_subscriber_receives_events_like_event_list(server: Server, client: AsyncClient) -> None:
+async def test_subscriber_receives_events_like_event_list(server: Server, client: RawClient) -> None:
     """A subscriber receives each later event in order, in the form of `event.list`."""
     async with open_subscribed(server) as opened:
         at = (await opened.request(type="ping"))["position"]
@@ -94,7 +94,7 @@ async def test_subscriber_receives_events_like_event_list(server: Server, client
         assert await opened.request(type="ping") == {"type": "pong", "position": events[-1]["id"]}
 
 
-async def test_welcome_frame(server: Server, client: AsyncClient) -> None:
+async def test_welcome_frame(server: Server, client: RawClient) -> None:
     """The first frame contains the workspace, the newest position of its log and the version."""
     async with connect(websocket_url(server, "elsewhere")) as connection:
         welcome = await WebSocketClient(connection).receive()
@@ -105,7 +105,7 @@ async def test_welcome_frame(server: Server, client: AsyncClient) -> None:
         assert (welcome["workspace"], welcome["position"]) == ("default", client.position)
 
 
-async def test_patterns_filter_events(server: Server, client: AsyncClient) -> None:
+async def test_patterns_filter_events(server: Server, client: RawClient) -> None:
     """A socket receives only events that match its patterns, which can be added and removed."""
     async with open_subscribed(server, "task.completed") as opened:
         await client.call("system.register", instanceId="w", roles=[])
@@ -129,7 +129,7 @@ async def test_patterns_filter_events(server: Server, client: AsyncClient) -> No
         assert (await opened.request(type="ping"))["type"] == "pong"
 
 
-async def test_after_replays_stored_events(server: Server, client: AsyncClient) -> None:
+async def test_after_replays_stored_events(server: Server, client: RawClient) -> None:
     """A subscription with `after` receives the stored events after that position and then new ones, each once."""
     await create(client)
     before = client.position
@@ -158,7 +158,7 @@ async def test_after_is_only_valid_without_a_subscription(server: Server) -> Non
         assert (await opened.receive())["event"]["type"] == "task.created"
 
 
-async def test_socket_uses_one_workspace(server: Server, client: AsyncClient) -> None:
+async def test_socket_uses_one_workspace(server: Server, client: RawClient) -> None:
     """A socket receives events and runs commands only in its own workspace."""
     async with open_websocket(server, "apart") as opened:
         await opened.request(type="subscribe", patterns=["*"])
@@ -169,7 +169,7 @@ async def test_socket_uses_one_workspace(server: Server, client: AsyncClient) ->
         assert [each["response"]["result"]["id"] for each in frames if each["type"] == "response"] == ["t-1"]
 
 
-async def test_commands_return_the_same_as_rpc(server: Server, client: AsyncClient) -> None:
+async def test_commands_return_the_same_as_rpc(server: Server, client: RawClient) -> None:
     """Commands over a socket return the same results, positions and errors as `POST /rpc`."""
     requests: list[Any] = [
         {"jsonrpc": "2.0", "id": 1, "method": "task.get", "params": {"id": (await create(client))[0]}},
@@ -208,7 +208,7 @@ async def test_many_commands_at_once(server: Server) -> None:
     assert len({each["result"]["id"] for each in answers}) == 200
 
 
-async def test_frames_of_the_2025_server_are_accepted(server: Server, client: AsyncClient) -> None:
+async def test_frames_of_the_2025_server_are_accepted(server: Server, client: RawClient) -> None:
     """Frames of the 2025 server, with `action` in place of `type`, are accepted."""
     async with open_websocket(server) as opened:
         answer = await opened.request(action="subscribe", events=["task.*"])
@@ -221,7 +221,7 @@ async def test_frames_of_the_2025_server_are_accepted(server: Server, client: As
 
 
 @for_each_row(("frame", "code"), BAD_FRAMES)
-async def test_invalid_frame_is_refused(server: Server, client: AsyncClient, frame: str, code: int) -> None:
+async def test_invalid_frame_is_refused(server: Server, client: RawClient, frame: str, code: int) -> None:
     """An invalid frame returns an error, changes nothing and leaves the socket open."""
     before = await client.call("task.count")
     async with open_websocket(server) as opened:
@@ -277,7 +277,7 @@ async def test_foreign_origin_is_refused(server: Server, origin: str) -> None:
         assert (await opened.request(type="ping"))["type"] == "pong"
 
 
-async def test_refused_upgrades(server: Server, client: AsyncClient) -> None:
+async def test_refused_upgrades(server: Server, client: RawClient) -> None:
     """Unknown paths, invalid workspaces and wrong tokens are refused, and a plain GET returns 426."""
     assert await refused(server, "/rpc") == 404
     assert await refused(server, "/wss") == 404
@@ -429,7 +429,7 @@ def has_received(received: list[str], count: int) -> bool:
     return len(received) >= count
 
 
-async def can_create(client: AsyncClient) -> bool:
+async def can_create(client: RawClient) -> bool:
     """Whether the store accepts a new task."""
     answer = await client.rpc(CREATE)
     return "result" in answer

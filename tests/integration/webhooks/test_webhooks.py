@@ -16,7 +16,7 @@ from tests.scripts.private_store import private_store
 from tests.support.tables import for_each_row
 
 from claudebench.errors import Conflict, InvalidParams, LimitReached, NotFound, Unauthorized
-from claudebench.testing import AsyncClient, Server, eventually, serve
+from claudebench.testing import RawClient, Server, eventually, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -31,7 +31,7 @@ _numbers = itertools.count(1)
 class WebhookWorkspace:
     """A workspace with a client, an operator and a webhook receiver."""
 
-    def __init__(self, server: Server, client: AsyncClient, operator: AsyncClient, to: WebhookReceiver) -> None:
+    def __init__(self, server: Server, client: RawClient, operator: RawClient, to: WebhookReceiver) -> None:
         self.server, self.client, self.operator, self.receiver = server, client, operator, to
 
     async def add(self, *events: str, **options: Any) -> dict[str, Any]:

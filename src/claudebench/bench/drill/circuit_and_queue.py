@@ -17,7 +17,7 @@ from claudebench.errors import LimitReached
 
 if TYPE_CHECKING:
     from claudebench.bench.drill.fleet import DrillFleet
-    from claudebench.testing.client import AsyncClient
+    from claudebench.testing.client import RawClient
 
 CIRCUIT, FULL_QUEUE = "Circuit opens", "Queue full"
 FULL_WORKSPACE = "full"
@@ -43,7 +43,7 @@ async def measure_circuit(fleet: DrillFleet) -> RecoveryRow:
     return _row(CIRCUIT, refused, abs(payments - 1), refused_s - failed_s, admitted_s - failed_s)
 
 
-async def _pay(client: AsyncClient, *, is_service_down: bool) -> str:
+async def _pay(client: RawClient, *, is_service_down: bool) -> str:
     """Return `paid` or the reason of the error."""
     try:
         return str(await client.call("drill.pay", is_service_down=is_service_down))
