@@ -49,7 +49,7 @@ class DoneTask(NamedTuple):
     until_min: float
     id: str = ""
     text: str = ""
-    outcome: str = "done"
+    outcome: str = "completed"
     summary: str = ""
 
 
@@ -70,7 +70,7 @@ class Work(NamedTuple):
 
 def done(from_min: float, until_min: float, text: str, summary: str) -> DoneTask:
     """Return a completed task."""
-    return DoneTask(from_min, until_min, "", text, "done", summary)
+    return DoneTask(from_min, until_min, "", text, "completed", summary)
 
 
 def begun(from_min: float, id_: str) -> DoneTask:

@@ -113,7 +113,7 @@ async def test_the_end_of_a_task_releases_its_files(asking: RawClient, shop: Pat
     """A session that finishes its task, or gives it back, releases its files."""
     first, second = await join(asking, shop, shop)
     await first.use("add_tasks", tasks=[{"text": "Fix login"}, {"text": "Fix login"}])
-    for number, outcome in enumerate(("given_back", "done"), 1):
+    for number, outcome in enumerate(("given_back", "completed"), 1):
         await first.use("next_task", id=f"t-{number}")
         assert (await first.edit("src/auth.py")).decision == "allow"
         assert f"for t-{number} (Fix login)" in (await second.edit("src/auth.py")).text

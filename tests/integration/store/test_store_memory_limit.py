@@ -64,7 +64,7 @@ async def test_an_agent_finishes_its_tasks_in_a_full_store(tmp_path: Path) -> No
         await fill(client)
 
         finished = []
-        for outcome in ("given_back", "done"):
+        for outcome in ("given_back", "completed"):
             await client.call("session.next_task", agent, keepGoing=True)
             finished.append((await client.call("session.finish_task", agent, outcome=outcome, summary="ok"))["id"])
         with pytest.raises(LimitReached):

@@ -52,7 +52,7 @@ OTHER_NAMES = {
     "logs": "status", "version": "--version", "setup": "init", "install": "init", "settings": "config show",
     "dashboard": "open", "ui": "open", "pause": "halt", "rules": "guard rules list", "explain": "guard explain",
     "agents": "agent list", "sessions": "agent list", "ps": "agent list", "workers": "instance list",
-    "approve": "approval allow", "deny": "approval deny", "events": "event list", "vote": "vote",
+    "approve": "approval allow", "deny": "approval deny", "events": "event list", "ballot": "vote",
     "list": "task list", "ls": "task list", "tasks": "task list", "add": "task create", "create": "task create",
     "next": "task next", "agent ls": "agent list", "agent halt": "halt", "agent stop": "halt", "agent pause": "halt",
     "agent resume": "resume", "task ls": "task list", "task add": "task create", "task new": "task create",
