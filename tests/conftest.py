@@ -14,7 +14,7 @@ import pytest
 import pytest_asyncio
 from hypothesis import HealthCheck, settings
 from tests.scripts.private_store import private_store
-from tests.support import leftovers, time_limit
+from tests.support import leftovers, stores, time_limit
 from tests.support.fork_launcher import ForkLauncher
 from tests.support.postgres import Postgres, postgres
 
@@ -25,6 +25,12 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator
 
 FAILURE_CHARS_MAX = 2000  # the summary has the whole traceback
+
+
+def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
+    """Add `--store`."""
+    parser.addoption("--store", choices=stores.ENGINES, help="run all tests on this engine")
+    pluginmanager.register(stores)
 
 
 def pytest_configure(config: pytest.Config) -> None:

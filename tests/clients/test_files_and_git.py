@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from claudebench.testing import Server
 
-pytestmark = pytest.mark.clients
+pytestmark = [pytest.mark.clients, pytest.mark.valkey]
 IDLE_S = 11 * 60
 WHOLE_TREE = ("git stash pop", "git switch -c other", "git reset --hard", "git clean -fd")
 EDITS = {"claude-code": "--permission-mode acceptEdits", "codex": ""}

@@ -10,6 +10,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+from tests.support.stores import python_path
+
 from claudebench.testing import serve
 
 ROOT = Path(__file__).parents[2]
@@ -31,7 +33,7 @@ def follow_page(root: Path) -> str:
 async def test_add_a_domain(tmp_path: Path) -> None:
     """The domain that the page describes works."""
     line = follow_page(tmp_path).split()
-    async with serve(tmp_path / "data", env={"PYTHONPATH": str(tmp_path / "src")}, fresh=True) as server:
+    async with serve(tmp_path / "data", env=python_path(tmp_path / "src"), fresh=True) as server:
         command = (sys.executable, "-m", *line, "--url", server.url)
         called = await asyncio.create_subprocess_exec(*command, stdout=subprocess.PIPE)
         assert json.loads((await called.communicate())[0]) == {"text": "Hello, Ada"}

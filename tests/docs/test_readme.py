@@ -8,6 +8,8 @@ import re
 import sys
 from pathlib import Path
 
+from tests.support.stores import python_path
+
 from claudebench.testing import serve
 
 ROOT = Path(__file__).parents[2]
@@ -33,7 +35,7 @@ def blocks(path: str, holds: str) -> dict[str, str]:
 
 def environment(folder: Path) -> dict[str, str]:
     """Return an environment in which modules of a folder can be imported."""
-    return {"PYTHONPATH": f"{folder}:{ROOT / 'src'}"}
+    return python_path(folder, ROOT / "src")
 
 
 async def test_the_shell_lines_of_the_readme_run(tmp_path: Path) -> None:

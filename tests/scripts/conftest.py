@@ -1,13 +1,15 @@
-"""Fixtures: a private store for the session, and a workspace with its own clock for each test."""
+"""Fixtures: a private store of each engine, and a workspace with its own clock for each test."""
 
 from __future__ import annotations
 
 import itertools
+from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
 import pytest
 from tests.scripts.private_store import private_store
 from tests.scripts.script_ledger import Ledger
+from tests.support.stores import chosen_engines, use_engine
 
 from claudebench.core.store.connection import Connection, StoreAddress
 from claudebench.server.app import SCRIPTS
@@ -19,11 +21,29 @@ _numbers = itertools.count(1)
 WHOLE_READ_WITHIN_S = 60.0  # of a workspace with a million keys, beside other tests
 
 
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    """Run each test of a store on all chosen engines, or on the first one if it has the mark `one_store`."""
+    if "engine" in metafunc.fixturenames:
+        engines = chosen_engines(metafunc.config)
+        metafunc.parametrize("engine", engines[:1] if metafunc.definition.get_closest_marker("one_store") else engines)
+
+
 @pytest.fixture(scope="session")
-def store_socket() -> Iterator[str]:
-    """The socket of a store without persistence."""
-    with private_store() as socket:
-        yield socket
+def store_sockets(pytestconfig: pytest.Config) -> Iterator[dict[str, str]]:
+    """The socket of a store without persistence for each engine."""
+    with ExitStack() as stores:
+        sockets: dict[str, str] = {}
+        for name in chosen_engines(pytestconfig):
+            with pytest.MonkeyPatch.context() as patch:
+                use_engine(patch, name)
+                sockets[name] = stores.enter_context(private_store())
+        yield sockets
+
+
+@pytest.fixture
+def store_socket(store_sockets: dict[str, str], engine: str) -> str:
+    """The socket of the store of the test."""
+    return store_sockets[engine]
 
 
 @pytest.fixture

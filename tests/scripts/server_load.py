@@ -39,6 +39,11 @@ async def store_of(server: Server) -> AsyncIterator[Connection]:
         await connection.close()
 
 
+async def engine_of(connection: Connection) -> str:
+    """Return the name of the engine that a store reports."""
+    return "valkey" if b"valkey_version" in await connection.command("INFO", "server") else "redis"
+
+
 async def snapshot(server: Server, workspace: str = "default", since: str = "") -> Snapshot:
     """Read a server's workspace and check its invariants; events up to `since` are those of a former version."""
     async with store_of(server) as connection:

@@ -50,6 +50,7 @@ async def test_a_new_boot_id_starts_a_new_incarnation(ledger: Ledger) -> None:
     ]
 
 
+@pytest.mark.one_store
 async def test_a_restart_releases_a_thousand_tasks(ledger: Ledger) -> None:
     """A restart releases all tasks of the old incarnation at once, even at the largest capacity."""
     await ledger.register("w", capacity=1000, boot="old")
@@ -76,6 +77,7 @@ async def test_registering_without_a_boot_id_returns_the_held_tasks(ledger: Ledg
     await ledger.complete(n, "w", 1)
 
 
+@pytest.mark.one_store
 async def test_the_generated_boot_id_identifies_the_process(ledger: Ledger) -> None:
     """A client that gave no boot id gets one, and keeps its tasks without a time limit if it sends it again."""
     boot_id = (await ledger.register("w", boot="")).boot_id
@@ -364,6 +366,7 @@ async def test_a_slash_in_an_instance_id_reaches_the_summary(ledger: Ledger) -> 
     assert [event.values for event in summary.events] == [["team/ada"], ["team/ada"]]
 
 
+@pytest.mark.one_store
 async def test_a_task_without_a_lease_has_no_time_limit(ledger: Ledger) -> None:
     """A task without a lease stays with its owner as long as that is alive."""
     await ledger.register("w")

@@ -134,6 +134,7 @@ async def test_a_cursor_of_another_list_is_refused(ledger: Ledger, other: dict[s
     assert len((await ledger.list(limit=3, cursor=page.next_cursor)).tasks) == 3
 
 
+@pytest.mark.one_store
 async def test_an_unchanged_task_is_listed_once(ledger: Ledger) -> None:
     """A task that does not change is listed exactly once while others move between the pages."""
     tasks = await fill(ledger)

@@ -152,6 +152,7 @@ async def test_a_leader_is_replaced_when_its_lease_ends(ledger: Ledger) -> None:
 async def test_a_server_that_leads_needs_few_calls(ledger: Ledger) -> None:
     """Of several servers that ask all the time, one leads. Each calls the store three times during a lease."""
     election = CountedElection(ledger.connection, lambda: str(ledger.now_ms))
+    election.calls.clear()  # of the run on another engine
     servers = [Leadership(election, name, lambda: ledger.now_ms / SECOND) for name in "ab"]
     for _ in range(20):
         assert [bool(await each.lead(ledger.workspace)) for each in servers] == [True, False]

@@ -12,6 +12,7 @@ import pytest
 from tests.integration.store.test_upgrade import is_outdated
 from tests.integration.tasks.test_tasks import REDIS, redis
 from tests.scripts.server_load import ServerLoad
+from tests.support.stores import python_path
 
 from claudebench.core.store.schema_version import OLDEST_VERSION, SCHEMA_VERSION
 from claudebench.testing import eventually, serve
@@ -48,7 +49,7 @@ def former_environment(folder: Path, before: str = "") -> dict[str, str]:
     folder.mkdir()
     archive = git("archive", found.decode().split()[0] + before, "src")
     subprocess.run(("tar", "-x", "-C", str(folder)), input=archive, check=True)
-    return {"PYTHONPATH": str(folder / "src")}
+    return python_path(folder / "src")
 
 
 async def test_a_former_version_with_the_same_schema(tmp_path: Path) -> None:

@@ -12,6 +12,7 @@ from uuid import uuid4
 import pytest
 import pytest_asyncio
 from tests.support.processes import started_with
+from tests.support.stores import python_path
 
 from claudebench.core.store.connection import Connection, StoreAddress
 from claudebench.errors import ClaudeBenchError, Conflict, InvalidParams, LimitReached
@@ -28,7 +29,7 @@ SOURCE = Path(__file__).parents[3] / "src"
 
 def paths(*more: Path) -> dict[str, str]:
     """Return an environment in which the apps can be imported."""
-    return {"PYTHONPATH": ":".join(map(str, (*more, APPS, SOURCE)))}
+    return python_path(*more, APPS, SOURCE)
 
 
 @pytest_asyncio.fixture(loop_scope="module", scope="module")

@@ -71,6 +71,7 @@ async def all_handled(server: Server) -> bool:
     return not (await operate(server, "delivery.resume", dryRun=True))["waiting"]
 
 
+@pytest.mark.valkey
 async def test_a_restored_server_sends_nothing_until_it_is_resumed(tmp_path: Path) -> None:
     """Webhooks of a restored server wait, also after a restart; tasks work, and a resume sends each event once."""
     async with receiver() as to:

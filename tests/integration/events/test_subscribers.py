@@ -12,6 +12,7 @@ import pytest_asyncio
 from tests.integration.apps.test_app_handlers import paths
 from tests.scripts.private_store import private_store
 from tests.scripts.server_load import store_of
+from tests.support.stores import python_path
 
 from claudebench.core.log.retention import TRIM
 from claudebench.core.store.origin import Origin
@@ -386,7 +387,7 @@ async def test_server_stops_despite_a_stuck_handler(tmp_path: Path) -> None:
     """A handler that ignores its cancellation does not keep the server from stopping with exit code 0."""
     (tmp_path / "stubborn.py").write_text(STUBBORN)
     options = ("--app", "stubborn")
-    async with serve(tmp_path / "data", *options, env={"PYTHONPATH": str(tmp_path)}, fresh=True) as server:
+    async with serve(tmp_path / "data", *options, env=python_path(tmp_path), fresh=True) as server:
         async with server.client(workspace="w") as client:
             await client.call("event.emit", type="x.stubborn.said", subject="s", payload={})
 

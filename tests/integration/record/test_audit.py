@@ -179,6 +179,7 @@ async def differences(operator: RawClient) -> list[dict[str, Any]]:
 
 
 @pytest.mark.parametrize("kind", ["sqlite", pytest.param("postgresql", marks=pytest.mark.soak)])
+@pytest.mark.valkey
 async def test_a_backup_includes_the_audit_log(request: pytest.FixtureRequest, tmp_path: Path, kind: str) -> None:
     """A backup taken under load restores an intact audit log that can be continued."""
     first: tuple[str, ...] = ()

@@ -28,6 +28,7 @@ from tests.scripts.private_store import private_store
 from tests.scripts.server_load import ServerLoad, snapshot, store_of
 from tests.support.archives import unpack_files
 from tests.support.processes import working_in
+from tests.support.stores import engine_folder, python_path
 from tests.support.tables import for_each_row
 
 from claudebench.backup.record_copy import restore_rows
@@ -91,6 +92,7 @@ def file_names(folder: Path) -> list[str]:
     return sorted(path.name for path in folder.iterdir())
 
 
+@pytest.mark.valkey
 async def test_a_backup_under_load_has_every_acknowledged_task(server: Server, tmp_path: Path) -> None:
     """A backup taken under load restores every task that was acknowledged before it."""
     async with ServerLoad(server) as fleet:
@@ -111,6 +113,7 @@ async def test_a_backup_under_load_has_every_acknowledged_task(server: Server, t
     assert completed <= {f"t-{n}" for n, row in found.tasks.items() if row.status == "completed"}
 
 
+@pytest.mark.valkey
 async def test_a_stopped_server_is_backed_up_too(server: Server, client: RawClient, tmp_path: Path) -> None:
     """The data directory of a stopped server can be backed up; the file is readable by its owner only."""
     await client.call("task.create", text="kept")
@@ -158,6 +161,7 @@ async def test_a_killed_backup_leaves_no_copies(server: Server, tmp_path: Path) 
 
 
 @pytest.mark.parametrize("into", [pytest.param("another store", marks=pytest.mark.soak), "an embedded store"])
+@pytest.mark.valkey
 async def test_an_external_store_is_copied_by_its_keys(tmp_path: Path, into: str) -> None:
     """A backup of an external store can be restored into another external store or an embedded one."""
     with private_store() as socket, private_store() as empty:
@@ -235,6 +239,7 @@ async def count_keys(socket: str) -> int:
 
 
 @pytest.mark.parametrize("how", ["filled", "away"])
+@pytest.mark.valkey
 async def test_a_failed_database_restore_leaves_the_store_empty(
     external_backup: bytes, postgresql: Postgres, tmp_path: Path, how: str
 ) -> None:
@@ -257,6 +262,7 @@ async def test_a_failed_database_restore_leaves_the_store_empty(
             assert await texts(client) == {"kept"}
 
 
+@pytest.mark.valkey
 async def test_a_restore_prints_the_start_command(external_backup: bytes, postgresql: Postgres, tmp_path: Path) -> None:
     """A restore prints the command that starts the server with the restored data, without the password."""
     (tmp_path / "b").write_bytes(external_backup)
@@ -276,6 +282,7 @@ def unpack(backup: bytes, folder: Path) -> Path:
     return folder
 
 
+@pytest.mark.valkey
 async def test_a_failed_store_restore_leaves_the_database_empty(
     external_backup: bytes, postgresql: Postgres, tmp_path: Path
 ) -> None:
@@ -320,9 +327,9 @@ def with_part(parts: dict[str, bytes], name: str, content: bytes) -> dict[str, b
 
 @pytest_asyncio.fixture(loop_scope="module", scope="module")
 async def good(tmp_path_factory: pytest.TempPathFactory) -> bytes:
-    """A complete backup of a small server."""
+    """A complete backup of a small server on Valkey."""
     folder = tmp_path_factory.mktemp("good")
-    async with serve(folder / "data") as server, server.client() as client:
+    async with serve(folder / "data", env=python_path(engine_folder("valkey"))) as server, server.client() as client:
         for number in range(50):
             await client.call("task.create", text=f"task {number}")
         await take_backup(server, folder / "b")
@@ -494,6 +501,7 @@ DAMAGED_BACKUPS: dict[str, tuple[Any, str]] = {
 
 
 @for_each_row("defect", DAMAGED_BACKUPS)
+@pytest.mark.valkey
 async def test_a_damaged_backup_is_refused(good: bytes, tmp_path: Path, defect: str) -> None:
     """A damaged backup is refused with its defect, and no file is left behind."""
     damage, message = DAMAGED_BACKUPS[defect]
@@ -506,6 +514,7 @@ async def test_a_damaged_backup_is_refused(good: bytes, tmp_path: Path, defect: 
 
 
 @pytest.mark.parametrize(("name", "content"), [("store.rdb", b"x" * 2000), ("engine.json", b"{")])
+@pytest.mark.valkey
 async def test_a_store_that_no_engine_can_load_is_refused(
     good: bytes, tmp_path: Path, name: str, content: bytes
 ) -> None:
@@ -517,6 +526,7 @@ async def test_a_store_that_no_engine_can_load_is_refused(
     assert ("restoring" in refused.value.message, file_names(tmp_path)) == (False, ["b"])
 
 
+@pytest.mark.valkey
 async def test_an_engine_with_a_known_hole_is_refused(good: bytes, tmp_path: Path) -> None:
     """A backup is not loaded by an engine with a known vulnerability, unless the operator trusts the file."""
     (tmp_path / "b").write_bytes(good)
@@ -530,6 +540,7 @@ async def test_an_engine_with_a_known_hole_is_refused(good: bytes, tmp_path: Pat
     assert (tmp_path / "data" / "token").exists()
 
 
+@pytest.mark.valkey
 async def test_data_of_an_older_development_version_is_refused(server: Server, tmp_path: Path) -> None:
     """A data directory that no server can start from is not backed up, and an older backup of it is not restored."""
     async with store_of(server) as connection:
@@ -578,6 +589,7 @@ async def test_a_pipe_is_not_restored(tmp_path: Path) -> None:
         await restore(tmp_path / "pipe", load(data_dir=tmp_path / "data"), ignore_progress)
 
 
+@pytest.mark.valkey
 async def test_a_flipped_bit_is_found(good: bytes, tmp_path: Path) -> None:
     """A backup with one flipped bit is refused, unless its unpacked content is unchanged."""
     source = random.Random(7)
@@ -593,6 +605,7 @@ async def test_a_flipped_bit_is_found(good: bytes, tmp_path: Path) -> None:
             assert gzip.decompress(flipped) == gzip.decompress(good), f"a wrong bit at {at} passed"
 
 
+@pytest.mark.valkey
 async def test_existing_data_is_not_overwritten(server: Server, client: RawClient, tmp_path: Path) -> None:
     """A restore refuses a data directory in use or with data; `--force` moves the data aside."""
     await client.call("task.create", text="then")
@@ -629,6 +642,7 @@ def has_reached(process: asyncio.subprocess.Process, folder: Path, name: str) ->
     return process.returncode is not None or any(folder.glob(name))
 
 
+@pytest.mark.valkey
 async def test_a_restore_does_not_disturb_another(good: bytes, tmp_path: Path) -> None:
     """A restore that starts while another one unpacks the same backup leaves its files alone."""
     (tmp_path / "b").write_bytes(good)
@@ -644,6 +658,7 @@ async def test_a_restore_does_not_disturb_another(good: bytes, tmp_path: Path) -
 
 
 @pytest.mark.soak
+@pytest.mark.valkey
 async def test_a_killed_restore_leaves_old_or_new_data(good: bytes, server: Server, tmp_path: Path) -> None:
     """A killed restore leaves the old data or the new, and the next restore removes its leftovers."""
     await server.stop()

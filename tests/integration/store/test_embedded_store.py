@@ -30,6 +30,8 @@ from claudebench.testing import eventually
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator
 
+pytestmark = pytest.mark.valkey
+
 REDIS = StoreEngine(Path("/usr/bin/redis-server"), "redis", (7, 0, 15))
 SERVER = """
 import asyncio, sys, uvloop

@@ -14,10 +14,10 @@ from tests.integration.command_line import run_command
 from tests.integration.tasks.test_tasks import REDIS, redis
 from tests.scripts.server_load import ServerLoad, snapshot, store_of
 from tests.support.archives import unpack_files
+from tests.support.stores import python_path
 
 import claudebench
 from claudebench.core.store.connection import Connection, StoreAddress
-from claudebench.core.store.engine import find_engine
 from claudebench.core.store.schema_version import SCHEMA_VERSION
 from claudebench.errors import Unavailable
 from claudebench.testing import RawClient, eventually, serve
@@ -34,7 +34,6 @@ NEWER = (
     ("core/store/keys.py", rf'"fence",\s+"meta{SCHEMA_VERSION - 1}"', f'"fence", "meta{SCHEMA_VERSION}"'),
 )
 on_redis = pytest.mark.skipif(REDIS is None, reason="redis-server is not on PATH")
-on_valkey = pytest.mark.skipif(find_engine().name != "valkey", reason="the stored files are Valkey's")
 
 
 def install_newer_version(folder: Path) -> dict[str, str]:
@@ -46,7 +45,7 @@ def install_newer_version(folder: Path) -> dict[str, str]:
         text, found = re.subn(current, replacement, file.read_text())
         assert found, f"{name} no longer says {current}"
         file.write_text(text)
-    return {"PYTHONPATH": str(folder)}
+    return python_path(folder)
 
 
 async def refused(folder: Path, *options: str) -> str:
@@ -70,7 +69,7 @@ async def contents(connection: Connection) -> dict[bytes, bytes]:
     return {key: await connection.command("DUMP", key) for key in await connection.command("KEYS", "*")}
 
 
-@on_valkey
+@pytest.mark.valkey
 @pytest.mark.parametrize(
     "files", [("appendonlydir", "engine.json", "record.db"), ("record.db",)], ids=["store", "record"]
 )
@@ -91,7 +90,6 @@ async def test_data_of_a_development_version_is_refused(tmp_path: Path, files: t
     assert record.read_bytes() == before
 
 
-@on_valkey
 async def test_interrupted_migration_is_repeated(tmp_path: Path) -> None:
     """A migration that was interrupted is completed at the next start."""
     async with serve(tmp_path / "data") as current:

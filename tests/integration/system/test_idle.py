@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
     from claudebench.core.store.connection import Connection
 
-pytestmark = pytest.mark.asyncio(loop_scope="session")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.valkey]
 
 COUNTS = re.compile(r"^claudebench_(script|event_loop_lag)_seconds_count\S* (\d+)", re.MULTILINE)
 

@@ -13,6 +13,7 @@ import pytest
 import pytest_asyncio
 from tests.integration.agent_sessions import AgentSession, agent_process
 from tests.support.processes import with_open
+from tests.support.stores import python_path
 
 from claudebench.testing import Server, eventually, serve
 
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
 
     from claudebench.testing import RawClient
 
-MACOS = {"PYTHONPATH": str(Path(__file__).parents[2] / "support" / "macos")}
+MACOS = python_path(Path(__file__).parents[2] / "support" / "macos")
 
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

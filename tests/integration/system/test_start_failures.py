@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 import psutil
 import pytest
 from tests.support.processes import with_open
+from tests.support.stores import python_path
 
 from claudebench.testing import Server, eventually
 from claudebench.testing.server import NO_STORE_ERRORS
@@ -78,7 +79,7 @@ class BrokenServer(Server):
         """Write the app that injects the fault."""
         owner, name = STEPS[step]
         (folder / "faults.py").write_text(APP.format(owner=owner, name=name, fault=fault))
-        super().__init__(folder / "data", "--app", "faults", env={"PYTHONPATH": str(folder)})
+        super().__init__(folder / "data", "--app", "faults", env=python_path(folder))
 
     @property
     def stores(self) -> list[int]:

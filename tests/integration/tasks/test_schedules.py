@@ -84,6 +84,7 @@ async def test_each_occurrence_runs_once_when_a_server_stops_responding(tmp_path
         await store.close()
 
 
+@pytest.mark.valkey
 async def test_a_restored_server_runs_no_schedule_until_it_is_resumed(tmp_path: Path) -> None:
     """After a restore, due schedules wait for `claudebench delivery resume`, which can leave out what was missed."""
     async with serve(tmp_path / "original") as server, server.client() as client:
