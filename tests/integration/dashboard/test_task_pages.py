@@ -22,7 +22,7 @@ ROW = re.compile(r'<tr [^>]*id="task-([a-z0-9-]+)-t-(\d+)"')
 
 @pytest_asyncio.fixture(loop_scope="module", scope="module")
 async def server(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Server]:
-    """A server with tasks of two repositories: pending, in progress, completed and failed ones."""
+    """A server with tasks of two repositories: pending, in progress, completed, failed and cancelled ones."""
     async with serve(tmp_path_factory.mktemp("tasks") / "data") as running:
         async with running.client(workspace="shop") as shop, running.client(workspace="site") as site:
             await shop.call("system.register", instanceId="w", roles=[], capacity=9)
@@ -34,6 +34,8 @@ async def server(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Serv
             await site.call("task.create", text="New footer", priority=70)
             await site.call("task.update", id="t-1", updates={"status": "completed"})
             await site.call("task.create", text="New logo", priority=70)
+            await site.call("task.create", text="Old banner")
+            await site.call("task.cancel", id="t-3", reason="not wanted")
         yield running
 
 
@@ -53,6 +55,8 @@ async def browser(server: Server) -> AsyncIterator[RawClient]:
     ("?q=agent:w+state:in_progress", ["shop-2"]),
     ("?q=state:blocked", ["shop-4"]),
     ("?q=state:reserved", []),
+    ("?q=state:failed", ["shop-1"]),
+    ("?q=state:cancelled", ["site-3"]),
     ("?q=nothing", []),
 ])  # fmt: skip
 async def test_the_url_selects_tasks(browser: RawClient, query: str, found: list[str]) -> None:
@@ -85,3 +89,12 @@ async def test_who_only_reads_cannot_change_tasks(browser: RawClient) -> None:
         )
         assert controls
         assert all("disabled" in each for each in controls)
+
+
+async def test_a_cancelled_task_is_not_shown_as_failed(browser: RawClient) -> None:
+    """Its page names the reason, and has neither the word nor the sign of a failure."""
+    page = (await read_page(browser, "/tasks/site/t-3")).partition("<main")[2]
+
+    assert "cancelled the task" in page
+    assert "not wanted" in page
+    assert not re.search("Failed|#i-failed", page.partition("</main>")[0])
