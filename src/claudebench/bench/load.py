@@ -139,9 +139,8 @@ def _connection_factories(
     if options.store:
         return [lambda: StoreLoadConnection(store_scenario(stats))] * options.connections
     scenario = SCENARIOS[options.scenario]
-    return [
-        lambda n=n: HttpLoadConnection(scenario(ScenarioSession(encoder, stats, n))) for n in range(options.connections)
-    ]  # type: ignore[misc]
+    sessions = (ScenarioSession(encoder, stats, n) for n in range(options.connections))
+    return [lambda each=each: HttpLoadConnection(scenario(each)) for each in sessions]  # type: ignore[misc]
 
 
 async def _run(options: argparse.Namespace, factories: list[Callable[[], LoadConnection]]) -> None:
