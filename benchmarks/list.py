@@ -26,11 +26,15 @@ from rich.progress import Progress
 
 from claudebench import __version__
 from claudebench.bench.run import run_redis_benchmark
-from claudebench.bench.seed import StorePipeline, fill_store, script_command, task_create_command
+from claudebench.bench.seed import (
+    StorePipeline,
+    fill_store,
+    instance_register_command,
+    task_create_command,
+    task_status_command,
+)
 from claudebench.core.store.engine import find_engine
 from claudebench.core.store.keys import prefix
-from claudebench.domains.instances.instances import REGISTER
-from claudebench.domains.tasks.store import UPDATE
 from claudebench.testing.server import Server, serve
 
 if TYPE_CHECKING:
@@ -58,7 +62,7 @@ def moves(numbers: list[int]) -> Iterator[StoreCommand]:
     for n in numbers:
         if status := ends.get(n % 10):
             caller = "w1" if status == "in_progress" else ""
-            yield script_command(UPDATE, "list", n, status, caller, *[""] * 9)
+            yield task_status_command("list", n, status, caller)
 
 
 def creates(count: int) -> Iterator[StoreCommand]:
@@ -78,8 +82,7 @@ def store(direct: StorePipeline, count: int, progress: Progress) -> dict[str, fl
     for name in ("ev", "ready:", "ls:pending:created", "ls:pending:priority", "ls:pending:updated"):
         found[name] = direct.call("MEMORY", "USAGE", prefix("list") + name, "SAMPLES", 0) / count
     found["task"] = direct.call("MEMORY", "USAGE", f"{prefix('list')}task:{numbers[-1]}", "SAMPLES", 0)
-    direct.call("SCRIPT", "LOAD", UPDATE.text)
-    direct.call("EVALSHA", REGISTER.sha, 1, prefix("list"), "", "w1", "", b"{}", ",", count, DAY_MS, "")
+    direct.call(*instance_register_command("list", "w1", count))
     progress.update(progress.add_task("moving", total=None))
     list(direct.run(moves(numbers)))
     found["afterMoving"] = (direct.used_memory() - before) / count

@@ -11,10 +11,13 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from tests.scripts.test_lua_list import FILTERS, ORDERS
 
-from claudebench.bench.seed import StorePipeline, fill_store, script_command, task_create_command
-from claudebench.core.store.keys import prefix
-from claudebench.domains.instances.instances import REGISTER
-from claudebench.domains.tasks.store import UPDATE
+from claudebench.bench.seed import (
+    StorePipeline,
+    fill_store,
+    instance_register_command,
+    task_create_command,
+    task_status_command,
+)
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -26,7 +29,6 @@ pytestmark = pytest.mark.soak
 TASKS = 100_000
 MOVES_EVERY = 10
 MOVERS = 4
-DAY_MS = 86_400_000
 PAGE = 1000
 
 
@@ -43,17 +45,15 @@ def fill_ledger(server: Server) -> None:
     }
     with StorePipeline(json.loads((server.data_dir / "lock").read_text())["store"]["socket"]) as direct:
         numbers = fill_store(direct, (create_command(n) for n in range(TASKS)))
-        direct.call("SCRIPT", "LOAD", UPDATE.text)
         for worker in ("w1", "w2"):
-            head = ("EVALSHA", REGISTER.sha, 1, prefix("default"), "", worker, "")
-            direct.call(*head, b"{}", ",", TASKS, DAY_MS, "")
+            direct.call(*instance_register_command("default", worker, TASKS))
         moves = ((n, ends.get(n // 10 % 10), f"w{1 + n % 2}") for n in numbers)
         list(direct.run(status_command(n, status, worker) for n, status, worker in moves if status))
 
 
 def status_command(n: int, status: str, worker: str) -> StoreCommand:
     """Return the command that changes the status of a task."""
-    return script_command(UPDATE, "default", n, status, worker if status == "in_progress" else "", *[""] * 7)
+    return task_status_command("default", n, status, worker if status == "in_progress" else "")
 
 
 def create_command(n: int) -> StoreCommand:

@@ -15,7 +15,7 @@ import msgspec
 from claudebench.core.store.keys import prefix
 from claudebench.domains.instances.instances import REGISTER
 from claudebench.domains.tasks.model import TaskCreateRequest
-from claudebench.domains.tasks.store import ASSIGN, CREATE, UNASSIGN, UPDATE
+from claudebench.domains.tasks.store import ASSIGN, CREATE, UNASSIGN, UPDATE, TaskChanges
 from claudebench.domains.tasks.stored_task import task_to_create
 
 if TYPE_CHECKING:
@@ -43,6 +43,12 @@ def task_create_command(workspace: str, n: int = 0, priority: int = 50, role: st
     text = f"Fix issue {n} of connection 0 in the parser module"
     task = task_to_create(TaskCreateRequest(text=text, priority=priority, requires=[role] if role else []))
     return script_command(CREATE, workspace, NO_QUEUE_LIMIT, 1, _pack(task))
+
+
+def task_status_command(workspace: str, n: int, status: str, instance: str = "") -> StoreCommand:
+    """Return the command that changes the status of a task. A task in progress belongs to `instance`."""
+    changes = TaskChanges('"changed":[],"patch":{}', is_operator=False, status=status)
+    return script_command(UPDATE, workspace, n, instance, "", _pack(changes))
 
 
 def pack_command(command: StoreCommand) -> bytes:
@@ -124,9 +130,23 @@ def task_create_commands(workspace: str, count: int, priority: int = 50, role: s
     return (task_create_command(workspace, n, priority, role) for n in range(count))
 
 
-def instance_register_command(workspace: str, instance: str) -> StoreCommand:
-    """Return the command that registers an instance for an hour, with a capacity of one task and without roles."""
-    return ("EVALSHA", REGISTER.sha, 1, prefix(workspace), "", instance, "", b"{}", ",", 1, 3_600_000, 3_600_000, "")
+def instance_register_command(workspace: str, instance: str, capacity: int = 1) -> StoreCommand:
+    """Return the command that registers an instance without roles for an hour."""
+    return (
+        "EVALSHA",
+        REGISTER.sha,
+        1,
+        prefix(workspace),
+        "",
+        instance,
+        "",
+        b"{}",
+        ",",
+        capacity,
+        3_600_000,
+        3_600_000,
+        "",
+    )
 
 
 def task_denial_commands(workspace: str, numbers: Iterable[int], instance: str) -> Iterator[StoreCommand]:

@@ -8,8 +8,13 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from tests.scripts.server_load import snapshot, store_of
 
-from claudebench.bench.seed import StorePipeline, fill_store, script_command, task_create_commands
-from claudebench.domains.tasks.store import RETIRE, UPDATE
+from claudebench.bench.seed import (
+    StorePipeline,
+    fill_store,
+    task_create_commands,
+    task_status_command,
+)
+from claudebench.domains.tasks.store import RETIRE
 from claudebench.errors import NotFound, SettingsError
 from claudebench.settings import load
 from claudebench.testing import RawClient, Server, eventually, serve
@@ -84,9 +89,7 @@ async def test_cleaning_resumes_after_a_store_kill(server: Server, client: RawCl
     open_ = (await client.call("task.create", text="open"))["id"]
     with connect(server) as store:
         numbers = fill_store(store, task_create_commands("default", MANY))
-        list(store.run([("SCRIPT", "LOAD", UPDATE.text)]))
-        end = ("completed", *[""] * 10)
-        list(store.run(script_command(UPDATE, "default", n, *end) for n in numbers))
+        list(store.run(task_status_command("default", n, "completed") for n in numbers))
         list(store.run(("ZINCRBY", "cb:{default}:finished", -2 * DAY_MS, n) for n in numbers))
     await eventually(lambda: has_started(client))
 
