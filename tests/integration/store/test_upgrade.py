@@ -122,7 +122,7 @@ async def test_interrupted_migration_is_repeated(tmp_path: Path) -> None:
     [
         ("schema", SCHEMA_VERSION + 1, TOO_NEW),
         ("next", SCHEMA_VERSION + 1, TOO_NEW),
-        ("schema", 5, "cannot be upgraded"),
+        ("schema", 6, "cannot be upgraded"),
     ],
     ids=["newer", "being migrated", "older"],
 )

@@ -48,7 +48,7 @@ KEYS: dict[str, Key] = {
     for key in (
         Key(
             "meta",
-            "meta6",
+            "meta7",
             "hash",
             "seq, lastSweep, lastGap, graceFrom, expirySeen, expiryFrom, aging, reorder; postponed: no sweep is "
             "expected before this time; schedulesMs: newest time "
@@ -56,7 +56,7 @@ KEYS: dict[str, Key] = {
             "the last question and remembered answer; answerSalt: of their hashes; batchBytes: size of all batches; "
             "deletedVersion: the highest version of deleted shared state; test: tests can set the clock",
         ),
-        Key("fence", "meta5", "string", "`meta` of older schema versions, now a string to fence off their scripts"),
+        Key("fence", "meta6", "string", "`meta` of older schema versions, now a string to fence off their scripts"),
         Key("format", "meta", "hash", "under `_`: schema version; next: target of a migration; store: id of the store"),
         Key(
             "task",

@@ -20,15 +20,15 @@ if TYPE_CHECKING:
 
     from claudebench.core.store.connection import Connection
 
-SCHEMA_VERSION = 6
-OLDEST_VERSION = 6
+SCHEMA_VERSION = 7
+OLDEST_VERSION = 7
 SCAN_COUNT = 1_000
 NO_WORKSPACE = "_"
 TOO_OLD = "this {} was written by an earlier development version and cannot be upgraded; start with an empty {}"
 CHECK = LuaScript(__package__, "format")
 FENCE = LuaScript(__package__, "fence")
 SCRIPTS = (CHECK, FENCE)
-_WORKSPACE_META = re.compile(rb"cb:{([a-z0-9-]{1,40})}:meta5")
+_WORKSPACE_META = re.compile(rb"cb:{([a-z0-9-]{1,40})}:meta6")
 
 
 async def check_schema_version(connection: Connection) -> None:
@@ -67,7 +67,7 @@ async def _workspaces(connection: Connection) -> AsyncIterator[str]:
     """Yield every workspace of the store, possibly more than once. This scans all keys, so use it only at start."""
     cursor = b"0"
     while True:
-        cursor, keys = await connection.command("SCAN", cursor, "MATCH", "cb:{*}:meta5", "COUNT", SCAN_COUNT)
+        cursor, keys = await connection.command("SCAN", cursor, "MATCH", "cb:{*}:meta6", "COUNT", SCAN_COUNT)
         for key in keys:
             if found := _WORKSPACE_META.fullmatch(key):
                 yield found[1].decode()

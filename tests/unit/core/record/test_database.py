@@ -101,7 +101,7 @@ async def test_migrations_match_the_declared_tables(
     await empty.close()
 
 
-@pytest.mark.parametrize(("revision", "advice"), [("9999", "pip install --upgrade"), ("0004", "start with an empty")])
+@pytest.mark.parametrize(("revision", "advice"), [("9999", "pip install --upgrade"), ("0005", "start with an empty")])
 async def test_a_record_of_another_version(database: Database, revision: str, advice: str) -> None:
     """A record that is too new or too old is rejected with what to do."""
     await database.write(lambda c: c.execute(text(f"UPDATE {VERSION_TABLE} SET version_num = '{revision}'")))

@@ -50,7 +50,7 @@ def test_the_shared_library_keeps_its_keys() -> None:
     text = LuaScript.from_source("x.probe", read_script("probe", header + body, scope)).text
 
     assert "redis.call('SET', (K .. 'x:probe:meta'), 1)" in text
-    assert "redis.call('HEXISTS', (K .. 'meta6'), 'test')" in text
+    assert "redis.call('HEXISTS', (K .. 'meta7'), 'test')" in text
 
 
 @for_each_row(
