@@ -72,9 +72,9 @@ end
 
 -- Messages for an agent session that it has not read yet. Its next hook that accepts text returns them.
 -- Defines reader_of(t) -> the session that works on a task, or that a worker has started for it, or '';
--- has_unread_max(i); and send_message(i, by, n, text) -> whether i reads it, where `by` is '' for a message of the server,
--- `text` is a JSON string, and `n` is the task that the message is about, or nil. A message is not sent to its author, to a
--- worker that is no session, or to a session that has UNREAD_MAX messages.
+-- has_unread_max(i); and send_message(i, by, n, text) -> whether i reads it, where `by` is '' for a message of the
+-- server, `text` is a JSON string, and `n` is the task that the message is about, or nil. A message is not sent to its
+-- author, to a worker that is no session, or to a session that has UNREAD_MAX messages.
 local UNREAD_MAX, UNREAD_KEPT_MS = 20, 604800000
 local function reader_of(t)
   if t.status ~= 'in_progress' then return '' end

@@ -4,8 +4,8 @@
 
 -- Updates the tasks that wait for a task when it completes, fails or is deleted.
 -- Defines settle(n), which updates at most SETTLED_MAX dependents of n; the sweep updates the others. A dependent is in
--- waits:n, or in stuck:n if n has failed, or was cancelled or deleted. `waiting` counts the dependencies in both sets, `blocked`
--- those in stuck.
+-- waits:n, or in stuck:n if n has failed, or was cancelled or deleted. `waiting` counts the dependencies in both sets,
+-- `blocked` those in stuck.
 local SETTLED_MAX = 100
 local function fate(n)
   local dependency = load_task(n)

@@ -3,16 +3,17 @@
 -- uses  presence sweep session task agent_sessions refuse event
 -- KEYS  inst session
 -- ARGV  given_ms actor meta n to text
--- `text` is a JSON string. Without `n`, a message to a session is also a comment on its task, so that the next agent gets
--- it. Another session that works on the task reads the text, too.
--- Returns {position, n, reader, state of the reader}; n is 0 if the text is on no task, the reader '' if there is none.
+-- `text` is a JSON string. Without `n`, a message to a session is also a comment on its task, so that the next agent
+-- gets it. Another session that works on the task reads the text, too. Returns {position, n, reader, state of the
+-- reader}; n is 0 if the text is on no task, the reader '' if there is none.
 local session = acting_for(actor, n)
 if to == session then
   return refuse(CONFLICT, 'you are ' .. to .. ' yourself; leave out `to` to comment on your task')
 end
 if to ~= '' and redis.call('EXISTS', k_inst(to), k_session(to)) < 2 then
   return refuse(NOT_FOUND, 'no agent ' .. to
-    .. ' is running here, so nobody would read the message; to leave it for the next agent, write it on a task with `id`')
+    .. ' is running here, so nobody would read the message; to leave it for the next agent,'
+    .. ' write it on a task with `id`')
 end
 if to ~= '' and has_unread_max(to) then
   return refuse(LIMIT, to .. ' has not read its last ' .. UNREAD_MAX .. ' messages; write this one on a task with `id`',

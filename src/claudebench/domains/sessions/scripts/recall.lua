@@ -4,8 +4,8 @@
 -- uses  clock session
 -- KEYS  sigs comments memory work task
 -- ARGV  given_ms instance n
--- Returns {free tasks, {n, doc, row, result, error, text, metadata, comments, ...}, memory}. Without a task in progress,
--- the list has the task that the session worked on last, if it is not finished.
+-- Returns {free tasks, {n, doc, row, result, error, text, metadata, comments, ...}, memory}. Without a task in
+-- progress, the list has the task that the session worked on last, if it is not finished.
 local given = n ~= '' and load_task(n)
 if given then redis.call('HSET', k_task(n), 'agent', given.epoch .. ' ' .. instance) end
 local tasks, held = current_tasks(instance), {}

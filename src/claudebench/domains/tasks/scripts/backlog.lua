@@ -3,12 +3,12 @@
 -- uses  clock task queue
 -- KEYS  ls dead sigs ready alive offline stuck placed
 -- ARGV  given_ms
--- Returns {pending, in progress, completed, failed, cancelled, dead letters, live instances, offline instances, blocked tasks, age
--- of the oldest ready task in ms, roles, tasks, age in ms, 1 if a live instance has the roles, ...}. The rest describes
--- the queues. Ages are those of the first task of QUEUES_CHECKED queues and of the OLDEST_CHECKED oldest pending tasks.
--- The oldest reservation by the scheduler counts as ready. Blocked tasks are those that wait for one of the
--- FAILED_CHECKED newest failed or cancelled tasks. With more than INSTANCES_CHECKED live instances, and after CHECKS_MAX
--- comparisons, a queue counts as served.
+-- Returns {pending, in progress, completed, failed, cancelled, dead letters, live instances, offline instances, blocked
+-- tasks, age of the oldest ready task in ms, roles, tasks, age in ms, 1 if a live instance has the roles, ...}. The
+-- rest describes the queues. Ages are those of the first task of QUEUES_CHECKED queues and of the OLDEST_CHECKED oldest
+-- pending tasks. The oldest reservation by the scheduler counts as ready. Blocked tasks are those that wait for one of
+-- the FAILED_CHECKED newest failed or cancelled tasks. With more than INSTANCES_CHECKED live instances, and after
+-- CHECKS_MAX comparisons, a queue counts as served.
 local QUEUES_CHECKED, OLDEST_CHECKED, FAILED_CHECKED, INSTANCES_CHECKED, CHECKS_MAX = 64, 50, 200, 200, 5000
 local reply = {}
 for _, status in ipairs({'pending', 'in_progress', 'completed', 'failed', 'cancelled'}) do
