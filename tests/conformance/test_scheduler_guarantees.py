@@ -266,7 +266,7 @@ async def test_people_overrule_the_scheduler(ledger: ScheduledLedger, check_guar
     await ledger.update(4, status="completed")
 
     left = [await ledger.get(n) for n in (1, 2, 4)]
-    check_guarantee("overruled", [task.status for task in left] == ["pending", "failed", "completed"])
+    check_guarantee("overruled", [task.status for task in left] == ["pending", "cancelled", "completed"])
 
 
 async def test_a_session_asks_for_a_task(ledger: ScheduledLedger, check_guarantee: CheckGuarantee) -> None:

@@ -5,9 +5,9 @@
 -- KEYS  alive lease freeing delayed votes batchwork placed component
 -- ARGV  given_ms actor meta may_postpone
 -- Returns the number of instances, leases, tasks, votes and batches that a later sweep may have to handle soon; 1 if
--- the workspace
--- uses so many idempotency keys that they are deleted early, else 0; the id of a batch without a processor, or ''; and
--- 1 if servers must schedule its tasks, else 0. Servers visit each idle workspace at least every SOON_MS.
+-- the workspace uses so many idempotency keys that they are deleted early, else 0; the id of a batch without a
+-- processor, or ''; and 1 if servers must schedule its tasks, else 0. Servers visit each idle workspace at least every
+-- SOON_MS.
 local SOON_MS = 1200000
 end_overdue_votes()
 postpone_sweeps()

@@ -4,8 +4,8 @@
 -- KEYS  inst session
 -- ARGV  given_ms actor meta n to text
 -- `text` is a JSON string. Without `n`, a message to a session is also a comment on its task, so that the next agent
--- gets it. Another session that works on the task reads the text, too. Returns {position, n, reader, state of the
--- reader}; n is 0 if the text is on no task, the reader '' if there is none.
+-- gets it. Another session that works on the task reads the text, too.
+-- Returns {position, n, reader, state of the reader}; n is 0 if the text is on no task, the reader '' if there is none.
 local session = acting_for(actor, n)
 if to == session then
   return refuse(CONFLICT, 'you are ' .. to .. ' yourself; leave out `to` to comment on your task')
