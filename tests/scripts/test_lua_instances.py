@@ -366,6 +366,19 @@ async def test_a_slash_in_an_instance_id_reaches_the_summary(ledger: Ledger) -> 
     assert [event.values for event in summary.events] == [["team/ada"], ["team/ada"]]
 
 
+async def test_the_summary_shows_whether_a_cancelled_task_had_a_holder(ledger: Ledger) -> None:
+    """A task that is cancelled while pending has an empty holder, by which the activity counts one pending less."""
+    await ledger.register("w")
+    await ledger.create()
+    await ledger.claim("w")
+    await ledger.create()
+    await ledger.cancel(1)
+    await ledger.cancel(2)
+
+    summary = await LogSummaries(ledger.connection, str).read(ledger.workspace, "0-0", 0)
+    assert [event.values for event in summary.events if event.type == "task.cancelled"] == [["w"], [""]]
+
+
 @pytest.mark.one_store
 async def test_a_task_without_a_lease_has_no_time_limit(ledger: Ledger) -> None:
     """A task without a lease stays with its owner as long as that is alive."""

@@ -12,7 +12,7 @@ local INSTANCE, HOLDER = '"instanceId":"([^"]*)"', '"assignedTo":"([^"]*)"'
 local PATTERNS = {
   ['hook.decided'] = '"decision":"(%a+)".-"tookUs":(%d+),"(%a+)"',
   ['hook.received'] = '"event":"(Interrupt)"',
-  ['task.completed'] = HOLDER, ['task.failed'] = HOLDER,
+  ['task.completed'] = HOLDER, ['task.failed'] = HOLDER, ['task.cancelled'] = HOLDER,
   ['task.deleted'] = '"status":"([a-z_]+)"',
   ['approval.requested'] = INSTANCE, ['approval.answered'] = INSTANCE, ['approval.closed'] = INSTANCE,
   ['instance.registered'] = INSTANCE, ['instance.online'] = INSTANCE, ['instance.offline'] = INSTANCE,
