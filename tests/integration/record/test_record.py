@@ -229,6 +229,16 @@ async def test_archive_is_ordered_filtered_and_paged(asking: RawClient) -> None:
         assert page["totalCount"] == len(expected["tasks"])
 
 
+async def test_an_archived_search_finds_a_slash_that_is_escaped(asking: RawClient) -> None:
+    """A search of the record finds a name with a slash also if the payload escapes it, as cjson does."""
+    await asking.call("lock.acquire", name="deploy", instanceId="team/ada", leaseMs=1_000)
+    await asking.call("lock.acquire", name="deploy", instanceId="bo", timeoutMs=20_000)
+    await asking.call("task.list", archived=True, after=asking.position)
+
+    found = await asking.call("event.search", text=["team/ada"], actor="bo", archived=True)
+    assert [event["payload"]["previousHolder"] for event in found["events"]] == ["team/ada"]
+
+
 async def test_deleted_task_is_not_archived(asking: RawClient) -> None:
     """A task that was deleted or never existed is not found in the archive."""
     id_ = (await asking.call("task.create", text="short"))["id"]

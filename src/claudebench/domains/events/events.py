@@ -165,7 +165,8 @@ def search_record(connection: Connection, workspace: str, search: EventSearch, l
         oldest = f"{row.ms}-{row.seq}"
         newest = newest or oldest
         if types.match(row.type) and search.subject in {"", row.subject} and search.actor in {"", row.actor}:
-            text = f"{row.type} {row.subject} {row.actor} {row.payload} {row.meta}".lower()
+            payload = row.payload.replace("\\/", "/")  # cjson escapes slashes
+            text = f"{row.type} {row.subject} {row.actor} {payload} {row.meta}".lower()
             if all(word in text for word in words):
                 events.append(_event(oldest, row))
         reads, size = reads + 1, size + len(row.payload)
