@@ -27,6 +27,7 @@ docker-compose,podman-compose          -c --context -H --host -f --file -p --pro
 docker-compose,podman-compose          --env-file
 aws,aws2             --profile --region --output --query --endpoint-url --ca-bundle --color --exclude --include --acl
 aws,aws2             --cache-control --storage-class --content-type --metadata-directive --sse --sse-kms-key-id
+fly,flyctl           -a --app -c --config -t --access-token
 gcloud,gsutil,kamal  --project --account --configuration --region -d --destination
 terraform,tofu,terragrunt,cdktf,pulumi -var -var-file -target -replace -state -lock-timeout -parallelism -config
 terraform,tofu,terragrunt,cdktf,pulumi -s --stack -C --cwd
