@@ -27,6 +27,9 @@ NO_SUBJECTS = {"src", "claudebench", "core", "domains", "scripts", "tests"}
 FOLDERS = {".lua": {"scripts", "model"}, ".md": {"docs"}}  # whose tests come first for a kind of file
 # Tests that read all files of a kind, and so name none of them.
 READERS = {
+    "*/domains/tasks/*.py": ("integration/tasks/test_task_fields.py",),
+    "*/tables.py": ("unit/core/record/test_database.py",),
+    "*/claudebench/agents/*": ("unit/agents/test_known_agents.py",),
     "*.lua": ("model/test_planted_bugs.py",),
     "*/rulesets/*.toml": (
         "unit/guard/test_builtin_rules.py",
@@ -43,8 +46,8 @@ def find_near_tests(changed: Path) -> list[Path]:
     """Return the test files for a changed file, the nearest first. Paths are relative to the repository.
 
     1. The file itself, if it is a test.
-    2. The tests of 4 to 6 that have its name in theirs.
-    3. Its `READERS`.
+    2. Its `READERS`.
+    3. The tests of 4 to 6 that have its name in theirs.
     4. Tests in a folder with the name of one of its packages, and tests with the name of its domain or part of `core`.
     5. Tests that import the file or contain its name; for a `conftest.py`, those of its folder.
     6. For Lua, all tests of scripts and models.
@@ -60,7 +63,7 @@ def find_near_tests(changed: Path) -> list[Path]:
     if folders := FOLDERS.get(changed.suffix):
         related += [test for test in tests if changed.suffix == ".lua" and test.parent.name in folders]
         related.sort(key=lambda test: test.parent.name not in folders)
-    return list(dict.fromkeys([*(test for test in related if _is_named(test, changed.stem)), *readers, *related]))
+    return list(dict.fromkeys([*readers, *(test for test in related if _is_named(test, changed.stem)), *related]))
 
 
 def _find_tests_of_subject(changed: Path) -> list[Path]:

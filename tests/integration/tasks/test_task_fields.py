@@ -10,6 +10,7 @@ from msgspec.structs import fields
 
 from claudebench.domains.tasks.events import TaskCreated
 from claudebench.domains.tasks.model import FILTERS, Task, TaskCreateRequest, TaskListRequest, TaskUpdates
+from claudebench.errors import ClaudeBenchError
 
 if TYPE_CHECKING:
     from claudebench.testing import RawClient
@@ -29,6 +30,8 @@ SAMPLES: dict[str, Any] = {
 """A valid value for each field that does not take `TEXT`. It differs from the default."""
 SHOWN_AS = {"delayMs": "runAt"}
 NEEDS = {"retryDelayMaxMs": {"retryDelayMs": 1_000}}
+FILTERED_FIELD = {"label": "labels", "priorityMin": "priority", "textPrefix": "text"}
+"""The field of `task.create` for each filter with another name."""
 NOT_FILTERS = {"order_by", "order", "limit", "archived", "after", "timeout_ms", "cursor"}
 
 
@@ -44,7 +47,11 @@ def sample(name: str, request: type[msgspec.Struct], **required: Any) -> dict[st
 
 async def read_copies(asking: RawClient, task_id: str) -> tuple[Any, Any]:
     """Return a task from the store and from the SQL record."""
-    recorded = await asking.call("task.get", id=task_id, archived=True, after=asking.position)
+    try:
+        recorded = await asking.call("task.get", id=task_id, archived=True, after=asking.position)
+    except ClaudeBenchError as error:
+        status = await asking.call("record.status")
+        raise AssertionError(f"tables.py, projection.py and the migration must agree: {status}") from error
     return await asking.call("task.get", id=task_id), recorded
 
 
@@ -79,12 +86,17 @@ async def test_each_update_reaches_the_store_and_the_record(asking: RawClient) -
 
 
 async def test_each_filter_applies_to_the_store_and_the_record(asking: RawClient) -> None:
-    """Each filter of `task.list` leaves out a task that does not match, and a cursor depends on it."""
-    await asking.call("task.create", text="matches no filter")
+    """Each filter of `task.list` returns a task that matches and no other, and a cursor depends on it."""
+    other = (await asking.call("task.create", text="matches no filter"))["id"]
+    settable = {each.encode_name for each in fields(TaskCreateRequest)}
     for field in (each for each in fields(TaskListRequest) if each.name not in NOT_FILTERS):
-        name, params = field.name, sample(field.encode_name, TaskListRequest, after=asking.position)
-        stored, recorded = [await asking.call("task.list", archived=each, **params) for each in (False, True)]
+        name, set_by, matching = field.name, FILTERED_FIELD.get(field.encode_name, field.encode_name), set()
+        if set_by in settable:
+            matching = {(await asking.call("task.create", **sample(set_by, TaskCreateRequest, text="a task")))["id"]}
+        params = sample(field.encode_name, TaskListRequest, after=asking.position)
+        pages = [await asking.call("task.list", archived=each, **params) for each in (False, True)]
+        stored, recorded = ({task["id"] for task in page["tasks"]} & {other, *matching} for page in pages)
 
         assert name in FILTERS, f"add {name} to FILTERS in tasks/model.py"
-        assert not stored["tasks"], f"pass {name} from tasks/store.py to list.lua, and filter by it there"
-        assert not recorded["tasks"], f"filter by {name} in tasks/history.py"
+        assert stored == matching, f"pass {name} from tasks/store.py to list.lua, and filter by it there"
+        assert recorded == matching, f"fill the column in tasks/projection.py, and filter by {name} in history.py"

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import re
 import subprocess
 import sys
 from importlib import import_module
@@ -23,6 +25,8 @@ ROOT = Path(__file__).parents[3]
 HOME, REPOSITORY = Path("/home/dev"), Path("/srv/shop")
 WITHOUT_HOOKS = {".mcp.json"}
 """Files that `claudebench init` writes and that cannot switch the guard off."""
+RECORDED = json.loads((ROOT / "tests/fixtures/agent_events.json").read_text(encoding="utf-8"))
+RECORDED["opencode"] = {"PreToolUse": {"hook_event_name": "PreToolUse"}}  # our own plugin makes its events
 for_each_agent = for_each_row("name", KNOWN_AGENTS)
 
 
@@ -70,6 +74,17 @@ def test_the_settings_can_be_added_and_removed(name: str) -> None:
 
     assert f'"{name}"' in "".join(file.add("") for file in files), "set AGENT in settings.py"
     assert not any("claudebench" in file.remove(file.add("")) for file in files), "`remove` leaves an entry"
+
+
+@for_each_agent
+def test_the_installed_hooks_reach_the_guard(name: str) -> None:
+    """`claudebench init` installs a hook for each event that the adapter decides about."""
+    adapter = import_module(f"{KNOWN_AGENTS[name].package}.adapter")
+    installed = set(re.findall(r"\w+", " ".join(file.add("") for file in AGENTS[name].user_files(HOME, ServerLink()))))
+    deciding = {event["hook_event_name"] for event in RECORDED.get(name, {}).values() if adapter.awaits_decision(event)}
+
+    assert deciding, "save a real event from before a tool call in tests/fixtures/agent_events.json"
+    assert deciding <= installed, f"settings.py installs no hook for {deciding - installed}"
 
 
 @for_each_agent
