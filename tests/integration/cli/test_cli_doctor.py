@@ -258,6 +258,18 @@ async def test_a_task_that_nobody_can_take_is_reported(tmp_path: Path) -> None:
         assert found["tasks"]["message"] == "1 pending, 0 in progress in workspace default"
 
 
+async def test_a_task_that_waits_for_a_cancelled_one_is_reported(tmp_path: Path) -> None:
+    """The check of tasks counts no failure for a cancelled task, and its command lists the tasks that wait."""
+    async with serve(tmp_path / "data") as server, server.client() as client:
+        await client.call("task.create", text="a")
+        await client.call("task.create", text="b", dependsOn=["t-1"])
+        await client.call("task.cancel", id="t-1")
+        _, found = await doctor(tmp_path)
+
+    assert found["tasks"]["message"] == "in workspace default, 1 tasks wait for a failed or cancelled task"
+    assert "task list --status blocked" in found["tasks"]["fix"]
+
+
 async def test_each_check_is_one_line_of_text(tmp_path: Path) -> None:
     """In a pipe each check is one line: level, name, finding, reason and suggested command. Problems come first."""
     environment = {"CLAUDEBENCH_DATA_DIR": str(tmp_path / "data"), "CLAUDEBENCH_PORT": "0", "HOME": str(tmp_path)}

@@ -131,7 +131,7 @@ async def test_task_help_separates_people_from_workers(tmp_path: Path) -> None:
         ("version", "--version"), ("start", "up --detach"), ("logs", "status"), ("list", "task list"),
         ("ls", "task list"), ("tasks", "task list"), ("add x", "task create"), ("task add x", "task create"),
         ("task done", "task finish completed"), ("dashboard", "open"), ("approve q-1", "approval allow"),
-        ("help rules", "guard rules list"),
+        ("help rules", "guard rules list"), ("message claude-1 x", "agent message"), ("cancel t-1", "task cancel"),
     ],
 )  # fmt: skip
 async def test_a_guess_names_the_right_command(tmp_path: Path, guess: str, command: str) -> None:

@@ -120,6 +120,32 @@ async def test_a_person_is_not_addressed_like_a_model(shell: TaskShell, asking: 
     assert not re.search(r"the user|Go on|You need not|\b[Cc]all\b(?!\.)|_task", printed), printed
 
 
+async def test_a_message_has_the_name_of_the_person(shell: TaskShell, asking: RawClient) -> None:
+    """A person has the same name in a message as in a comment."""
+    agent = await AgentSession(asking).join()
+    await asking.call("task.create", text="a")
+    await asking.call("task.claim", instanceId=agent.name)
+    server = {"CLAUDEBENCH_URL": shell.url, "CLAUDEBENCH_WORKSPACE": shell.workspace}
+
+    await run(shell.folder, "agent", "message", agent.name, "x", environment=server)
+
+    assert [each["by"] for each in (await asking.call("task.get", id="t-1"))["comments"]] == [getpass.getuser()]
+
+
+async def test_a_cancelled_task_has_a_reason_and_no_error(shell: TaskShell, asking: RawClient) -> None:
+    """`task cancel` and `task get` do not show a cancelled task like a failed one."""
+    for text in "ab":
+        await asking.call("task.create", text=text)
+
+    plain = (await shell.task("cancel", "t-1")).out
+    await shell.task("cancel", "t-2", "--reason", "obsolete")
+    explained = (await shell.task("get", "t-2")).out
+
+    assert "status\tcancelled\n" in plain
+    assert "reason\tobsolete\n" in explained
+    assert "error" not in plain + explained
+
+
 async def test_agents_are_listed_in_the_words_of_a_person(shell: TaskShell, asking: RawClient) -> None:
     """`agent list` shows each agent with its program and its task, and not the person who has taken a task."""
     none = await run(shell.folder, "agent", "list", "--url", shell.url)

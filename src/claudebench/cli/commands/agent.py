@@ -55,14 +55,16 @@ add_commands(
     app,
     RequestCommand(
         name="message",
-        command="session.comment_task",
-        request_type="claudebench.domains.sessions.tool_model:CommentTaskRequest",
+        command="session.send_message",
+        request_type="claudebench.domains.sessions.tool_model:SendMessageRequest",
         help="Write to an agent while it works. The text is also a comment on its task.",
         example='claudebench agent message claude-1 "Leave auth.py to me"',
         arguments=("to", "text"),
+        hidden=("by",),
         joins_words=True,
-        show=lambda answer: output.print_note(answer["hint"].partition(" You need not wait")[0]),
+        show=lambda answer: output.print_note(answer["hint"]),
         in_session=True,
+        defaults=lambda: {"by": person_name()},
     ),
 )
 

@@ -119,6 +119,8 @@ def describe_created(task: dict[str, Any], workspace: str) -> str:
 def print_task(task: dict[str, Any]) -> None:
     """Print the fields of a task, and below them its description and its comments."""
     fields = {name: value for name, value in task.items() if name not in ("description", "comments")}
+    if task["status"] == "cancelled" and (reason := fields.pop("error", None)) != "cancelled":  # the default reason
+        fields["reason"] = reason
     if "progress" in task:
         fields["progress"] = _describe_progress(task["progress"])
     output.print_fields(fields)
@@ -292,6 +294,8 @@ add_commands(
         help="Cancel an unfinished task. A worker that has it must stop.",
         example='claudebench task cancel t-1 --reason "no longer needed"',
         arguments=("id",),
+        descriptions={"reason": "Why the task is no longer wanted"},
+        show=print_task,
     ),
     RequestCommand(
         name="delete",

@@ -58,6 +58,9 @@ OTHER_NAMES = {
     "agent resume": "resume", "task ls": "task list", "task add": "task create", "task new": "task create",
     "task show": "task get", "task remove": "task delete", "task rm": "task delete",
     "task note": "task comment", "task done": "task finish completed", "task logs": "task output",
+    "task take": "task next --id ID", "task start": "task next --id ID", "task status": "task get",
+    "task comments": "task get", "cancel": "task cancel", "retry": "task retry", "comment": "task comment",
+    "message": "agent message", "agent send": "agent message", "task message": "agent message", "watch": "event tail",
     "schedule delete": "schedule remove", "webhook delete": "webhook remove",
 }  # fmt: skip
 """What a new user guesses, and the command to use instead. A guess never runs, so the guard need not know it."""

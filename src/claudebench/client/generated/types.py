@@ -193,7 +193,8 @@ class AuditVerifyResult(ApiType, kw_only=True):
 class Backlog(ApiType, kw_only=True):
     """The unfinished tasks of the workspace. `waiting_ms` is the time since the oldest ready task became ready.
 
-    `blocked` tasks wait for a failed one. `unserved` tasks are ready, but no live instance has their type and roles.
+    `blocked` tasks wait for a failed or cancelled one. `unserved` tasks are ready, but no live instance has their type
+    and roles.
     """
 
     pending: int

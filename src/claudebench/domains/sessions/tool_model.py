@@ -7,6 +7,7 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta
 
+from claudebench.core.rpc.envelope import InstanceId
 from claudebench.domains.tasks.model import Status, TaskId, Text
 
 COMMENT_MAX = 1_000  # characters
@@ -181,3 +182,17 @@ class TaskOverview(msgspec.Struct, omit_defaults=True, kw_only=True):
     def __str__(self) -> str:
         more = [f"and {self.more} more"] if self.more else []
         return "\n".join([*map(str, self.tasks), *more, *map(str, self.files), self.hint])
+
+
+class SendMessageRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """session.send_message."""
+
+    to: Annotated[InstanceId, Meta(description="Name of a running agent session, such as claude-1")]
+    text: Annotated[str, Meta(min_length=1, max_length=COMMENT_MAX, description="What the agent should know")]
+    by: Annotated[InstanceId, Meta(description="Your name, unless an agent session sends the message")] = "anonymous"
+
+
+class DeliveredMessage(msgspec.Struct):
+    """`hint` states when the agent reads the message."""
+
+    hint: str

@@ -7,10 +7,10 @@ that this session has the task. The docstrings are what the models read, and wha
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING
 
 import msgspec
-from msgspec import UNSET, Meta, UnsetType
+from msgspec import UNSET, UnsetType
 
 from claudebench.core.cluster.halts import Halts
 from claudebench.core.log.event import EventPayload, EventType
@@ -19,11 +19,9 @@ from claudebench.core.resilience.policy import UNLIMITED
 from claudebench.core.rpc.command import DEFAULT_TRANSPORTS, handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context
-from claudebench.core.rpc.envelope import InstanceId
 from claudebench.core.rpc.loop_detection import LoopDetector
 from claudebench.domains.sessions import tool_model
 from claudebench.domains.sessions.task_store import NoFreeTask, SessionTaskStore, earlier_work
-from claudebench.domains.sessions.tool_model import COMMENT_MAX
 from claudebench.domains.tasks.model import task_number
 from claudebench.errors import Conflict, InvalidParams, LimitReached, NotFound, Stale
 from claudebench.guard.secrets.redaction import masked
@@ -266,28 +264,18 @@ def _in_short(task: Task, activity: str) -> tool_model.ListedTask:
     )
 
 
-class SendMessageRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """session.send_message."""
-
-    to: Annotated[InstanceId, Meta(description="Name of a running agent session, such as claude-1")]
-    text: Annotated[str, Meta(min_length=1, max_length=COMMENT_MAX, description="What the agent should know")]
-    by: Annotated[InstanceId, Meta(description="Your name, unless an agent session sends the message")] = "anonymous"
-
-
-class DeliveredMessage(msgspec.Struct):
-    """`hint` states when the agent reads the message."""
-
-    hint: str
-
-
 @handler("session.send_message", consistency=Consistency.LINEARIZABLE)
-async def send_message(request: SendMessageRequest, context: Context, tasks: SessionTaskStore) -> DeliveredMessage:
+async def send_message(
+    request: tool_model.SendMessageRequest, context: Context, tasks: SessionTaskStore
+) -> tool_model.DeliveredMessage:
     """Send a message to an agent session. It is also a comment on the task of the session."""
     by = context.metadata.instance_id or request.by
     written = context.record_change(await tasks.send(context.origin(), request.to, by, masked(request.text)))
     if not written.reader:
-        return DeliveredMessage(f"{request.to} reads no messages, so the text is only a comment on t-{written.task}.")
-    return DeliveredMessage(f"{written.reader} {READS_WHEN[written.reader_state]}.")
+        return tool_model.DeliveredMessage(
+            f"{request.to} reads no messages, so the text is only a comment on t-{written.task}."
+        )
+    return tool_model.DeliveredMessage(f"{written.reader} {READS_WHEN[written.reader_state]}.")
 
 
 COMMANDS = (next_task, add_tasks, finish_task, comment_task, list_tasks, send_message)

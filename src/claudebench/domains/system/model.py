@@ -247,7 +247,8 @@ class MeasuredServer(msgspec.Struct, rename="camel"):
 class Backlog(msgspec.Struct, rename="camel"):
     """The unfinished tasks of the workspace. `waitingMs` is the time since the oldest ready task became ready.
 
-    `blocked` tasks wait for a failed one. `unserved` tasks are ready, but no live instance has their type and roles.
+    `blocked` tasks wait for a failed or cancelled one. `unserved` tasks are ready, but no live instance has their
+    type and roles.
     """
 
     pending: int

@@ -44,7 +44,7 @@ TASK_COUNTS = (
 class WorkspaceBacklog(NamedTuple):
     """The unfinished work of a workspace: tasks, agents and questions, and the groups with events to handle.
 
-    `stuck_tasks` wait for a failed task, for a worker that is missing, or for one that ignores them.
+    `stuck_tasks` wait for a failed or cancelled task, for a missing worker, or for one that ignores them.
     """
 
     tasks: TaskBacklog

@@ -56,7 +56,7 @@ TASKS = _store_gauge(
 )
 TASKS_STUCK = _store_gauge(
     "claudebench_tasks_stuck",
-    "Tasks that wait for a failed task, for a missing worker, or for an idle one; at most 20 workspaces",
+    "Tasks that wait for a failed or cancelled task, a missing worker, or an idle one; at most 20 workspaces",
     "workspace",
 )
 TASK_WAITING = _store_gauge("claudebench_task_waiting_seconds", "Time since the oldest ready task became ready")

@@ -65,12 +65,17 @@ def check_tasks(installation: Installation) -> Finding:
         return ok("unknown, because no server answers")
     if backlog["unserved"]:
         return _describe_unserved(max(backlog["unserved"], key=lambda each: each["waitingMs"]), workspace)
-    if backlog["blocked"] or backlog["deadLetters"]:
+    if backlog["deadLetters"]:
         list_command = installation.client_command(f"claudebench task list --status failed --workspace {workspace}")
         return warning(
-            f"in workspace {workspace}, {backlog['deadLetters']} tasks failed too often, and {backlog['blocked']} wait "
-            "for a failed task",
+            f"in workspace {workspace}, {backlog['deadLetters']} tasks failed too often",
             f"{list_command}, then retry or delete them",
+        )
+    if backlog["blocked"]:
+        list_command = installation.client_command(f"claudebench task list --status blocked --workspace {workspace}")
+        return warning(
+            f"in workspace {workspace}, {backlog['blocked']} tasks wait for a failed or cancelled task",
+            f"{list_command}, then cancel them or retry what they wait for",
         )
     return ok(f"{backlog['pending']} pending, {backlog['inProgress']} in progress in workspace {workspace}")
 
