@@ -49,15 +49,16 @@ def test_a_test_that_ends_in_time_does_not_fail() -> None:
         asyncio.run(asyncio.sleep(0))
 
 
-def test_tests_that_hang_fail_alone() -> None:
+async def test_tests_that_hang_fail_alone() -> None:
     """Wherever a test hangs, it fails with its line, the other tests pass, and the run ends without leftovers."""
-    run = subprocess.run([*PYTEST, "-k", "not killed"], capture_output=True, text=True, check=False)
+    command = [*PYTEST, "-k", "not killed"]
+    run = await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True, check=False)
 
     failed = re.findall(r"^(?:FAILED|ERROR) \S+::(\w+)", run.stdout, re.MULTILINE)
     assert run.returncode == pytest.ExitCode.TESTS_FAILED, run.stdout
     assert set(failed) == set(re.findall(r"def (test_hangs\w+)", HANGING_TESTS.read_text())), run.stdout
     assert re.search(r"hanging_tests.py:\d+ hang$", run.stdout, re.MULTILINE)
-    assert _has_ended(_left_process(run.stdout))
+    await eventually(lambda: _has_ended(_left_process(run.stdout)))  # a killed process takes a moment to end
 
 
 async def test_no_process_outlives_a_killed_run() -> None:
