@@ -88,7 +88,7 @@ class FunctionThread(Thread):
             finally:
                 with self._lock:
                     self._is_running = False
-                _raise_in_thread(self.ident, None)  # an interruption that came too late
+                _receive_late_interruption()
         except BaseException as error:  # noqa: BLE001 - the caller raises it
             self.error = error
         with suppress(RuntimeError):  # the event loop is closed
@@ -99,14 +99,17 @@ class FunctionThread(Thread):
         with self._lock:
             self._is_cancelled = True
             if self._is_running:
-                _raise_in_thread(self.ident, JobCancelled)
+                ctypes.pythonapi.PyThreadState_SetAsyncExc(
+                    ctypes.c_ulong(self.ident or 0), ctypes.py_object(JobCancelled)
+                )
 
     def _settle(self) -> None:
         if not self.has_ended.done():
             self.has_ended.set_result(None)
 
 
-def _raise_in_thread(ident: int | None, error: type[BaseException] | None) -> None:
-    """Raise an exception in a thread at its next instruction; None removes one that was not raised yet."""
-    exception = ctypes.py_object(error) if error else None
-    ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(ident or 0), exception)
+def _receive_late_interruption() -> None:
+    """Do nothing: Python raises a pending `JobCancelled` when a function begins.
+
+    Removing it with `PyThreadState_SetAsyncExc` would make Python 3.11 loop for ever under a debugger or coverage.
+    """
