@@ -256,11 +256,16 @@ def _include_parts(names: list[str], own_parts: str, defined: set[str]) -> list[
         part, folder = _find_part(name, own_parts)
         chunks += _include_parts(part.header_words("needs"), folder, defined)
         if "when" in part.header:
-            block, _ = _join_used([*_include_parts(part.header_words("uses"), folder, set(defined)), *part.chunks])
-            chunks.append(LuaChunk([], f"if {part.header['when']} then\n{block}\nend"))
+            chunks.append(_conditional_block(part, folder, frozenset(defined)))
         else:
             chunks += [*_include_parts(part.header_words("uses"), folder, defined), *part.chunks]
     return chunks
+
+
+@cache  # most scripts have the same blocks
+def _conditional_block(part: LuaSource, folder: str, defined: frozenset[str]) -> LuaChunk:
+    block, _ = _join_used([*_include_parts(part.header_words("uses"), folder, set(defined)), *part.chunks])
+    return LuaChunk([], f"if {part.header['when']} then\n{block}\nend")
 
 
 @cache
@@ -273,7 +278,7 @@ def _join_used(chunks: list[LuaChunk]) -> tuple[str, set[str]]:
     texts: list[str] = []
     used: set[str] = set()
     for chunk in reversed(chunks):
-        if not chunk.names or used & set(chunk.names):
+        if not chunk.names or not used.isdisjoint(chunk.names):
             texts.append(chunk.text)
             used |= _identifiers(chunk.text)
     return "\n".join(reversed(texts)), used
