@@ -6,6 +6,7 @@ machine slow down both. For the same reason, all four processes run on one proce
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import sys
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
     from benchmarks.compare.commit import CommitSource
 
 CYCLES = 4  # in each round, after one that warms up the servers; even, so that each commit is first equally often
+PREPARED_AFTER_S = 3.0  # a server assembles its scripts in the background for two seconds after it has started
 
 
 async def measure_round(
@@ -53,6 +55,7 @@ async def measure_round(
                     # The log of a server that did not start ends with the reason, below a traceback.
                     reason = (str(error) or "its server did not start within a minute").splitlines()[-1]
                     raise CommitNotRunnable(f"{commit} cannot run today's workload: {reason}") from error
+        await asyncio.sleep(PREPARED_AFTER_S)  # else that work counts against the server that started last
         for cycle in range(CYCLES + 1):
             for command in COMMANDS:
                 _measure_command(servers if (number + cycle) % 2 else servers[::-1], command)
