@@ -58,9 +58,8 @@ def status_command(n: int, status: str, worker: str) -> StoreCommand:
 
 def create_command(n: int) -> StoreCommand:
     """Return the command that creates a task, with one of two text prefixes."""
-    command = list(task_create_command("default", n, (0, 10, 50, 70, 100)[n % 5]))
-    command[7] = json.dumps({"text": f"even {n}" if n % 2 == 0 else f'odd "q" {n}'}, separators=(",", ":"))
-    return tuple(command)
+    text = f"even {n}" if n % 2 == 0 else f'odd "q" {n}'
+    return task_create_command("default", n, (0, 10, 50, 70, 100)[n % 5], text=text)
 
 
 @asynccontextmanager
@@ -128,5 +127,4 @@ async def test_unchanged_tasks_are_listed_once(server: Server, client: RawClient
 
 def as_model(task: dict[str, Any]) -> Any:
     """Return a task from a reply with the attribute names that `FILTERS` uses."""
-    names = {"status": "status", "priority": "priority", "text": "text", "assigned_to": "assignedTo"}
-    return SimpleNamespace(**{ours: task.get(theirs) for ours, theirs in names.items()})
+    return SimpleNamespace(**task, assigned_to=task.get("assignedTo"), waits_for=task.get("waitsFor"))

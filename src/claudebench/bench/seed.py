@@ -38,9 +38,9 @@ def script_command(script: LuaScript, workspace: str, *arguments: Argument) -> S
     return ("EVALSHA", script.sha, 1, prefix(workspace), "", "", "", *arguments)
 
 
-def task_create_command(workspace: str, n: int = 0, priority: int = 50, role: str = "") -> StoreCommand:
+def task_create_command(workspace: str, n: int = 0, priority: int = 50, role: str = "", text: str = "") -> StoreCommand:
     """Return the command that creates a task without a queue limit. `role` is the role that the task requires."""
-    text = f"Fix issue {n} of connection 0 in the parser module"
+    text = text or f"Fix issue {n} of connection 0 in the parser module"
     task = task_to_create(TaskCreateRequest(text=text, priority=priority, requires=[role] if role else []))
     return script_command(CREATE, workspace, NO_QUEUE_LIMIT, 1, _pack(task))
 
