@@ -18,9 +18,11 @@ from claudebench.bench.seed import (
     task_create_command,
     task_status_command,
 )
+from claudebench.testing import serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
+    from pathlib import Path
 
     from claudebench.bench.seed import StoreCommand
     from claudebench.testing import RawClient, Server
@@ -30,6 +32,13 @@ TASKS = 100_000
 MOVES_EVERY = 10
 MOVERS = 4
 PAGE = 1000
+
+
+@pytest.fixture
+async def server(tmp_path: Path) -> AsyncIterator[Server]:
+    """A server without rate limits, which would refuse the constant changes."""
+    async with serve(tmp_path / "data", "--limits", "off") as running:
+        yield running
 
 
 def fill_ledger(server: Server) -> None:
