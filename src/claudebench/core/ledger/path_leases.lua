@@ -54,13 +54,16 @@ end
 
 local function release_all_paths(i, reason)
   if reason ~= 'task ended' then redis.call('ZREM', k_active, i) end
+  redis.call('DEL', k_awaited(i)) -- the work that needed these files is over
   return release_paths(i, redis.call('ZRANGE', k_leased(i), 0, -1), reason)
 end
 
 -- Files that an instance was denied. Its next hook after they are free returns a message about them.
--- Defines await_files(i, files); describe_free(i) -> a JSON string for the model, or nil; and awaited_path(i) -> the
--- newest of these files that another session still has, or ''. A file is free when its session has released it, and
--- also when this session is not active any more. The newest AWAITED_MAX denied files are kept for AWAITED_MS.
+-- Defines await_files(i, files); describe_free(i) -> a JSON string for the model, or nil, which names each file once;
+-- free_in_ms(i) -> 0 if one of the files is free, else the time until one is free without an event, or nil if i waits
+-- for none; and awaited_path(i) -> the newest of these files that another session still has, or ''. A file is free when
+-- its session has released it, and also when this session is not active any more. The newest AWAITED_MAX denied files
+-- are kept for AWAITED_MS.
 local AWAITED_MAX, AWAITED_MS, NAMED_MAX = 20, 86400000, 3
 local function await_files(i, files)
   for _, file in ipairs(files) do redis.call('ZADD', k_awaited(i), now_ms, file) end
@@ -86,6 +89,17 @@ local function describe_free(i)
   local more = #paths > NAMED_MAX and ' and ' .. #paths - NAMED_MAX .. ' more' or ''
   return cjson.encode('You can change ' .. table.concat(paths, ', ', 1, math.min(#paths, NAMED_MAX))
     .. more .. ' now. Read the latest version first.')
+end
+
+local function free_in_ms(i)
+  local me, soonest = session_of(i), nil
+  for _, file in ipairs(redis.call('ZRANGE', k_awaited(i), 0, -1)) do
+    local holder = holder_of(file, me)
+    if not holder then return 0 end
+    -- The end of a running call shortens the time to IDLE_MS.
+    if holder ~= me then soonest = math.min(soonest or IDLE_MS, redis.call('ZSCORE', k_active, holder) - now_ms) end
+  end
+  return soonest
 end
 
 local function awaited_path(i)

@@ -35,7 +35,7 @@ LISTENERS_KEPT = 100  # above this number it leaves at once, since the feed of a
 
 @dataclass(frozen=True, slots=True)
 class AwaitedState(Generic[T]):
-    """A state that is read again after each event with one of the `types` and this `subject`.
+    """A state that is read again after each event with one of the `types` and this `subject`, or any subject for ''.
 
     `read` can also try something, such as to take a lock. `changes_in_s` returns after how many seconds the state
     changes without an event, such as the end of a lease. `name` is what the call waits for, as traces show it.
@@ -86,7 +86,7 @@ class SubjectSink:
             self.used_s = monotonic()
 
     def write(self, data: bytes) -> None:
-        for subject in data.decode().split("\n"):
+        for subject in data.decode().split("\n"):  # the last one is ''
             _wake(self.calls.get(subject, ()))
 
     def send_begin(self, position: str) -> None: ...

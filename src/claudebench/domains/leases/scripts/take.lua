@@ -60,18 +60,24 @@ for _, place in ipairs(cjson.decode(watched)) do
   for _, i in ipairs(active_in(place, session)) do others[#others + 1] = i end
 end
 
-local new, found = {}, {denied = {}, elsewhere = {}, former = {}}
+-- A session waits only for files that it has named. After `git add -A`, it names its own files instead.
+local new, awaited, found = {}, {}, {denied = {}, elsewhere = {}, former = {}}
 for at, file in ipairs(cjson.decode(files)) do
   if not redis.call('ZSCORE', k_leased(session), file) then
-    if at <= tonumber(leased_max) then new[#new + 1] = file end
+    local denied_before = #found.denied
     add_conflicts(session, file, found)
+    if at <= tonumber(leased_max) then
+      new[#new + 1] = file
+      if #found.denied > denied_before then awaited[#awaited + 1] = file end
+    end
   end
 end
 if found.denied[1] then
-  local awaited, holders = {}, {}
-  for at, lease in ipairs(found.denied) do awaited[at], holders[at] = split_lease(lease) end
+  local denied, holders = {}, {}
+  for at, lease in ipairs(found.denied) do denied[at], holders[at] = split_lease(lease) end
   await_files(actor, awaited)
-  return {emit_paths('path.conflict', session, awaited, {holders = holders}), 0, others,
+  if actor ~= session then await_files(session, awaited) end -- the session goes on when its subagent has given up
+  return {emit_paths('path.conflict', session, denied, {holders = holders}), 0, others,
     describe_leases(found.denied), {}}
 end
 
