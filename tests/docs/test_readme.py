@@ -17,7 +17,7 @@ BLOCK = re.compile(r"^```(\w+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 LINES_MAX = 15
 TAIL = "claudebench event tail"
 ENQUEUE = 'python -c "from tasks'
-START_SERVER = ("./scripts/", "--app standup.py")
+START_SERVER = ("uv tool ", "--app standup.py")
 """Text of the blocks that start a server; they are not run here."""
 TIMEOUT_S = 240.0
 FAKE_DNS = """

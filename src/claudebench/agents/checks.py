@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from claudebench.agents.supported import Agent
 
 # In JSON, in TOML and in the plugin of OpenCode: the Python interpreter and the program that it runs.
-MCP_SERVER = re.compile(r'"(/[^"]+)"[\s,]*(?:"?args"?\s*[:=]\s*\[\s*)?"-I",\s*"-S",\s*"(/[^"]+)"')
+MCP_SERVER = re.compile(r'"(/[^"]+)"[\s,]*(?:"?args"?\s*[:=]\s*\[\s*)?"-I",\s*(?:"-S",\s*"(/[^"]+)"|"-c")')
 
 
 class AgentCheck(NamedTuple):
@@ -73,7 +73,7 @@ def _check_settings(agent: Agent, home: Path) -> AgentCheck:
 def _find_missing_program(text: str) -> str | None:
     """Return a program of claudebench that the settings of an agent start and that does not exist."""
     starts = MCP_SERVER.findall(text)
-    return next((path for start in starts for path in start if not Path(path).exists()), None)
+    return next((path for start in starts for path in start if path and not Path(path).exists()), None)
 
 
 def _check_client(agent: Agent, home: Path) -> AgentCheck:

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import json
+import shlex
 import sys
 from pathlib import Path
 from typing import Literal, NamedTuple
 from urllib.parse import urlencode
 
 from claudebench.agents.programs.light_http import DEFAULT_URL
+from claudebench.errors import SettingsError
 
 HINT = "run-claudebench-up"
 """Agents show the URL of a hook that fails, so it contains what to do."""
+PROGRAMS = Path(__file__).parents[1] / "programs"
 Scope = Literal["user", "project", "managed"]
 
 
@@ -47,11 +51,40 @@ class ServerLink(NamedTuple):
         return self._command("hook", "hook_command.py", agent)
 
     def _command(self, name: str, program: str, agent: str) -> list[str]:
-        path = Path(__file__).parents[1] / "programs" / program
-        start = ["claudebench", name] if self.scope == "project" else [sys.executable, "-I", "-S", str(path)]
+        start = ["claudebench", name] if self.scope == "project" else launcher(program)
         options = ["--agent", agent]
         if self.url != DEFAULT_URL:
             options += ["--url", self.url]
         if self.token_file:
             options += ["--token-file", str(self.token_file)]
         return [*start, *options]
+
+
+def lasting_python() -> str:
+    """Return the path of this interpreter that stays when its environment is made again on another Python."""
+    return f"{sys.prefix}/bin/python" if sys.prefix != sys.base_prefix else sys.executable
+
+
+def launcher(program: str) -> list[str]:
+    """Return the command that runs `main` of a file in `agents/programs`, also after an update."""
+    if not PROGRAMS.is_relative_to(f"{sys.prefix}/lib"):  # such as a checkout; -S saves 3 ms of its `.pth` files
+        return [lasting_python(), "-I", "-S", str(PROGRAMS / program)]
+    # The path of an installed file contains the version of Python. `-m` would take 8 ms longer.
+    module = f"claudebench.agents.programs.{program.removesuffix('.py')}"
+    return [lasting_python(), "-I", "-c", f"import sys, {module} as p; sys.exit(p.main(sys.argv[1:]))"]
+
+
+def check_installation() -> None:
+    """Raise SettingsError if this program runs from a cache, as with `uvx` and `pipx run`."""
+    # https://bford.info/cachedir/. uv also marks each environment itself.
+    cache = next((each for each in Path(sys.prefix).parents if (each / "CACHEDIR.TAG").exists()), None)
+    if cache:
+        from importlib.metadata import distribution  # noqa: PLC0415 - takes 30 ms
+
+        origin = json.loads(distribution("claudebench").read_text("direct_url.json") or "{}")
+        source = ("git+" if "vcs_info" in origin else "") + origin.get("url", "claudebench")
+        installer = "pipx" if "pipx" in str(cache) else "uv tool"
+        raise SettingsError(
+            f"claudebench runs from the cache {cache}, and your agents would stop when that is cleaned; "
+            f"install it first: {installer} install {shlex.quote(source)} && claudebench init"
+        )

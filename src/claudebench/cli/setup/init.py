@@ -14,7 +14,7 @@ from claudebench import __version__
 from claudebench.agents.checks import check_clients
 from claudebench.agents.programs.light_http import DEFAULT_URL
 from claudebench.agents.programs.mcp_stdio import remember_tools
-from claudebench.agents.setup.server_link import Scope, ServerLink
+from claudebench.agents.setup.server_link import Scope, ServerLink, check_installation
 from claudebench.agents.setup.settings_files import BACKUPS, SettingsFiles
 from claudebench.agents.supported import AGENTS, select_agents, settings_files
 from claudebench.cli import output
@@ -86,6 +86,8 @@ def init(
     after an update. `claudebench uninstall` restores the settings.
     """
     options = InitOptions(agent, _scope(project=project, managed=managed), check=not no_check, **values)
+    if options.scope == "user" or options.service:  # other settings contain no path
+        check_installation()
     home, data_dir = Path.home(), load().data_dir
     agents = select_agents(options.agents, home) if options.scope != "managed" else []
     if dry_run:

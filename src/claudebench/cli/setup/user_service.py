@@ -10,6 +10,7 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from claudebench.agents.setup.server_link import lasting_python
 from claudebench.agents.setup.settings_files import SettingsFile
 
 if TYPE_CHECKING:
@@ -34,7 +35,7 @@ WantedBy=default.target
 
 def service_file(home: Path, log: Path) -> SettingsFile:
     """Return the file that describes the service."""
-    command = (sys.executable, "-P", "-m", "claudebench", "up")
+    command = (lasting_python(), "-P", "-m", "claudebench", "up")
     if sys.platform == "darwin":
         text = launchd_agent((*command, "--log-file", str(log)), log)
         path = home / "Library" / "LaunchAgents" / f"{LABEL}.plist"

@@ -31,6 +31,7 @@ PROGRAM_NAME = "claudebench"
 _PROCESSES = (
     f".venv/bin/{PROGRAM_NAME} up", f"{PROGRAM_NAME}.guard.process", "valkey-server", "redis-server",
     "programs/hook_command.py", "programs/mcp_stdio.py", "programs.offline_guard",
+    "programs.hook_command", "programs.mcp_stdio",
 )  # fmt: skip
 _PATTERN_CHARS_MAX = 100
 _PATTERN_CHARS_MIN = 4  # shorter names select far more than the server

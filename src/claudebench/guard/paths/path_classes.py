@@ -32,7 +32,7 @@ PathClass = Literal[
     "ci",  # files that control the CI server
     "outside",  # outside the repository of the call, and neither temporary nor a cache
     "temporary",  # outside the repository of the call, in a directory such as /tmp or Downloads that many programs use
-    "claudebench-data",  # the data directory of the server, and the rules of the guard
+    "claudebench-data",  # the data directory of the server, its installation as a tool, and the rules of the guard
     "claudebench-secrets",  # the data directory of the server, with its tokens, keys and store
     "claudebench-parent",  # a directory above the data directory, such as ~/.local/share, but not a whole home
     "unknown",  # starts with a variable that may be empty: "$DIR/*" may be "/*"
@@ -122,6 +122,7 @@ SHARED_TEMPORARY = re.compile(
 _SERVER_DATA = re.compile(
     r"(^|/)\.claudebench/(.*\.(aof|rdb|key|db|sqlite3?)|rules\.toml)$|(^|/)\.claudebench/?$"
     r"|(^|/)\.(config|local/share)/claudebench(/.*)?$|^/var/lib/claudebench(/.*)?$"
+    r"|/(uv/tools|pipx/venvs|\.local/bin)/claudebench(/.*)?$"  # the programs that hooks run
 )
 _SERVER_SECRETS = re.compile(
     r"^(~[^/]*|/home/[^/]+|/root|/Users/[^/]+)/(\.local/share|Library/Application Support)/claudebench(/.*)?$"
