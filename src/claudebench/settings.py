@@ -251,6 +251,11 @@ def load(**options: Any) -> Settings:
     return settings
 
 
+def absolute(name: str, value: str) -> str:
+    """Return the value of a setting in a form that does not depend on the working directory."""
+    return str(_converted(name, value, name, Path())) if value else ""
+
+
 def sources() -> dict[str, str]:
     """Return the source of each setting when no option is given: `env`, `config.toml` or `default`."""
     in_file, in_environment = _file_settings(), _environment_settings()

@@ -22,10 +22,7 @@ def read_lock_file(fd: int) -> dict[str, Any]:
 
 
 def read_server_url(data_dir: Path) -> str | None:
-    """Return the URL of the server that uses a data directory, or None.
-
-    This takes no lock, so it cannot make a server fail that starts at the same time.
-    """
+    """Return the URL of the server that uses a data directory, or None."""
     try:
         with (data_dir / "lock").open("rb") as file:
             data = read_lock_file(file.fileno())

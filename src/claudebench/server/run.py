@@ -37,10 +37,12 @@ from claudebench.server.transports.uvicorn_websocket import MESSAGE_BYTES_MAX, W
 from claudebench.settings import user_file
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
     from pathlib import Path
 
     from claudebench.settings import Settings
+
+    Callback = Callable[[], None]
 
 FILE_BYTES_MAX = 8 * 2**20
 
@@ -92,8 +94,8 @@ def _redirect_to(path: Path) -> None:
     os.close(fd)
 
 
-def run(settings: Settings, *, json: bool) -> None:
-    """Serve until SIGINT, SIGTERM or SIGHUP, then drain and return.
+def run(settings: Settings, *, json: bool, on_ready: Callback = lambda: None, on_stop: Callback = lambda: None) -> None:
+    """Serve until SIGINT, SIGTERM or SIGHUP, then drain and return. `on_stop` is called at the first two.
 
     Raises:
         ClaudeBenchError: the address is in use, or the store cannot be started or reached.
@@ -105,7 +107,7 @@ def run(settings: Settings, *, json: bool) -> None:
     settings = _fit_file_limit(settings)
     listener = _listen(settings)
     with contextlib.closing(listener):
-        uvloop.run(_serve(settings, listener, log, json=json))
+        uvloop.run(_serve(settings, listener, log, on_ready, on_stop, json=json))
 
 
 def _fit_file_limit(settings: Settings) -> Settings:
@@ -164,15 +166,21 @@ class _UvicornServer(uvicorn.Server):
         yield
 
 
-async def _serve(settings: Settings, listener: socket.socket, log: LogStream, *, json: bool) -> None:
+async def _serve(
+    settings: Settings, listener: socket.socket, log: LogStream, on_ready: Callback, on_stop: Callback, *, json: bool
+) -> None:
     app = App(settings)
     asgi_app = AsgiApp(app)
     server = _UvicornServer(_uvicorn_config(asgi_app))
     stopping: list[asyncio.Task[None]] = []
+
+    def stop(number: int) -> None:
+        stopping.append(asyncio.create_task(_drain_and_stop(asgi_app, server)))
+        if number != signal.SIGHUP:
+            on_stop()
+
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        asyncio.get_running_loop().add_signal_handler(
-            number, lambda: stopping.append(asyncio.create_task(_drain_and_stop(asgi_app, server)))
-        )
+        asyncio.get_running_loop().add_signal_handler(number, stop, number)
     serving = asyncio.create_task(server.serve(sockets=[listener]))
     starting = asyncio.create_task(app.start())
     try:
@@ -183,6 +191,7 @@ async def _serve(settings: Settings, listener: socket.socket, log: LogStream, *,
                 _tune_gc()
                 url = _url(settings, listener)
                 app.save_url(url)
+                on_ready()
                 _print_ready(app, url, json=json)
                 if settings.log_file:  # errors of the start are printed, so that a user sees them
                     log.move_to(settings.log_file)

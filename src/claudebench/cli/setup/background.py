@@ -2,34 +2,37 @@
 
 from __future__ import annotations
 
-import fcntl
-import json as jsonlib
 import os
+import re
 import signal
-import subprocess
-import sys
 import time
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 from click.exceptions import Exit
 
+from claudebench.agents.programs.server_start import LOG_FILE, REMEMBERED, ServerStarter
 from claudebench.agents.setup.settings_files import BACKUPS, SettingsFiles
 from claudebench.cli import output
 from claudebench.cli.output import errors
 from claudebench.cli.parsing.options import OWN_SERVER, data_dir_option, example, json_option
 from claudebench.core.store.datadir import DataDir
 from claudebench.errors import ClaudeBenchError, SettingsError, TimedOut, Unauthorized
-from claudebench.settings import load
+from claudebench.settings import FIELDS, PREFIX, absolute, load
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Mapping
     from pathlib import Path
 
     from claudebench.core.store.datadir import LockHolder
 
-LOG_FILE = "server.log"
+NOT_REMEMBERED = frozenset({"data_dir", "adopt_record"})
+KEPT_VARIABLES = re.compile(
+    r"HOME|PATH|USER|LOGNAME|LANG|TZ|TMPDIR|PYTHONPATH|(WAYLAND_)?DISPLAY|DBUS_SESSION_BUS_ADDRESS|CLAUDE_CONFIG_DIR"
+    r"|CODEX_HOME|(LC|XDG|OTEL|SSL_CERT)_\w+|(?i:\w+_proxy)"
+)
+"""What an automatic start has of the environment of the last start by a person."""
 ELSEWHERE = "started with an external store or another --data-dir"
 GUARDED_HINT = "; the agents that it guards can only read until you run: claudebench up --detach"
 STOP_WITHIN_S = 30.0
@@ -45,48 +48,65 @@ class Started(NamedTuple):
     is_new: bool
 
 
-def start(data_dir: Path, options: Sequence[str] = (), cwd: Path | None = None) -> Started:
+def start(data_dir: Path, options: Mapping[str, str] | None = None) -> Started:
     """Start the server of a data directory unless it is running, and return when it is ready.
 
-    Args:
-        data_dir: the directory that `options` select.
-        options: further options of `claudebench up`.
-        cwd: the working directory of the server, which relative paths in the options start from.
+    From then on it starts automatically. `options` are settings by name, with absolute paths. They are added to the
+    remembered ones, and an empty value removes one. The same applies to the `CLAUDEBENCH_*` variables.
 
     Raises:
         Exit: it did not start. It has printed the reason.
     """
+    DataDir(data_dir).create()
+    with ServerStarter(data_dir).lock():
+        return start_locked(data_dir, options)
+
+
+def start_locked(data_dir: Path, options: Mapping[str, str] | None = None) -> Started:
+    """Like `start`, for a caller that holds `ServerStarter.lock`."""
     directory = DataDir(data_dir)
-    directory.create()
-    with _exclusive(directory.path):
-        if holder := _wait_for_url(directory):
-            return Started(str(holder.url), is_new=False)
-        log = ("--log-file", str(directory.path / LOG_FILE))
-        process = subprocess.Popen(  # noqa: S603 - the options are those of the user
-            (sys.executable, "-P", "-m", "claudebench", "up", *options, *log, "--json"),
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            cwd=cwd,
-            start_new_session=True,  # the terminal can be closed
-        )
-        assert process.stdout
-        with process.stdout:
-            line = process.stdout.readline()
-        if not line:
+    starter = ServerStarter(directory.path)
+    former = starter.read(REMEMBERED)
+    if holder := _wait_for_url(directory):
+        url, kept = str(holder.url), former or recall(data_dir, {})
+    else:
+        kept = recall(data_dir, options or {})
+        environment = {**os.environ, **kept["variables"]}
+        has_any_port = kept["options"].get("port", environment.get("CLAUDEBENCH_PORT")) == "0"
+        port = {"port": former["url"].rpartition(":")[2]} if former and has_any_port else {}  # the agents use it
+        url, process = starter.launch(kept["options"] | port, environment)
+        if not url:
             raise Exit(process.wait())
-        return Started(jsonlib.loads(line)["url"], is_new=True)
+    if directory.find_holder():  # a server with an external store locks nothing, so nobody would notice its end
+        starter.write(REMEMBERED, {**kept, "url": url, "automatic": True})
+        starter.set_state()
+    return Started(url, is_new=not holder)
 
 
-def start_detached(data_dir: Path, *, json: bool) -> None:
-    """Run this command again without `--detach`, in the background."""
-    options = [each for each in sys.argv[sys.argv.index("up") + 1 :] if each not in {"--detach", "-d", "--json"}]
+def recall(data_dir: Path, options: Mapping[str, str]) -> dict[str, Any]:
+    """Return what a start remembers: the former options and variables, updated with the present ones."""
+    former = ServerStarter(data_dir).read(REMEMBERED)
+    names = {f"{PREFIX}{name.upper()}": name for name in FIELDS.keys() - NOT_REMEMBERED}
+    variables = {each: absolute(name, os.environ[each]) for each, name in names.items() if each in os.environ}
+    return {
+        "options": {name: value for name, value in {**former.get("options", {}), **options}.items() if value},
+        "variables": {name: value for name, value in {**former.get("variables", {}), **variables}.items() if value},
+        "environment": {name: value for name, value in os.environ.items() if KEPT_VARIABLES.fullmatch(name)},
+    }
+
+
+def start_detached(data_dir: Path, options: Mapping[str, str], *, json: bool) -> None:
+    """Do the work of `up --detach`."""
     started = start(data_dir, options)
     if json:
         output.print_json({"ready": True, "url": started.url, "started": started.is_new})
     else:
         output.print_text(f"{'ready' if started.is_new else 'already running'} at {started.url}")
-    if options and not started.is_new:
+    kept = ServerStarter(data_dir).read(REMEMBERED)
+    if not started.is_new and any(kept["options"].get(name, "") != value for name, value in options.items()):
         output.print_note("its options are unchanged; to use others, run this first: claudebench stop")
+    elif names := [*(f"--{name.replace('_', '-')}" for name in kept.get("options", ())), *kept.get("variables", ())]:
+        output.print_note(f"remembered for each start: {', '.join(names)}; an empty value removes one")
 
 
 @click.command(epilog=example("claudebench status"))
@@ -181,9 +201,27 @@ def find_version(url: str) -> str | None:
 @data_dir_option
 @json_option
 def stop(data_dir: str | None, json: bool) -> None:
-    """Stop the server on this machine. The agents cannot run commands until it is started again."""
+    """Stop the server on this machine. Agents can only read until `claudebench up` or a restart of the machine."""
     path = load(data_dir=data_dir).data_dir
-    directory = DataDir(path)
+    starter = ServerStarter(path)
+    starter.set_state(stopped=True)
+    holder = stop_server(path)  # before the lock, which a start that hangs would keep
+    if starter.read(REMEMBERED):
+        with starter.lock():  # a start may have been under way
+            starter.set_state(stopped=True)
+            holder = stop_server(path) or holder
+    if not holder and data_dir is None and (other := _find_other()):
+        raise SettingsError(f"the server at {other['url']} was {ELSEWHERE}; stop it where you started it")
+    if json:
+        output.print_json({"stopped": bool(holder)})
+    else:
+        hint = GUARDED_HINT if SettingsFiles(path / BACKUPS).has_backups() else ""
+        output.print_text(f"stopped{hint}" if holder else "not running")
+
+
+def stop_server(data_dir: Path) -> bool:
+    """End the server of a directory; return whether there was one. Hold the start lock, or it starts again at once."""
+    directory = DataDir(data_dir)
     holder = directory.find_holder()
     if holder and holder.pid:
         if not _has_open(holder.pid, directory.path / "lock"):
@@ -191,13 +229,7 @@ def stop(data_dir: str | None, json: bool) -> None:
         with suppress(ProcessLookupError):
             os.kill(holder.pid, signal.SIGTERM)
         _wait_until_stopped(directory, holder.pid)
-    elif data_dir is None and (other := _find_other()):
-        raise SettingsError(f"the server at {other['url']} was {ELSEWHERE}; stop it where you started it")
-    if json:
-        output.print_json({"stopped": bool(holder)})
-    else:
-        hint = GUARDED_HINT if SettingsFiles(path / BACKUPS).has_backups() else ""
-        output.print_text(f"stopped{hint}" if holder else "not running")
+    return bool(holder)
 
 
 def _has_open(pid: int, file: Path) -> bool:
@@ -226,14 +258,3 @@ def _wait_for_url(directory: DataDir) -> LockHolder | None:
             raise TimedOut(f"server {holder.pid} is starting, but is not ready after {URL_WITHIN_S:.0f} s")
         time.sleep(POLL_S)
     return holder
-
-
-@contextmanager
-def _exclusive(folder: Path) -> Iterator[None]:
-    """Exclude other commands that start the server of this directory."""
-    fd = os.open(folder / "start.lock", os.O_RDWR | os.O_CREAT, 0o600)
-    try:
-        fcntl.flock(fd, fcntl.LOCK_EX)
-        yield
-    finally:
-        os.close(fd)

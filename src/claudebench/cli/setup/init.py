@@ -14,6 +14,7 @@ from claudebench import __version__
 from claudebench.agents.checks import check_clients
 from claudebench.agents.programs.light_http import DEFAULT_URL
 from claudebench.agents.programs.mcp_stdio import remember_tools
+from claudebench.agents.programs.server_start import LOG_FILE
 from claudebench.agents.setup.server_link import Scope, ServerLink, check_installation
 from claudebench.agents.setup.settings_files import BACKUPS, SettingsFiles
 from claudebench.agents.supported import AGENTS, select_agents, settings_files
@@ -164,7 +165,7 @@ def _describe_old_server(server: background.Started) -> str:
 
 def _start_server(data_dir: Path) -> background.Started:
     try:
-        return background.start(data_dir, cwd=data_dir)
+        return background.start(data_dir)
     except Exit:  # the server has printed why
         output.print_note("no settings were changed; correct this, then run this command again")
         raise
@@ -176,7 +177,7 @@ def _files(
     repository = find_root(Path.cwd()) if options.scope == "project" else None
     files = settings_files(agents, link, home, repository)
     if options.service:
-        files.append(user_service.service_file(home, data_dir / background.LOG_FILE))
+        files.append(user_service.service_file(home, data_dir / LOG_FILE))
     return files
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import os
 import sys
 
 import click
@@ -42,26 +43,41 @@ from claudebench.errors import SettingsError
 )
 @click.option("--log-file", metavar="FILE", help="Write the log there once the server is ready.")
 @click.option("--detach", "-d", is_flag=True, help="Run in the background, and return when ready.")
+@click.option("--detached", is_flag=True, hidden=True, help="This is the process that --detach has started.")
 @json_option
-def up(detach: bool, json: bool, **options: str | None) -> None:
-    """Run the server until it is interrupted, or in the background."""
+def up(detach: bool, detached: bool, json: bool, **given: str | None) -> None:
+    """Run the server until it is interrupted, or in the background.
+
+    The options and `CLAUDEBENCH_*` variables of `--detach` apply to each later start. An empty value removes one.
+    """
     gc.disable()  # until `run` has imported the server, as in `entry_point`
     _import_structlog()
+    from claudebench.agents.programs.server_start import REMEMBERED, ServerStarter
     from claudebench.cli.caller import current_workspace
-    from claudebench.settings import load
+    from claudebench.settings import absolute, load
 
     current_workspace()  # reports what is ignored; the workspace itself is for the commands that call a server
+    options = {name: value for name, value in given.items() if value is not None}
+    starter = ServerStarter(load(data_dir=given["data_dir"], host="localhost").data_dir)
+    if remembered := {} if detached else starter.read(REMEMBERED):
+        os.environ.update({**remembered["variables"], **os.environ})
+        options = {name: value for name, value in (remembered["options"] | options).items() if value}
     settings = load(**options)
-    if options["rules_file"] and not settings.rules_file.exists():  # the default file is optional
+    if "rules_file" in options and not settings.rules_file.exists():  # the default file is optional
         raise SettingsError(f"--rules-file {settings.rules_file} does not exist; create it, or correct the path")
     if detach:
         from claudebench.cli.setup import background
 
-        background.start_detached(settings.data_dir, json=json)
-    else:
-        from claudebench.server.run import run
+        changed = {name: absolute(name, value) for name, value in given.items() if value is not None}
+        changed.pop("data_dir", None)
+        background.start_detached(settings.data_dir, changed, json=json)
+        return
+    from claudebench.server.run import run
 
+    if detached or settings.redis_url:
         run(settings, json=json)
+    else:  # whoever ends a server in the foreground does not want it back
+        run(settings, json=json, on_ready=starter.set_state, on_stop=lambda: starter.set_state(stopped=True))
 
 
 def _import_structlog() -> None:

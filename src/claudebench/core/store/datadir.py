@@ -70,10 +70,7 @@ class DataDir:
         self._lock_data: dict[str, Any] = {}
 
     def find_holder(self) -> LockHolder | None:
-        """Return the server that uses the directory, or None.
-
-        This takes a shared lock for a moment, so a server that starts at the same time can fail.
-        """
+        """Return the server that uses the directory, or None."""
         try:
             fd = os.open(self.path / "lock", os.O_RDONLY)
         except OSError:
@@ -102,7 +99,7 @@ class DataDir:
             raise SettingsError(
                 f"The data directory {self.path} cannot be used: {error.strerror}; choose another --data-dir"
             ) from error
-        if not _try_lock(fd):
+        if not _lock_against_servers(fd):
             holder = read_lock_file(fd)
             os.close(fd)
             raise DataDirInUse(_in_use_message(self.path, holder), pid=holder.get("pid"), url=holder.get("url"))
@@ -281,6 +278,15 @@ def _try_lock(fd: int, kind: int = fcntl.LOCK_EX) -> bool:
         fcntl.flock(fd, kind | fcntl.LOCK_NB)
     except BlockingIOError:
         return False
+    return True
+
+
+def _lock_against_servers(fd: int) -> bool:
+    """Take the exclusive lock unless a server has it. Programs that look for a server hold a shared one briefly."""
+    while not _try_lock(fd):
+        if not _try_lock(fd, fcntl.LOCK_SH):
+            return False
+        fcntl.flock(fd, fcntl.LOCK_UN)
     return True
 
 

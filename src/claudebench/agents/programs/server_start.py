@@ -1,0 +1,210 @@
+"""Starts the user's own server in the background, for a person or automatically.
+
+    python -I -m claudebench.agents.programs.server_start DATA_DIR
+
+Files in the data directory:
+
+- `start.json`: the options, variables and URL of the last start by a person. Without it, nothing starts automatically.
+- `start.state`: a `stop`, or the automatic attempts so far. It is valid until the machine restarts.
+- `start.lock`: locked during a start, and by commands that no start may interrupt.
+
+An automatic start runs this file as a program. The server is thus no descendant of an agent, and its start goes on if
+the agent ends a hook. The module imports little, because the MCP program keeps it loaded.
+"""
+
+# ruff: noqa: PLC0415, PTH105, PTH111, PTH123 - pathlib and subprocess are slow to import
+
+from __future__ import annotations
+
+import fcntl
+import os
+import sys
+from time import sleep, time
+
+from claudebench.agents.programs.light_json import decode, encode
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from subprocess import Popen
+    from typing import IO, Any
+
+REMEMBERED, STATE, LOG_FILE = "start.json", "start.state", "server.log"
+ATTEMPTS_MAX = 3
+STABLE_AFTER_S = 30.0  # a server that ends sooner counts as a failed start
+START_WITHIN_S = 8.0  # how long a caller waits; the start itself goes on
+RECHECK_S = 2.0
+POLL_S = 0.02
+REASON_CHARS_MAX = 300
+STOPPED = "was stopped"
+
+
+class ServerStarter:
+    """Starts the server of one data directory; by default, that of this user."""
+
+    def __init__(self, data_dir: os.PathLike[str] | str = "") -> None:
+        self.path = os.fspath(data_dir) or _default_data_dir()
+        self._boot = ""
+
+    def read(self, name: str) -> dict[str, Any]:
+        """Return the object in a file of the directory; an empty one if the file is missing or damaged."""
+        try:
+            with open(f"{self.path}/{name}", "rb") as file:
+                return dict(decode(file.read()))
+        except (OSError, ValueError, TypeError):
+            return {}
+
+    def write(self, name: str, value: Mapping[str, Any]) -> None:
+        """Replace a file in one step. Only the owner can read it, since variables can contain secrets."""
+        partial = f"{self.path}/{name}.{os.getpid()}"
+        with os.fdopen(os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
+            file.write(encode(value))
+        os.replace(partial, f"{self.path}/{name}")
+
+    def lock(self) -> IO[bytes]:
+        """Wait for other starts, and exclude them until the returned file is closed."""
+        file = os.fdopen(os.open(f"{self.path}/start.lock", os.O_RDWR | os.O_CREAT, 0o600), "rb")
+        fcntl.flock(file, fcntl.LOCK_EX)
+        return file
+
+    def set_state(self, **fields: Any) -> None:
+        """Replace the state; without fields, automatic starts are permitted again."""
+        if self.read(REMEMBERED):
+            self.write(STATE, {"boot": self._boot_id(), **fields})
+
+    def launch(
+        self, options: Mapping[str, str], environment: Mapping[str, str], errors: IO[bytes] | None = None
+    ) -> tuple[str, Popen[bytes]]:
+        """Start a server, and return its URL when it is ready, or '' if it has ended. The caller holds the lock."""
+        import subprocess
+
+        options = {"log_file": f"{self.path}/{LOG_FILE}", **options, "data_dir": self.path}
+        words = [f"--{name.replace('_', '-')}={value}" for name, value in options.items()]
+        process = subprocess.Popen(  # noqa: S603 - the options are those of the user
+            (sys.executable, "-P", "-m", "claudebench", "up", *words, "--detached", "--json"),
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=errors,
+            cwd=self.path,
+            env=environment,
+            start_new_session=True,  # the terminal can be closed
+        )
+        assert process.stdout
+        with process.stdout as lines:  # an app can print while it is imported
+            ready = next((line for line in lines if line.startswith(b'{"ready": true')), None)
+        return decode(ready)["url"] if ready else "", process
+
+    def ensure_running(self, url: str = "") -> str:
+        """Start the server unless it runs. Return '' if it is ready, else why not, such as `was stopped`.
+
+        With a `url`, only the server that had this port is started.
+        """
+        remembered = self.read(REMEMBERED)
+        if self._is_locked() and self.read("lock").get("url"):
+            return ""
+        if not remembered.get("automatic") or (url and _port(url) != _port(remembered["url"])):
+            return "is not running"
+        if obstacle := self._find_obstacle():
+            return obstacle
+        import subprocess
+
+        starter = subprocess.Popen(  # noqa: S603 - this module, by its name: an update may have moved the file
+            (sys.executable, "-I", "-m", __name__, self.path),
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+            cwd="/",
+            env=remembered["environment"],
+            start_new_session=True,
+        )
+        try:
+            return starter.communicate(timeout=START_WITHIN_S)[0].decode()
+        except subprocess.TimeoutExpired:
+            return "is still starting"
+
+    def keep_running(self, url: str) -> None:
+        """Start the server whenever it ends. This never returns, and sleeps in the kernel while the server runs."""
+        while True:
+            if self.ensure_running(url):
+                sleep(RECHECK_S)
+            self._is_locked(wait=True)
+
+    def start_automatically(self) -> str:
+        """Do the work of `ensure_running`, in the process that runs this file."""
+        began = time()
+        with self.lock():
+            while self._is_locked():  # a server in the foreground, or one that has just been started
+                if self.read("lock").get("url"):
+                    return ""
+                if time() > began + START_WITHIN_S:
+                    return "is still starting"
+                sleep(POLL_S)
+            state = self._state()
+            if obstacle := self._find_obstacle() or (state.get("at", 0) > began and state.get("failure")):
+                return str(obstacle)  # callers that have waited for an attempt share its failure
+            was_stable = not state.get("failure") and time() - state.get("at", 0) > STABLE_AFTER_S
+            attempts = 1 if was_stable else state["attempts"] + 1
+            if attempts > ATTEMPTS_MAX:
+                failure = f"crashed after each of {ATTEMPTS_MAX} starts (see {self.path}/{LOG_FILE})"
+            else:
+                failure = self._launch_remembered()
+            self.set_state(attempts=attempts, at=time(), failure=failure)
+            return failure
+
+    def _launch_remembered(self) -> str:
+        remembered = self.read(REMEMBERED)
+        options = {**remembered["options"], "port": _port(remembered["url"])}  # the settings of the agents name it
+        with os.fdopen(os.open(f"{self.path}/{LOG_FILE}", os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600), "rb") as log:
+            begin = log.seek(0, os.SEEK_END)
+            url, process = self.launch(options, {**remembered["environment"], **remembered["variables"]}, log)
+            if url:
+                if self.read("lock").get("pid") != process.pid:  # the settings now name an external store
+                    self.write(REMEMBERED, {**remembered, "automatic": False})
+                return ""
+            code = process.wait()
+            log.seek(begin)
+            lines = log.read().decode(errors="replace").strip().splitlines() or [f"exit code {code}"]
+        return f"could not start ({lines[-1].removeprefix('claudebench: ')[:REASON_CHARS_MAX]})"
+
+    def _find_obstacle(self) -> str:
+        state = self._state()
+        if state.get("stopped"):
+            return STOPPED
+        return str(state["failure"]) if state.get("attempts", 0) >= ATTEMPTS_MAX else ""
+
+    def _state(self) -> dict[str, Any]:
+        state = self.read(STATE)
+        return state if state and state.get("boot") == self._boot_id() else {}
+
+    def _is_locked(self, *, wait: bool = False) -> bool:
+        """Whether a server holds the directory. With `wait`, return when none does."""
+        try:
+            with open(f"{self.path}/lock", "rb") as file:
+                fcntl.flock(file, fcntl.LOCK_SH | (0 if wait else fcntl.LOCK_NB))
+        except OSError as error:
+            return isinstance(error, BlockingIOError)
+        return False
+
+    def _boot_id(self) -> str:
+        if not self._boot:
+            try:
+                with open("/proc/sys/kernel/random/boot_id", encoding="ascii") as file:
+                    self._boot = file.read().strip()
+            except OSError:
+                with os.popen("/usr/sbin/sysctl -n kern.bootsessionuuid 2>/dev/null") as output:  # noqa: S605 - macOS
+                    self._boot = output.read().strip() or "unknown"
+        return self._boot
+
+
+def _port(url: str) -> str:
+    return url.rpartition(":")[2]
+
+
+def _default_data_dir() -> str:
+    shared = "~/Library/Application Support" if sys.platform == "darwin" else "~/.local/share"
+    folder = os.environ.get("CLAUDEBENCH_DATA_DIR") or f"{os.environ.get('XDG_DATA_HOME') or shared}/claudebench"
+    return os.path.expanduser(folder)
+
+
+if __name__ == "__main__":
+    sys.stdout.write(ServerStarter(sys.argv[1]).start_automatically())
