@@ -82,6 +82,7 @@ AGENT_EVENTS = {
     "codex": "PreToolUse PermissionRequest PostToolUse UserPromptSubmit SessionStart SessionEnd SubagentStop Stop",
     "gemini": "BeforeTool AfterTool BeforeAgent SessionStart SessionEnd AfterAgent",
     "opencode": "PreToolUse PermissionRequest PostToolUse UserPromptSubmit SessionStart SessionEnd SubagentStop",
+    "copilot": "PreToolUse PostToolUse PostToolUseFailure UserPromptSubmit SessionStart SessionEnd SubagentStop Stop",
 }
 """The events that each agent sends and the server uses."""
 QUESTIONS = {

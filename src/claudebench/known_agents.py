@@ -80,5 +80,17 @@ _TABLE = (
         reading_tools=("read", "grep", "glob", "list", "lsp", "skill", "todoread"),
         has_slash_commands=True,
     ),
+    KnownAgent(
+        "copilot",
+        title="Copilot",
+        program="copilot",
+        user_folder=".copilot",
+        project_folder=".github/hooks",
+        settings_pattern=r"(^|/)\.copilot(/((settings|config|mcp-config|\*)\.json|\*|(hooks|extensions)(/.*)?)?)?$"
+        r"|(^|/)\.github/(hooks/([^/]*\.json|\*)|copilot/settings[^/]*\.json|extensions(/.*)?)$"
+        r"|^/etc/github-copilot(/.*)?$",
+        reading_tools=("Read", "Grep", "Glob", "read_bash", "list_bash", "read_agent", "list_agents"),
+        has_slash_commands=True,
+    ),
 )
 KNOWN_AGENTS = {agent.name: agent for agent in _TABLE}

@@ -94,6 +94,20 @@ AGENTS = {
         ("task", {"description": "help", "prompt": SUBAGENT, "subagent_type": "general"}),
         {"OPENCODE_DISABLE_MODELS_FETCH": "1"},
     ),
+    "copilot": Agent(
+        "@github/copilot-*/copilot",
+        "--allow-tool=shell --allow-tool=write --allow-all-paths -p",
+        "--continue",
+        ("bash", "command"),
+        "claudebench-",
+        ("task", {"description": "help", "name": "help", "prompt": SUBAGENT, "agent_type": "general-purpose"}),
+        {
+            "COPILOT_PROVIDER_BASE_URL": "{api}/v1",
+            "COPILOT_MODEL": "scripted",
+            "COPILOT_OFFLINE": "true",
+            "COPILOT_CACHE_HOME": str(MODULES.parents[1] / "copilot-cache"),  # it unpacks 170 MB there
+        },
+    ),
 }
 
 
@@ -105,7 +119,7 @@ class Session(NamedTuple):
 
 
 class User:
-    """A home and a repository. `init` has set up all four agents for a server."""
+    """A home and a repository. `init` has set up all agents for a server."""
 
     def __init__(self, folder: Path, server: Server) -> None:
         self.home, self.repository, self._server = folder / "home", folder / "shop", server
@@ -149,6 +163,8 @@ class User:
         `folder` is where it works, if that is not the repository.
         """
         usual = f"{AGENTS[agent].once} {AGENTS[agent].again if again else ''}"
+        if again and agent == "copilot":  # the prompt is the value of its last option
+            usual = f"{AGENTS[agent].again} {AGENTS[agent].once}"
         with ScriptedApi(steps, subagent_calls) as api:
             process = await asyncio.create_subprocess_exec(
                 *self._command(agent, api, f"{options} {usual} go"),
@@ -196,7 +212,9 @@ def shell(agent: str, command: str) -> Call:
 
 
 def write(agent: str, path: Path, text: str) -> Call:
-    """Return a call with which Claude Code or Codex writes a new file."""
+    """Return a call with which Claude Code, Codex or Copilot writes a new file."""
+    if agent == "copilot":
+        return "create", {"path": str(path), "file_text": text}
     if agent == "codex":  # reports this command as a call of its tool apply_patch
         patch = f"*** Begin Patch\n*** Add File: {path}\n+{text}\n*** End Patch"
         return shell(agent, f"apply_patch <<'EOF'\n{patch}\nEOF")
@@ -249,6 +267,7 @@ def _prepare_home(home: Path, repository: Path) -> None:
         ".claude/settings.json": "{}",
         ".claude.json": json.dumps(claude),
         ".codex/config.toml": CODEX_SETTINGS.format(repository=json.dumps(str(repository))),
+        ".copilot/config.json": json.dumps({"trustedFolders": [str(repository)]}),
         ".gemini/settings.json": json.dumps(gemini),
         ".gemini/trustedFolders.json": json.dumps({str(repository): "TRUST_FOLDER"}),
         ".config/opencode/opencode.json": json.dumps(opencode),

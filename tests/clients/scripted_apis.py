@@ -1,4 +1,4 @@
-"""A stand-in for the model APIs of all four agents, which answers with a fixed list of steps."""
+"""A stand-in for the model APIs of all agents, which answers with a fixed list of steps."""
 
 from __future__ import annotations
 

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 pytestmark = [pytest.mark.clients, pytest.mark.valkey]
 IDLE_S = 11 * 60
 WHOLE_TREE = ("git stash pop", "git switch -c other", "git reset --hard", "git clean -fd")
-EDITS = {"claude-code": "--permission-mode acceptEdits", "codex": ""}
+EDITS = {"claude-code": "--permission-mode acceptEdits", "codex": "", "copilot": ""}
 """The options with which an agent changes files without asking its user."""
 
 

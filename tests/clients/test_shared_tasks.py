@@ -19,7 +19,7 @@ pytestmark = pytest.mark.clients
 DONE = {"outcome": "completed", "summary": "checked"}
 
 
-@pytest.mark.parametrize("agent", ["claude-code", "codex", "gemini"])
+@pytest.mark.parametrize("agent", ["claude-code", "codex", "gemini", "copilot"])
 async def test_an_agent_works_through_the_list(agent: str, user: User) -> None:
     """When it stops, the agent is offered the next task, until the list is empty; then the session ends."""
     done = tool(agent, "finish_task", **DONE)
@@ -33,8 +33,8 @@ async def test_an_agent_works_through_the_list(agent: str, user: User) -> None:
 
 
 async def test_all_agents_share_one_list(user: User, server: Server) -> None:
-    """Four sessions that run at the same time get four different tasks."""
-    await user.run("claude-code", tool("claude-code", "add_tasks", tasks=[{"text": f"Page {n}"} for n in range(4)]))
+    """Sessions that run at the same time get different tasks."""
+    await user.run("claude-code", tool("claude-code", "add_tasks", tasks=[{"text": f"Page {n}"} for n in AGENTS]))
     together = asyncio.Barrier(len(AGENTS))
 
     sessions = await asyncio.gather(
@@ -44,13 +44,19 @@ async def test_all_agents_share_one_list(user: User, server: Server) -> None:
         )
     )
 
-    taken = [next(f"t-{n}" for n in range(1, 5) if f"t-{n}" in session.results[0]) for session in sessions]
-    assert sorted(taken) == ["t-1", "t-2", "t-3", "t-4"]
+    tasks = [f"t-{n + 1}" for n in range(len(AGENTS))]
+    assert sorted(next(task for task in tasks if task in session.results[0]) for session in sessions) == tasks
 
 
 @pytest.mark.parametrize(
     ("first", "second"),
-    [("claude-code", "codex"), ("codex", "claude-code"), ("gemini", "opencode"), ("opencode", "gemini")],
+    [
+        ("claude-code", "codex"),
+        ("codex", "claude-code"),
+        ("gemini", "opencode"),
+        ("opencode", "gemini"),
+        ("copilot", "codex"),
+    ],
 )
 async def test_the_work_of_a_session_is_not_lost(first: str, second: str, user: User) -> None:
     """An agent reads what it did when it comes back, and another one gets the notes when it takes the task over."""

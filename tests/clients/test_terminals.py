@@ -48,14 +48,15 @@ SCREENS = {
     ),
     "gemini": Screen("--approval-mode yolo -m gemini-2.5-pro -i go", "Allow execution"),
     "opencode": Screen("--prompt go", "rm -rf .git", r"· [\d.]+s", "Compaction"),
+    "copilot": Screen("--allow-all -i go", "Do you want to allow"),
 }
-ASKING = ("claude-code", "gemini")
+ASKING = ("claude-code", "gemini", "copilot")
 COMPACTING = ("claude-code", "codex", "opencode")  # Gemini does not report it
 
 
 @pytest.mark.parametrize("agent", SCREENS)
 async def test_a_person_decides_on_questions(agent: str, user: User) -> None:
-    """Claude Code and Gemini show the question, and the call runs after a yes. The others deny the call."""
+    """Claude Code, Gemini and Copilot show the question, and the call runs after a yes. The others deny the call."""
     async with user.open(agent, shell(agent, "rm -rf .git"), options=SCREENS[agent].options) as (terminal, api):
         await terminal.has_shown(SCREENS[agent].question)
         if agent in ASKING:
@@ -65,7 +66,7 @@ async def test_a_person_decides_on_questions(agent: str, user: User) -> None:
     assert (user.repository / ".git").exists() == (agent not in ASKING)
 
 
-@pytest.mark.parametrize("agent", ["claude-code", "codex", "gemini"])
+@pytest.mark.parametrize("agent", ["claude-code", "codex", "gemini", "copilot"])
 async def test_a_person_reads_denials(agent: str, user: User) -> None:
     """The terminal shows why a call was denied."""
     async with user.open(agent, shell(agent, DANGEROUS), options=SCREENS[agent].options) as (terminal, _):

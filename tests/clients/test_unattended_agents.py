@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.clients
 
 
-@pytest.mark.parametrize("agent", ["claude-code", "codex"])
+@pytest.mark.parametrize("agent", ["claude-code", "codex", "copilot"])
 async def test_an_agent_works_off_a_backlog(agent: str, user: User, server: Server) -> None:
     """Each task gets a session and a branch of its own. The result is the answer, and the agent takes no other task."""
     workspace = find_workspace(create_repository(user.repository))

@@ -46,13 +46,15 @@ def test_every_event_has_a_command(agent: str, name: str) -> None:
 
     assert call is not None
     expected = COMMANDS.get(event["hook_event_name"], "event")
+    if "parent_agent_id" in event:  # the prompt of a subagent of Copilot, and the end of its turn
+        expected = {"user_prompt": "event", "stop": "subagent_end"}.get(expected, expected)
     todo_tools = {"TodoWrite": "todo_write", "TaskCreate": "todo_change", "TaskUpdate": "todo_change"}
     assert call.command == f"hook.{todo_tools.get(str(event.get('tool_name')), expected)}"
     assert call.params.items() >= {"sessionId": "id-1", "cwd": event["cwd"], "agent": agent}.items()
     assert call.params.get("toolUseId") == event.get("tool_use_id")
 
 
-@pytest.mark.parametrize("agent", ["claude-code", "codex"])
+@pytest.mark.parametrize("agent", ["claude-code", "codex", "copilot"])
 def test_subagents_are_identified(agent: str) -> None:
     """The call of a subagent has the ids of the subagent and of its session."""
     clues = ADAPTERS[agent].identify(EVENTS[agent]["PreToolUse-Bash-subagent"])
@@ -78,6 +80,7 @@ BEFORE = {
     "codex": "PreToolUse-Bash-subagent",
     "gemini": "BeforeTool-run_shell_command",
     "opencode": "PreToolUse-Bash-subagent",
+    "copilot": "PreToolUse-Bash",
 }
 DENIAL = output("PreToolUse", permissionDecision="deny", permissionDecisionReason="too broad")
 
@@ -101,6 +104,7 @@ DENIAL = output("PreToolUse", permissionDecision="deny", permissionDecisionReaso
             {"decision": "deny", "reason": "too broad", "systemMessage": "too broad"},
             {"hookSpecificOutput": {"tool_input": {"command": "ls"}}},
         ),
+        ("copilot", DENIAL, output("PreToolUse", updatedInput={"command": "ls"}, additionalContext="no sudo")),
         ("opencode", {"deny": "too broad"}, {"args": {"command": "ls"}, "context": "no sudo"}),
     ],
 )
@@ -176,6 +180,39 @@ def test_gemini_reads_warnings_after_the_call() -> None:
     after = [reply("gemini", "AfterTool-run_shell_command", {"processed": True}, **event) for _ in range(2)]
 
     assert after == [{"hookSpecificOutput": {"additionalContext": "codex-1 changes a.py"}}, {}]
+
+
+@pytest.mark.parametrize(
+    ("native", "translated"),
+    [
+        (("Edit", "*** Begin Patch"), ("apply_patch", {"command": "*** Begin Patch"})),
+        (("write_bash", {"shellId": "1", "input": "ls{enter}"}), ("write_stdin", {"chars": "ls\n"})),
+        (("my-files-write_file", {"path": "a"}), ("mcp__my-files__write_file", {"path": "a"})),
+    ],
+)
+def test_the_tools_of_copilot_get_the_names_of_the_rules(native: tuple[str, Any], translated: tuple[str, Json]) -> None:
+    """The guard receives a patch, input to a shell and the call of an MCP server as it does from other agents."""
+    event = {**EVENTS["copilot"]["PreToolUse-Bash"], "tool_name": native[0], "tool_input": native[1]}
+    call = ADAPTERS["copilot"].read(event, HookSender())
+
+    assert call is not None
+    assert (call.params["tool"], call.params["params"]) == translated
+
+
+def test_copilot_allows_only_the_tools_of_this_server() -> None:
+    """The tools of claudebench need no permission, and those of a server with a longer name do."""
+    name = "PreToolUse-claudebench-next_task"
+
+    assert reply("copilot", name, CALL) == output("PreToolUse", permissionDecision="allow")
+    assert reply("copilot", name, CALL, tool_name="claudebench-extra-deploy") == {}
+
+
+def test_a_nested_subagent_of_copilot_belongs_to_the_session() -> None:
+    """The subagent of a subagent is in the session of its parent."""
+    event = EVENTS["copilot"]["PreToolUse-Bash-subagent"]
+    nested = {**event, "session_id": "agent-2", "agent_id": "agent-2", "parent_agent_id": "agent-1"}
+
+    assert [ADAPTERS["copilot"].identify(each).session_id for each in (event, nested)] == ["id-1", "id-1"]
 
 
 def test_context_reaches_the_model() -> None:

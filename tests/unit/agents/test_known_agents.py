@@ -23,7 +23,7 @@ from claudebench.known_agents import KNOWN_AGENTS
 
 ROOT = Path(__file__).parents[3]
 HOME, REPOSITORY = Path("/home/dev"), Path("/srv/shop")
-WITHOUT_HOOKS = {".mcp.json"}
+WITHOUT_HOOKS = {".mcp.json", "mcp.json"}
 """Files that `claudebench init` writes and that cannot switch the guard off."""
 RECORDED = json.loads((ROOT / "tests/fixtures/agent_events.json").read_text(encoding="utf-8"))
 RECORDED["opencode"] = {"PreToolUse": {"hook_event_name": "PreToolUse"}}  # our own plugin makes its events
@@ -32,7 +32,7 @@ for_each_agent = for_each_row("name", KNOWN_AGENTS)
 
 @pytest.fixture(autouse=True)
 def _default_folders(monkeypatch: pytest.MonkeyPatch) -> None:
-    for variable in ("CLAUDE_CONFIG_DIR", "CODEX_HOME", "XDG_CONFIG_HOME"):
+    for variable in ("CLAUDE_CONFIG_DIR", "CODEX_HOME", "COPILOT_HOME", "XDG_CONFIG_HOME"):
         monkeypatch.delenv(variable, raising=False)
 
 

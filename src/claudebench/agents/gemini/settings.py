@@ -5,7 +5,6 @@ Without `trust`, the tools of an MCP server do not exist in a session without a 
 
 from __future__ import annotations
 
-import shlex
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -45,8 +44,7 @@ def add(text: str, link: ServerLink) -> str:
 
 def _hook(event: str, link: ServerLink) -> Json:
     wait_s = APPROVAL_WAIT_S if event == DECIDING_EVENT else 0
-    command = [*link.hook_command(AGENT), *(["--wait", str(wait_s)] if wait_s else [])]
-    return {"type": "command", "command": shlex.join(command), "timeout": TIMEOUT_MS + wait_s * 1000}
+    return {"type": "command", "command": link.hook_line(AGENT, wait_s), "timeout": TIMEOUT_MS + wait_s * 1000}
 
 
 def remove(text: str) -> str:

@@ -21,7 +21,9 @@ from claudebench.known_agents import KNOWN_AGENTS
 TIMEOUT_S = 10.0
 STDIN_BYTES_MAX = 64 * EVENT_BYTES_MAX
 OK = 200
-REPLY_FIELDS = frozenset({"continue", "decision", "reason", "systemMessage", "hookSpecificOutput"})
+REPLY_FIELDS = frozenset(
+    {"continue", "decision", "reason", "systemMessage", "hookSpecificOutput", "additionalContext", "metaToUse"}
+)
 BLOCKED = 2  # the exit code that denies a call in every agent
 
 
@@ -58,9 +60,9 @@ def _ask_server(event: bytes, agent: str, url: str, token_file: str, wait_s: int
 
 
 def _ability(agent: str, pids: str, event: bytes) -> str:
-    if agent != "gemini" or b'"BeforeTool"' not in event:
+    if agent not in ("gemini", "copilot") or (b'"BeforeTool"' not in event and b'"PreToolUse"' not in event):
         return ""
-    from claudebench.agents.programs.gemini_terminal import can_ask  # noqa: PLC0415 - only Gemini needs it
+    from claudebench.agents.programs.agent_terminal import can_ask  # noqa: PLC0415 - only these need it
 
     return "?can-ask=yes" if can_ask(pids.split()) else ""
 
@@ -77,6 +79,8 @@ def _decide_alone(agent: str, event: bytes, problem: str) -> int:
     if is_harmless:
         sys.stdout.write("{}")
         return 0
+    if agent == "copilot":  # it shows no stderr
+        sys.stdout.write(json.dumps({"permissionDecision": "deny", "permissionDecisionReason": problem}))
     sys.stderr.write(f"{problem}\n")
     return BLOCKED
 

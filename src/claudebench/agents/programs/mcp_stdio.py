@@ -91,7 +91,9 @@ class StdioServer:
         if not isinstance(message, dict) or "id" not in message or not isinstance(message.get("method"), str):
             return b""
         try:
-            if not self._agent and (name := _client_name(params)):
+            if (name := _client_name(params)) == "copilot-cli":  # it also starts the entry of Claude Code in .mcp.json
+                self._headers["claudebench-agent"] = "copilot"
+            elif name and not self._agent:
                 self._headers["claudebench-agent"] = name
             if message["method"] == "tools/call" and params.get("name") == HOOK_TOOL:
                 decision = self._decide(_read_event(params), _trace_header(params), str(message["id"]))

@@ -50,6 +50,11 @@ class ServerLink(NamedTuple):
         """Return the command that sends an event of an agent to the server."""
         return self._command("hook", "hook_command.py", agent)
 
+    def hook_line(self, agent: str, wait_s: int = 0) -> str:
+        """Return `hook_command` for a shell. In a project, it does nothing for a colleague without claudebench."""
+        line = shlex.join([*self.hook_command(agent), *(["--wait", str(wait_s)] if wait_s else [])])
+        return line if self.is_required else f"! command -v claudebench >/dev/null || {line}"
+
     def _command(self, name: str, program: str, agent: str) -> list[str]:
         start = ["claudebench", name] if self.scope == "project" else launcher(program)
         options = ["--agent", agent]

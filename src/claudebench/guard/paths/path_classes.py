@@ -69,6 +69,7 @@ _CREDENTIALS = re.compile(
     r"(^|/)(\.ssh/(id_[a-z0-9_]+|[^/]*_key|[^/]*\.pem|\*)$|\.ssh/?$|\.aws(/(credentials|\*).*)?$|\.gnupg(/.*)?$|\.netrc$"
     r"|\.git-credentials$|\.pgpass$|\.npmrc$|\.pypirc$|\.kube/config$|\.docker/config\.json$|\.config/gh/hosts\.yml$"
     r"|(\.config|AppData/Roaming)/gcloud(/.*)?$|\.azure(/.*)?$|\.vault-token$|\.claude/\.credentials\.json$|\.codex/auth\.json$"
+    r"|\.copilot/(config\.json|mcp-(oauth-config|secrets)(/.*)?)$"
     r"|id_(rsa|dsa|ecdsa|ed25519)$|\.env(\.(local|prod|production))?$|config/(master|credentials/\w+)\.key$|(secret|password)s?\.txt$"
     r"|\.password-store(/.*)?$|(?![^/]*(public|debug|test|dev|example|sample))([^/]*\.(jks|keystore|p12|pfx|p8|kdbx)"
     r"|[^/]*(sign|private|secure|deploy|release[_-]|upload|root|master|prod|ca[_-])[^/]*(key[^/.]*(\.pem)?|\.key)"

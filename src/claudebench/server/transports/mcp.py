@@ -278,12 +278,12 @@ def _find_clues(meta: Json, headers: Mapping[bytes, bytes]) -> SessionClues:
     def text(key: str) -> str:
         return value if isinstance(value := meta.get(key), str) and len(value) <= TEXT_MAX else ""
 
-    session_id, thread_id = text("sessionId"), text("threadId")  # Codex; a subagent is a thread of its own
+    session_id, thread_id = text("sessionId"), text("threadId")  # Codex and Copilot; a subagent is a thread
+    clues = read_clues(headers)
     found = {
-        "agent": "codex" if session_id else "",
+        "agent": "codex" if session_id and clues.agent != "copilot" else "",
         "session_id": session_id,
         "subagent_id": thread_id if thread_id != session_id else "",
         "tool_use_id": text("claudecode/toolUseId") or text("callId"),
     }
-    clues = read_clues(headers)
     return msgspec.structs.replace(clues, **{name: value for name, value in found.items() if value})

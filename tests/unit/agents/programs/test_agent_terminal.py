@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
 HOOK = """
-from claudebench.agents.programs.gemini_terminal import can_ask
+from claudebench.agents.programs.agent_terminal import can_ask
 from claudebench.agents.programs.light_http import session_headers
 print(can_ask(session_headers("gemini")["claudebench-pids"].split()), file=open("result", "w"))
 """

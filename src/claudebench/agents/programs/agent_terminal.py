@@ -1,6 +1,6 @@
-"""Finds out whether Gemini CLI can ask its user.
+"""Finds out whether Gemini CLI or Copilot CLI can ask its user.
 
-Its events do not contain it. A question stops a session without a terminal for ever, so every doubt means no.
+Their events do not contain it. A question stops Gemini without a terminal for ever, so every doubt means no.
 """
 
 from __future__ import annotations

@@ -1,0 +1,1 @@
+"""GitHub Copilot CLI: its adapter and settings."""

@@ -1,0 +1,81 @@
+"""The settings of Copilot CLI: a file of its own with command hooks, and the MCP server in `mcp-config.json`."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from claudebench.agents.programs.light_http import APPROVAL_WAIT_S
+from claudebench.agents.setup.json_settings import add_entry, read_object, remove_entry
+from claudebench.agents.setup.json_text import update
+from claudebench.agents.setup.settings_files import SettingsFile
+from claudebench.known_agents import KNOWN_AGENTS
+
+if TYPE_CHECKING:
+    from claudebench.agents.setup.json_settings import Json
+    from claudebench.agents.setup.server_link import ServerLink
+
+AGENT = "copilot"
+HOOKS = "hooks/claudebench.json"
+TIMEOUT_S = 30  # Copilot runs the call when this time is over, so the hook must decide first
+EVENTS = (
+    "SessionStart", "UserPromptSubmit", "PreToolUse", "PreMcpToolCall", "PostToolUse", "PostToolUseFailure", "Stop",
+    "SubagentStop", "SessionEnd",
+)  # fmt: skip
+
+
+def user_folder(home: Path) -> Path:
+    """Return the folder of the user's settings, which COPILOT_HOME replaces."""
+    return Path(os.environ.get("COPILOT_HOME") or home / KNOWN_AGENTS[AGENT].user_folder)
+
+
+def user_files(home: Path, link: ServerLink) -> list[SettingsFile]:
+    return _files(user_folder(home), "mcp-config.json", link)
+
+
+def project_files(repository: Path, link: ServerLink) -> list[SettingsFile]:
+    return _files(repository / ".github", "mcp.json", link)
+
+
+def _files(folder: Path, servers: str, link: ServerLink) -> list[SettingsFile]:
+    return [
+        SettingsFile(folder / HOOKS, partial(_add_hooks, link=link), _remove_hooks),
+        SettingsFile(folder / servers, partial(_add_server, link=link), _remove_server),
+    ]
+
+
+def _add_hooks(_text: str, link: ServerLink) -> str:
+    hooks = {event: [_hook(event, link)] for event in EVENTS}
+    return json.dumps({"version": 1, "description": _describe(link), "hooks": hooks}, indent=2) + "\n"
+
+
+def _describe(link: ServerLink) -> str:
+    return f"Written by claudebench init for {link.url} and replaced by it"
+
+
+def _hook(event: str, link: ServerLink) -> Json:
+    wait_s = APPROVAL_WAIT_S if event == "PreToolUse" else 0
+    line = link.hook_line(AGENT, wait_s)
+    if link.scope == "project":  # Copilot also runs the hooks of the user, and one server must get each event once
+        line = f'grep -qsF {shlex.quote(_describe(link))} "${{COPILOT_HOME:-$HOME/.copilot}}/{HOOKS}" || {line}'
+    if event == "PreMcpToolCall":  # the guard has already decided
+        line += " || true"
+    return {"type": "command", "bash": line, "timeoutSec": TIMEOUT_S + wait_s}
+
+
+def _remove_hooks(text: str) -> str:
+    return "" if f"--agent {AGENT}" in text else text
+
+
+def _add_server(text: str, link: ServerLink) -> str:
+    command, *args = link.mcp_command(AGENT)
+    server = {"type": "stdio", "command": command, "args": args, "tools": ["*"]}
+    return update(text, add_entry(read_object(text), "mcpServers", server))
+
+
+def _remove_server(text: str) -> str:
+    return update(text, remove_entry(read_object(text), "mcpServers"))
