@@ -1,7 +1,8 @@
 """Finds the checkout that contains a file: a repository's main directory, a worktree or a clone.
 
 The same file has the same repository and path in all checkouts. Outside a repository, the path is absolute. The disk of
-another machine cannot be read, so there only the text of a path counts.
+another machine cannot be read, so there only the text of a path counts. On a disk that ignores case, all spellings of a
+path have one location.
 """
 
 from __future__ import annotations
@@ -16,12 +17,14 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.core.threads import ThreadedFunction
 from claudebench.machine.repository import find_repository
+from claudebench.machine.spelling import fold, ignores_case, stored_name, stored_path
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
 CACHED_S = 60.0
 CACHED_MAX = 10_000  # directories
+SPELLINGS_MAX = 50_000
 
 
 class FileLocation(NamedTuple):
@@ -70,6 +73,9 @@ class CheckoutFinder:
         self._host = host
         self._cached: dict[str, tuple[float, FileLocation]] = {}
         self._locate_in_thread = ThreadedFunction(self._locate_all, "checkouts").call
+        self._spell_in_thread = ThreadedFunction(self._spell_files, "spellings").call
+        self._spellings: dict[str, str] = {}  # folded path -> the spelling of its last name
+        self._caseless: set[str] = set()  # the cached directories whose disk ignores case
 
     def is_local(self, location: FileLocation) -> bool:
         """Return whether a location is on this machine."""
@@ -85,6 +91,8 @@ class CheckoutFinder:
         """
         parts = [posixpath.split(posixpath.normpath(path)) for path in paths]
         directories = await self.locate([directory for directory, _ in parts], address)
+        if self._caseless and not _is_remote(address):
+            parts = await self._spell_in_thread(parts, directories)
         return [
             directory._replace(path=_readable(posixpath.join(directory.path, file)), name="")
             for directory, (_, file) in zip(directories, parts, strict=True)
@@ -107,20 +115,44 @@ class CheckoutFinder:
                 self._cached.pop(path, None)  # the oldest entry is the first
                 self._cached[path] = now_s, located[path]
             while len(self._cached) > CACHED_MAX:
-                del self._cached[next(iter(self._cached))]
+                del self._cached[oldest := next(iter(self._cached))]
+                self._caseless.discard(oldest)
         return [located[path] for path in directories]
 
     def _locate_all(self, directories: Iterable[str]) -> dict[str, FileLocation]:
         return {path: self._locate(path) for path in directories}
 
     def _locate(self, directory: str) -> FileLocation:
-        real = os.path.realpath(directory.replace("\0", ""))
+        real = stored_path(directory.replace("\0", ""))
+        if ignores_case(real):
+            self._caseless.add(directory)
         repository = find_repository(real)
         if repository is None or not repository.root:
             return FileLocation(self._host, _readable(real), f"{self._host}:")
         inner = "" if real == repository.root else os.path.relpath(real, repository.root)
+        if inner and directory in self._caseless:
+            inner = self._spell(repository.root, inner)
         checkout, name = f"{self._host}:{repository.root}", Path(repository.identity).name
         return FileLocation(repository.id, _readable(inner), _readable(checkout), _readable(name))
+
+    def _spell_files(self, parts: list[tuple[str, str]], directories: list[FileLocation]) -> list[tuple[str, str]]:
+        return [
+            (
+                path,
+                self._spell(located.absolute.removeprefix(f"{self._host}:"), file) if path in self._caseless else file,
+            )
+            for (path, file), located in zip(parts, directories, strict=True)
+        ]
+
+    def _spell(self, directory: str, inner: str) -> str:
+        """Return a path below a directory as it was first seen: a file is leased before it is on the disk."""
+        if len(self._spellings) > SPELLINGS_MAX:
+            self._spellings.clear()
+        path = directory
+        for name in inner.split("/"):
+            key = fold(f"{path}/{name}")
+            path += "/" + (self._spellings.get(key) or self._spellings.setdefault(key, stored_name(path, name)))
+        return path[len(directory) + 1 :]
 
 
 def _readable(path: str) -> str:

@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import os
 import re
+from contextlib import suppress
 from hashlib import sha256
 from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
 from claudebench.errors import SettingsError
+from claudebench.machine.spelling import stored_path
 
 PROJECT_FILE = "claudebench.toml"
 SMALL_FILE_BYTES = 4096
@@ -21,6 +23,15 @@ CONFIG_BYTES = 65_536  # `git clone` writes the origin at the start of the file
 PARENTS = 100
 ORIGIN_SECTION = re.compile(r'\[remote\s+"origin"\]', re.IGNORECASE)
 URL_LINE = re.compile(r'url\s*=\s*("[^"]*"|[^#;]*)', re.IGNORECASE)
+SSH_SETTING = re.compile(r"^[ \t]*(host|hostname|match)[ \t=]+([^#\n]*)", re.MULTILINE)
+PUBLIC_HOST = re.compile(r"(?:www\.|ssh\.|altssh\.)?(github\.com|gitlab\.com|bitbucket\.org|dev\.azure\.com)")
+OTHER_ADDRESSES = (
+    (rf"{PUBLIC_HOST.pattern}/(.*)", r"\1/\2"),
+    (r"(?:dev\.azure|vs-ssh\.visualstudio)\.com/v3/([^/]+/[^/]+)/([^/]+)", r"dev.azure.com/\1/_git/\2"),
+    (r"([^./]+)\.visualstudio\.com/(?:defaultcollection/)?([^/]+/_git/[^/]+)", r"dev.azure.com/\1/\2"),
+    (r"([^/]+)/scm/([^/]+/[^/]+)", r"\1/\2"),  # Bitbucket Server has /scm for HTTPS only
+)
+"""Addresses under which hosting services also offer a repository, and the one that stands for them."""
 
 
 class Repository(NamedTuple):
@@ -31,12 +42,14 @@ class Repository(NamedTuple):
         path: the path of its main directory.
         root: the top directory of this worktree, '' for a directory that has only a project file.
         project_file: the path of `claudebench.toml`, '' if there is none.
+        address: the host and path of its origin as its URL has them, '' without an origin.
     """
 
     identity: str
     path: str
     root: str
     project_file: str
+    address: str = ""
 
     @property
     def id(self) -> str:
@@ -55,7 +68,7 @@ def find_repository(directory: Path | str) -> Repository | None:
     It reads files, so an event loop should call it in a thread.
     """
     try:
-        return _search_upwards(os.path.realpath(directory)) if os.path.isabs(directory) else None
+        return _search_upwards(stored_path(str(directory))) if os.path.isabs(directory) else None
     except (OSError, ValueError):  # ValueError: a path contains a null character
         return None
 
@@ -66,8 +79,8 @@ def _search_upwards(path: str) -> Repository | None:
         if not project_file and os.path.isfile(candidate := os.path.join(folder, PROJECT_FILE)):
             project_file = candidate
         if git_directory := _find_git_directory(folder):
-            main = _local_identity(git_directory)
-            return Repository(_read_origin(git_directory) or main, main, folder, project_file)
+            main, address = _local_identity(git_directory), _read_origin(git_directory)
+            return Repository(_usual_address(address) or main, main, folder, project_file, address)
     folder = os.path.dirname(project_file)
     return Repository(folder, folder, "", project_file) if project_file else None
 
@@ -107,9 +120,36 @@ def _identify_origin(url: str, git_directory: str) -> str:
     return address.removesuffix(".git").rstrip("/")
 
 
+def _usual_address(address: str) -> str:
+    """Return the same address for all URLs of a repository."""
+    host, slash, path = address.partition("/")
+    if host and not PUBLIC_HOST.fullmatch(host):
+        real = _read_ssh_host(host)
+        # The settings may also lead a real name to an IP address or a gateway, which HTTPS does not use.
+        if real and ("." not in host or real in host or PUBLIC_HOST.fullmatch(real)):
+            address = f"{real}{slash}{path}"
+    for pattern, usual in OTHER_ADDRESSES:
+        if found := re.fullmatch(pattern, address):
+            address = found.expand(usual)
+    return address
+
+
+def _read_ssh_host(alias: str) -> str:
+    """Return the `HostName` of an alias in `~/.ssh/config`, or ''. `ssh -G` would run the programs of `Match exec`."""
+    applies = False
+    with suppress(OSError):
+        settings = read_start(os.path.join("/dev/null", os.path.expanduser("~/.ssh/config")), CONFIG_BYTES)
+        for name, value in SSH_SETTING.findall(settings.lower().replace('"', "")):
+            if name != "hostname":
+                applies = name == "host" and alias in value.split()
+            elif applies:
+                return str(value).strip().replace("%h", alias)
+    return ""
+
+
 def _local_identity(path: str) -> str:
     """Return the same path for a repository and its `.git` directory, so that local clones share its workspace."""
-    return os.path.realpath(path).removesuffix(".git").rstrip("/") or "/"
+    return stored_path(path).removesuffix(".git").rstrip("/") or "/"
 
 
 def read_start(path: str, bytes_max: int = SMALL_FILE_BYTES) -> str:

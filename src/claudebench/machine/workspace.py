@@ -44,15 +44,16 @@ class SavedWorkspaceNames(NamedTuple):
 
     owners: dict[str, str]  # name -> the first repository that used it
     joined: dict[str, str]  # repository -> the name that the user chose
+    latest: dict[str, str]  # main directory -> its name, until a new one is reported to the user
 
 
 def read_names() -> SavedWorkspaceNames:
     """Return the saved names, or none if the file is missing or damaged."""
     try:
         content = json.loads(names_file().read_text(encoding="utf-8"))
-        return SavedWorkspaceNames(dict(content["owners"]), dict(content["joined"]))
+        return SavedWorkspaceNames(dict(content["owners"]), dict(content["joined"]), dict(content.get("latest", ())))
     except (OSError, ValueError, KeyError, TypeError, RecursionError):
-        return SavedWorkspaceNames({}, {})
+        return SavedWorkspaceNames({}, {}, {})
 
 
 @contextmanager
@@ -131,10 +132,10 @@ def find_workspace_and_notes(directory: Path | str) -> WorkspaceChoice:
     if repository is None:
         return WorkspaceChoice("")
     name, notes = _choose_workspace(repository)
-    if not (former := _forget_former_name(repository)):
+    if not (former := _replace_former_name(repository, name)):
         return WorkspaceChoice(name, notes)
     note = (
-        f"this repository has an origin now, so its workspace is {name}; to go on with its earlier tasks: "
+        f"the origin of this repository has changed, so its workspace is {name}; to go on with its earlier tasks: "
         f"claudebench init --workspace {former}"
     )
     return WorkspaceChoice(name, (*notes, note))
@@ -153,7 +154,7 @@ def join_workspace(directory: Path | str, name: str) -> None:
         raise SettingsError(f"{directory} is in no Git repository; change to one, or set CLAUDEBENCH_WORKSPACE={name}")
     try:
         with change_names() as names:
-            names.joined[repository.id] = name
+            names.joined[repository.id] = names.latest[repository.without_origin.id] = name
             names.owners.setdefault(name, repository.id)
     except OSError as error:
         raise SettingsError(f"{names_file()} cannot be written: {error.strerror}") from None
@@ -164,13 +165,18 @@ def _choose_workspace(repository: Repository) -> WorkspaceChoice:
     if not wanted and not repository.root:
         return WorkspaceChoice("", notes)
     names = read_names()
-    if joined := names.joined.get(repository.id) or names.joined.get(repository.without_origin.id):
+    as_written, place = repository._replace(identity=repository.address), repository.without_origin.id
+    if joined := names.joined.get(repository.id) or names.joined.get(as_written.id) or names.joined.get(place):
         return WorkspaceChoice(joined, notes)
+    if as_written.id in names.owners.values():  # it got its name before its other URLs counted as the same one
+        repository = as_written
     name = _find_free_name(repository, wanted, names)
-    if names.owners.get(name) != repository.id:
+    if names.owners.get(name) != repository.id or (name != wanted and place not in names.latest):
         with suppress(OSError), change_names() as names:  # a sandbox may only read the file
             name = _find_free_name(repository, wanted, names)  # another process may have taken the first one
             names.owners[name] = repository.id
+            if name != wanted:
+                names.latest.setdefault(place, name)
     if wanted in {"", name}:
         return WorkspaceChoice(name, notes)
     note = (
@@ -196,15 +202,15 @@ def _name_with_hash(repository: Repository, hash_chars: int) -> str:
     return f"{name[: 39 - hash_chars].rstrip('-') or 'repository'}-{repository.id[:hash_chars]}"
 
 
-def _forget_former_name(repository: Repository) -> str:
-    """Remove and return the name that a repository had before it got an origin, or '' if the user chose another."""
-    former = repository.without_origin
-    name = _name_with_hash(former, SHORT_HASH)
-    if former.id == repository.id or read_names().owners.get(name) != former.id:
+def _replace_former_name(repository: Repository, name: str) -> str:
+    """Save the workspace of a directory, and return the one that it had with another origin, else ''."""
+    place = repository.without_origin.id
+    if not _HASH.search(name) or read_names().latest.get(place, name) == name:
         return ""
     with suppress(OSError), change_names() as names:
-        is_first = names.owners.pop(name, "") == former.id
-        return name if is_first and not {repository.id, former.id} & names.joined.keys() else ""
+        former, names.latest[place] = names.latest.get(place, name), name
+        is_chosen = name in (names.joined.get(repository.id), names.joined.get(place))
+        return "" if former == name or is_chosen else former
     return ""
 
 

@@ -12,7 +12,13 @@ import pytest
 
 from claudebench.errors import SettingsError
 from claudebench.machine.repository import find_root
-from claudebench.machine.workspace import find_workspace, find_workspace_and_notes, is_workspace, join_workspace
+from claudebench.machine.workspace import (
+    WorkspaceChoice,
+    find_workspace,
+    find_workspace_and_notes,
+    is_workspace,
+    join_workspace,
+)
 from claudebench.settings import user_file
 
 if TYPE_CHECKING:
@@ -53,6 +59,7 @@ def create_repository(folder: Path, origin: str = "") -> Path:
         "ssh://git@github.com:22/acme/shop.git",
         "github.com:/acme/shop.git",
         "git://github.com//acme/shop",
+        "ssh://git@ssh.github.com:443/acme/shop.git",
     ],
 )
 def test_all_forms_of_an_origin_are_one_workspace(tmp_path: Path, origin: str) -> None:
@@ -61,6 +68,47 @@ def test_all_forms_of_an_origin_are_one_workspace(tmp_path: Path, origin: str) -
     theirs = create_repository(tmp_path / "other" / "shop-2", origin)
 
     assert find_workspace(mine) == find_workspace(theirs) == "shop-c56680"
+
+
+def find_with_origin(repository: Path, origin: str) -> WorkspaceChoice:
+    """Replace the origin, and return the workspace."""
+    git(repository, "config", "remote.origin.url", origin)
+    return find_workspace_and_notes(repository)
+
+
+def test_other_addresses_of_a_repository(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Aliases of SSH, and hosts with other paths for SSH, have the workspace of HTTPS. A changed origin gets a note."""
+    monkeypatch.setenv("HOME", str(tmp_path))
+    (tmp_path / ".ssh").mkdir()
+    (tmp_path / ".ssh/config").write_text(
+        "Host work github.com-ada\n  HostName=ssh.github.com # port 443\nHost git.example.com\n  HostName 10.0.0.5\n"
+    )
+    shop = create_repository(tmp_path / "shop")
+    former = find_workspace(shop)
+    for first, *others in (
+        (SHOP, "git@work:acme/shop.git", "git@github.com-ada:acme/shop.git"),
+        ("https://git.example.com/scm/web/shop.git", "ssh://git@git.example.com:7999/web/shop.git"),
+        (
+            "https://acme@dev.azure.com/acme/web/_git/shop",
+            "git@ssh.dev.azure.com:v3/acme/web/shop",
+            "https://acme.visualstudio.com/DefaultCollection/web/_git/shop",
+        ),
+    ):
+        name, (note,) = find_with_origin(shop, first)
+        assert note.endswith(f"claudebench init --workspace {former}")
+        assert [find_with_origin(shop, each) for each in others] == [(name, ())] * len(others)
+        former = name
+
+
+def test_a_new_alias_keeps_the_name_in_use(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A repository that got its workspace before its address counted as another one keeps its tasks."""
+    monkeypatch.setenv("HOME", str(tmp_path))
+    shop = create_repository(tmp_path / "shop", "git@work:acme/shop.git")
+    name = find_workspace(shop)
+    (tmp_path / ".ssh").mkdir()
+    (tmp_path / ".ssh/config").write_text("Host work\n  HostName github.com\n")
+
+    assert find_workspace_and_notes(shop) == (name, ())
 
 
 def test_repositories_with_equal_names_are_apart(tmp_path: Path) -> None:

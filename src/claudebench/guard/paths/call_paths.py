@@ -20,6 +20,7 @@ from claudebench.guard.paths.globs import globs_of
 from claudebench.guard.paths.path_classes import (
     ALL_HOMES,
     CACHED_PATHS_MAX,
+    CAPITALISED,
     GLOB_CHARS,
     HOMES,
     NO_CLASSES,
@@ -32,6 +33,7 @@ from claudebench.guard.paths.path_classes import (
     secret_classes,
 )
 from claudebench.guard.paths.real_paths import DRIVE, LinkResolver, from_windows, has_link, normalise, real_path
+from claudebench.machine.spelling import fold, ignores_case
 from claudebench.shell.model import UNKNOWN, UNKNOWN_NONEMPTY
 
 DEFAULT_DATA_DIRS = (".local/share/claudebench", "Library/Application Support/claudebench")
@@ -75,6 +77,11 @@ class CallDirectories(NamedTuple):
     on_windows: bool
     cwd_is_ordinary: bool  # as in a repository, a path below `cwd` has a class only because of its name or a link
     cwd_may_be_secret: bool  # so any path below `cwd` may have a class, whatever its name
+    spellings: dict[str, str]  # folded name -> name, of these directories and of the classes; empty if case matters
+
+    def respell(self, path: str) -> str:
+        """Return a path with the usual spelling of each name that has one."""
+        return "/".join([self.spellings.get(name, name) for name in fold(path).split("/")])
 
     def is_ordinary_entry(self, path: str) -> bool:
         """Whether a path certainly has no class, if it contains no link. This is cheap, and true for most paths."""
@@ -113,6 +120,8 @@ def call_directories(cwd: str, home: str, root: str, own_directories: tuple[str,
         known_home = found[0]
     prefix = (known_cwd or "/").rstrip("/") + "/"
     data = (*own_directories, *[f"{known_home or '~'}/{name}" for name in DEFAULT_DATA_DIRS])
+    is_caseless = any(ignores_case(each) for each in (known_cwd, known_home) if each)
+    names = (*CAPITALISED, *"/".join((cwd, root, home, *data)).split("/")) if is_caseless else ()
     return CallDirectories(
         known_cwd,
         prefix,
@@ -122,6 +131,7 @@ def call_directories(cwd: str, home: str, root: str, own_directories: tuple[str,
         on_windows=cwd.find(":") > 0 and DRIVE.match(cwd[1:]) is not None,
         cwd_is_ordinary=_is_ordinary(prefix, known_home, data),
         cwd_may_be_secret=_may_be_secret(f"{known_cwd}/", data),
+        spellings={fold(name): name for name in names},
     )
 
 
@@ -196,6 +206,8 @@ class PathClassifier:
             path = self.absolute(word, directory)
             real = self._resolve(path)
             is_ordinary = real == path and self._directories.is_ordinary_entry(path)
+            if is_ordinary and self._directories.spellings:
+                is_ordinary = not may_be_secret(self._directories.respell(path))
             cached = NO_CLASSES if is_ordinary else self._classify(path, real)
             self._cache[word, directory] = cached
         return cached
@@ -210,9 +222,12 @@ class PathClassifier:
         if len(word) > PATH_CHARS_MAX:
             return NO_CLASSES
         path = self.absolute(word, directory)
-        if self._directories.server_data_classes(path):
-            return self._classify_absolute(path)
-        return secret_classes(path)
+        if self._directories.spellings:
+            return NO_CLASSES.union(*map(self._classify_name, {path, fold(path), self._directories.respell(path)}))
+        return self._classify_name(path)
+
+    def _classify_name(self, path: str) -> frozenset[PathClass]:
+        return self._classify_absolute(path) if self._directories.server_data_classes(path) else secret_classes(path)
 
     def may_name_class(self, text: str, directory: str = "") -> bool:
         """Whether `classify_name` can return a class for a part of the text. This test is cheap, and usually false."""
@@ -226,6 +241,7 @@ class PathClassifier:
             is_special
             or not GLOB_CHARS.isdisjoint(text)
             or may_be_secret(text)
+            or (bool(self._directories.spellings) and may_be_secret(self._directories.respell(text)))
             or (bool(self.own_directories) and any(own.split("/")[1] in text for own in self.own_directories))
         )
 
@@ -233,7 +249,11 @@ class PathClassifier:
         found = self._classify_absolute(path)
         if real != path:
             found |= self._classify_absolute(real)
-        return found | self._location_classes(real)
+        if not self._directories.spellings:
+            return found | self._location_classes(real)
+        usual = self._directories.respell(real)
+        found = found.union(*map(self._classify_absolute, {usual, fold(real), self._directories.respell(path)}))
+        return found | (self._location_classes(real) & self._location_classes(usual))
 
     def _classify_absolute(self, path: str) -> frozenset[PathClass]:
         found = classes_of(path, self.cwd or ".", self._directories.home)

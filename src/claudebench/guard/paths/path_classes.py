@@ -42,6 +42,12 @@ PATH_CLASSES: tuple[PathClass, ...] = get_args(PathClass)
 NO_CLASSES: frozenset[PathClass] = frozenset()
 GLOB_CHARS = frozenset("*?[")
 CACHED_PATHS_MAX = 4_096
+CAPITALISED = (
+    "Users", "System", "Library", "Applications", "Volumes", "Downloads", "Application Support", "LaunchAgents",
+    "LaunchDaemons", "Safari", "Cookies", "Google", "Chrome", "Chromium", "Firefox", "Microsoft Edge", "BraveSoftware",
+    "Vivaldi", "Arc", "Jenkinsfile",
+)  # fmt: skip
+"""The names with capitals in the classes below, for disks that ignore case."""
 
 _SYSTEM_TREES = (
     "/etc", "/bin", "/sbin", "/lib", "/lib32", "/lib64", "/libx32", "/boot", "/dev", "/proc", "/sys", "/usr",
