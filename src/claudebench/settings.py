@@ -127,6 +127,14 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
             "these events are kept",
         ),
     ] = 7
+    record_days: Annotated[
+        int,
+        Meta(ge=1, le=36_500, description="days to keep the rows of the SQL record, including those of the audit"),
+    ] = 90
+    record_max_mb: Annotated[
+        int,
+        Meta(ge=1, le=2**30, description="size of `record.db` in MB above which its oldest rows are deleted earlier"),
+    ] = 1024
     priority_aging: Annotated[
         int,
         Meta(

@@ -17,6 +17,7 @@ from claudebench.core.record.log_reader import LogReader
 from claudebench.core.record.projector import PROJECTOR_GROUP, Projector
 from claudebench.core.record.queries import RecordQueries
 from claudebench.core.record.recovery import RecordRecovery
+from claudebench.core.record.retention import RecordRetention
 from claudebench.core.record.store_identity import StoreIdentity
 from claudebench.core.store.lease import RoleLeases
 from claudebench.core.store.origin import Origin
@@ -100,6 +101,11 @@ class ServerRecord:
     async def run(self) -> None:
         if self.projector:
             await self.projector.run()
+
+    async def expire(self) -> None:
+        if self.projector:
+            settings = self._server.settings
+            await RecordRetention(self.projector, settings.record_days, settings.record_max_mb * 2**20).run()
 
     async def close(self) -> None:
         if self.projector:

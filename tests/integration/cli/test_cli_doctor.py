@@ -28,8 +28,8 @@ if TYPE_CHECKING:
 
 DONE, FAILED, USAGE = 0, 1, 2
 NAMES = [
-    "settings", "rules", "data dir", "token", "data", "lock", "disk", "port", "notices", "server", "halts", "tasks",
-    "store", "durability", "clock", "python", "packages", "open files", "memory",
+    "settings", "rules", "data dir", "token", "data", "lock", "disk", "sizes", "port", "notices", "server", "halts",
+    "tasks", "store", "durability", "clock", "python", "packages", "open files", "memory",
 ]  # fmt: skip
 NOWHERE = "http://127.0.0.1:1"
 AGENTS = {agent.program for agent in AGENTS_BY_NAME.values()}  # developers may have some of them
@@ -281,3 +281,15 @@ async def test_each_check_is_one_line_of_text(tmp_path: Path) -> None:
     assert (result.code, sorted(lines)) == (FAILED, sorted(NAMES))
     assert levels == sorted(levels, key=["error", "warning", "ok"].index)
     assert (lines["server"][0], lines["server"][4]) == ("error", "claudebench up --detach")
+
+
+async def test_the_sizes_of_the_data_are_shown(tmp_path: Path) -> None:
+    """The size of the record is shown with its limits, and one far above them is a warning."""
+    (tmp_path / "data").mkdir(mode=0o700)
+    with (tmp_path / "data" / "record.db").open("wb") as file:
+        file.truncate(100 * 2**20)
+    _, usual = await doctor(tmp_path, "--url", NOWHERE)
+    _, small = await doctor(tmp_path, "--url", NOWHERE, CLAUDEBENCH_RECORD_MAX_MB="10")
+
+    assert usual["sizes"]["message"] == "record 100.0 MB; the record keeps 90 days and at most 1,024 MB"
+    assert (usual["sizes"]["level"], small["sizes"]["level"]) == ("ok", "warning")

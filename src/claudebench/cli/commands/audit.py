@@ -13,6 +13,7 @@ import click
 from click.exceptions import Exit
 
 from claudebench.cli import output
+from claudebench.cli.commands.record import each_workspace
 from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.options import PATH, example, json_option, server_options, with_client
 from claudebench.cli.parsing.request_options import RequestCommand, add_commands
@@ -52,18 +53,19 @@ add_commands(
 def verify(file: Path | None, key: Path | None, json: bool, **server: Any) -> None:
     """Verify the hash chain of the audit log.
 
-    Lists missing and changed rows. Exits with 1 if there are any.
+    Checks all workspaces, unless you name one. Lists missing and changed rows. Exits with 1 if there are any.
     """
     if (file is None) != (key is None):
         raise SettingsError("--file and --key must be given together: an exported file and the key that signed it")
     if file and key:
-        result = _verify_file(file.expanduser(), key.expanduser())
+        chains = [_verify_file(file.expanduser(), key.expanduser())]
     else:
-        from claudebench.cli.client import connect
-
-        result = _verify_server(connect(**server))
+        chains = [_verify_server(client) for client in each_workspace(server)]
+    findings = [{"workspace": chain["workspace"], **each} for chain in chains for each in chain.pop("findings")]
+    intact = all(each["kind"] == "unchecked" for each in findings)
+    result = {"intact": intact, "rows": sum(each["rows"] for each in chains), "findings": findings, "chains": chains}
     output.print_json(result) if json else _print_result(result)
-    if not result["intact"]:
+    if not intact:
         raise Exit(EXIT_TAMPERED)
 
 
@@ -77,8 +79,8 @@ def _verify_server(client: TerminalClient) -> dict[str, Any]:
             findings += page["findings"]
             report(rows, page["last"])
             if "next" not in page:
-                intact = all(each["kind"] == "unchecked" for each in findings)
-                return {**page, "intact": intact, "rows": rows, "findings": findings}
+                end = {name: page[name] for name in ("last", "head") if name in page}
+                return {"workspace": client.workspace, "rows": rows, "findings": findings, **end}
             position = page["next"]
 
 
@@ -91,22 +93,23 @@ def _verify_file(file: Path, key: Path) -> dict[str, Any]:
     with output.progress("rows") as report:
         chain = verify_file(file, read_keys(key), report)
     findings = msgspec.to_builtins(chain.findings())
-    intact = all(each["kind"] == "unchecked" for each in findings)
     head = {"head": msgspec.to_builtins(chain.head)} if chain.head else {}
-    return {"intact": intact, "rows": chain.rows, "last": chain.last, "findings": findings, **head}
+    return {"workspace": chain.workspace, "rows": chain.rows, "last": chain.last, "findings": findings, **head}
 
 
 def _print_result(result: dict[str, Any]) -> None:
     unchecked = sum(each["to"] - each["seq"] + 1 for each in result["findings"] if each["kind"] == "unchecked")
     summary = f"yes, except {unchecked} rows that cannot be verified" if unchecked else "yes"
+    chains = result["chains"]
     output.print_fields(
-        {"intact": summary if result["intact"] else "NO", "rows": result["rows"], "last": result["last"]}
+        {"intact": summary if result["intact"] else "NO", "workspaces": len(chains), "rows": result["rows"]}
     )
-    if "head" not in result:
+    if any(chain["rows"] and "head" not in chain for chain in chains):
         output.print_note("the end of the chain is not known: rows removed at the end would not be detected")
     if result["findings"]:
-        rows = ((each["kind"], each["seq"], each["to"], each["message"]) for each in result["findings"])
-        output.print_table(("finding", "from row", "to row", "message"), rows)
+        names = ("workspace", "kind", "seq", "to", "message")
+        rows = (tuple(each[name] for name in names) for each in result["findings"])
+        output.print_table(("workspace", "finding", "from row", "to row", "message"), rows)
 
 
 @app.command(epilog=example("claudebench audit tail --follow"))

@@ -564,6 +564,10 @@ class AsyncProblemCommands(AsyncCommandGroup):
 class AsyncRecordCommands(AsyncCommandGroup):
     """The commands `record.*`."""
 
+    async def list_workspaces(self, **options: Unpack[CallOptions]) -> WorkspaceNames:
+        """Return every workspace that the store or the SQL record has, those that changed last at the end."""
+        return await self._run("record.list_workspaces", WorkspaceNames, options)
+
     async def rebuild(self, *, cursor: str | None = None, **options: Unpack[CallOptions]) -> RecordStep:
         """Rebuild one part of the SQL record from the store. Repeat with `next_cursor` until the reply has none."""
         return await self._run("record.rebuild", RecordStep, options, cursor=cursor)

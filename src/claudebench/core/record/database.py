@@ -347,6 +347,7 @@ def create_database_file(path: Path) -> None:
     os.close(fd)
     try:
         with closing(sqlite3.connect(name)) as connection:
+            connection.execute("PRAGMA auto_vacuum = FULL")  # the file shrinks when rows are deleted
             connection.execute(JOURNAL_MODE)
         with suppress(FileExistsError):
             os.link(name, path)

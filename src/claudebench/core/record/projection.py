@@ -13,6 +13,7 @@ if TYPE_CHECKING:
 
     from sqlalchemy import Connection
 
+    from claudebench.core.record.database import Database
     from claudebench.core.record.rows import LogEntry
 
 
@@ -47,6 +48,9 @@ class AuditProjection(EventApplier, Protocol):
     async def save_head(self, workspace: str) -> None:
         """Copy the last committed hash of the audit chain to the store."""
 
+    async def expire(self, workspace: str, upto: StreamId) -> None:
+        """Delete the rows up to a position, so that the rest can still be verified."""
+
 
 class Projection(EventApplier, Protocol):
     """The part of the SQL record that belongs to a domain."""
@@ -62,6 +66,9 @@ class Projection(EventApplier, Protocol):
 
     def roll_back(self, connection: Connection, workspace: str, after: StreamId) -> None:
         """Remove rows that exist only because of events after a position."""
+
+    async def expire(self, database: Database, workspace: str, upto: StreamId) -> None:
+        """Delete, in batches, rows that did not change after a position and that the store no longer has."""
 
     async def read_chunk(self, workspace: str, start: str) -> ProjectionChunk:
         """Read a chunk of the domain's state from the store. `start` is '' for the first chunk."""

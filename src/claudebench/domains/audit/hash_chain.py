@@ -6,6 +6,9 @@ inserted or moved without detection. The same events always result in the same r
 The store keeps a copy of the newest row, the head. It reveals that rows at the end were deleted, or that the chain was
 rewritten with the right key. The head is saved after the rows are committed, so a crash can leave it behind by one
 batch, at most `AHEAD_MAX` rows.
+
+When old rows expire, the last of them becomes a checkpoint. It keeps its number and its mac, and its content is
+replaced by a signature of both. The chain is verified from there.
 """
 
 from __future__ import annotations
@@ -33,6 +36,7 @@ TEXT_MAX = 200
 ITEMS_MAX = 32
 DEPTH_MAX = 6
 DONE = "done"
+CHECKPOINT = "checkpoint"  # as an action, it is no type of an event: those contain a dot
 _encode = msgspec.json.Encoder().encode
 _decode = msgspec.json.Decoder().decode
 
@@ -140,6 +144,13 @@ def compute_mac(secret: bytes, workspace: str, previous_mac: str, row: AuditRow,
     """Return the mac that a row must have after `previous_mac`; `seq` replaces the number of the row."""
     own_seq, *fields, _ = msgspec.structs.astuple(row)
     return _compute_mac(secret, workspace, previous_mac, own_seq if seq is None else seq, fields)
+
+
+def make_checkpoint(secret: bytes, workspace: str, row: AuditRow) -> AuditRow:
+    """Return the row that replaces `row` and all rows before it. A valid checkpoint is returned unchanged."""
+    signature = _compute_mac(secret, workspace, row.mac, row.seq, (CHECKPOINT, row.id, row.at, row.key))
+    detail = _encode({"signature": signature}).decode()
+    return AuditRow(row.seq, row.id, row.at, "", "", CHECKPOINT, "-", "expired", detail, row.key, row.mac)
 
 
 def _compute_mac(secret: bytes, workspace: str, previous_mac: str, seq: int, fields: Sequence[str]) -> str:

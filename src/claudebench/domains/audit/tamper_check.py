@@ -14,6 +14,7 @@ import msgspec
 
 from claudebench.domains.audit.hash_chain import (
     AHEAD_MAX,
+    CHECKPOINT,
     EMPTY_HEAD,
     AuditHead,
     AuditKeyRange,
@@ -21,6 +22,7 @@ from claudebench.domains.audit.hash_chain import (
     compute_mac,
     head_of,
     key_at,
+    make_checkpoint,
 )
 
 if TYPE_CHECKING:
@@ -93,6 +95,8 @@ class AuditChainVerifier:
         self.rows += 1
         if self.head and row.seq == self.head.seq:
             self._head_row = row
+        if row.action == CHECKPOINT and row.seq > self.last and self._accept_checkpoint(row):
+            return
         if row.seq > self.last + 1:
             self._add("dropped", self.last + 1, row.seq - 1, "rows are missing")
             self._previous_macs = ()
@@ -109,6 +113,16 @@ class AuditChainVerifier:
             macs = self._check_mac(secret, row)
         self.last = max(self.last, row.seq)
         self._previous_macs = tuple(dict.fromkeys((row.mac, *macs)))
+
+    def _accept_checkpoint(self, row: AuditRow) -> bool:
+        """Continue from a checkpoint, unless its signature is wrong."""
+        secret = self.keys.secrets.get(row.key)
+        if secret is None:
+            self._add_unknown_key(row)
+        elif row != make_checkpoint(secret, self.workspace, row):
+            return False
+        self.last, self._previous_macs, self._last_valid, self._key = row.seq, (row.mac,), head_of(row), row.key
+        return True
 
     def _check_mac(self, secret: bytes, row: AuditRow) -> tuple[str, ...]:
         """Return the macs that the row could have had if it is not valid; the next row may follow one of them."""

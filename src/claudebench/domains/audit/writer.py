@@ -10,12 +10,13 @@ from __future__ import annotations
 import asyncio
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import pairwise
 from time import monotonic
 from typing import TYPE_CHECKING
 
 import msgspec
 import structlog
-from sqlalchemy import func, select
+from sqlalchemy import delete, func, select, update
 
 from claudebench.core.log.position import parse_position
 from claudebench.core.record.bulk_insert import BulkStatement
@@ -31,8 +32,10 @@ from claudebench.domains.audit.hash_chain import (
     AuditKeyRange,
     AuditRow,
     build_rows,
+    compute_mac,
     head_of,
     key_at,
+    make_checkpoint,
 )
 from claudebench.domains.audit.tamper_check import AuditChainVerifier, AuditFinding
 from claudebench.errors import SettingsError
@@ -42,6 +45,7 @@ if TYPE_CHECKING:
 
     from sqlalchemy import Connection as Sql
 
+    from claudebench.core.log.position import StreamId
     from claudebench.core.record.database import Database
     from claudebench.core.record.rows import LogEntry
     from claudebench.core.store.connection import Connection
@@ -211,6 +215,27 @@ class AuditWriter:
         self._chain_states[workspace] = chain
         return chain
 
+    async def expire(self, workspace: str, upto: StreamId) -> None:
+        """Replace the rows up to a position by a checkpoint. The head stays, and so do all rows during an alarm."""
+        head, after = await self.head(workspace), 0
+        while head and workspace not in self.alarms:
+            step = partial(self._expire_rows, workspace=workspace, after=after, last=head.seq - 1, upto=upto)
+            if not (after := await self.database.write(step)):
+                return
+
+    def _expire_rows(self, sql: Sql, workspace: str, after: int, last: int, upto: StreamId) -> int:
+        """Expire one batch, and return the number after which the next one starts; 0 at the end."""
+        rows = read_rows(sql, workspace, after, ROWS_PER_READ, last)
+        # A row proves its age only by its signature. Otherwise an attacker could have new rows deleted as old ones.
+        for previous, row in reversed(list(pairwise(rows))):
+            secret = self.keys.secrets.get(row.key)
+            if _is_upto(row, upto) and secret and row.mac == compute_mac(secret, workspace, previous.mac, row):
+                is_own, values = AUDIT.c.workspace == workspace, make_checkpoint(secret, workspace, row)
+                sql.execute(update(AUDIT).where(is_own, AUDIT.c.seq == row.seq).values(msgspec.structs.asdict(values)))
+                sql.execute(delete(AUDIT).where(is_own, AUDIT.c.seq < row.seq))
+                break
+        return rows[-1].seq - 1 if len(rows) == ROWS_PER_READ and _is_upto(rows[-1], upto) else 0
+
     async def rows(self, workspace: str, after: int | None, limit: int) -> list[AuditRow]:
         """Return the rows after a number, or the newest rows if it is None."""
         if after is None:
@@ -226,7 +251,8 @@ class AuditWriter:
         chain, end = await self._read_ends(workspace, timeout_ms)
         head = chain.head
         latest_head = await self.head(workspace)  # it may have moved since the end of the chain was read
-        upto = min(end.seq, after.seq + limit)
+        following = await self.rows(workspace, after.seq, 1)  # those before it may have expired
+        upto = min(end.seq, following[0].seq - 1 + limit) if following else end.seq
         verifier = AuditChainVerifier(self.keys, workspace, after=after, head=head, key_ranges=chain.key_ranges)
         await self._feed(verifier, workspace, after.seq, upto)
         whole = upto == end.seq
@@ -257,6 +283,13 @@ class AuditWriter:
 
         while after < upto:
             after = await self.database.read(feed)
+
+
+def _is_upto(row: AuditRow, upto: StreamId) -> bool:
+    try:
+        return parse_position(row.id) <= upto
+    except ValueError:  # the row was altered
+        return True
 
 
 def _parse_chain_state(reply: list[bytes]) -> AuditChainState:

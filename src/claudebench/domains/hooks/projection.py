@@ -9,6 +9,7 @@ from sqlalchemy import BigInteger, Column, Table, Text, and_, delete, or_
 
 from claudebench.core.record.bulk_insert import BulkStatement
 from claudebench.core.record.projection import ProjectionChunk, RecordDifference
+from claudebench.core.record.retention import delete_upto
 from claudebench.core.record.rows import START, replace_nul
 from claudebench.core.record.tables import METADATA
 
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
     from sqlalchemy import Connection
 
     from claudebench.core.log.position import StreamId
+    from claudebench.core.record.database import Database
     from claudebench.core.record.rows import LogEntry
 
 DECISIONS = Table(
@@ -82,6 +84,9 @@ class DecisionProjection:
     def roll_back(self, connection: Connection, workspace: str, after: StreamId) -> None:
         later = or_(DECISIONS.c.ms > after[0], and_(DECISIONS.c.ms == after[0], DECISIONS.c.seq > after[1]))
         connection.execute(delete(DECISIONS).where(DECISIONS.c.workspace == workspace, later))
+
+    async def expire(self, database: Database, workspace: str, upto: StreamId) -> None:
+        await delete_upto(database, DECISIONS, workspace, upto)
 
     async def read_chunk(self, workspace: str, start: str) -> ProjectionChunk:  # noqa: ARG002
         return ProjectionChunk(START, {}, first="", next=None)

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from sqlalchemy import Connection
 
     from claudebench.core.log.position import StreamId
+    from claudebench.core.record.database import Database
     from claudebench.core.record.rows import LogEntry
     from claudebench.core.store.connection import Connection as Store
 
@@ -93,6 +94,12 @@ class InstanceProjection:
     def roll_back(self, connection: Connection, workspace: str, after: StreamId) -> None:
         is_later = or_(INSTANCES.c.ms > after[0], and_(INSTANCES.c.ms == after[0], INSTANCES.c.seq > after[1]))
         connection.execute(delete(INSTANCES).where(INSTANCES.c.workspace == workspace, is_later))
+
+    async def expire(self, database: Database, workspace: str, upto: StreamId) -> None:
+        stored = list((await self.read_chunk(workspace, "")).rows)
+        has_ended = INSTANCES.c.state != "ACTIVE", INSTANCES.c.ms <= upto[0], INSTANCES.c.id.not_in(stored)
+        statement = delete(INSTANCES).where(INSTANCES.c.workspace == workspace, *has_ended)
+        await database.write(lambda connection: connection.execute(statement).rowcount)
 
     async def read_chunk(self, workspace: str, start: str) -> ProjectionChunk:  # noqa: ARG002 - there is one chunk
         position, *fields = await self.store.run(ROWS, workspace, INSTANCES_MAX)

@@ -8,6 +8,7 @@ import msgspec
 from msgspec import Meta
 
 from claudebench.core.patterns.label import Consistency
+from claudebench.core.record.batch import read_all_positions
 from claudebench.core.record.queries import RecordQueries, RecordStatus
 from claudebench.core.record.verify import RecordStep
 from claudebench.core.resilience.policy import LONG
@@ -15,6 +16,8 @@ from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context
 from claudebench.core.rpc.empty_request import EmptyRequest
+from claudebench.core.store.workspaces import Workspaces
+from claudebench.domains.system.model import WorkspaceNames
 from claudebench.errors import InvalidParams
 
 
@@ -47,6 +50,20 @@ async def rebuild(request: RecordStepRequest, context: Context, record: RecordQu
     return await record.verifier.rebuild(context.workspace, _check_step(request.cursor, record))
 
 
+@handler("record.list_workspaces", consistency=Consistency.DERIVED, changes=False, operator=True, policy=LONG)
+async def list_workspaces(
+    request: EmptyRequest,  # noqa: ARG001 - no parameters
+    context: Context,
+    record: RecordQueries,
+    workspaces: Workspaces,
+) -> WorkspaceNames:
+    """Return every workspace that the store or the SQL record has, those that changed last at the end."""
+    recorded = await record.read(context.workspace, read_all_positions)
+    await workspaces.refresh()
+    recent = await workspaces.recently_changed()
+    return WorkspaceNames([*sorted({*recorded, *workspaces.known()} - {*recent}), *reversed(recent)])
+
+
 def _check_step(cursor: str, record: RecordQueries) -> str:
     if not record.verifier.is_step(cursor):
         message = f"{cursor!r} is not a cursor of this command; pass the nextCursor of the previous step"
@@ -54,7 +71,7 @@ def _check_step(cursor: str, record: RecordQueries) -> str:
     return cursor
 
 
-COMMANDS = (status, verify, rebuild)
+COMMANDS = (status, verify, rebuild, list_workspaces)
 _STEP = {"section": "hook_decisions", "progress": 1.0, "checked": 0, "differences": []}
 EXAMPLES = {
     "record.status": CommandDocs(
@@ -73,6 +90,9 @@ EXAMPLES = {
                 },
             ),
         )
+    ),
+    "record.list_workspaces": CommandDocs(
+        (Example("one workspace", {}, {"workspaces": ["default"]}, (("task.create", {"text": "Fix the login"}),)),)
     ),
     "record.verify": CommandDocs((Example("the last step", {"cursor": "hook_decisions:"}, _STEP),)),
     "record.rebuild": CommandDocs((Example("the last step", {"cursor": "hook_decisions:"}, _STEP),)),

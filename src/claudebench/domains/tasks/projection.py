@@ -11,6 +11,7 @@ finished tasks.
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -41,6 +42,7 @@ if TYPE_CHECKING:
     from sqlalchemy import Connection
 
     from claudebench.core.log.position import StreamId
+    from claudebench.core.record.database import Database
     from claudebench.core.record.rows import LogEntry
     from claudebench.core.store.connection import Connection as Store
 
@@ -257,6 +259,17 @@ class TaskProjection:
             is_later = or_(table.c.ms > after[0], and_(table.c.ms == after[0], table.c.seq > after[1]))
             connection.execute(delete(table).where(table.c.workspace == workspace, is_later))
 
+    async def expire(self, database: Database, workspace: str, upto: StreamId) -> None:
+        after = 0
+        while rows := await database.read(partial(_read_created_upto, workspace=workspace, after=after, upto=upto)):
+            after = rows[-1].n
+            if ended := [row.n for row in rows if row.ms <= upto[0] and (row.deleted or row.status in FINISHED)]:
+                chunk = await self.read_chunk(workspace, str(ended[0]))
+                after = min(after, int(chunk.next) - 1) if chunk.next else after
+                # The row with the highest number stays, so that a store that loses data does not use numbers again.
+                gone = [n for n in ended if n <= after and n < chunk.last and n not in chunk.rows]
+                await database.write(partial(_delete_tasks, workspace=workspace, numbers=gone))
+
     async def read_chunk(self, workspace: str, start: str) -> ProjectionChunk:
         first = int(start or 1)
         position, last, following, *fields = await self.store.run(ROWS, workspace, first, TASKS_PER_READ)
@@ -284,6 +297,18 @@ class TaskProjection:
         numbers = sorted((chunk.rows.keys() | recorded.keys()) - changed)
         differences = (_compare_row(n, chunk.rows.get(n), recorded.get(n)) for n in numbers)
         return [difference for difference in differences if difference], bool(changed)
+
+
+def _read_created_upto(connection: Connection, workspace: str, after: int, upto: StreamId) -> list[Any]:
+    """Return the next tasks after a number, unless they were created after a position."""
+    query = select(TASKS.c.n, TASKS.c.ms, TASKS.c.created_ms, TASKS.c.status, TASKS.c.deleted).order_by(TASKS.c.n)
+    rows = connection.execute(query.where(TASKS.c.workspace == workspace, TASKS.c.n > after).limit(TASKS_PER_READ))
+    return [row for row in rows if row.created_ms <= upto[0]]
+
+
+def _delete_tasks(connection: Connection, workspace: str, numbers: list[int]) -> None:
+    for table in (TASKS, HISTORY):
+        connection.execute(delete(table).where(table.c.workspace == workspace, table.c.n.in_(numbers)))
 
 
 def _in_chunk(workspace: str, chunk: ProjectionChunk) -> tuple[Any, ...]:

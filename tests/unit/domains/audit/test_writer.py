@@ -6,6 +6,7 @@ import random
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+import msgspec
 import pytest
 from sqlalchemy import delete, insert, update
 from tests.scripts.private_store import private_store
@@ -270,3 +271,39 @@ async def test_altered_row_stops_head(writer: AuditWriter) -> None:
     head = await other.head(WORKSPACE)
     assert (head and head.seq) == 10
     assert other.alarms[WORKSPACE].startswith("row 15: altered")
+
+
+async def expired_chain(writer: AuditWriter, count: int, last_expired: int) -> list[AuditRow]:
+    """Write rows, let those up to a number expire, and return the rest."""
+    await commit(writer, 0, count)
+    await writer.save_head(WORKSPACE)
+    await writer.expire(WORKSPACE, event(last_expired - 1).position)
+    return await writer.rows(WORKSPACE, 0, count)
+
+
+async def test_a_chain_is_verified_from_its_checkpoint(writer: AuditWriter) -> None:
+    """After old rows have expired, the rest is verified in pages of any size, and the head never expires."""
+    rows = await expired_chain(writer, 900, 700)
+    assert (rows[0].seq, rows[0].action, len(rows)) == (700, "checkpoint", 201)
+    assert await find_kinds(writer) == await find_kinds(writer, limit=50) == []
+    await writer.expire(WORKSPACE, event(5_000).position)
+    assert [row.seq for row in await writer.rows(WORKSPACE, 0, 10)] == [899, 900]
+    assert await find_kinds(writer) == []
+
+
+async def test_a_checkpoint_cannot_be_forged(writer: AuditWriter) -> None:
+    """Deleting the oldest rows is detected, also if the checkpoint is deleted or moved behind them."""
+    checkpoint, *rows = await expired_chain(writer, 30, 10)
+    moved = msgspec.structs.replace(checkpoint, seq=rows[4].seq, id=rows[4].id, at=rows[4].at, mac=rows[4].mac)
+    for tampered in (rows, [checkpoint, *rows[5:]], [moved, *rows[5:]]):
+        await put(writer.database, tampered)
+        assert "dropped" in await find_kinds(writer)
+
+
+async def test_rows_that_were_made_to_look_old_do_not_expire(writer: AuditWriter) -> None:
+    """An attacker who changes the positions of new rows cannot have them deleted by the retention."""
+    rows = await expired_chain(writer, 30, 10)
+    await put(writer.database, [rows[0], *(msgspec.structs.replace(row, id="1-0") for row in rows[1:-1]), rows[-1]])
+    await writer.expire(WORKSPACE, event(9).position)
+    assert len(await writer.rows(WORKSPACE, 0, 30)) == len(rows)
+    assert await find_kinds(writer) == ["altered"]

@@ -11,6 +11,7 @@ import shlex
 import shutil
 import socket
 import sys
+from contextlib import suppress
 from importlib import metadata
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -35,6 +36,8 @@ if TYPE_CHECKING:
 
 MB = 2**20
 DISK_WARNING = 1024 * MB
+RECORD_MARGIN = 64 * MB  # for its write-ahead log, and its growth between two checks
+_FILE_KINDS = (("record", "record.db"), ("store", "appendonly"), ("logs", ".log"), ("backups", "backup"))
 GROUP_AND_OTHERS = 0o077
 
 MEMORY_ERROR, MEMORY_WARNING = 128 * MB, 512 * MB
@@ -152,6 +155,22 @@ def check_disk(installation: Installation) -> Finding:
         warning_below=DISK_WARNING,
         fix="claudebench up --data-dir OTHER",
     )
+
+
+def check_sizes(installation: Installation) -> Finding:
+    settings, sizes = installation.settings, dict.fromkeys(("record", "store", "logs", "backups", "other"), 0)
+    for path in settings.data_dir.rglob("*"):
+        top = path.relative_to(settings.data_dir).parts[0]
+        with suppress(FileNotFoundError):  # the server replaces files
+            sizes[next((kind for kind, text in _FILE_KINDS if text in top), "other")] += path.lstat().st_size
+    used = ", ".join(f"{kind} {size / MB:,.1f} MB" for kind, size in sizes.items() if size) or "no files yet"
+    is_file = not (settings.database_url or settings.redis_url)
+    limit = f" and at most {settings.record_max_mb:,} MB" if is_file else ""
+    message = f"{used}; the record keeps {settings.record_days} days{limit}"
+    if is_file and sizes["record"] > settings.record_max_mb * MB + RECORD_MARGIN:
+        why = "the record keeps what the store still has, whatever its size"
+        return warning(message, f"lower retain_days or raise record_max_mb in {user_file()}", why)
+    return ok(message)
 
 
 def check_port(installation: Installation) -> Finding:

@@ -35,6 +35,7 @@ INSTALLATION_CHECKS: tuple[tuple[str, Callable[[Installation], Finding], str], .
     ("data", local.check_data, "a server does not start on damaged data"),
     ("lock", local.check_lock, "only one server may use a data directory"),
     ("disk", local.check_disk, f"below {MARGIN_BYTES // local.MB} MB of free space the server rejects writes"),
+    ("sizes", local.check_sizes, "the data directory must not fill the disk"),
     ("port", local.check_port, "the server listens on it"),
     ("notices", local.check_notices, "agents wait for you while you look elsewhere"),
     ("server", server.check_server, "agents and the command line connect to it"),

@@ -1,0 +1,101 @@
+"""Deletes the oldest rows of the record: those past the retention time, and more while the SQLite file is too large.
+
+What the store still has is never deleted, so the record can always be compared with it. Each transaction deletes one
+batch, so the projector is not held up. The events of a workspace go last: while they exist, an interrupted round is
+repeated.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING
+
+from sqlalchemy import delete, select, tuple_
+
+from claudebench.core.background import every
+from claudebench.core.log.position import parse_position
+from claudebench.core.log.retention import DAY_MS
+from claudebench.core.record.tables import EVENT_ROWS, POSITION
+
+if TYPE_CHECKING:
+    from sqlalchemy import Connection, Table
+
+    from claudebench.core.log.position import StreamId
+    from claudebench.core.record.database import Database
+    from claudebench.core.record.projector import Projector
+
+CHECK_EVERY_S = 60.0
+ROWS_PER_STEP = 1_000
+AGE_FACTOR = 0.95  # of the age limit, in each step towards the size limit
+
+
+@dataclass(frozen=True, slots=True)
+class RecordRetention:
+    """`bytes_max` applies to SQLite only: the tables of PostgreSQL do not shrink when rows are deleted."""
+
+    projector: Projector
+    days: int
+    bytes_max: int
+
+    async def run(self) -> None:
+        """Delete rows while this server writes the record, until cancelled."""
+        await every(CHECK_EVERY_S, self._expire_as_holder)
+
+    async def _expire_as_holder(self) -> None:
+        if self.projector.lease and self.projector.database.is_migrated:
+            seconds, microseconds = await self.projector.log_reader.connection.command("TIME")
+            await self.expire(int(seconds) * 1000 + int(microseconds) // 1000)
+
+    async def expire(self, now_ms: int) -> None:
+        """Delete what is too old. Then lower the age limit for all workspaces until the file is small enough."""
+        database, age_ms = self.projector.database, self.days * DAY_MS
+        oldest = await database.read(_read_oldest)
+        while oldest:
+            for workspace, (first, recorded) in list(oldest.items()):
+                if first > (limit := (now_ms - age_ms, 0)):
+                    continue
+                trimmed = (await self.projector.log_reader.read_after(workspace, "", 0)).trimmed
+                if first <= (upto := min(limit, trimmed, recorded)):
+                    await self._expire_workspace(workspace, upto)
+                if upto < limit:  # the store has all that is left
+                    del oldest[workspace]
+            if not (age_ms and database.address.file and await database.read(_used_bytes) > self.bytes_max):
+                return
+            age_ms = int(age_ms * AGE_FACTOR)
+
+    async def _expire_workspace(self, workspace: str, upto: StreamId) -> None:
+        projector = self.projector
+        for projection in projector.projections:
+            await projection.expire(projector.database, workspace, upto)
+        if projector.audit_writer:
+            await projector.audit_writer.expire(workspace, upto)
+        await delete_upto(projector.database, EVENT_ROWS, workspace, upto)
+
+
+async def delete_upto(database: Database, table: Table, workspace: str, upto: StreamId) -> None:
+    """Delete the rows up to a position from a table whose key is (workspace, ms, seq)."""
+    while await database.write(partial(_delete_batch, table=table, workspace=workspace, upto=upto)):
+        pass
+
+
+def _delete_batch(connection: Connection, table: Table, workspace: str, upto: StreamId) -> bool:
+    """Return whether more rows may be due."""
+    key, is_own = (table.c.ms, table.c.seq), table.c.workspace == workspace
+    last = connection.execute(select(*key).where(is_own).order_by(*key).offset(ROWS_PER_STEP).limit(1)).first()
+    end = min(upto, (last.ms, last.seq)) if last else upto
+    connection.execute(delete(table).where(is_own, tuple_(*key) <= end))
+    return end < upto
+
+
+def _read_oldest(connection: Connection) -> dict[str, tuple[StreamId, StreamId]]:
+    """Return the positions of the first and the last recorded event of each workspace that has events."""
+    first = select(EVENT_ROWS.c.ms).where(EVENT_ROWS.c.workspace == POSITION.c.workspace).order_by(EVENT_ROWS.c.ms)
+    rows = connection.execute(select(POSITION.c.workspace, first.limit(1).scalar_subquery(), POSITION.c.id))
+    return {workspace: ((ms, 0), parse_position(last)) for workspace, ms, last in rows if ms is not None}
+
+
+def _used_bytes(connection: Connection) -> int:
+    names = ("page_count", "freelist_count", "page_size")
+    pages, free, size = (connection.exec_driver_sql(f"PRAGMA {name}").scalar_one() for name in names)
+    return int((pages - free) * size)
