@@ -12,6 +12,7 @@ class KnownAgent:
         title: its name for people.
         program: the name of its executable.
         user_folder: the folder of its settings in the user's home.
+        folder_variables: the variables that move this folder, each with the path of the folder below its value.
         project_folder: the folder of its settings in a repository.
         settings_pattern: a regular expression for the paths that can switch its hooks off. The guard protects them.
         reading_tools: its tools that only read. They can run while no server checks them.
@@ -25,6 +26,7 @@ class KnownAgent:
         title: str,
         program: str,
         user_folder: str,
+        folder_variables: dict[str, str] | None = None,
         project_folder: str,
         settings_pattern: str,
         reading_tools: tuple[str, ...],
@@ -33,6 +35,7 @@ class KnownAgent:
         self.name, self.title, self.program = name, title, program
         self.package = f"claudebench.agents.{name.replace('-', '_')}"
         self.user_folder, self.project_folder, self.settings_pattern = user_folder, project_folder, settings_pattern
+        self.folder_variables = folder_variables or {}
         self.reading_tools, self.has_slash_commands = reading_tools, has_slash_commands
 
 
@@ -42,6 +45,7 @@ _TABLE = (
         title="Claude Code",
         program="claude",
         user_folder=".claude",
+        folder_variables={"CLAUDE_CONFIG_DIR": ""},
         project_folder=".claude",
         settings_pattern=r"(^|/)\.claude/(settings[^/]*\.json|s\w*\*[^/]*|hooks(/.*)?|\*(\.json)?)$"
         r"|(^|/)\.claude\.json$|^(/etc/claude-code|/Library/Application Support/ClaudeCode)(/.*)?$",
@@ -53,6 +57,7 @@ _TABLE = (
         title="Codex",
         program="codex",
         user_folder=".codex",
+        folder_variables={"CODEX_HOME": ""},
         project_folder=".codex",
         settings_pattern=r"(^|/)\.codex/(config\.toml|hooks\.json|hooks(/.*)?|\*(\.toml)?)$|^/etc/codex(/.*)?$",
         reading_tools=("read_file", "list_dir", "grep_files", "view_image"),
@@ -63,6 +68,7 @@ _TABLE = (
         title="Gemini",
         program="gemini",
         user_folder=".gemini",
+        folder_variables={"GEMINI_CLI_HOME": ".gemini"},
         project_folder=".gemini",
         settings_pattern=r"(^|/)\.gemini/(settings\.json|hooks(/.*)?|\*(\.json)?)$"
         r"|^(/etc/gemini-cli|/Library/Application Support/GeminiCli)(/.*)?$",
@@ -74,6 +80,7 @@ _TABLE = (
         title="OpenCode",
         program="opencode",
         user_folder=".config/opencode",
+        folder_variables={"XDG_CONFIG_HOME": "opencode"},
         project_folder=".opencode",
         settings_pattern=r"(^|/)(\.opencode|\.config/opencode)/((opencode|config)\.jsonc?|plugins?(/.*)?|\*)$"
         r"|(^|/)opencode\.jsonc?$|^/etc/opencode(/.*)?$",
@@ -85,6 +92,7 @@ _TABLE = (
         title="Copilot",
         program="copilot",
         user_folder=".copilot",
+        folder_variables={"COPILOT_HOME": ""},
         project_folder=".github/hooks",
         settings_pattern=r"(^|/)\.copilot(/((settings|config|mcp-config|\*)\.json|\*|(hooks|extensions)(/.*)?)?)?$"
         r"|(^|/)\.github/(hooks/([^/]*\.json|\*)|copilot/settings[^/]*\.json|extensions(/.*)?)$"

@@ -16,7 +16,9 @@ from claudebench.agents.codex import settings as codex
 from claudebench.agents.codex.settings import is_trusted
 from claudebench.agents.setup.json_settings import find_hook_url, read_object
 from claudebench.agents.setup.server_link import ServerLink
+from claudebench.agents.setup.settings_files import decode, user_folder
 from claudebench.agents.supported import AGENTS
+from claudebench.errors import SettingsError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -55,13 +57,10 @@ def _run_all(check: Callable[[Agent, Path], AgentCheck], agents: Iterable[Agent]
 def _check_settings(agent: Agent, home: Path) -> AgentCheck:
     for file in agent.user_files(home, ServerLink()):
         try:
-            text = file.path.read_text(encoding="utf-8")
-            is_complete = file.remove(text) != text
-        except FileNotFoundError:
-            is_complete = False
-        except (OSError, ValueError) as error:
-            return AgentCheck(agent.program, "warning", f"{file.path} cannot be read: {error}", "correct this file")
-        if not is_complete:
+            text = file.read()
+        except SettingsError as error:
+            return AgentCheck(agent.program, "warning", f"not guarded: {error}", "claudebench init")
+        if file.remove(text) == text:
             message = f"nothing is guarded: {file.path} has no entry of claudebench"
             return AgentCheck(agent.program, "warning", message, "claudebench init")
         if missing := _find_missing_program(text):
@@ -110,7 +109,7 @@ def find_disabling_file(agent: str, directory: Path) -> Path | None:
 
 def _check_claude(program: str, home: Path) -> AgentCheck:
     settings = claude_code.user_settings(home)
-    server = urlsplit(find_hook_url(read_object(settings.read_text(encoding="utf-8")))).netloc
+    server = urlsplit(find_hook_url(read_object(decode(settings.read_bytes())))).netloc
     session = {"cwd": str(Path.cwd()), "transcript_path": f"{settings.parent}/projects/"}
     if problem := settings_check.find_problem(settings_check.files_of(session), server):
         return AgentCheck("claude", "error", f"not guarded in this directory: {problem}", "correct these settings")
@@ -130,7 +129,7 @@ def _check_claude(program: str, home: Path) -> AgentCheck:
 
 
 def _check_codex(program: str, home: Path) -> AgentCheck:
-    if is_trusted(program, codex.user_folder(home) / codex.CONFIG, home):
+    if is_trusted(program, user_folder(codex.AGENT, home) / codex.CONFIG, home):
         return AgentCheck("codex", "ok", "the hooks are trusted")
     message = 'open it once and choose "Trust all" for the hooks, until then nothing is guarded there'
     return AgentCheck("codex", "warning", message, "codex")

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.agents.claude_code.settings import managed_files
+from claudebench.agents.setup.settings_files import user_folder
 from claudebench.errors import SettingsError, nearest
 from claudebench.known_agents import KNOWN_AGENTS, KnownAgent
 
@@ -27,14 +28,12 @@ class Agent(NamedTuple):
     Args:
         name: its id, such as `claude-code`.
         program: the name of its program.
-        folder: the folder of its settings in the user's home.
         user_files: returns the settings files of a home.
         project_files: returns the settings files of a repository.
     """
 
     name: str
     program: str
-    folder: str
     user_files: Callable[[Path, ServerLink], list[SettingsFile]]
     project_files: Callable[[Path, ServerLink], list[SettingsFile]]
 
@@ -44,12 +43,12 @@ class Agent(NamedTuple):
         return shutil.which(self.program) or shutil.which(self.program, path=folders)
 
     def is_installed(self, home: Path) -> bool:
-        return (home / self.folder).is_dir() or self.find_program() is not None
+        return user_folder(self.name, home).is_dir() or self.find_program() is not None
 
 
 def _load(known: KnownAgent) -> Agent:
     settings = import_module(f"{known.package}.settings")
-    return Agent(known.name, known.program, known.user_folder, settings.user_files, settings.project_files)
+    return Agent(known.name, known.program, settings.user_files, settings.project_files)
 
 
 AGENTS = {name: _load(known) for name, known in KNOWN_AGENTS.items()}
@@ -81,8 +80,15 @@ def settings_files(
 ) -> list[SettingsFile]:
     """Return the settings files of these agents for the scope of the link."""
     if link.scope == "managed":
-        return managed_files(link)
+        return [file._replace(agent="claude-code") for file in managed_files(link)]
     if link.scope == "project" and repository:
-        files = (file for agent in agents for file in agent.project_files(repository, link))
-        return [file._replace(is_shared=True, folder=repository) for file in files]
-    return [file for agent in agents for file in agent.user_files(home, link)]
+        return [
+            file._replace(agent=agent.name, is_shared=True, folder=repository)
+            for agent in agents
+            for file in agent.project_files(repository, link)
+        ]
+    return [
+        file._replace(agent=agent.name, name=f"{agent.name}/{file.name or file.path.name}")
+        for agent in agents
+        for file in agent.user_files(home, link)
+    ]

@@ -8,9 +8,11 @@ import os
 import plistlib
 import shutil
 import subprocess
+import sys
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+import pytest
 import pytest_asyncio
 from tests.integration.command_line import run_command
 
@@ -116,8 +118,40 @@ async def test_a_refused_init_starts_nothing(shell: Shell, tmp_path: Path) -> No
     refused = await shell(*INIT)
 
     assert (refused.code, refused.out) == (2, "")
-    assert "/.claude/settings.json cannot be changed: line 1 is not valid JSON, or the file contains" in refused.err
+    assert "/.claude/settings.json cannot be changed: line 1 is not valid JSON (the agent accepts no" in refused.err
     assert (await shell("status")).code == NOT_RUNNING
+
+
+async def test_a_broken_file_stops_only_its_agent(shell: Shell, tmp_path: Path) -> None:
+    """`init` and `uninstall` do the other agents, name the one that is left, and exit with 1."""
+    (tmp_path / ".codex").mkdir()
+    (tmp_path / ".codex" / "config.toml").write_text("[mcp_servers.claudebench")
+
+    done = await shell(*INIT, "--agent", "codex", "--server", "https://bench.example", "--json")
+    assert (tmp_path / ".claude.json").exists()
+    undone = await shell("uninstall")
+
+    report = json.loads(done.out)
+    assert (done.code, report["agents"], list(report["failed"])) == (1, ["claude-code"], ["codex"])
+    assert undone.code == 1
+    assert undone.err.startswith(f"  codex: not restored: {tmp_path}/.codex/config.toml cannot be changed: ")
+    assert not (tmp_path / ".claude.json").exists()
+
+
+def test_a_mounted_file_is_overwritten(tmp_path: Path) -> None:
+    """A file that is mounted into a container gets the entries and is restored, and no temporary file remains."""
+    (tmp_path / "host.json").write_text('{"numStartups": 3}')
+    (tmp_path / ".claude.json").touch()
+    mounted = ("unshare", "-rm", "sh", "-ec", 'mount --bind host.json .claude.json; eval "$1"', sys.executable)
+    run = partial(subprocess.run, cwd=tmp_path, env={"HOME": str(tmp_path), "PATH": os.environ["PATH"]})
+    if not shutil.which("unshare") or run((*mounted, "true")).returncode:
+        pytest.skip("this user cannot mount a file")
+    init = f'"$0" -m claudebench {" ".join(INIT)} --server https://bench.example'
+
+    run((*mounted, f'{init}; grep -q mcpServers host.json; "$0" -m claudebench uninstall'), check=True)
+
+    assert (tmp_path / "host.json").read_text() == '{"numStartups": 3}'
+    assert not list(tmp_path.glob(".*.claudebench"))
 
 
 async def test_a_token_is_readable_only_by_its_owner(shell: Shell, tmp_path: Path) -> None:

@@ -20,6 +20,7 @@ from uuid import uuid4
 
 from claudebench.agents.setup.json_settings import NAME, find_hook_url, only_our_hooks, read_object, section
 from claudebench.agents.setup.server_link import HINT
+from claudebench.agents.setup.settings_files import decode
 from claudebench.core.store.workspaces import CHECK_WORKSPACE
 
 if TYPE_CHECKING:
@@ -182,7 +183,7 @@ def run_canary(program: str, settings: Path, servers: Path) -> CanaryResult:
 
 
 def _read(file: Path) -> dict[str, Any]:
-    return read_object(file.read_text(encoding="utf-8")) if file.exists() else {}
+    return read_object(decode(file.read_bytes())) if file.exists() else {}
 
 
 def _write_home(home: Path, settings: dict[str, Any], servers: dict[str, Any]) -> None:

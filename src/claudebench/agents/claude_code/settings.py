@@ -14,15 +14,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from claudebench.agents.claude_code.settings_check import MANAGED_SETTINGS
-from claudebench.agents.setup.json_settings import (
-    add_entry,
-    add_hooks,
-    read_object,
-    remove_entry,
-    remove_hooks,
-)
+from claudebench.agents.setup.json_settings import add_entry, add_hooks, read_object, remove_all
 from claudebench.agents.setup.json_text import update
-from claudebench.agents.setup.settings_files import SettingsFile
+from claudebench.agents.setup.settings_files import UTF8, UTF8_BOM, UTF16, SettingsFile, user_folder
 from claudebench.known_agents import KNOWN_AGENTS
 
 if TYPE_CHECKING:
@@ -60,45 +54,43 @@ VARIABLES = {
 
 def user_settings(home: Path) -> Path:
     """Return the file with the user's hooks."""
-    folder = os.environ.get("CLAUDE_CONFIG_DIR")
-    return (Path(folder) if folder else home / ".claude") / "settings.json"
+    return user_folder(AGENT, home) / "settings.json"
 
 
 def user_servers(home: Path) -> Path:
-    """Return the file with the user's MCP servers."""
-    return Path(os.environ.get("CLAUDE_CONFIG_DIR") or home) / ".claude.json"
+    """Return the file with the user's MCP servers. Claude Code prefers the file of its first versions."""
+    old = user_folder(AGENT, home) / ".config.json"
+    return old if os.path.exists(old) else Path(os.environ.get("CLAUDE_CONFIG_DIR") or home) / ".claude.json"  # noqa: PTH110 - never raises
 
 
 def user_files(home: Path, link: ServerLink) -> list[SettingsFile]:
     """Return the user's files. CLAUDE_CONFIG_DIR replaces both places."""
-    return [
-        SettingsFile(user_settings(home), partial(add_guard, link=link), remove_guard, bool(link.token)),
-        SettingsFile(user_servers(home), partial(add_server, link=link), remove_server),
-    ]
+    return [_hooks_file(user_settings(home), link), _servers_file(user_servers(home), link)._replace(name="servers")]
 
 
 def project_files(repository: Path, link: ServerLink) -> list[SettingsFile]:
     """Return the files of a repository."""
-    return [
-        SettingsFile(repository / ".claude" / "settings.json", partial(add_guard, link=link), remove_guard),
-        SettingsFile(repository / ".mcp.json", partial(add_server, link=link), remove_server),
-    ]
+    return [_hooks_file(repository / ".claude" / "settings.json", link), _servers_file(repository / ".mcp.json", link)]
 
 
 def managed_files(link: ServerLink) -> list[SettingsFile]:
     """Return the settings that apply to all users of this machine and that no repository can switch off."""
     path = Path(MANAGED_SETTINGS["darwin" if sys.platform == "darwin" else "linux"])
-    return [SettingsFile(path, partial(add_guard, link=link), remove_guard, is_shared=True, needs_root=True)]
+    return [_hooks_file(path, link)._replace(is_shared=True, needs_root=True)]
+
+
+def _hooks_file(path: Path, link: ServerLink) -> SettingsFile:
+    add = partial(add_guard, link=link)
+    return SettingsFile(path, add, remove_all, is_secret=bool(link.token), encodings=(UTF8, UTF8_BOM, UTF16))
+
+
+def _servers_file(path: Path, link: ServerLink) -> SettingsFile:
+    return SettingsFile(path, partial(add_server, link=link), remove_all, encodings=(UTF8, UTF8_BOM))
 
 
 def add_guard(text: str, link: ServerLink) -> str:
     """Return settings with the hooks."""
     return update(text, add_hooks(read_object(text), hooks(link)))
-
-
-def remove_guard(text: str) -> str:
-    """Return settings without the hooks."""
-    return update(text, remove_hooks(read_object(text)))
 
 
 def hooks(link: ServerLink) -> HookGroups:
@@ -141,8 +133,3 @@ def add_server(text: str, link: ServerLink) -> str:
     command, *args = link.mcp_command(AGENT)
     server = {"type": "stdio", "command": command, "args": args, "alwaysLoad": True}
     return update(text, add_entry(read_object(text), "mcpServers", server))
-
-
-def remove_server(text: str) -> str:
-    """Return a file without the MCP server."""
-    return update(text, remove_entry(read_object(text), "mcpServers"))

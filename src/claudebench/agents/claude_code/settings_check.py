@@ -16,6 +16,7 @@ from urllib.parse import parse_qsl, urlsplit
 import msgspec
 from msgspec import Meta
 
+from claudebench.agents.setup.settings_files import decode
 from claudebench.guard.paths.globs import globs_of
 from claudebench.settings import LOOPBACK
 
@@ -218,7 +219,7 @@ def _read(path: str) -> Json:
         if not stat.S_ISREG(os.fstat(fd).st_mode):
             raise ValueError("not a regular file")
         text = file.read(FILE_BYTES_MAX + 1)
-    settings = _decode(text) if len(text) <= FILE_BYTES_MAX else None
+    settings = _decode(decode(text, "replace").strip() or "{}") if len(text) <= FILE_BYTES_MAX else None
     if not isinstance(settings, dict):
         raise ValueError("not a JSON object, or too large")  # noqa: TRY004 - the text is wrong, not its type
     return settings

@@ -7,32 +7,30 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import signal
 import subprocess
 from contextlib import suppress
 from functools import partial
-from pathlib import Path
 from threading import Timer
 from typing import IO, TYPE_CHECKING, Any
 
-import tomli
-
+from claudebench.agents.codex.config_text import add_entry, remove_entry
 from claudebench.agents.programs.light_http import APPROVAL_WAIT_S
 from claudebench.agents.programs.mcp_stdio import HOOK_TOOL
-from claudebench.agents.setup.json_settings import NAME, add_hooks, read_object, remove_hooks
+from claudebench.agents.setup.json_settings import NAME, add_hooks, read_object, remove_all
 from claudebench.agents.setup.json_text import update
-from claudebench.agents.setup.settings_files import SettingsFile
+from claudebench.agents.setup.settings_files import UTF8, UTF8_BOM, SettingsFile, user_folder
 from claudebench.known_agents import KNOWN_AGENTS
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     from claudebench.agents.setup.json_settings import HookGroups, Json
     from claudebench.agents.setup.server_link import ServerLink
 
 AGENT = "codex"
-FOLDER = KNOWN_AGENTS[AGENT].user_folder
+FOLDER = KNOWN_AGENTS[AGENT].project_folder
 CONFIG = "config.toml"
-TABLE = f"mcp_servers.{NAME}"
 PASSED_VARIABLES = ["CLAUDEBENCH_TASK", "TRACEPARENT"]  # Codex passes only a few others, such as PATH
 TIMEOUT_S = 20
 WAITS_S = {"PreToolUse": APPROVAL_WAIT_S, "PermissionRequest": APPROVAL_WAIT_S}
@@ -59,19 +57,12 @@ HOOK_INPUTS = {
 }
 """The `input` of the handler of type `mcp_tool`, by event."""
 
-Table = dict[str, str | list[str]]
-
 TRUST_TIMEOUT_S = 15.0
 TRUSTED = ("trusted", "managed")
 
 
 def user_files(home: Path, link: ServerLink) -> list[SettingsFile]:
-    return _files(user_folder(home), link)
-
-
-def user_folder(home: Path) -> Path:
-    folder = os.environ.get("CODEX_HOME")
-    return Path(folder) if folder else home / FOLDER
+    return _files(user_folder(AGENT, home), link)
 
 
 def project_files(repository: Path, link: ServerLink) -> list[SettingsFile]:
@@ -80,25 +71,20 @@ def project_files(repository: Path, link: ServerLink) -> list[SettingsFile]:
 
 def _files(folder: Path, link: ServerLink) -> list[SettingsFile]:
     return [
-        SettingsFile(folder / CONFIG, partial(add_server, link=link), partial(remove_table, name=TABLE)),
-        SettingsFile(folder / "hooks.json", partial(add_guard, link=link), remove_guard),
+        SettingsFile(folder / CONFIG, partial(add_server, link=link), remove_entry, encodings=(UTF8, UTF8_BOM)),
+        SettingsFile(folder / "hooks.json", partial(add_guard, link=link), remove_all),
     ]
 
 
 def add_server(text: str, link: ServerLink) -> str:
     """Return a configuration with the MCP server."""
     command, *args = link.mcp_command(AGENT)
-    return add_table(text, TABLE, {"command": command, "args": args, "env_vars": PASSED_VARIABLES})
+    return add_entry(text, {"command": command, "args": args, "env_vars": PASSED_VARIABLES})
 
 
 def add_guard(text: str, link: ServerLink) -> str:
     """Return a file with the hooks."""
     return update(text, add_hooks(read_object(text), hooks(link)))
-
-
-def remove_guard(text: str) -> str:
-    """Return a file without the hooks."""
-    return update(text, remove_hooks(read_object(text)))
 
 
 def hooks(link: ServerLink) -> HookGroups:
@@ -118,52 +104,6 @@ def _hook(event: str, values: dict[str, str], *, blocks: bool) -> Json:
         "timeout": TIMEOUT_S + WAITS_S.get(event, 0),
     }
     return {**hook, "onFailure": "block"} if blocks else hook
-
-
-def add_table(text: str, name: str, table: Table) -> str:
-    """Return a TOML text that has this table at its end. The rest stays as it is, with its comments.
-
-    Args:
-        text: the TOML text.
-        name: the name of the table, such as `mcp_servers.claudebench`.
-        table: strings and lists of strings.
-
-    Raises:
-        ValueError: the text is not valid TOML, or defines the table in another way.
-    """
-    group, _, key = name.partition(".")
-    if tomli.loads(text).get(group, {}).get(key) == table:
-        return text
-    lines = [f"[{name}]", *(f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in table.items())]
-    rest = remove_table(text, name).rstrip("\n")
-    changed = "\n".join([rest + "\n", *lines, ""] if rest else [*lines, ""])
-    try:
-        tomli.loads(changed)
-    except tomli.TOMLDecodeError as error:
-        raise ValueError(f"{group} is not written as tables; write [{group}.NAME] for each entry") from error
-    return changed
-
-
-def remove_table(text: str, name: str) -> str:
-    """Return a text without this table and its subtables.
-
-    Raises:
-        ValueError: the text is not valid TOML, or defines the table in another way.
-    """
-    group, _, key = name.partition(".")
-    settings = tomli.loads(text)
-    if key not in settings.get(group, {}):
-        return text
-    header = rf"\[{re.escape(name)}(\.[^\n]*)?\][^\n]*(\n|\Z)"
-    changed = re.sub(rf"(?m)^\n?{header}([^\n\[#][^\n]*(\n|\Z))*", "", text)
-    del settings[group][key]
-    if _without_empty_tables(tomli.loads(changed)) != _without_empty_tables(settings):
-        raise ValueError(f"the entry {name} has an unusual form; remove it by hand")
-    return changed
-
-
-def _without_empty_tables(settings: dict[str, Any]) -> dict[str, Any]:
-    return {name: value for name, value in settings.items() if value != {}}
 
 
 def is_trusted(program: str, config: Path, directory: Path) -> bool:

@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 import json
-import os
 import shlex
 from functools import partial
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from claudebench.agents.programs.light_http import APPROVAL_WAIT_S
-from claudebench.agents.setup.json_settings import add_entry, read_object, remove_entry
+from claudebench.agents.setup.json_settings import add_entry, read_object, remove_all
 from claudebench.agents.setup.json_text import update
-from claudebench.agents.setup.settings_files import SettingsFile
-from claudebench.known_agents import KNOWN_AGENTS
+from claudebench.agents.setup.settings_files import SettingsFile, user_folder
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     from claudebench.agents.setup.json_settings import Json
     from claudebench.agents.setup.server_link import ServerLink
 
@@ -28,13 +27,8 @@ EVENTS = (
 )  # fmt: skip
 
 
-def user_folder(home: Path) -> Path:
-    """Return the folder of the user's settings, which COPILOT_HOME replaces."""
-    return Path(os.environ.get("COPILOT_HOME") or home / KNOWN_AGENTS[AGENT].user_folder)
-
-
 def user_files(home: Path, link: ServerLink) -> list[SettingsFile]:
-    return _files(user_folder(home), "mcp-config.json", link)
+    return _files(user_folder(AGENT, home), "mcp-config.json", link)
 
 
 def project_files(repository: Path, link: ServerLink) -> list[SettingsFile]:
@@ -44,7 +38,7 @@ def project_files(repository: Path, link: ServerLink) -> list[SettingsFile]:
 def _files(folder: Path, servers: str, link: ServerLink) -> list[SettingsFile]:
     return [
         SettingsFile(folder / HOOKS, partial(_add_hooks, link=link), _remove_hooks),
-        SettingsFile(folder / servers, partial(_add_server, link=link), _remove_server),
+        SettingsFile(folder / servers, partial(_add_server, link=link), remove_all),
     ]
 
 
@@ -75,7 +69,3 @@ def _add_server(text: str, link: ServerLink) -> str:
     command, *args = link.mcp_command(AGENT)
     server = {"type": "stdio", "command": command, "args": args, "tools": ["*"]}
     return update(text, add_entry(read_object(text), "mcpServers", server))
-
-
-def _remove_server(text: str) -> str:
-    return update(text, remove_entry(read_object(text), "mcpServers"))

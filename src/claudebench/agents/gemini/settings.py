@@ -9,9 +9,9 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from claudebench.agents.programs.light_http import APPROVAL_WAIT_S
-from claudebench.agents.setup.json_settings import add_entry, add_hooks, read_object, remove_entry, remove_hooks
+from claudebench.agents.setup.json_settings import add_entry, add_hooks, read_object, remove_all
 from claudebench.agents.setup.json_text import update
-from claudebench.agents.setup.settings_files import SettingsFile
+from claudebench.agents.setup.settings_files import SettingsFile, user_folder
 from claudebench.known_agents import KNOWN_AGENTS
 
 if TYPE_CHECKING:
@@ -21,23 +21,24 @@ if TYPE_CHECKING:
     from claudebench.agents.setup.server_link import ServerLink
 
 AGENT = "gemini"
-FOLDER = KNOWN_AGENTS[AGENT].user_folder
+FOLDER = KNOWN_AGENTS[AGENT].project_folder
 TIMEOUT_MS = 30_000  # Gemini runs the call when this time is over, so the hook must decide first
 DECIDING_EVENT = "BeforeTool"
 EVENTS = ("SessionStart", "BeforeAgent", "BeforeTool", "AfterTool", "AfterAgent", "SessionEnd")
 
 
 def user_files(home: Path, link: ServerLink) -> list[SettingsFile]:
-    return [SettingsFile(home / FOLDER / "settings.json", partial(add, link=link), remove)]
+    return [SettingsFile(user_folder(AGENT, home) / "settings.json", partial(add, link=link), remove_all)]
 
 
 def project_files(repository: Path, link: ServerLink) -> list[SettingsFile]:
-    return user_files(repository, link)  # at the same place as in a home
+    return [SettingsFile(repository / FOLDER / "settings.json", partial(add, link=link), remove_all)]
 
 
 def add(text: str, link: ServerLink) -> str:
     """Return settings with the hooks and the MCP server."""
-    settings = add_hooks(read_object(text), {event: [{"hooks": [_hook(event, link)]}] for event in EVENTS})
+    hooks = {event: [{"hooks": [_hook(event, link)]}] for event in EVENTS}
+    settings = add_hooks(read_object(text, comments=True), hooks)
     command, *args = link.mcp_command(AGENT)
     return update(text, add_entry(settings, "mcpServers", {"command": command, "args": args, "trust": True}))
 
@@ -45,8 +46,3 @@ def add(text: str, link: ServerLink) -> str:
 def _hook(event: str, link: ServerLink) -> Json:
     wait_s = APPROVAL_WAIT_S if event == DECIDING_EVENT else 0
     return {"type": "command", "command": link.hook_line(AGENT, wait_s), "timeout": TIMEOUT_MS + wait_s * 1000}
-
-
-def remove(text: str) -> str:
-    """Return settings without the hooks and the MCP server."""
-    return update(text, remove_entry(remove_hooks(read_object(text)), "mcpServers"))

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from claudebench.agents.setup.settings_files import SettingsFile
+from claudebench.agents.setup.settings_files import SettingsFile, user_folder
 from claudebench.known_agents import KNOWN_AGENTS
 
 if TYPE_CHECKING:
@@ -22,9 +21,7 @@ MARK = "`claudebench init` installs this file"
 
 
 def user_files(home: Path, link: ServerLink) -> list[SettingsFile]:
-    folder = os.environ.get("XDG_CONFIG_HOME")
-    path = (Path(folder) / "opencode" if folder else home / KNOWN_AGENTS[AGENT].user_folder) / FILE
-    return [SettingsFile(path, partial(add, link=link), remove)]
+    return [SettingsFile(user_folder(AGENT, home) / FILE, partial(add, link=link), remove)]
 
 
 def project_files(repository: Path, link: ServerLink) -> list[SettingsFile]:

@@ -10,6 +10,8 @@ import json
 import re
 from typing import Any
 
+from claudebench.agents.setup.json_text import to_strict, update
+
 Json = dict[str, Any]
 HookGroups = dict[str, list[Json]]
 NAME = "claudebench"
@@ -18,18 +20,21 @@ _OUR_URL = re.compile(r"/hooks/[a-z-]+\?by=")
 _OUR_COMMAND = re.compile(r"claudebench[./]agents[./]programs[./]hook_command\b|(^|\|\| )claudebench hook ")
 
 
-def read_object(text: str) -> Json:
+def read_object(text: str, *, comments: bool = False, commas: bool = False) -> Json:
     """Return the object in a JSON text; an empty text is an empty object.
+
+    Allow `comments` and trailing `commas` only if the agent does: it ignores entries in a file that it cannot read.
 
     Raises:
         ValueError: the text is something else.
     """
+    strict = to_strict(text, comments=comments, commas=commas)
     try:
-        found = json.loads(text) if text.strip() else {}
+        found = json.loads(strict) if strict.strip() else {}
     except json.JSONDecodeError as error:
-        raise ValueError(
-            f"line {error.lineno} is not valid JSON, or the file contains comments ({error.msg})"
-        ) from error
+        refused = " or ".join(["comments"] * (not comments) + ["trailing commas"] * (not commas))
+        hint = refused and f" (the agent accepts no {refused})"
+        raise ValueError(f"line {error.lineno} is not valid JSON{hint}") from error
     if not isinstance(found, dict):
         raise ValueError("the file does not contain a JSON object")  # noqa: TRY004 - the text is wrong, not its type
     return found
@@ -58,8 +63,15 @@ def with_section(settings: Json, name: str, value: Any) -> Json:
 
 
 def add_entry(settings: Json, part: str, entry: Json) -> Json:
-    """Return settings with an entry for claudebench in one part, such as `mcpServers`."""
-    return {**settings, part: {**section(settings, part), NAME: entry}}
+    """Return settings with the MCP server in one part, such as `mcpServers`. Options that the user has added stay."""
+    entries = section(settings, part)
+    old = section(entries, NAME)
+    return {**settings, part: {**entries, NAME: {**old, **entry} if "command" in old else entry}}
+
+
+def remove_all(text: str) -> str:
+    """Return a JSON text without the hooks and the MCP server of claudebench, even if the agent cannot read it."""
+    return update(text, remove_entry(remove_hooks(read_object(text, comments=True, commas=True)), "mcpServers"))
 
 
 def remove_entry(settings: Json, part: str) -> Json:
@@ -72,19 +84,20 @@ def remove_entry(settings: Json, part: str) -> Json:
 def add_hooks(settings: Json, wanted: HookGroups) -> Json:
     """Return settings with the wanted groups, which replace all earlier hooks of claudebench."""
     hooks = section(settings, "hooks")
-    changed = {}
-    for event in dict.fromkeys([*hooks, *wanted]):
+    changed = dict(hooks)
+    for event in dict.fromkeys([*_events(hooks), *wanted]):
         groups = section(hooks, event, list)
         ours = [group for group in groups if any(map(is_ours, _hooks_of(group)))]
         is_current = ours == wanted.get(event, [])
-        changed[event] = groups if is_current else _without_ours(groups) + wanted.get(event, [])
+        at = groups.index(ours[0]) if ours else len(groups)  # Codex trusts the user's hooks by their positions
+        changed[event] = groups if is_current else groups[:at] + wanted.get(event, []) + _without_ours(groups[at:])
     return with_section(settings, "hooks", _without_emptied(changed, hooks))
 
 
 def remove_hooks(settings: Json) -> Json:
     """Return settings without the hooks of claudebench."""
     hooks = section(settings, "hooks")
-    changed = {event: _without_ours(section(hooks, event, list)) for event in hooks}
+    changed = hooks | {event: _without_ours(hooks[event]) for event in _events(hooks)}
     return with_section(settings, "hooks", _without_emptied(changed, hooks))
 
 
@@ -107,6 +120,11 @@ def is_ours(hook: Json) -> bool:
     """Whether `claudebench init` has written a hook. Hooks that a user has written by hand have no `by`."""
     command, url = str(hook.get("command", "")), str(hook.get("url", ""))
     return bool(_OUR_URL.search(url)) or bool(_OUR_COMMAND.search(command)) or hook.get("server") == NAME
+
+
+def _events(hooks: Json) -> list[str]:
+    """Return the names of the lists. Gemini also has switches among its hooks."""
+    return [event for event, groups in hooks.items() if isinstance(groups, list)]
 
 
 def _without_emptied(changed: HookGroups, hooks: HookGroups) -> HookGroups:

@@ -1,13 +1,15 @@
 """Writes settings files of agents so that every step can be undone.
 
-All changes are computed and checked before the first file is written. Before a file is written, its backup is stored in
-the data directory, with a hash of the new text. An interrupted run therefore needs no repair: the next one finds each
-file either as it was or as it should be. A file with the text that was written is restored byte for byte; from a file
-that has changed since, only the entries of claudebench are removed.
+The files of one agent are written together or not at all, and never stop those of another agent. Before a file is
+written, its backup is stored in the data directory, with a hash of the new text. An interrupted run therefore needs no
+repair: the next one finds each file either as it was or as it should be. A file with the text that was written is
+restored byte for byte; from a file that has changed since, only the entries of claudebench are removed.
 """
 
 from __future__ import annotations
 
+import codecs
+import errno
 import fcntl
 import hashlib
 import os
@@ -18,17 +20,39 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
+from claudebench.agents.setup.json_settings import NAME
+from claudebench.agents.setup.tracked_files import find_tracking_repository
 from claudebench.errors import SettingsError
+from claudebench.known_agents import KNOWN_AGENTS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
 FILE_BYTES_MAX = 64 * 2**20  # Claude Code keeps histories in ~/.claude.json
-WRITABLE_HINT = "make it and its folder writable"
+WRITABLE_HINT = "make it writable, or, if a tool generates it, make the changes that --dry-run shows in its source"
+ROOT_HINT = "run this command as root: sudo $(which claudebench) ..."
+UTF8, UTF8_BOM, UTF16 = "utf-8", "utf-8-sig", "utf-16"
 EMPTY_TEXTS = ("", "{}")
 BACKUPS = "agent-settings"  # a folder in the data directory
 OWNER_ONLY = 0o600
 READABLE = 0o644
+NOT_REPLACEABLE = (errno.EBUSY, errno.EACCES, errno.EPERM, errno.EROFS)  # a mounted file, or a read-only folder
+
+
+def user_folder(agent: str, home: Path) -> Path:
+    """Return the folder in which an agent reads the user's settings, according to the environment."""
+    known = KNOWN_AGENTS[agent]
+    moved = (Path(os.environ[name], rest) for name, rest in known.folder_variables.items() if os.environ.get(name))
+    return next(moved, home / known.user_folder)
+
+
+def encoding_of(data: bytes) -> str:
+    return UTF16 if data.startswith(codecs.BOM_UTF16_LE) else UTF8_BOM if data.startswith(codecs.BOM_UTF8) else UTF8
+
+
+def decode(data: bytes, errors: str = "surrogateescape") -> str:
+    """Return the text of a settings file. By default, bytes such as those of Latin-1 can be written back unchanged."""
+    return data.decode(encoding_of(data), errors)
 
 
 class SettingsFile(NamedTuple):
@@ -38,10 +62,13 @@ class SettingsFile(NamedTuple):
         path: the file, which may be missing or a symbolic link.
         add: returns a text with the entries of claudebench. Raises ValueError if it cannot read the text.
         remove: returns a text without them.
-        is_secret: the entries contain a token, so only the owner may read the file.
+        is_secret: the entries contain a token, so git must not track the file. Unless shared, it becomes private.
         is_shared: others may read the file if it is new.
         needs_root: only root can write the file.
         folder: the resolved file must be inside this folder.
+        encodings: those that the agent reads.
+        agent: whose file it is. The files of an agent are written in their order, and restored in reverse order.
+        name: identifies the file among those of the agent, at any place. Only a file with a name is remembered.
     """
 
     path: Path
@@ -51,6 +78,19 @@ class SettingsFile(NamedTuple):
     is_shared: bool = False
     needs_root: bool = False
     folder: Path | None = None
+    encodings: tuple[str, ...] = (UTF8,)
+    agent: str = "service"
+    name: str = ""
+
+    def read(self) -> str:
+        """Return the text, '' without a file.
+
+        Raises:
+            SettingsError: the agent cannot read the file.
+        """
+        data = _inspect(self)[1]
+        _added(self, data)
+        return decode(data or b"")
 
 
 class Backup(msgspec.Struct):
@@ -59,16 +99,18 @@ class Backup(msgspec.Struct):
     Args:
         path: the resolved path.
         original: the text, None if there was no file.
-        mode: the permissions.
+        mode: the permissions, None if claudebench has not changed them.
         written: hashes of the texts that claudebench may have written.
         folders: the folders created for the file, innermost first.
+        name: that of the `SettingsFile`.
     """
 
     path: str
     original: bytes | None
-    mode: int
+    mode: int | None
     written: list[str]
     folders: list[str]
+    name: str = ""
 
 
 class SettingsChange(NamedTuple):
@@ -86,8 +128,15 @@ class SettingsChange(NamedTuple):
         return self._replace(before=self.after, after=self.before, mode=self.mode_before)
 
 
+class SettingsOutcome(NamedTuple):
+    """The changes, and for each agent whose files stay as they are, the reason and what to do."""
+
+    changes: list[SettingsChange]
+    failures: dict[str, str]
+
+
 class SettingsFiles:
-    """The settings files of agents, with backups in `folder`. Hold `locked` from the plan to the end of `write`."""
+    """The settings files of agents, with backups in `folder`. Hold `locked` while you change them."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -107,23 +156,46 @@ class SettingsFiles:
         finally:
             os.close(fd)
 
-    def plan_additions(self, files: Iterable[SettingsFile]) -> list[SettingsChange]:
-        """Return the changes that add the entries of claudebench.
+    def add(self, files: Iterable[SettingsFile], *, dry_run: bool = False) -> SettingsOutcome:
+        """Add the entries of claudebench. A dry run also returns the changes of read-only files."""
+        return self._apply(list(files), self._plan_addition, dry_run=dry_run)
 
-        Raises:
-            SettingsError: one of the files cannot be changed.
-        """
-        return [change for file in files if (change := self._plan_addition(file))]
+    def remove(self, files: Iterable[SettingsFile], *, dry_run: bool = False) -> SettingsOutcome:
+        """Restore the files or remove the entries of claudebench, also at the places of earlier runs."""
+        return self._apply(self._with_remembered(files)[::-1], self._plan_removal, dry_run=dry_run)
 
-    def plan_removals(self, files: Iterable[SettingsFile]) -> list[SettingsChange]:
-        """Return the changes that restore the files or remove the entries of claudebench from them.
+    def find_installed(self, files: Iterable[SettingsFile]) -> list[SettingsFile]:
+        """Return the files that have entries of claudebench, also at the places of earlier runs."""
+        return [file for file in self._with_remembered(files) if _has_entries(file)]
 
-        Raises:
-            SettingsError: one of the files cannot be changed.
-        """
-        return [change for file in files if (change := self._plan_removal(file))]
+    def _with_remembered(self, files: Iterable[SettingsFile]) -> list[SettingsFile]:
+        backups = [backup for path in sorted(self._folder.glob("*.json")) if (backup := _load(path))]
+        found: dict[str, SettingsFile] = {}
+        for file in files:
+            for path in (file.path, *(Path(each.path) for each in backups if file.name and each.name == file.name)):
+                found.setdefault(os.path.realpath(path), file._replace(path=path))
+        return list(found.values())
 
-    def write(self, changes: list[SettingsChange]) -> None:
+    def _apply(
+        self, files: list[SettingsFile], plan: Callable[[SettingsFile], SettingsChange | None], *, dry_run: bool
+    ) -> SettingsOutcome:
+        outcome = SettingsOutcome([], {})
+        for agent in dict.fromkeys(file.agent for file in files):
+            try:
+                planned = [(file, change) for file in files if file.agent == agent and (change := plan(file))]
+                changes = [change for _, change in planned]
+                if dry_run:
+                    outcome.changes.extend(changes)
+                for file, change in planned:
+                    _check_writable(file, change)
+                if not dry_run:
+                    self._write_all(changes)
+                    outcome.changes.extend(changes)
+            except SettingsError as error:
+                outcome.failures[agent] = str(error)
+        return outcome
+
+    def _write_all(self, changes: list[SettingsChange]) -> None:
         """Write all files. If one fails, those before it are written back.
 
         Raises:
@@ -150,42 +222,59 @@ class SettingsFiles:
 
     def _plan_addition(self, file: SettingsFile) -> SettingsChange | None:
         path, before, mode = _inspect(file)
-        after = _edited(file, file.add, before).encode()
-        new_mode = OWNER_ONLY if file.is_secret else mode
+        after = _added(file, before)
+        if file.is_secret and (repository := find_tracking_repository(path)):
+            raise SettingsError(
+                f"{path} would contain the token, and git can publish it from the repository {repository}; "
+                "take the file out of git (git rm --cached, and a line in .gitignore)"
+            )
+        new_mode = OWNER_ONLY if file.is_secret and not file.is_shared else mode
         if after == before and new_mode == mode:
             return None
-        backup = self._load(path)
+        backup = _load(self._backup_path(path))
+        old_mode = mode if new_mode != mode else backup.mode if backup else None
         if not backup or not _is_ours(backup, before):
-            original = None if before is None else _edited(file, file.remove, before).encode()
-            backup = Backup(str(path), original, mode, [], [*map(str, _missing_folders(path))])
+            original = None if before is None else _edited(file, file.remove, before)
+            backup = Backup(str(path), original, old_mode, [], [*map(str, _missing_folders(path))])
         hashes = [_digest(text) for text in (before, after) if text is not None]
-        backup = msgspec.structs.replace(backup, written=hashes)
+        backup = msgspec.structs.replace(backup, written=hashes, mode=old_mode, name=file.name)
         return SettingsChange(path, before, after, mode, new_mode, backup, backup.folders)
 
     def _plan_removal(self, file: SettingsFile) -> SettingsChange | None:
+        backup = _load(self._backup_path(Path(os.path.realpath(file.path))))
+        if not backup and not _has_entries(file):
+            return None
         path, before, mode = _inspect(file)
-        backup = self._load(path)
-        if backup and (before is None or _is_ours(backup, before)):
-            after = None if before is None else backup.original
-            return SettingsChange(path, before, after, mode, backup.mode, None, backup.folders)
         if before is None:
-            return None
-        text = _edited(file, file.remove, before)
-        existed = backup is not None and backup.original is not None
-        after = None if text.strip() in EMPTY_TEXTS and not existed else text.encode()
-        if after == before and not backup:
-            return None
-        old_mode = backup.mode if backup and existed else mode
-        return SettingsChange(path, before, after, mode, old_mode, None, backup.folders if backup else [])
+            after = None
+        elif backup and _is_ours(backup, before):
+            after = backup.original
+        else:
+            after = _edited(file, file.remove, before) if NAME in decode(before) else before
+            if decode(after).strip() in EMPTY_TEXTS and not (backup and backup.original is not None):
+                after = None
+        old_mode, folders = (backup.mode or mode, backup.folders) if backup else (mode, [])
+        return SettingsChange(path, before, after, mode, old_mode, None, folders)
 
     def _backup_path(self, path: Path) -> Path:
         return self._folder / f"{_digest(os.fsencode(path))[:16]}.json"
 
-    def _load(self, path: Path) -> Backup | None:
-        try:
-            return msgspec.json.decode(self._backup_path(path).read_bytes(), type=Backup)
-        except (FileNotFoundError, NotADirectoryError, msgspec.DecodeError):
-            return None
+
+def _load(path: Path) -> Backup | None:
+    try:
+        return msgspec.json.decode(path.read_bytes(), type=Backup)
+    except (FileNotFoundError, NotADirectoryError, msgspec.DecodeError):
+        return None
+
+
+def _has_entries(file: SettingsFile) -> bool:
+    """Whether a file has entries of claudebench. A text with errors has some if it contains the name."""
+    text = ""
+    try:
+        text = decode(_inspect(file)[1] or b"")
+        return NAME in text and file.remove(text) != text
+    except (SettingsError, ValueError, RecursionError):
+        return NAME in text
 
 
 def _is_ours(backup: Backup, text: bytes | None) -> bool:
@@ -198,7 +287,7 @@ def _digest(text: bytes) -> str:
 
 
 def _inspect(file: SettingsFile) -> tuple[Path, bytes | None, int]:
-    """Return the resolved path, the content and the mode of a file that can be replaced."""
+    """Return the resolved path, the content and the mode of a file."""
     try:
         path = file.path.resolve()
         if file.folder and not path.is_relative_to(file.folder.resolve()):
@@ -208,12 +297,14 @@ def _inspect(file: SettingsFile) -> tuple[Path, bytes | None, int]:
         text, mode = None, READABLE if file.is_shared else OWNER_ONLY
     except (OSError, RuntimeError) as error:  # RuntimeError: a symbolic link to itself
         raise SettingsError(f"{file.path} cannot be read: {getattr(error, 'strerror', None) or error}") from error
-    parent = next(each for each in path.parents if each.exists())
-    if not mode & stat.S_IWUSR or not os.access(parent, os.W_OK | os.X_OK) or not parent.is_dir():
-        place = f"{file.path} (a link to {path})" if file.path.is_symlink() else str(file.path)
-        advice = "run this command as root: sudo $(which claudebench) ..." if file.needs_root else WRITABLE_HINT
-        raise SettingsError(f"{place} is read-only; {advice}")
     return path, text, mode
+
+
+def _check_writable(file: SettingsFile, change: SettingsChange) -> None:
+    nearest = next(each for each in (change.path, *change.path.parents) if each.exists())
+    if change.after != change.before and not (change.mode_before & stat.S_IWUSR and os.access(nearest, os.W_OK)):
+        place = f"{file.path} (a link to {change.path})" if file.path.is_symlink() else str(file.path)
+        raise SettingsError(f"{place} is read-only; {ROOT_HINT if file.needs_root else WRITABLE_HINT}")
 
 
 def _read(path: Path) -> tuple[bytes, int]:
@@ -227,9 +318,15 @@ def _read(path: Path) -> tuple[bytes, int]:
         return file.read(), stat.S_IMODE(status.st_mode)
 
 
-def _edited(file: SettingsFile, edit: Callable[[str], str], text: bytes | None) -> str:
+def _added(file: SettingsFile, data: bytes | None) -> bytes:
+    if encoding_of(data or b"") not in file.encodings:
+        raise SettingsError(f"the agent cannot read {file.path}; save it as UTF-8 without a byte order mark")
+    return _edited(file, file.add, data or b"")
+
+
+def _edited(file: SettingsFile, edit: Callable[[str], str], data: bytes) -> bytes:
     try:
-        return edit((text or b"").decode())
+        return edit(decode(data)).encode(encoding_of(data), "surrogateescape")
     except (ValueError, RecursionError) as error:
         raise SettingsError(f"{file.path} cannot be changed: {error}; correct this first") from error
 
@@ -251,6 +348,10 @@ def _write(change: SettingsChange) -> None:
         now = None
     if now != change.before:
         raise SettingsError(f"another program has just changed {change.path}; run the command again")
+    if change.after is not None and (change.after, change.mode) == (now, change.mode_before):
+        with suppress(OSError):
+            _temporary_path(change.path).unlink()
+        return
     if change.after is not None:
         missing = _missing_folders(change.path)
         change.path.parent.mkdir(parents=True, exist_ok=True)
@@ -265,8 +366,31 @@ def _write(change: SettingsChange) -> None:
 
 
 def replace_file(path: Path, text: bytes, mode: int) -> None:
-    """Replace a file in one step. After a crash, the temporary file remains until the next change."""
-    temporary = path.with_name(f".{path.name}.claudebench")
+    """Replace a file in one step, or overwrite it if it cannot be replaced, such as a single mounted file.
+
+    After a crash, the temporary file remains until the next change.
+    """
+    temporary = _temporary_path(path)
+    try:
+        _replace_with(temporary, path, text, mode)
+    except OSError as error:
+        with suppress(OSError):
+            temporary.unlink()
+        if error.errno not in NOT_REPLACEABLE or not path.is_file():
+            raise
+        if stat.S_IMODE(path.stat().st_mode) != mode:
+            path.chmod(mode)
+        with path.open("r+b") as file:
+            file.write(text)
+            file.truncate()
+            os.fsync(file.fileno())
+
+
+def _temporary_path(path: Path) -> Path:
+    return path.with_name(f".{path.name}.claudebench")
+
+
+def _replace_with(temporary: Path, path: Path, text: bytes, mode: int) -> None:
     temporary.unlink(missing_ok=True)
     fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, OWNER_ONLY)
     with os.fdopen(fd, "wb") as file:

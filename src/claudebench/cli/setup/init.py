@@ -16,7 +16,7 @@ from claudebench.agents.programs.light_http import DEFAULT_URL
 from claudebench.agents.programs.mcp_stdio import remember_tools
 from claudebench.agents.programs.server_start import LOG_FILE
 from claudebench.agents.setup.server_link import Scope, ServerLink, check_installation
-from claudebench.agents.setup.settings_files import BACKUPS, SettingsFiles
+from claudebench.agents.setup.settings_files import BACKUPS, SettingsFiles, decode
 from claudebench.agents.supported import AGENTS, select_agents, settings_files
 from claudebench.cli import output
 from claudebench.cli.client import connect
@@ -32,7 +32,7 @@ from claudebench.settings import load
 
 if TYPE_CHECKING:
     from claudebench.agents.checks import AgentCheck
-    from claudebench.agents.setup.settings_files import SettingsChange, SettingsFile
+    from claudebench.agents.setup.settings_files import SettingsChange, SettingsFile, SettingsOutcome
     from claudebench.agents.supported import Agent
 
 
@@ -49,12 +49,13 @@ class InitOptions(NamedTuple):
 
 
 class Setup(NamedTuple):
-    """What `init` has done."""
+    """What `init` has done. `agents` are set up; `failures` has the reason for each other one."""
 
     agents: list[Agent]
     server: background.Started | None
     changes: list[SettingsChange]
     notes: list[str]
+    failures: dict[str, str]
 
 
 _agent_option = click.option(
@@ -94,21 +95,24 @@ def init(
     if dry_run:
         link = _link(options, DEFAULT_URL)._replace(token="***" if options.token_file else "")
         files = _files(options, agents, link, home, data_dir)
-        show_changes(SettingsFiles(data_dir / BACKUPS).plan_additions(files), json=json)
-        return 0
+        return show_changes(SettingsFiles(data_dir / BACKUPS).add(files, dry_run=True), json=json)
     joined = [_join_workspace(options.workspace)] if options.workspace else []
     setup = _set_up(options, agents, home, data_dir)
     setup.notes.extend(joined)
-    if not json:
+    is_refused = bool(setup.failures) and not setup.agents and not setup.changes
+    if not json and not is_refused:
         _print_setup(setup, options.scope)  # before the checks, which take seconds
-    checks = check_clients(agents, home) if options.check and options.scope == "user" else []
+    checks = check_clients(setup.agents, home) if options.check and options.scope == "user" else []
     if json:
         _print_json(setup, checks)
     else:
         _print_checks(checks)
         if setup.server:
             output.print_text("  dashboard: claudebench open")
-    return errors.FAILED if any(check.level == "error" for check in checks) else 0
+    _print_failures(setup.failures, "not set up")
+    if is_refused:
+        return errors.USAGE
+    return errors.FAILED if setup.failures or any(check.level == "error" for check in checks) else 0
 
 
 def _scope(*, project: bool, managed: bool) -> Scope:
@@ -129,24 +133,25 @@ def _set_up(options: InitOptions, agents: list[Agent], home: Path, data_dir: Pat
     DataDir(data_dir).create()
     backups = SettingsFiles(data_dir / BACKUPS)
     with backups.locked():
-        # Check all files before the server starts: a refusal changes nothing.
-        backups.plan_additions(_files(options, agents, _link(options, DEFAULT_URL), home, data_dir))
+        files = _files(options, agents, _link(options, DEFAULT_URL), home, data_dir)
+        failures = backups.add(files, dry_run=True).failures
+        if all(file.agent in failures for file in files):  # nobody would use the server
+            return Setup([], None, [], [], failures)
         # Managed settings are written by root, but the server belongs to the user.
         is_elsewhere = options.server or options.scope == "managed"
         server = None if is_elsewhere else _start_server(data_dir)
         link = _link(options, server.url if server else DEFAULT_URL)
-        changes = backups.plan_additions(_files(options, agents, link, home, data_dir))
-        backups.write(changes)
+        changes, failures = backups.add(_files(options, agents, link, home, data_dir))
     if server:
         remember_tools(server.url)
     notes = [note] if server and (note := _describe_old_server(server)) else []
     notes += [f"commit {change.path}" for change in changes] if options.scope == "project" else []
     if options.server and options.scope == "user":
         notes.append(f"for your own commands, add to the profile of your shell: {_shell_variables(link)}")
-    if options.service:
+    if options.service and "service" not in failures:
         problem = user_service.enable()
         notes.append(f"the server will not start at login: {problem}" if problem else "the server starts at each login")
-    return Setup(agents, server, changes, notes)
+    return Setup([agent for agent in agents if agent.name not in failures], server, changes, notes, failures)
 
 
 def _shell_variables(link: ServerLink) -> str:
@@ -200,18 +205,24 @@ def _link(options: InitOptions, url: str) -> ServerLink:
     return ServerLink(options.server.rstrip("/"), token, token_file, options.scope)
 
 
-def show_changes(changes: list[SettingsChange], *, json: bool) -> None:
-    """Print the changes as a diff."""
+def show_changes(outcome: SettingsOutcome, *, json: bool) -> int:
+    """Print the changes of a dry run as a diff. Return the exit code."""
     if json:
-        paths = [{"path": str(change.path), "exists": change.before is not None} for change in changes]
-        output.print_json({"changes": paths})
-        return
-    for change in changes:
-        before, after = ((text or b"").decode().splitlines() for text in (change.before, change.after))
+        paths = [{"path": str(change.path), "exists": change.before is not None} for change in outcome.changes]
+        output.print_json({"changes": paths, "failed": outcome.failures})
+    elif not outcome.changes and not outcome.failures:
+        output.print_text("nothing to change")
+    for change in () if json else outcome.changes:
+        before, after = (decode(text or b"", "replace").splitlines() for text in (change.before, change.after))
         lines = difflib.unified_diff(before, after, str(change.path), str(change.path), n=1, lineterm="")
         output.print_text("\n".join(lines))
-    if not changes:
-        output.print_text("nothing to change")
+    _print_failures(outcome.failures, "would fail")
+    return errors.FAILED if outcome.failures else 0
+
+
+def _print_failures(failures: dict[str, str], state: str) -> None:
+    for agent, reason in failures.items():
+        output.print_note(f"  {agent}: {state}: {reason}")
 
 
 def _print_setup(setup: Setup, scope: Scope) -> None:
@@ -239,6 +250,7 @@ def _print_json(setup: Setup, checks: list[AgentCheck]) -> None:
         "agents": [agent.name for agent in setup.agents],
         "server": setup.server and {"url": setup.server.url, "started": setup.server.is_new},
         "changed": [str(change.path) for change in setup.changes],
+        "failed": setup.failures,
         "notes": setup.notes,
         "checks": [check._asdict() for check in checks],
     })  # fmt: skip
@@ -250,7 +262,7 @@ def _print_json(setup: Setup, checks: list[AgentCheck]) -> None:
 @_managed_option
 @_dry_run_option
 @json_option
-def uninstall(agent: tuple[str, ...], project: bool, managed: bool, dry_run: bool, json: bool) -> None:
+def uninstall(agent: tuple[str, ...], project: bool, managed: bool, dry_run: bool, json: bool) -> int:
     """Restore the settings of the agents. The server and its data stay."""
     from claudebench.domains.hooks.config_change import permit_hook_removal
 
@@ -264,24 +276,24 @@ def uninstall(agent: tuple[str, ...], project: bool, managed: bool, dry_run: boo
         files.append(service)
     backups = SettingsFiles(data_dir / BACKUPS)
     if dry_run:
-        show_changes(backups.plan_removals(files), json=json)
-        return
+        return show_changes(backups.remove(files, dry_run=True), json=json)
     DataDir(data_dir).create()
     with backups.locked():
-        changes = backups.plan_removals(files)
-        if changes:
+        if backups.remove(files, dry_run=True).changes:
             permit_hook_removal(data_dir)
         if service in files:
             user_service.disable()
-        backups.write(changes)
-    paths = [str(change.path) for change in changes]
+        changes, failures = backups.remove(files)
+    paths = sorted(str(change.path) for change in changes)
     if json:
-        output.print_json({"restored": paths})
+        output.print_json({"restored": paths, "failed": failures})
     elif paths:
         output.print_text(f"  restored {', '.join(paths)}")
         if DataDir(data_dir).find_holder():
             output.print_text("  the server keeps running (stop it: claudebench stop)")
         else:
             output.print_text("  restart open sessions of Claude Code: they still have the hooks, which need a server")
-    else:
+    elif not failures:
         output.print_text("  nothing to restore")
+    _print_failures(failures, "not restored")
+    return errors.FAILED if failures else 0
