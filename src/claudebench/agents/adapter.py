@@ -26,11 +26,13 @@ class HookSender(msgspec.Struct, frozen=True, kw_only=True):
     Args:
         server: the Host header of the request, followed by `?` and the query of its URL if it has one.
         entrypoint: how Claude Code was started, such as `cli` in a terminal and `sdk-cli` by `claude -p`.
+        is_nested: whether a command of another Claude Code has started it. It can then have the entrypoint of that one.
         wait_s: how long the agent waits for the reply. 0 if its settings are older, so that it must come at once.
     """
 
     server: str = ""
     entrypoint: str = ""
+    is_nested: bool = False
     wait_s: int = 0
 
 

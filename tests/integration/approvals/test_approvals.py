@@ -240,6 +240,20 @@ async def test_the_dialog_shows_the_reason_of_the_guard(person: Person) -> None:
     assert asked["reason"].startswith(question["reason"])
 
 
+@pytest.mark.parametrize("dialog", ["none", "open"])
+async def test_a_script_waits_only_for_the_guard(person: Person, dialog: str) -> None:
+    """The agent of a script decides on its own permissions. Questions of the guard and those of workers wait."""
+    agent = Agent(person)
+    assert await agent.permission("touch a", dialog, isHeadless=True) == {"decision": "none"}
+    assert (await person.client.call("event.list", types=["approval.*"]))["events"] == []
+
+    await agent.run(canAsk=True, toolUseId="toolu_1")
+    for command, more in ((PUSH, {}), ("touch a", {"workerTask": "t-1"})):
+        async with started(agent.permission(command, dialog, isHeadless=True, **more)) as request:
+            await person.answer("allow")
+            assert await request == {"decision": "allow"}
+
+
 async def test_an_approved_call_is_not_asked_about_twice(person: Person) -> None:
     """The permission settings of an agent need no second answer for a call that a person has approved."""
     agent = Agent(person)

@@ -142,6 +142,8 @@ def test_claude_code_has_no_dialog_without_a_terminal() -> None:
     assert [read(event, entrypoint)["dialog"] for entrypoint in ("cli", "sdk-cli")] == ["open", "none"]
     assert [read(before, entrypoint)["canAsk"] for entrypoint in ("", "cli", "sdk-cli")] == [True, True, False]
     assert read(before, "sdk-cli")["waitMs"] == 300_000
+    entrypoints = ("", "cli", "claude-vscode", "sdk-cli", "sdk-py", "sdk-ts", "claude-code-github-action")
+    assert [read(event, each)["isHeadless"] for each in entrypoints] == 3 * [False] + 4 * [True]
     assert adapter.read({**event, "tool_name": "ExitPlanMode"}, HookSender()) is None
 
 

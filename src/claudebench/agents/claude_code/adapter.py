@@ -38,6 +38,8 @@ OWN_TOOLS = "mcp__claudebench__"
 CALL_EVENTS = ("PreToolUse", "PreSkillShellCommand")
 PRINT = "sdk-cli"
 """The entrypoint of `claude -p`, which has no dialog and refuses every call that needs one."""
+SCRIPTED = ("sdk-", "claude-code-github-action")
+"""How the entrypoints of `claude -p` and of programs with the Agent SDK begin. Such a program can have a dialog."""
 DIALOG_TOOLS = ("AskUserQuestion", "ExitPlanMode")
 """Tools whose dialog asks for more than a permission."""
 WATCHED_SETTINGS = ("user_settings", "project_settings", "local_settings")
@@ -58,7 +60,10 @@ def read(event: Json, sender: HookSender) -> HookCall | None:
     if name == "PermissionRequest":
         if event.get("tool_name") in DIALOG_TOOLS:
             return None
-        return read_permission_request(event, AGENT, sender, "none" if sender.entrypoint == PRINT else "open")
+        call = read_permission_request(event, AGENT, sender, "none" if sender.entrypoint == PRINT else "open")
+        is_nested_script = sender.is_nested and sender.entrypoint != "cli"
+        call.params["isHeadless"] = is_nested_script or sender.entrypoint.startswith(SCRIPTED)
+        return call
     if name == "ConfigChange":
         return _config_change(event, sender.server)
     return read_event(name, event, AGENT)

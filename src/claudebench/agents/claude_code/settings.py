@@ -46,6 +46,7 @@ REPORTED_EVENTS = (
 VARIABLES = {
     "claudebench-socket": "CLAUDE_CODE_MESSAGING_SOCKET",  # a path that contains the process id of the client
     "claudebench-entrypoint": "CLAUDE_CODE_ENTRYPOINT",  # whether the session has a terminal
+    "claudebench-nested": "CLAUDECODE",  # likewise
     "claudebench-task": "CLAUDEBENCH_TASK",  # set by `claudebench worker`
     "traceparent": "TRACEPARENT",  # likewise, and by programs with OpenTelemetry
 }

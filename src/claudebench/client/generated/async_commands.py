@@ -320,15 +320,15 @@ class AsyncHookCommands(AsyncCommandGroup):
 
     async def permission_request(
         self, tool: str, params: Any, *, wait_ms: int | None = None, worker_task: str | None = None,
-        dialog: Literal["after", "none", "open"] | None = None, session_id: str | None = None,
-        instance_id: str | None = None, cwd: str | None = None, agent: str | None = None,
-        tool_use_id: str | None = None, **options: Unpack[CallOptions],
+        dialog: Literal["after", "none", "open"] | None = None, is_headless: bool | None = None,
+        session_id: str | None = None, instance_id: str | None = None, cwd: str | None = None,
+        agent: str | None = None, tool_use_id: str | None = None, **options: Unpack[CallOptions],
     ) -> PermissionAnswer:
         """Ask a person in the queue of all questions, while or before an agent asks its own user."""
         return await self._run(
             "hook.permission_request", PermissionAnswer, options, tool=tool, params=params, waitMs=wait_ms,
-            workerTask=worker_task, dialog=dialog, sessionId=session_id, instanceId=instance_id, cwd=cwd, agent=agent,
-            toolUseId=tool_use_id,
+            workerTask=worker_task, dialog=dialog, isHeadless=is_headless, sessionId=session_id,
+            instanceId=instance_id, cwd=cwd, agent=agent, toolUseId=tool_use_id,
         )
 
     async def post_tool(

@@ -231,8 +231,8 @@ async def permission_request(
     request: requests.PermissionRequest, context: Context, questions: CallQuestions, halts: Halts
 ) -> requests.PermissionAnswer:
     """Ask a person in the queue of all questions, while or before an agent asks its own user."""
-    dialog = AgentDialog(request.dialog, request.wait_ms)
-    asking = questions.answer_dialog(_tool_call(request, None), dialog, context)
+    dialog, in_script = AgentDialog(request.dialog, request.wait_ms), request.is_headless and not request.worker_task
+    asking = questions.answer_dialog(_tool_call(request, None), dialog, context, in_script=in_script)
     answer = await halts.interrupt(context.workspace, asking)
     if halted := await deny_halted(request, context, halts):
         return requests.PermissionAnswer("deny", halted.reason or "")

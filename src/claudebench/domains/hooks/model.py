@@ -69,6 +69,10 @@ class PermissionRequest(CallRequest):
             "`none` (`after`), or never (`none`)"
         ),
     ] = "open"
+    is_headless: Annotated[
+        bool,
+        Meta(description="Whether a script runs the agent; without `workerTask`, only questions of the guard wait"),
+    ] = False
 
 
 class ConfigChange(HookRequest):

@@ -106,11 +106,20 @@ class CallQuestions:
         if len(self._decided) > CALLS_KEPT:
             self._decided.popitem(last=False)
 
-    async def answer_dialog(self, call: ToolCall, dialog: AgentDialog, context: Context) -> PermissionAnswer:
-        """Return the answer of a person to the permission dialog of an agent, or `none` if its own dialog decides."""
+    async def answer_dialog(
+        self, call: ToolCall, dialog: AgentDialog, context: Context, *, in_script: bool = False
+    ) -> PermissionAnswer:
+        """Return the answer of a person to the permission dialog of an agent, or `none` if its own dialog decides.
+
+        An agent `in_script` waits only for a question of the guard, and no longer than one without a dialog.
+        """
         decided = self._decided.pop(_identify(call), DecidedCall())
         if monotonic() < decided.approved_until_s:
             return PermissionAnswer("allow")
+        if in_script:
+            if decided.reason == AGENT_RULE:
+                return PermissionAnswer("none")
+            dialog = dialog._replace(wait_ms=min(dialog.wait_ms, self._waits_ms["none"]))
         answer = await self._wait_for_answer(decided, call, dialog, context)
         if answer.state == "allowed":
             return PermissionAnswer("allow")

@@ -90,6 +90,17 @@ def _read_parent(pid: int) -> int:
         return 0
 
 
+def is_headless(pids: Iterable[int]) -> bool:
+    """Return whether the agent among these processes is `codex exec` or `opencode run`, which their hooks omit."""
+    import psutil  # noqa: PLC0415 - see `_read_with_psutil`
+
+    agent = find_agent(pids)
+    try:
+        return agent is not None and not {"exec", "e", "review", "run"}.isdisjoint(psutil.Process(agent.pid).cmdline())
+    except psutil.Error:
+        return False
+
+
 def read_process(pid: int) -> Process | None:
     """Return a process, or None if it has ended or belongs to another user."""
     return next((process for process, _ in read_ancestors((pid,))), None)

@@ -18,6 +18,7 @@ from claudebench.core.rpc import envelope
 from claudebench.core.rpc.context import Caller
 from claudebench.core.telemetry.throttled_log import ThrottledLog
 from claudebench.domains.sessions.activity import is_own_tool
+from claudebench.domains.sessions.processes import is_headless
 from claudebench.errors import ClaudeBenchError, InvalidParams, NotFound, ParseError, nearest
 from claudebench.guard.facts.tools import kind_of
 from claudebench.known_agents import KNOWN_AGENTS
@@ -56,6 +57,7 @@ def read_sender(headers: Mapping[bytes, bytes], query: bytes) -> HookSender:
     return HookSender(
         server=f"{host}?{query.decode('latin-1')}" if query else host,
         entrypoint=headers.get(b"claudebench-entrypoint", b"").decode("latin-1"),
+        is_nested=headers.get(b"claudebench-nested") == b"1",
         wait_s=read_wait_s(headers),
     )
 
@@ -113,8 +115,10 @@ async def _decide(
         return {}
     if call.command in WITH_WORKER_TASK:
         call.params["workerTask"] = read_worker_task(headers)
-    params = encode_json({name: value for name, value in call.params.items() if value is not None})
     clues = _merge(adapter.identify(event), read_clues(headers))
+    if call.command == "hook.permission_request" and access.is_local and "isHeadless" not in call.params:
+        call.params["isHeadless"] = is_headless(clues.pids)
+    params = encode_json({name: value for name, value in call.params.items() if value is not None})
     if call.command == "hook.pre_tool" and is_own_tool(call.params.get("tool")):
         # The tool call comes after the reply.
         session = await access.session_directory.find_caller(clues, access.workspace, is_local=access.is_local)
