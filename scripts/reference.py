@@ -752,7 +752,7 @@ def _cli_page() -> str:
         "fish, run `claudebench completion`."
     )
     found = list(_command_lines(command_line.load_all(), PROGRAM_NAME))
-    rows = Counter(_option(each, command) for _, command in found for each in command.params)
+    rows = Counter(_option(each, command) for _, command in found for each in _shown(command))
     shared = [row for row, times in rows.items() if times >= SHARED_BY]
     return _page(
         "Command line",
@@ -773,12 +773,16 @@ def _command_lines(command: Any, name: str) -> Iterator[tuple[str, Any]]:
 
 
 def _command_line(name: str, command: Any, shared: list[tuple[str, str]]) -> list[str]:
-    rows = [_option(each, command) for each in command.params]
+    rows = [_option(each, command) for each in _shown(command)]
     own, others = [row for row in rows if row not in shared], [row[0] for row in rows if row in shared]
     lines = [f"## {name}", "", " ".join(command.help.split()), ""]
     lines += [*table("argument or option,description", own), ""] if own else []
     lines += [f"Common options: {', '.join(others)}.", ""] if others else []
     return [*lines, "```sh", command.epilog.removeprefix(f"{NO_WRAP}Example: "), "```"]
+
+
+def _shown(command: Any) -> list[Any]:
+    return [each for each in command.params if not getattr(each, "hidden", False)]
 
 
 def _option(each: Any, command: Any) -> tuple[str, str]:
