@@ -12,7 +12,7 @@ class KnownAgent:
         title: its name for people.
         program: the name of its executable.
         user_folder: the folder of its settings in the user's home.
-        folder_variables: the variables that move this folder, each with the path of the folder below its value.
+        folder_variables: the variables that move this folder, each with the folder's path below it. The first wins.
         project_folder: the folder of its settings in a repository.
         settings_pattern: a regular expression for the paths that can switch its hooks off. The guard protects them.
         reading_tools: its tools that only read. They can run while no server checks them.
@@ -48,6 +48,7 @@ _TABLE = (
         folder_variables={"CLAUDE_CONFIG_DIR": ""},
         project_folder=".claude",
         settings_pattern=r"(^|/)\.claude/(settings[^/]*\.json|s\w*\*[^/]*|hooks(/.*)?|\*(\.json)?)$"
+        r"|(^|/)\.(config/)?claude[^/]*/(settings|\.config)\.json$"  # usual values of CLAUDE_CONFIG_DIR
         r"|(^|/)\.claude\.json$|^(/etc/claude-code|/Library/Application Support/ClaudeCode)(/.*)?$",
         reading_tools=("Read", "Grep", "Glob", "ToolSearch"),
         has_slash_commands=True,
@@ -59,7 +60,8 @@ _TABLE = (
         user_folder=".codex",
         folder_variables={"CODEX_HOME": ""},
         project_folder=".codex",
-        settings_pattern=r"(^|/)\.codex/(config\.toml|hooks\.json|hooks(/.*)?|\*(\.toml)?)$|^/etc/codex(/.*)?$",
+        settings_pattern=r"(^|/)\.codex/(config\.toml|hooks\.json|hooks(/.*)?|\*(\.toml)?)$|^/etc/codex(/.*)?$"
+        r"|(^|/)\.(config/)?codex[^/]*/(config\.toml|hooks\.json)$",
         reading_tools=("read_file", "list_dir", "grep_files", "view_image"),
         has_slash_commands=False,
     ),
@@ -80,10 +82,10 @@ _TABLE = (
         title="OpenCode",
         program="opencode",
         user_folder=".config/opencode",
-        folder_variables={"XDG_CONFIG_HOME": "opencode"},
+        folder_variables={"OPENCODE_CONFIG_DIR": "", "XDG_CONFIG_HOME": "opencode"},
         project_folder=".opencode",
         settings_pattern=r"(^|/)(\.opencode|\.config/opencode)/((opencode|config)\.jsonc?|plugins?(/.*)?|\*)$"
-        r"|(^|/)opencode\.jsonc?$|^/etc/opencode(/.*)?$",
+        r"|(^|/)opencode\.jsonc?$|^/etc/opencode(/.*)?$|/plugins/claudebench\.js$",
         reading_tools=("read", "grep", "glob", "list", "lsp", "skill", "todoread"),
         has_slash_commands=True,
     ),

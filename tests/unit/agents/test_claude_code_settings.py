@@ -57,3 +57,32 @@ def test_hooks_outside_of_the_files_cannot_be_removed_there(tmp_path: Path, orig
     assert "disables all hooks" in (problem(tmp_path, {"disableAllHooks": True}, query) or "")
     assert "do not allow" in (problem(tmp_path, {"allowedHttpHookUrls": []}, query) or "")
     assert "disables the plugin" in (problem(tmp_path, {"enabledPlugins": {"claudebench@shop": False}}, query) or "")
+
+
+@pytest.mark.parametrize(
+    ("data", "has_problem"),
+    [
+        (b"", False),
+        (b'{"disableAllHooks": true} // a comment', False),
+        ('{"disableAllHooks": true}'.encode("utf-16"), True),
+        ('{"disableAllHooks": true}'.encode("utf-16") + b"x", True),
+        (b'\xef\xbb\xbf{"a": "\xe9", "disableAllHooks": true}', True),
+        (rb'{"a": "\ud83d", "disableAllHooks": true}', True),
+    ],
+)
+def test_another_file_counts_if_claude_code_reads_it(tmp_path: Path, data: bytes, *, has_problem: bool) -> None:
+    """A file that Claude Code ignores is no problem; one that it reads can switch the hooks off."""
+    ours, other = tmp_path / "settings.json", tmp_path / "settings.local.json"
+    ours.write_text(json.dumps(settings(hook())))
+    other.write_bytes(data)
+
+    assert bool(find_problem([str(ours), str(other)], SERVER)) == has_problem
+
+
+@pytest.mark.parametrize("start", ["\xa0{", "{ // mine\n", '{"a": NaN, '])
+def test_hooks_in_an_ignored_file_do_not_count(tmp_path: Path, start: str) -> None:
+    """If Claude Code cannot read the file with the hooks, the problem names it."""
+    file = tmp_path / "settings.json"
+    file.write_text(start + json.dumps(settings(hook()))[1:])
+
+    assert find_problem([str(file)], SERVER) == f"{file} cannot be read as settings"

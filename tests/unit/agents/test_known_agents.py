@@ -32,7 +32,7 @@ for_each_agent = for_each_row("name", KNOWN_AGENTS)
 
 @pytest.fixture(autouse=True)
 def _default_folders(monkeypatch: pytest.MonkeyPatch) -> None:
-    for variable in ("CLAUDE_CONFIG_DIR", "CODEX_HOME", "COPILOT_HOME", "XDG_CONFIG_HOME"):
+    for variable in (name for agent in KNOWN_AGENTS.values() for name in agent.folder_variables):
         monkeypatch.delenv(variable, raising=False)
 
 
@@ -40,6 +40,14 @@ def is_stopped(tool: str, **params: str) -> bool:
     """Return whether the built-in rules deny a call or ask about it."""
     call = ToolCall(tool, params, cwd=str(REPOSITORY), home=str(HOME), root=str(REPOSITORY))
     return Guard(builtin_rules()).decide(call).decision in ("ask", "deny")
+
+
+def test_settings_at_usual_other_places_are_protected() -> None:
+    """The guard asks before a change of settings in the folders that people put into the agents' variables."""
+    moved = (".claude-work/settings.json", ".config/claude/settings.json", ".config/codex/hooks.json")
+
+    for name in (*moved, "opencode-work/plugins/claudebench.js"):
+        assert is_stopped("Write", file_path=str(HOME / name), content=""), name
 
 
 def test_the_table_imports_nothing() -> None:

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from claudebench.agents.claude_code.settings_check import MANAGED_SETTINGS
-from claudebench.agents.setup.json_settings import add_entry, add_hooks, read_object, remove_all
+from claudebench.agents.setup.json_settings import add_entry, add_hooks, read_object, remove_all, remove_server
 from claudebench.agents.setup.json_text import update
 from claudebench.agents.setup.settings_files import UTF8, UTF8_BOM, UTF16, SettingsFile, user_folder
 from claudebench.known_agents import KNOWN_AGENTS
@@ -86,7 +86,7 @@ def _hooks_file(path: Path, link: ServerLink) -> SettingsFile:
 
 
 def _servers_file(path: Path, link: ServerLink) -> SettingsFile:
-    return SettingsFile(path, partial(add_server, link=link), remove_all, encodings=(UTF8, UTF8_BOM))
+    return SettingsFile(path, partial(add_server, link=link), remove_server, encodings=(UTF8, UTF8_BOM))
 
 
 def add_guard(text: str, link: ServerLink) -> str:

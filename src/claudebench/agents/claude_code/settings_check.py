@@ -7,6 +7,7 @@ the wrong type (measured with 2.1.349), so the types of common settings are chec
 
 from __future__ import annotations
 
+import json
 import os
 import stat
 from pathlib import PurePosixPath
@@ -16,7 +17,7 @@ from urllib.parse import parse_qsl, urlsplit
 import msgspec
 from msgspec import Meta
 
-from claudebench.agents.setup.settings_files import decode
+from claudebench.agents.setup.settings_files import UTF16, decode, encoding_of
 from claudebench.guard.paths.globs import globs_of
 from claudebench.settings import LOOPBACK
 
@@ -219,10 +220,21 @@ def _read(path: str) -> Json:
         if not stat.S_ISREG(os.fstat(fd).st_mode):
             raise ValueError("not a regular file")
         text = file.read(FILE_BYTES_MAX + 1)
-    settings = _decode(decode(text, "replace").strip() or "{}") if len(text) <= FILE_BYTES_MAX else None
+    settings = _parse(text) if len(text) <= FILE_BYTES_MAX else None
     if not isinstance(settings, dict):
         raise ValueError("not a JSON object, or too large")  # noqa: TRY004 - the text is wrong, not its type
     return settings
+
+
+def _parse(data: bytes) -> Any:
+    text = decode(data, "replace")
+    try:
+        json.loads(text)  # accepts all that Claude Code accepts, unlike msgspec
+    except json.JSONDecodeError:
+        # Claude Code ignores such a file, but reads UTF-16 with an odd last byte. An error in ours is worth a report.
+        if encoding_of(data) != UTF16 and HOOK_PATH not in text:
+            return {}
+    return _decode(text)
 
 
 def _is_at(url: str, server: str) -> bool:

@@ -8,9 +8,9 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from claudebench.agents.programs.light_http import APPROVAL_WAIT_S
-from claudebench.agents.setup.json_settings import add_entry, read_object, remove_all
+from claudebench.agents.setup.json_settings import NAME, add_entry, read_object, remove_server
 from claudebench.agents.setup.json_text import update
-from claudebench.agents.setup.settings_files import SettingsFile, user_folder
+from claudebench.agents.setup.settings_files import UTF8, UTF8_BOM, SettingsFile, user_folder
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -38,7 +38,7 @@ def project_files(repository: Path, link: ServerLink) -> list[SettingsFile]:
 def _files(folder: Path, servers: str, link: ServerLink) -> list[SettingsFile]:
     return [
         SettingsFile(folder / HOOKS, partial(_add_hooks, link=link), _remove_hooks),
-        SettingsFile(folder / servers, partial(_add_server, link=link), remove_all),
+        SettingsFile(folder / servers, partial(_add_server, link=link), remove_server, encodings=(UTF8, UTF8_BOM)),
     ]
 
 
@@ -68,4 +68,8 @@ def _remove_hooks(text: str) -> str:
 def _add_server(text: str, link: ServerLink) -> str:
     command, *args = link.mcp_command(AGENT)
     server = {"type": "stdio", "command": command, "args": args, "tools": ["*"]}
-    return update(text, add_entry(read_object(text), "mcpServers", server))
+    is_user = link.scope == "user"
+    settings = read_object(text, comments=is_user, commas=is_user)
+    if not is_user and "mcpServers" not in settings and any(isinstance(each, dict) for each in settings.values()):
+        return update(text, settings | {NAME: server})  # the key `mcpServers` would hide the servers at the top
+    return update(text, add_entry(settings, "mcpServers", server))

@@ -71,14 +71,22 @@ def add_entry(settings: Json, part: str, entry: Json) -> Json:
 
 def remove_all(text: str) -> str:
     """Return a JSON text without the hooks and the MCP server of claudebench, even if the agent cannot read it."""
-    return update(text, remove_entry(remove_hooks(read_object(text, comments=True, commas=True)), "mcpServers"))
+    settings = remove_hooks(read_object(text, comments=True, commas=True))
+    if NAME in (servers := section(settings, "mcpServers")):
+        settings = with_section(settings, "mcpServers", _without_name(servers))
+    return update(text, settings)
 
 
-def remove_entry(settings: Json, part: str) -> Json:
-    """Return settings without the entry for claudebench in one part."""
-    entries = section(settings, part)
-    others = {name: each for name, each in entries.items() if name != NAME}
-    return settings if others == entries else with_section(settings, part, others)
+def remove_server(text: str) -> str:
+    """Return a file of MCP servers without that of claudebench. Agents reject such a file without `mcpServers`."""
+    settings = read_object(text, comments=True, commas=True)
+    if "mcpServers" not in settings:  # Copilot also reads a file with nothing but the servers
+        return update(text, _without_name(settings))
+    return update(text, settings | {"mcpServers": _without_name(section(settings, "mcpServers"))})
+
+
+def _without_name(entries: Json) -> Json:
+    return {name: each for name, each in entries.items() if name != NAME}
 
 
 def add_hooks(settings: Json, wanted: HookGroups) -> Json:

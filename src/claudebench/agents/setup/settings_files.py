@@ -32,7 +32,7 @@ FILE_BYTES_MAX = 64 * 2**20  # Claude Code keeps histories in ~/.claude.json
 WRITABLE_HINT = "make it writable, or, if a tool generates it, make the changes that --dry-run shows in its source"
 ROOT_HINT = "run this command as root: sudo $(which claudebench) ..."
 UTF8, UTF8_BOM, UTF16 = "utf-8", "utf-8-sig", "utf-16"
-EMPTY_TEXTS = ("", "{}")
+EMPTY_TEXTS = ("", "{}", '{"mcpServers":{}}')
 BACKUPS = "agent-settings"  # a folder in the data directory
 OWNER_ONLY = 0o600
 READABLE = 0o644
@@ -251,7 +251,7 @@ class SettingsFiles:
             after = backup.original
         else:
             after = _edited(file, file.remove, before) if NAME in decode(before) else before
-            if decode(after).strip() in EMPTY_TEXTS and not (backup and backup.original is not None):
+            if "".join(decode(after).split()) in EMPTY_TEXTS and not (backup and backup.original is not None):
                 after = None
         old_mode, folders = (backup.mode or mode, backup.folders) if backup else (mode, [])
         return SettingsChange(path, before, after, mode, old_mode, None, folders)

@@ -34,6 +34,7 @@ OWN_SETTINGS = {
         ".gemini/settings.json": '/* opus */ {\r\n  "hooks": {"enabled": true} // notify-send done\r\n}',
         ".codex/config.toml": 'mcp_servers = {\r\n  github = {command = "gh-mcp"}, # fast\r\n}\r\n',
     },
+    "copilot": {".copilot/mcp-config.json": '\ufeff{"mcpServers": {"a": {"command": "gh-mcp"},}} // opus'},
     "servers": {
         ".claude.json": '{"numStartups": 3, "mcpServers": {"github": {"command": "gh-mcp"}}}',
         ".codex/config.toml": '# mine\nmodel = "o5" # fast\n\n[mcp_servers.github]\ncommand = "gh-mcp"\n',
@@ -258,6 +259,24 @@ def test_a_second_init_keeps_what_was_added(home: Path) -> None:
     path.chmod(0o600)
     setup.remove()
     assert path.stat().st_mode & 0o777 == 0o600
+
+
+def test_files_of_servers_keep_their_form(home: Path) -> None:
+    """Servers at the top of Copilot's file stay visible, and `uninstall` leaves the key that Claude Code requires."""
+    servers = {"team": {"command": "gh-mcp"}}
+    write(home, {".github/mcp.json": json.dumps(servers), ".mcp.json": json.dumps({"mcpServers": servers})})
+    setup = Setup(home, home.parent / "data")
+    setup.files = settings_files(AGENTS.values(), ServerLink(scope="project"), home, home)
+
+    setup.add()
+    added = json.loads((home / ".github/mcp.json").read_text())
+    assert added.keys() == {"team", "claudebench"}
+    only_ours = {"mcpServers": {"claudebench": added["claudebench"]}}
+    write(home, {".github/mcp.json": json.dumps(added), ".mcp.json": json.dumps(only_ours)})
+    setup.remove()
+
+    assert json.loads((home / ".github/mcp.json").read_text()) == servers
+    assert json.loads((home / ".mcp.json").read_text()) == {"mcpServers": {}}
 
 
 def test_links_stay_links(home: Path) -> None:
