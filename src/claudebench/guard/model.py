@@ -13,7 +13,8 @@ Action = Literal["allow", "deny", "ask", "rewrite", "warn"]
 Verdict = Literal["allow", "deny", "ask", "rewrite"]
 Severity = Literal["critical", "high", "medium", "low"]
 FailMode = Literal["deny", "allow", "ask"]
-Mode = Literal["standard", "strict"]  # decides about commands that the guard cannot check: warn or ask
+Mode = Literal["standard", "strict", "watch"]
+"""`strict` asks about commands that the guard cannot check. `watch` records the decisions of `standard` only."""
 
 SEVERITIES: tuple[Severity, ...] = ("critical", "high", "medium", "low")
 STRICTNESS: dict[Action, int] = {"deny": 4, "ask": 3, "rewrite": 2, "warn": 1, "allow": 0}

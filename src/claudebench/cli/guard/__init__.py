@@ -22,6 +22,7 @@ app.add_section(
     lazy("explain", "guard.explain", "Explain how the guard decides on a tool call, without running it."),
     lazy("rules", "guard.rules", "List, check and sign the rules of the guard."),
     lazy("mode", "guard.settings", "Show or change how strict the guard is."),
+    lazy("watched", "guard.replay", "List the calls that the guard would have stopped in the mode watch."),
     lazy("packs", "guard.settings", "List the rule packs, or switch some on or off."),
     lazy("learn", "guard.replay", "Propose rules for questions that you always answer the same way."),
     lazy("replay", "guard.replay", "Show which recorded decisions a rules file would change."),

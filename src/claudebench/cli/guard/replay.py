@@ -69,7 +69,8 @@ def replay(client: TerminalClient, file: Path, since: str, json: bool) -> None:
         if call is None or rule_id in NOT_REPEATABLE:
             continue
         # of a question, the log has the answer
-        before, decision = "ask" if rule_id in asking else event["payload"]["decision"], guard.decide(call)
+        recorded = event["payload"].get("wouldBe", event["payload"]["decision"])
+        before, decision = "ask" if rule_id in asking else recorded, guard.decide(call)
         if decision.effects and decision.effects.if_shared and rule_id in shared_rules:
             decision = decision.effects.if_shared
         counts[before, decision.decision] += 1
@@ -79,6 +80,28 @@ def replay(client: TerminalClient, file: Path, since: str, json: bool) -> None:
             times = changes[key].times + 1 if key in changes else 1
             changes[key] = ChangedDecision(before, decision.decision, decision.rule_id, shown, event["time"], times)
     _print_report(counts, list(changes.values()), rules.version, json=json)
+
+
+@click.command(epilog=example("claudebench guard watched --since 12h"))
+@click.option("--since", default="7d", show_default=True, help="Age of the oldest call, such as 7d, 12h, 30m or 45s.")
+@with_client
+@json_option
+def watched(client: TerminalClient, since: str, json: bool) -> None:
+    """List the calls that the guard would have stopped in the mode watch."""
+    events = _with_progress(recorded_events(client, start_position(since), ["hook.decided"]), json=json)
+    calls = [{"time": each["time"], **each["payload"]} for each in events if "wouldBe" in each["payload"]]
+    if json:
+        output.print_json({"calls": calls})
+    elif calls:
+        found = Counter((each["wouldBe"], each["ruleId"], _show_call(each)) for each in calls)
+        output.print_table(("times", "would", "rule", "call"), [(times, *row) for row, times in found.most_common()])
+    else:
+        output.print_text(f"The guard would have stopped no call here in the last {since}.")
+
+
+def _show_call(decided: dict[str, Any]) -> str:
+    what = " ".join(decided.get("paths", ())) or decided.get("input", "")
+    return printable(decided.get("command") or f"{decided['tool']} {what}")
 
 
 def start_position(since: str) -> str:

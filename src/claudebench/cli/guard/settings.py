@@ -20,7 +20,7 @@ from claudebench.errors import NotFound, SettingsError, nearest
 from claudebench.guard.model import Mode
 from claudebench.guard.rules.rule_file import FILE_BYTES_MAX, parse_rule_file
 from claudebench.guard.rules.rule_layers import RuleLayer, compose, pack_description, pack_file, pack_names
-from claudebench.guard.rules.rule_loader import RuleLoader, read_rule_text
+from claudebench.guard.rules.rule_loader import RuleLoader, describe_watching, find_main_directory, read_rule_text
 from claudebench.settings import load
 
 if TYPE_CHECKING:
@@ -34,42 +34,63 @@ ACTIONS = {"enable": True, "disable": False}
 EFFECTS: dict[Mode, str] = {
     "standard": "commands that the guard cannot check are allowed with a warning",
     "strict": "commands that the guard cannot check need your approval",
+    "watch": "the guard stops nothing, except during a halt; see what it would have stopped: claudebench guard watched",
 }
 
 NEW_FILE_MODE = 0o600
 
 
 @click.command("mode", epilog=example("claudebench guard mode strict"))
-@click.argument("name", metavar="[MODE]", required=False, help="The new mode: standard or strict.")
+@click.argument("name", metavar="[MODE]", required=False, help="The new mode: standard, strict or watch.")
+@click.option("--here", is_flag=True, help="Begin or end the mode watch for this repository only.")
 @cwd_option
 @json_option
-def show_or_set_mode(name: str | None, cwd: Path, json: bool) -> None:
+def show_or_set_mode(name: str | None, here: bool, cwd: Path, json: bool) -> None:
     """Show or change how strict the guard is.
 
     With `standard`, commands that it cannot check are allowed with a warning. With `strict`, they need your approval.
+    With `watch`, the guard records what it would have stopped, and stops nothing.
     """
-    set_mode(name, cwd, json=json) if name else show_mode(cwd, json=json)
+    set_mode(name, cwd, here=here, json=json) if name else show_mode(cwd, json=json)
 
 
 def show_mode(cwd: Path, *, json: bool) -> None:
     effective = load_rules(cwd)
     mode = effective.rules.mode
-    own = read_user_rules().mode or "standard"
+    file = read_user_rules()
+    own = file.mode or "standard"
     if json:
-        output.print_json({"mode": mode, "yours": own})
+        output.print_json({"mode": mode, "yours": own, "watched": file.watch})
         return
     output.print_text(f"{mode}: {EFFECTS[mode]}")
-    if mode != own:
+    if mode not in (own, "watch"):
         output.print_note(f"a rules file of this repository sets this mode; yours is {own}")
+    if watching := describe_watching(RuleLoader(_path()).load_sync(None)):
+        output.print_note(f"the guard {watching}; to end this: claudebench guard mode standard")
     print_load_error(effective)
 
 
-def set_mode(mode: str, cwd: Path, *, json: bool) -> None:
+def set_mode(mode: str, cwd: Path, *, here: bool, json: bool) -> None:
     if mode not in EFFECTS:
-        raise SettingsError(f"{mode!r} is no mode; use {' or '.join(get_args(Mode))}")
-    path = change_user_rules(lambda text: with_value(text, "mode", mode))
+        raise SettingsError(f"{mode!r} is no mode; use one of {', '.join(get_args(Mode))}")
+    path = change_user_rules(lambda text: _with_mode_here(text, mode, cwd) if here else _with_mode(text, mode))
     show_mode(cwd, json=json)
     output.print_note(f"saved in {path}")
+
+
+def _with_mode(text: str, mode: str) -> str:
+    """Set the mode of all repositories, also of those that were watched."""
+    return with_value(with_value(text, "watch", []) if tomlkit.parse(text).get("watch") else text, "mode", mode)
+
+
+def _with_mode_here(text: str, mode: str, cwd: Path) -> str:
+    file, repository = parse_rule_file(text, str(_path())), find_main_directory(str(cwd.absolute()))
+    if not repository:
+        raise SettingsError(f"{cwd} is in no repository; change to one, or leave out --here")
+    if mode not in ("watch", own := file.mode or "standard"):
+        raise SettingsError(f"your mode is {own}, and one repository can only differ by watch; leave out --here")
+    others = [each for each in file.watch if each != repository]
+    return with_value(text, "watch", [*others, repository] if mode == "watch" else others)
 
 
 @click.command("packs", epilog=example("claudebench guard packs enable aws"))
@@ -173,14 +194,14 @@ def _changed_text(path: Path, change: Callable[[str], str]) -> str:
 
 
 def with_value(text: str, key: str, value: Any) -> str:
-    """Return the text of a rules file with another value of `mode` or `packs`."""
+    """Return the text of a rules file with another value of `mode`, `packs` or `watch`."""
     document = tomlkit.parse(text)
     if key in document:
         document[key] = value
         return tomlkit.dumps(document)
     # `tomlkit` would put a new key between the first table and its comment
     line = f"{key} = {tomlkit.item(value).as_string()}\n"
-    return line + (text if not text or {"mode", "packs"} & {*document} else f"\n{text}")
+    return line + (text if not text or {"mode", "packs", "watch"} & {*document} else f"\n{text}")
 
 
 def with_packs(text: str, names: Iterable[str], *, enabled: bool) -> str:

@@ -120,8 +120,9 @@ def status(data_dir: str | None, json: bool) -> int:
     other = _find_other() if data_dir is None and not holder else None
     facts = _facts(holder, path) if holder else other or {"running": False, "dataDir": str(path)}
     attention = _read_attention(facts["url"]) if facts.get("url") else {}
+    watching = _describe_watching()
     if json:
-        output.print_json(facts | attention)
+        output.print_json(facts | attention | ({"guard": watching} if watching else {}))
     elif other:
         output.print_text(f"running at {other['url']} · version {other['version'] or 'unknown'} · {ELSEWHERE}")
     elif holder:
@@ -133,7 +134,18 @@ def status(data_dir: str | None, json: bool) -> int:
         output.print_text("not running; start it with: claudebench up --detach")
     if attention and not json:
         _print_attention(attention["halts"], attention["questions"])
+    if watching and not json:
+        output.print_text(f"the guard {watching}; to end this: claudebench guard mode standard")
     return 0 if facts["running"] else errors.UNREACHABLE
+
+
+def _describe_watching() -> str:
+    path = load().rules_file
+    if not path.is_file() or b"watch" not in path.read_bytes():
+        return ""  # loading the rules takes longer than all the rest
+    from claudebench.guard.rules.rule_loader import RuleLoader, describe_watching
+
+    return describe_watching(RuleLoader(path).load_sync(None))
 
 
 def _read_attention(url: str) -> dict[str, Any]:

@@ -472,12 +472,13 @@ class AsyncLeaseCommands(AsyncCommandGroup):
 
     async def take(
         self, *, files: Sequence[str] | None = None, globs: Sequence[str] | None = None, cwd: str | None = None,
-        directories: Sequence[str] | None = None, repository_wide: bool | None = None, **options: Unpack[CallOptions],
+        directories: Sequence[str] | None = None, repository_wide: bool | None = None, is_watching: bool | None = None,
+        **options: Unpack[CallOptions],
     ) -> LeaseAnswer:
         """Lease files to the calling session before it changes them. `hook.pre_tool` does this for agents."""
         return await self._run(
             "lease.take", LeaseAnswer, options, files=files, globs=globs, cwd=cwd, directories=directories,
-            repositoryWide=repository_wide,
+            repositoryWide=repository_wide, isWatching=is_watching,
         )
 
 

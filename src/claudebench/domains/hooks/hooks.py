@@ -22,6 +22,7 @@ from claudebench.core.rpc.command import HOOK_TRANSPORTS, handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Change, Context
 from claudebench.core.store.script import LuaScript
+from claudebench.core.store.workspaces import CHECK_WORKSPACE
 from claudebench.core.telemetry.tracing import current_span
 from claudebench.domains.hooks import model as requests
 from claudebench.domains.hooks.chain import HookChain
@@ -32,7 +33,7 @@ from claudebench.domains.tasks.model import task_number
 from claudebench.errors import ClaudeBenchError, join_names
 from claudebench.guard.engine import with_reason
 from claudebench.guard.facts.tools import kind_of
-from claudebench.guard.model import STRICTNESS, Decision, ToolCall
+from claudebench.guard.model import ALLOW, STRICTNESS, Decision, ToolCall
 from claudebench.guard.rules.rule_loader import RuleLoader
 from claudebench.guard.secrets.call_summary import describe_call, summarise_call
 from claudebench.guard.secrets.redaction import masked
@@ -74,7 +75,8 @@ _encode = msgspec.json.Encoder().encode
 class HookDecided(EventPayload, kw_only=True):
     """The decision on a tool call, and the call as its `command`, `paths` or JSON `input`, with secrets masked.
 
-    `tookUs` is the duration of the decision in microseconds.
+    `tookUs` is the duration of the decision in microseconds. In the mode `watch`, the call is allowed; `wouldBe`, the
+    rule and the reason describe the decision that was not enforced.
     """
 
     tool: str
@@ -91,6 +93,7 @@ class HookDecided(EventPayload, kw_only=True):
     command: str | UnsetType = UNSET
     paths: list[str] | UnsetType = UNSET
     input: str | UnsetType = UNSET
+    would_be: Literal["deny", "ask", "rewrite"] | UnsetType = UNSET
 
 
 class ConfigBlocked(EventPayload):
@@ -203,8 +206,9 @@ async def pre_tool(  # noqa: PLR0917 - the services
     rule_set, root, _ = await rules.load(request.cwd)
     call = _tool_call(request, root)
     decision = await deny_halted(request, context, halts) or await chain.decide(call, rule_set)
-    decision = await protect_other_agents(decision, call, context)
-    decision = _require_recording(decision, call, spool)
+    is_watching = rule_set.mode == "watch" and decision.rule_id != HALTED and context.workspace != CHECK_WORKSPACE
+    decided = await protect_other_agents(decision, call, context, is_watching=is_watching)
+    decision = ALLOW if is_watching else _require_recording(decided, call, spool)
     took_us = (perf_counter_ns() - started) // 1000
     dialog = AgentDialog(request.dialog if request.can_ask else "none", request.wait_ms)
     decision = with_reason(decision, call, rule_set)
@@ -217,7 +221,11 @@ async def pre_tool(  # noqa: PLR0917 - the services
         decision = await deny_halted(request, context, halts) or decision
     questions.remember(call, request.tool_use_id, decision, is_approved=must_ask and decision.allow)
     chain.decisions[decision.decision] += 1
-    payload = _encode(_decision_payload(request, call, decision, rule_set.version, took_us))
+    if is_watching and decision.allow and decided.decision != "allow":
+        fields = _decision_payload(request, call, decided, rule_set.version, took_us)
+        payload = _encode(fields | {"decision": "allow", "wouldBe": decided.decision})
+    else:
+        payload = _encode(_decision_payload(request, call, decision, rule_set.version, took_us))
     stored = spool.send(_origin(context, request), "hook.decided", _subject(request), payload, decision.decision)
     recorded = await _wait_at_most(stored, RECORD_TIMEOUT_S) if decision.allow else False
     reply = _decision_reply(decision, rule_set.version, recorded=recorded)
@@ -241,11 +249,11 @@ async def permission_request(
 
 @handler("hook.config_change", consistency=ORDERED, changes=False, transports=HOOK_TRANSPORTS, policy=UNLIMITED)
 async def config_change(
-    request: requests.ConfigChange, context: Context, checker: HookSettingsChecker, log: EventLog
+    request: requests.ConfigChange, context: Context, checker: HookSettingsChecker, log: EventLog, rules: RuleLoader
 ) -> requests.ConfigDecision:
     """Block changed settings that would remove the hooks of a running session."""
     problem = await checker.find_problem(request.files, request.server, request.cwd, context.caller.address)
-    if problem is None:
+    if problem is None or (await rules.load(request.cwd)).rules.mode == "watch":
         return requests.ConfigDecision(allow=True)
     reason = f"{problem}. This session keeps its hooks. A new session uses the changed settings."
     await _append(log, context, request, "hook.config_blocked", {"agent": request.agent, "reason": reason})
@@ -410,7 +418,9 @@ def explain_stop(halts: Halts, workspace: str) -> str | UnsetType:
     return f"Halted: {halt.reason}. To go on, run `claudebench resume` in a terminal, then ask the agent to continue."
 
 
-async def protect_other_agents(decision: Decision, call: ToolCall, context: Context) -> Decision:
+async def protect_other_agents(
+    decision: Decision, call: ToolCall, context: Context, *, is_watching: bool = False
+) -> Decision:
     """Return the decision on a call after taking leases for the files that it changes."""
     effects = decision.effects
     if decision.decision == "deny" or not effects:
@@ -425,6 +435,7 @@ async def protect_other_agents(decision: Decision, call: ToolCall, context: Cont
         cwd=call.cwd or "",
         directories=effects.directories,
         repositoryWide=effects.repository_wide,
+        isWatching=is_watching,
     )
     if answer.denial:
         return Decision("deny", answer.denial, "leased-file", severity="medium")

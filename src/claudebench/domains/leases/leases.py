@@ -11,6 +11,7 @@ import posixpath
 import re
 from collections import defaultdict
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import takewhile
 from time import monotonic
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -236,9 +237,10 @@ class PathLeases:
         only_checked = [each for each in matches if each not in part.files]
         places = [each.workplace for each in part.directories]
         watched = {repository if request.repository_wide else checkout for repository, checkout in places}
-        change = await self._store.take(origin, [*part.files], only_checked, workplace, watched)
+        take = partial(self._store.take, origin, [*part.files], only_checked, workplace, watched)
+        change = await take(waits=not request.is_watching)
         if await self._forget_ended(origin, change.result):
-            change = await self._store.take(origin, [*part.files], only_checked, workplace, watched)
+            change = await take(waits=not request.is_watching)
         taken = _name_sessions(change.result, workspace, context.workspace)
         if taken.denied:
             first, session = taken.denied[0], context.metadata.instance_id

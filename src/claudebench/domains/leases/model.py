@@ -35,6 +35,7 @@ class TakeLeases(msgspec.Struct, rename="camel", forbid_unknown_fields=True, kw_
     repository_wide: Annotated[bool, Meta(description="Report other sessions in all checkouts of the repository")] = (
         False
     )
+    is_watching: Annotated[bool, Meta(description="The call runs despite a denial, so it waits for no file")] = False
 
 
 class LeaseAnswer(msgspec.Struct):

@@ -72,6 +72,8 @@ class LeaseStore:
         only_checked: Sequence[FileLocation],
         workplace: tuple[str, str],
         watched: Iterable[str],
+        *,
+        waits: bool = True,
     ) -> Change[TakenLeases]:
         """Lease files to the session of the actor, all or none. An actor that is not a session gets nothing.
 
@@ -81,10 +83,11 @@ class LeaseStore:
             only_checked: further files that no other session may have.
             workplace: the repository and the checkout in which the session works.
             watched: checkouts and repositories whose active sessions are returned.
+            waits: whether the session then waits for the files that another one has.
         """
         keys = [each.key for each in (*files, *only_checked)]
         position, *taken = await self.connection.change(
-            TAKE, origin, _encode(keys), min(len(files), LEASED_MAX), *workplace, _encode(list(watched))
+            TAKE, origin, _encode(keys), min(len(files), LEASED_MAX), *workplace, _encode(list(watched)), int(waits)
         )
         if not taken:
             return Change("", TakenLeases(0, [], [], []))

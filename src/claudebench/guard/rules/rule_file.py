@@ -90,6 +90,7 @@ class RuleFile(msgspec.Struct, frozen=True):
     hooks: tuple[HookSwitch, ...] = ()
     mode: Mode | None = None
     packs: tuple[str, ...] = ()
+    watch: tuple[str, ...] = ()
     exceptions: tuple[RuleException, ...] = ()
 
 
@@ -103,7 +104,7 @@ def parse_rule_file(text: str, file: str) -> RuleFile:
         table = loads(text)
     except ValueError as error:
         raise SettingsError(f"{file}: {error}") from error
-    _check_keys(table, ("mode", "packs", "rule", "override", "exception", "hook"), file)
+    _check_keys(table, ("mode", "packs", "watch", "rule", "override", "exception", "hook"), file)
     rules = tuple(_parse_rule(raw, where) for raw, where in _entries(table, "rule", "id", file))
     _check_expressions(rules, file)
     return RuleFile(
@@ -142,13 +143,14 @@ def _as_rule(exception: RuleException) -> Rule:
 class FileSettings(msgspec.Struct):
     """The keys at the beginning of a rules file, before its first table."""
 
-    mode: Mode | None = None  # what happens to a command that the guard cannot check: standard warns, strict asks
+    mode: Mode | None = None  # strict asks about commands that cannot be checked; watch (your file only) stops nothing
     packs: tuple[str, ...] = ()  # the names of rule packs that apply
+    watch: tuple[str, ...] = ()  # in your file only: the main directories of repositories that have the mode watch
 
 
-def _settings(table: dict[str, Any], file: str) -> tuple[Mode | None, tuple[str, ...]]:
+def _settings(table: dict[str, Any], file: str) -> tuple[Mode | None, tuple[str, ...], tuple[str, ...]]:
     found = _convert({key: table[key] for key in _fields(FileSettings) if key in table}, FileSettings, file)
-    return found.mode, found.packs
+    return found.mode, found.packs, found.watch
 
 
 def expressions_of(rules: Iterable[Rule]) -> Iterator[str]:

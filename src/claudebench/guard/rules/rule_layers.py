@@ -118,7 +118,7 @@ def compose(layers: Iterable[RuleLayer], *, skip_invalid: bool = False) -> RuleS
                 raise
             errors.append(error.message)
             continue
-        if layer.file.mode and (layer.may_loosen or layer.file.mode == "strict"):
+        if mode != "watch" and layer.file.mode and (layer.may_loosen or layer.file.mode == "strict"):
             mode = layer.file.mode
         if layer.may_loosen:
             hooks |= {switch.name: switch.enabled for switch in layer.file.hooks}

@@ -12,6 +12,7 @@ import asyncio
 import os
 import stat
 from itertools import islice
+from pathlib import Path
 from time import monotonic
 from typing import TYPE_CHECKING, NamedTuple, TypeVar, cast
 
@@ -21,11 +22,12 @@ from claudebench.core.threads import ThreadedFunction, ThreadsBusy
 from claudebench.errors import SettingsError
 from claudebench.guard.rules.rule_file import FILE_BYTES_MAX, RuleFile, parse_rule_file
 from claudebench.guard.rules.rule_layers import RuleLayer, builtin_rules, compose
+from claudebench.machine.repository import find_repository, read_start
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator
-    from pathlib import Path
 
+    from claudebench.guard.model import Mode
     from claudebench.guard.rules.rule_set import RuleSet
     from claudebench.guard.rules.signature import RuleSigner
 
@@ -179,7 +181,9 @@ class RuleLoader:
     def _layers(self, named: list[str], real: list[str]) -> Iterator[RuleLayer | None]:
         """Yield the files, the outermost first. Those above a symbolic link come before those of the real folders."""
         if self._user_file is not None:
-            yield self._layer(str(self._user_file), is_users=True)
+            own = self._layer(str(self._user_file), is_users=True)
+            is_watched = own and own.file.watch and real and find_main_directory(real[0]) in own.file.watch
+            yield _with_mode(own, "watch") if own and is_watched else own
         paths = [f"{folder}/{REPOSITORY_FILE}" for folder in reversed(real[:FOLDERS_ABOVE_MAX])]
         if named != real:
             real_paths = {os.path.realpath(path) for path in paths}
@@ -210,7 +214,9 @@ class RuleLoader:
         )
         if cached.file is None:
             return RuleLayer(path, RuleFile(), may_loosen, cached.error)
-        return RuleLayer(path, cached.file, may_loosen)
+        layer = RuleLayer(path, cached.file, may_loosen)
+        # Also a signed file cannot switch the guard off: `status` and the dashboard would not show it.
+        return _with_mode(layer, None) if cached.file.mode == "watch" and not is_users else layer
 
     def _read(self, path: str, bytes_max: int, stamp: _Stamp, previous: _CachedRuleFile | None) -> _CachedRuleFile:
         text = None
@@ -265,6 +271,30 @@ class RuleLoader:
     def _report_error(self, message: str) -> None:
         if self._on_error is not None:
             self._on_error(message)
+
+
+def _with_mode(layer: RuleLayer, mode: Mode | None) -> RuleLayer:
+    return msgspec.structs.replace(layer, file=msgspec.structs.replace(layer.file, mode=mode))
+
+
+def find_main_directory(folder: str) -> str:
+    """Return the main directory of the repository of a folder, or ''.
+
+    Any folder can claim to be a worktree in its `.git` file, so the repository must name it too.
+    """
+    found = find_repository(folder)
+    if not found or found.root in ("", found.path):
+        return found.path if found else ""
+    own = Path(found.root, read_start(f"{found.root}/.git").partition("gitdir:")[2].strip()).resolve()
+    named = (own / read_start(f"{own}/gitdir").strip()).resolve()
+    return found.path if own.is_relative_to(found.path) and named == Path(found.root, ".git") else ""
+
+
+def describe_watching(outside: EffectiveRules) -> str:
+    """Return where the guard stops nothing, as a clause, or ''. `outside` are the rules without a folder."""
+    watched = [path for layer in outside.layers for path in layer.file.watch]
+    where = "all repositories" if outside.rules.mode == "watch" else ", ".join(watched)
+    return where and f"only watches in {where}, and stops nothing there"
 
 
 def _store(cached: dict[_Key, _Value], key: _Key, value: _Value, size_max: int) -> None:

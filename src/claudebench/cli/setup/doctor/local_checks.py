@@ -24,7 +24,7 @@ from claudebench.core.store.datadir import DataDir
 from claudebench.core.store.disk_reserve import MARGIN_BYTES, RESERVE_BYTES
 from claudebench.core.store.engine import find_engine, parse_memory_size
 from claudebench.errors import ClaudeBenchError
-from claudebench.guard.rules.rule_loader import RuleLoader
+from claudebench.guard.rules.rule_loader import RuleLoader, describe_watching
 from claudebench.guard.rules.signature import RuleSigner
 from claudebench.settings import DEFAULT, sources, user_file
 
@@ -58,6 +58,8 @@ def check_rules(installation: Installation) -> Finding:
     effective = RuleLoader(path, RuleSigner(installation.settings.data_dir)).load_sync(str(Path.cwd()))
     if problem := effective.rules.load_error:
         return error(problem, "correct this file", "until then, every tool call here needs your approval")
+    if watching := describe_watching(RuleLoader(path).load_sync(None)):
+        return warning(f"the guard {watching}", "claudebench guard mode standard", why="dangerous commands run")
     return ok(", ".join(layer.path for layer in effective.layers) or "none of your own")
 
 

@@ -3,12 +3,12 @@
 -- flags  allow-oom
 -- uses  agent_sessions path_leases clock event refuse
 -- KEYS  inst session leases leased active
--- ARGV  given_ms actor meta files leased_max repository checkout watched
+-- ARGV  given_ms actor meta files leased_max repository checkout watched waits
 -- `files` is a JSON list. All are checked, and the first `leased_max` are leased. The actor works in `checkout`.
 -- `watched` is a JSON list of checkouts and repositories. Returns {position, unleased, others, denied, elsewhere}: how
 -- many files are not leased because of a limit; the other sessions that are active in the watched places; the leases of
 -- others for these files, and for the same files in other checkouts, both as in `list`. Only the position is returned
--- if the actor is no agent session.
+-- if the actor is no agent session. With `waits` 1, the session waits for the denied files.
 
 -- The leases that other sessions have for a file.
 -- Defines add_conflicts(session, file, found), which adds the leases for a file to the lists of `found`: `denied`, of
@@ -68,7 +68,7 @@ for at, file in ipairs(cjson.decode(files)) do
     add_conflicts(session, file, found)
     if at <= tonumber(leased_max) then
       new[#new + 1] = file
-      if #found.denied > denied_before then awaited[#awaited + 1] = file end
+      if waits == '1' and #found.denied > denied_before then awaited[#awaited + 1] = file end
     end
   end
 end

@@ -229,5 +229,7 @@ def _describe(event: Event) -> AgentCall:
     object_ = call.command or " ".join(paths) or (call.input or "")[:INPUT_CHARACTERS]
     if stopped := STOPPED.get(call.decision):
         verb, object_ = stopped, object_ if call.command else f"{call.tool} {object_}"
-    reason = call.reason if call.decision == "deny" else ""
+    reason = (
+        call.reason if call.decision == "deny" else call.would_be and f"the guard would {call.would_be}: {call.reason}"
+    )
     return AgentCall(event.id, unix_ms(event.time), call.decision, verb, object_, reason or "")

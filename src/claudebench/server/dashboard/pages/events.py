@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from claudebench.server.dashboard.search_text import SearchText
 
 DECISIONS = {"allow": "Allowed", "deny": "Denied", "ask": "Asks you:", "rewrite": "Rewrote"}
+WOULD_BE = {"deny": "Would have denied", "ask": "Would have asked about", "rewrite": "Would have rewritten"}
 CODE_FIELDS = ("paths", "question", "tool", "command", "key")
 TEXT_FIELDS = ("text", "message", "error", "reason", "name", "decision", "instanceId", "group")
 """The fields of a payload that describe an event. The first one that exists is shown."""
@@ -100,7 +101,9 @@ def explain_command(event: Event) -> str:
 def _describe_decision(call: HookDecided) -> EventText:
     paths = " ".join(path.removeprefix(f"{call.cwd}/") for path in call.paths or ())
     what = describe_value(call.command or f"{call.tool} {paths or call.input or ''}")
-    return EventText(DECISIONS[call.decision], what, describe_value(call.reason or ""))
+    return EventText(
+        WOULD_BE[call.would_be] if call.would_be else DECISIONS[call.decision], what, describe_value(call.reason or "")
+    )
 
 
 def _first(payload: dict[str, Any], names: tuple[str, ...]) -> str:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from claudebench.agents.supported import AGENTS
 from claudebench.domains.activity.model import TIMELINE_MS
 from claudebench.errors import join_names
+from claudebench.guard.rules.rule_loader import RuleLoader, describe_watching
 from claudebench.server.dashboard.agent_rows import PROGRAMS, running_agents
 from claudebench.server.dashboard.attention import FAILED_MAX, halted_agents
 from claudebench.server.dashboard.page import PageContent
@@ -53,6 +54,7 @@ async def read_now(page: PageRequest) -> PageContent:
         "is_new": is_new,
         "installed_agents": await asyncio.to_thread(_find_agents) if is_new else [],
         "data_dir": page.app.settings.data_dir,
+        "watching": describe_watching(await page.app.services[RuleLoader].load(None)),
         "settled": answered.calls,
         "workers": workers,
         "health": health,
