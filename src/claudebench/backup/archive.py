@@ -12,10 +12,11 @@ import zlib
 from contextlib import contextmanager, suppress
 from hashlib import sha256
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any
+from typing import IO, TYPE_CHECKING
 
 import msgspec
 
+from claudebench.backup.folders import sync_folder
 from claudebench.core.store.fsync import flush_to_disk
 from claudebench.errors import InvalidBackup, SettingsError
 
@@ -290,11 +291,3 @@ def _open_archive(source: Path) -> Iterator[gzip.GzipFile]:
         if isinstance(error, OSError) and error.errno:
             raise
         raise InvalidBackup(f"{source} is not a complete backup: {error}") from None
-
-
-def sync_folder(folder: Path) -> None:
-    """Flush the directory entries of a folder to disk."""
-    descriptor: Any = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
-    with suppress(OSError):
-        flush_to_disk(descriptor)
-    os.close(descriptor)

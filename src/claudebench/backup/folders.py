@@ -1,4 +1,4 @@
-"""Locks on directories. The kernel releases them when a process is killed."""
+"""Locks and flushes directories. The kernel releases a lock when its process is killed."""
 
 from __future__ import annotations
 
@@ -10,6 +10,8 @@ import tempfile
 from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
+
+from claudebench.core.store.fsync import flush_to_disk
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator
@@ -64,3 +66,11 @@ def find_leftovers(parent: Path, prefix: str) -> Iterator[Path]:
         with suppress(OSError), try_lock(path) as is_unused:
             if is_unused:
                 yield path
+
+
+def sync_folder(folder: Path) -> None:
+    """Flush the directory entries of a folder to disk."""
+    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    with suppress(OSError):
+        flush_to_disk(descriptor)
+    os.close(descriptor)

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from claudebench.backup import archive
-from claudebench.backup.folders import find_leftovers, temporary_folder
+from claudebench.backup.folders import find_leftovers, sync_folder, temporary_folder
 from claudebench.backup.record_copy import (
     RECORD_FILE,
     RECREATE_HINT,
@@ -189,7 +189,7 @@ async def _build_data_dir(new_dir: Path, manifest: BackupManifest, settings: Set
     await _restore_external(new_dir, settings, undo)
     for name in (*LOCAL_FILES, KEYS_FILE, ROWS_FILE):
         (new_dir / name).unlink(missing_ok=True)
-    archive.sync_folder(new_dir)
+    sync_folder(new_dir)
 
 
 async def _restore_external(new_dir: Path, settings: Settings, undo: AsyncExitStack) -> None:
@@ -253,12 +253,12 @@ def _exchange(new_dir: Path, target: DataDir) -> str:
     """Exchange the new directory with the target; return the new path of the old one, '' if it was empty."""
     if not target.path.exists():
         new_dir.rename(target.path)
-        archive.sync_folder(target.path.parent)
+        sync_folder(target.path.parent)
         return ""
     with target:
         was_empty = {path.name for path in target.path.iterdir()} <= {"lock"}
         _swap_directories(new_dir, target.path)
-        archive.sync_folder(target.path.parent)
+        sync_folder(target.path.parent)
         if was_empty:
             return ""
         stamp = datetime.now(UTC).strftime("%Y%m%dT%H%M%S.%f")

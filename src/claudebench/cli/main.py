@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import signal
 import sys
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import click
@@ -35,8 +36,9 @@ if TYPE_CHECKING:
 INTERRUPTED = 128 + signal.SIGINT
 FIRST_HELP = frozenset({
     "task", "agent", "approval", "open", "halt", "resume", "lease", "guard", "init", "demo", "up", "status", "stop",
-    "doctor", "uninstall", "worker", "schedule",
+    "doctor", "uninstall", "worker", "schedule", "restart",
 })  # fmt: skip
+WITHOUT_UPDATE_NOTE = frozenset({"init", "restart", "stop", "uninstall", "help", "completion"})
 
 
 @click.group(
@@ -56,6 +58,8 @@ def app(context: click.Context, url: str, token_file: Path | None, json: bool) -
 
     Without a command, it shows what all agents do, and asks the questions that wait for you.
     """
+    if context.invoked_subcommand not in WITHOUT_UPDATE_NOTE:
+        _report_old_server()
     if context.invoked_subcommand is None:
         from claudebench.cli.screen import live
 
@@ -68,6 +72,19 @@ def app(context: click.Context, url: str, token_file: Path | None, json: bool) -
             raise click.UsageError(
                 f"write {option} after the full name of the command, as in claudebench task list {option}"
             )
+
+
+def _report_old_server() -> None:
+    """Print a line if the user's own server was started before an update, unless the command uses another one."""
+    options = {word.partition("=")[0] for word in sys.argv}
+    if os.environ.get("CLAUDEBENCH_URL") or options & {"--url", "--data-dir", "--help", "-h"}:
+        return
+    from claudebench.machine.lock_file import describe_old_server
+    from claudebench.settings import load
+
+    with suppress(ClaudeBenchError):  # the command itself reports invalid settings
+        if difference := describe_old_server(load().data_dir):
+            output.print_note(f"{difference}; to finish the update, type: claudebench restart")
 
 
 @click.command("help", epilog=example("claudebench help task create"))
@@ -119,7 +136,9 @@ app.add_section(
     lazy("init", "setup.init", "Guard your coding agents and give them the shared task list."),
     lazy("demo", "commands.bench", "Run a simulated fleet of agents and check the result."),
     lazy("up", "setup.up", "Start the server."),
-    lazy("status", "setup.background", "Show the server on this machine, and where its log is."),
+    lazy("status", "setup.background", "Show the server on this machine."),
+    lazy("logs", "setup.logs", "Print the log of the server on this machine."),
+    lazy("restart", "setup.restart", "Restart the server, and finish an update."),
     lazy("stop", "setup.background", "Stop the server on this machine."),
     lazy("doctor", "setup.doctor.run", "Check the installation and suggest fixes."),
     lazy("uninstall", "setup.init", "Restore the settings of the agents."),

@@ -6,6 +6,8 @@ The process starts with the first such call. Each message is msgpack after its l
 standard input of the process, replies come from its standard output. The process ends when its input is closed, so it
 does not outlive a killed server. It ends itself when one decision takes `DECISION_CPU_S`, and the next call starts a
 new one. Sessions take turns, so that one that sends many calls delays only itself.
+
+After an update, a new process would run other code than the server. Until the restart, a thread takes its place.
 """
 
 from __future__ import annotations
@@ -32,6 +34,7 @@ from claudebench.guard.rules.rule_file import RuleFile, parse_rule_file
 from claudebench.guard.rules.rule_layers import builtin_rules
 from claudebench.guard.rules.rule_loader import CACHED_SETS_MAX
 from claudebench.guard.rules.rule_set import RuleSet
+from claudebench.machine.build import was_replaced
 
 DECISION_CPU_S = 2.0
 ANSWER_WITHIN_S = 4.0
@@ -103,6 +106,7 @@ class GuardProcess:
         self._waiting: dict[str, deque[_Job]] = {}  # by session, the next one first
         self._has_jobs = asyncio.Event()
         self._process: asyncio.subprocess.Process | None = None
+        self._local: _RequestHandler | None = None
 
     @property
     def pid(self) -> int | None:
@@ -202,6 +206,8 @@ class GuardProcess:
         )
 
     async def _send(self, request: _DecisionRequest | _ParseRequest) -> _Reply:
+        if self._local:
+            return await asyncio.to_thread(self._local.handle, request)
         assert self._process
         assert self._process.stdin
         message = msgspec.msgpack.encode(request)
@@ -216,6 +222,9 @@ class GuardProcess:
         return await self._process.stdout.readexactly(length)
 
     async def _start(self) -> None:
+        if self._local or was_replaced():
+            self._local = self._local or _RequestHandler(self._own_directories)
+            return
         self._process = await asyncio.create_subprocess_exec(
             *(sys.executable, "-P", "-m", "claudebench.guard.process", *self._own_directories),
             stdin=asyncio.subprocess.PIPE,

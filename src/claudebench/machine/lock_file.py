@@ -23,12 +23,28 @@ def read_lock_file(fd: int) -> dict[str, Any]:
 
 def read_server_url(data_dir: Path) -> str | None:
     """Return the URL of the server that uses a data directory, or None."""
+    return _read_running(data_dir).get("url")
+
+
+def describe_old_server(data_dir: Path) -> str:
+    """Return how the running server of a data directory differs from this installation, or ''."""
+    from claudebench.machine.build import running_build  # noqa: PLC0415 - clients do not need it
+
+    data = _read_running(data_dir)
+    if not data.get("url"):
+        return ""
+    if data.get("build") != running_build():
+        return f"the server runs the build {data.get('build')}, but {running_build()} is installed"
+    return "" if os.path.isdir(data["package"]) else "the files of the running server were removed"  # noqa: PTH112
+
+
+def _read_running(data_dir: Path) -> dict[str, Any]:
     try:
         with (data_dir / "lock").open("rb") as file:
             data = read_lock_file(file.fileno())
     except OSError:
-        return None
-    return data.get("url") if _is_running(data.get("pid")) else None
+        return {}
+    return data if _is_running(data.get("pid")) else {}
 
 
 def _is_running(pid: int | None) -> bool:

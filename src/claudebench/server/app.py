@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections import Counter
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, nullcontext
 from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, cast
 
 from claudebench import __version__
+from claudebench.backup.before_update import reversible_start
 from claudebench.core.background import Background
 from claudebench.core.cluster.halts import Halts
 from claudebench.core.cluster.servers import Servers
@@ -46,6 +47,7 @@ from claudebench.domains.tasks.schedulers import Schedulers
 from claudebench.domains.tasks.stalled_queues import StalledQueues
 from claudebench.domains.tasks.store import TaskStore
 from claudebench.errors import InvalidParams, SettingsError
+from claudebench.machine.build import PACKAGE, running_build
 from claudebench.machine.workspace import is_workspace
 from claudebench.server.health.backlog import BacklogMonitor
 from claudebench.server.health.derived_views import find_late_views
@@ -111,6 +113,7 @@ class App:
     def __init__(self, settings: Settings, given_ms: Callable[[], str] = str) -> None:
         """`given_ms` returns the time for a test store ('' in production)."""
         self.settings = settings
+        self.build = running_build()
         self.ready = False
         self.tokens: ServerTokens | None = None
         self.count_connections: Callable[[], Counter[str]] = Counter  # set by the transports
@@ -153,7 +156,7 @@ class App:
     def save_url(self, url: str) -> None:
         """Publish the URL of this server: in its data directory, and to the other servers of the store."""
         if not self.settings.redis_url:
-            self.data_dir.update_lock_file(url=url)
+            self.data_dir.update_lock_file(url=url, build=self.build, package=str(PACKAGE))
         self.services[Servers].url = self.settings.advertise or url
 
     def resolve_workspace(self, name: str) -> str:
@@ -180,13 +183,21 @@ class App:
         return cast("Health", answer.result)
 
     async def _start(self) -> None:
-        settings, closing = self.settings, self._closing
+        settings = self.settings
         store = self.store = ServerStore(settings, self.data_dir)
         database = DatabaseAddress.from_settings(
             settings.database_url, self.data_dir.path, embedded=not settings.redis_url
         )
         apps = load_apps(settings.app, {command.name for command in COMMANDS}, is_hook)
-        self.tokens = open_data_dir(settings, self.data_dir, closing)
+        self.tokens = open_data_dir(settings, self.data_dir, self._closing)
+        closing = await self._closing.enter_async_context(AsyncExitStack())  # stops all but the lock of the directory
+        async with nullcontext() if settings.redis_url else reversible_start(self.data_dir, closing):
+            await self._start_services(store, database, apps, closing)
+
+    async def _start_services(
+        self, store: ServerStore, database: DatabaseAddress | None, apps: LoadedApps, closing: AsyncExitStack
+    ) -> None:
+        settings = self.settings
         await store.start(SCRIPTS, closing)
         await _load_app_scripts(store, apps)
         self._compose(store, apps)
@@ -201,7 +212,7 @@ class App:
         await self.record.reconcile_store()
         background = Background()
         closing.push_async_callback(background.stop)
-        self._bind(store, apps)
+        self._bind(store, apps, closing)
         self._run(background)
         await self.services[Halts].start()
 
@@ -235,7 +246,7 @@ class App:
             backlog_problem=self.backlog.problem,
         )
 
-    def _bind(self, store: ServerStore, apps: LoadedApps) -> None:
+    def _bind(self, store: ServerStore, apps: LoadedApps, closing: AsyncExitStack) -> None:
         """Create the services that need all others."""
         server = self.services
         self.backlog = BacklogMonitor(
@@ -253,7 +264,7 @@ class App:
         server.add(self.subscriber_service)
         metrics.registry = self.api.registry = HandlerRegistry((*COMMANDS, *apps.commands), server.by_type)
         security_events = self.security_events = SecurityEventRecorder(server[Spool], self.settings.workspace)
-        self._closing.push_async_callback(security_events.stop)
+        closing.push_async_callback(security_events.stop)
         self.dispatcher = Dispatcher(metrics.registry, server[EventLog], self._given_ms, security_events)
         server.add(self.dispatcher)
         self.maintenance = Maintenance(

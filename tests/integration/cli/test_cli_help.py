@@ -128,7 +128,7 @@ async def test_task_help_separates_people_from_workers(tmp_path: Path) -> None:
     ("guess", "command"),
     [
         ("agents", "agent list"), ("rules", "guard rules list"), ("pause", "halt"), ("agent stop", "halt"),
-        ("version", "--version"), ("start", "up --detach"), ("logs", "status"), ("list", "task list"),
+        ("version", "--version"), ("start", "up --detach"), ("log", "logs"), ("list", "task list"),
         ("ls", "task list"), ("tasks", "task list"), ("add x", "task create"), ("task add x", "task create"),
         ("task done", "task finish completed"), ("dashboard", "open"), ("approve q-1", "approval allow"),
         ("help rules", "guard rules list"), ("message claude-1 x", "agent message"), ("cancel t-1", "task cancel"),

@@ -23,7 +23,18 @@ if TYPE_CHECKING:
 
 GUARD = Guard(builtin_rules())
 OPERATOR_COMMANDS = {command.name for command in COMMANDS if command.operator}
-WITHOUT_SERVER = ("init", "uninstall", "stop", "backup", "restore", "config show", "open", "guard rules sign")
+WITHOUT_SERVER = (
+    "restart",
+    "logs",
+    "init",
+    "uninstall",
+    "stop",
+    "backup",
+    "restore",
+    "config show",
+    "open",
+    "guard rules sign",
+)
 """Commands for the operator that call none of the `OPERATOR_COMMANDS`."""
 WITH_ARGUMENTS = {"guard mode": "standard", "guard packs": "disable aws", "guard learn": "--apply"}
 """Commands that only read, unless they get these arguments."""

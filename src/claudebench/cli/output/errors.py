@@ -48,8 +48,8 @@ NUMBER_MESSAGES = {
 }
 """Messages of click, and plainer ones."""
 OTHER_NAMES = {
-    "start": "up --detach", "serve": "up", "restart": "stop && claudebench up --detach", "down": "stop",
-    "logs": "status", "version": "--version", "setup": "init", "install": "init", "settings": "config show",
+    "start": "up --detach", "serve": "up", "update": "restart", "upgrade": "restart", "down": "stop",
+    "log": "logs", "version": "--version", "setup": "init", "install": "init", "settings": "config show",
     "dashboard": "open", "ui": "open", "pause": "halt", "rules": "guard rules list", "explain": "guard explain",
     "agents": "agent list", "sessions": "agent list", "ps": "agent list", "workers": "instance list",
     "approve": "approval allow", "deny": "approval deny", "events": "event list", "ballot": "vote",

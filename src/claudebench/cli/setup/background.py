@@ -19,6 +19,7 @@ from claudebench.cli.output import errors
 from claudebench.cli.parsing.options import OWN_SERVER, data_dir_option, example, json_option
 from claudebench.core.store.datadir import DataDir
 from claudebench.errors import ClaudeBenchError, SettingsError, TimedOut, Unauthorized
+from claudebench.machine.build import RESTART, read_last_build, running_build
 from claudebench.settings import FIELDS, PREFIX, absolute, load
 
 if TYPE_CHECKING:
@@ -76,7 +77,10 @@ def start_locked(data_dir: Path, options: Mapping[str, str] | None = None) -> St
         port = {"port": former["url"].rpartition(":")[2]} if former and has_any_port else {}  # the agents use it
         url, process = starter.launch(kept["options"] | port, environment)
         if not url:
-            raise Exit(process.wait())
+            code = process.wait()
+            if (build := read_last_build(data_dir)) not in {"", running_build()}:
+                output.print_note(f"to go back, install the former version ({build}) again and run: {RESTART}")
+            raise Exit(code)
     if directory.find_holder():  # a server with an external store locks nothing, so nobody would notice its end
         starter.write(REMEMBERED, {**kept, "url": url, "automatic": True})
         starter.set_state()
@@ -222,13 +226,19 @@ def stop(data_dir: str | None, json: bool) -> None:
         with starter.lock():  # a start may have been under way
             starter.set_state(stopped=True)
             holder = stop_server(path) or holder
-    if not holder and data_dir is None and (other := _find_other()):
-        raise SettingsError(f"the server at {other['url']} was {ELSEWHERE}; stop it where you started it")
+    if not holder and data_dir is None:
+        refuse_other_server()
     if json:
         output.print_json({"stopped": bool(holder)})
     else:
         hint = GUARDED_HINT if SettingsFiles(path / BACKUPS).has_backups() else ""
         output.print_text(f"stopped{hint}" if holder else "not running")
+
+
+def refuse_other_server() -> None:
+    """Raise SettingsError if a server has the port of the settings. For a data directory that no server uses."""
+    if other := _find_other():
+        raise SettingsError(f"the server at {other['url']} was {ELSEWHERE}; stop it where you started it")
 
 
 def stop_server(data_dir: Path) -> bool:

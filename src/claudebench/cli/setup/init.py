@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 from click.exceptions import Exit
 
-from claudebench import __version__
 from claudebench.agents.checks import check_clients
 from claudebench.agents.programs.light_http import DEFAULT_URL
 from claudebench.agents.programs.mcp_stdio import remember_tools
@@ -22,10 +21,11 @@ from claudebench.cli import output
 from claudebench.cli.client import connect
 from claudebench.cli.output import errors
 from claudebench.cli.parsing.options import PATH, example, json_option
-from claudebench.cli.setup import background, user_service
+from claudebench.cli.setup import background, restart, user_service
 from claudebench.client.address import read_token_file
 from claudebench.core.store.datadir import DataDir
 from claudebench.errors import SettingsError
+from claudebench.machine.lock_file import describe_old_server
 from claudebench.machine.repository import find_root
 from claudebench.machine.workspace import find_workspace, join_workspace
 from claudebench.settings import load
@@ -139,12 +139,15 @@ def _set_up(options: InitOptions, agents: list[Agent], home: Path, data_dir: Pat
             return Setup([], None, [], [], failures)
         # Managed settings are written by root, but the server belongs to the user.
         is_elsewhere = options.server or options.scope == "managed"
-        server = None if is_elsewhere else _start_server(data_dir)
+        is_update = not is_elsewhere and bool(describe_old_server(data_dir))
+        server = None if is_elsewhere else _start_server(data_dir, is_update=is_update)
         link = _link(options, server.url if server else DEFAULT_URL)
         changes, failures = backups.add(_files(options, agents, link, home, data_dir))
+        restart.remember_setup(data_dir, agents, link, is_own=bool(server) and options.scope == "user")
+        notes = restart.describe_renewal(restart.renew_settings(data_dir, server.url)) if server and is_update else []
     if server:
         remember_tools(server.url)
-    notes = [note] if server and (note := _describe_old_server(server)) else []
+    notes += ["server restarted after the update, with a copy of its data"] if is_update else []
     notes += [f"commit {change.path}" for change in changes] if options.scope == "project" else []
     if options.server and options.scope == "user":
         notes.append(f"for your own commands, add to the profile of your shell: {_shell_variables(link)}")
@@ -160,17 +163,9 @@ def _shell_variables(link: ServerLink) -> str:
     return f"export CLAUDEBENCH_URL={shlex.quote(link.url)}{token}"
 
 
-def _describe_old_server(server: background.Started) -> str:
-    """Return what to do if the server was started before an update, else ''."""
-    version = __version__ if server.is_new else background.find_version(server.url)
-    if version in {None, __version__}:
-        return ""
-    return f"the server is version {version}; restart it: claudebench stop && claudebench up --detach"
-
-
-def _start_server(data_dir: Path) -> background.Started:
+def _start_server(data_dir: Path, *, is_update: bool) -> background.Started:
     try:
-        return background.start(data_dir)
+        return restart.restart_server(data_dir) if is_update else background.start(data_dir)
     except Exit:  # the server has printed why
         output.print_note("no settings were changed; correct this, then run this command again")
         raise
@@ -279,6 +274,7 @@ def uninstall(agent: tuple[str, ...], project: bool, managed: bool, dry_run: boo
         return show_changes(backups.remove(files, dry_run=True), json=json)
     DataDir(data_dir).create()
     with backups.locked():
+        installed = {file.agent for file in backups.find_installed(files)}
         if backups.remove(files, dry_run=True).changes:
             permit_hook_removal(data_dir)
         if service in files:
@@ -291,8 +287,8 @@ def uninstall(agent: tuple[str, ...], project: bool, managed: bool, dry_run: boo
         output.print_text(f"  restored {', '.join(paths)}")
         if DataDir(data_dir).find_holder():
             output.print_text("  the server keeps running (stop it: claudebench stop)")
-        else:
-            output.print_text("  restart open sessions of Claude Code: they still have the hooks, which need a server")
+        if names := [each.program for each in agents if each.name in installed - failures.keys()]:
+            output.print_text(f"  restart open sessions of {', '.join(names)}: they can still have the hooks")
     elif not failures:
         output.print_text("  nothing to restore")
     _print_failures(failures, "not restored")

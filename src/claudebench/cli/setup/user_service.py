@@ -7,6 +7,7 @@ import plistlib
 import re
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
 
 UNIT = "claudebench.service"
 LABEL = "io.claudebench.server"
+SYSTEMCTL = ("systemctl", "--user")
 TIMEOUT_S = 30.0
 MARKS = ("Description=ClaudeBench, the server of the coding agents\n", f"<string>{LABEL}</string>")
 _UNIT_TEXT = """\
@@ -70,13 +72,31 @@ def enable() -> str:
     """Start the server at each login from now on. Return why this is not possible, or ''."""
     if sys.platform == "darwin":  # a login starts all agents whose files exist
         return ""
-    return _run("systemctl", "--user", "daemon-reload") or _run("systemctl", "--user", "enable", UNIT)
+    return _run(*SYSTEMCTL, "daemon-reload") or _run(*SYSTEMCTL, "enable", UNIT)
 
 
 def disable() -> None:
     """No longer start the server at login. Call this before the file is removed."""
     if sys.platform != "darwin":
-        _run("systemctl", "--user", "disable", UNIT)
+        _run(*SYSTEMCTL, "disable", UNIT)
+
+
+def find_pid() -> int | None:
+    """Return the process that the service runs now."""
+    query = ("launchctl", "list", LABEL) if sys.platform == "darwin" else (*SYSTEMCTL, "show", "-p", "MainPID", UNIT)
+    with suppress(OSError, subprocess.TimeoutExpired):
+        done = subprocess.run(query, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)  # noqa: S603
+        if found := re.search(r'PID"? ?= ?([1-9]\d*)', done.stdout):
+            return int(found[1])
+    return None
+
+
+def start() -> None:
+    """Start the service now; the server is ready later."""
+    if sys.platform == "darwin":
+        _run("launchctl", "kickstart", "-k", f"gui/{os.getuid()}/{LABEL}")
+    else:
+        _run(*SYSTEMCTL, "restart", UNIT)  # `start` does nothing while the former process ends
 
 
 def _run(*command: str) -> str:

@@ -16,7 +16,8 @@ from claudebench.core.rpc.context import Caller, Context
 from claudebench.core.rpc.envelope import CommandResult
 from claudebench.core.rpc.validation import find_issues, format_issue
 from claudebench.core.telemetry.tracing import begin_command, record_failure
-from claudebench.errors import ClaudeBenchError, Internal, InvalidParams, Unauthorized
+from claudebench.errors import ClaudeBenchError, Internal, InvalidParams, Unauthorized, Unavailable
+from claudebench.machine.build import RESTART, was_replaced
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -135,8 +136,11 @@ def fingerprint(name: str, caller: Caller, params: bytes | msgspec.Raw) -> bytes
     return sha256(b"\0".join((*map(str.encode, identity), normalized))).digest()[:FINGERPRINT_BYTES]
 
 
-def log_internal_error(name: str, error: BaseException) -> Internal:
+def log_internal_error(name: str, error: BaseException) -> ClaudeBenchError:
     """Log an unexpected exception; return the error for the caller, whose `reference` is in the log line."""
     reference = secrets.token_hex(4)
     log.error("internal error", command=name, reference=reference, exc_info=error)
+    if was_replaced():  # templates and some modules are read on first use
+        message = f"ClaudeBench was updated while this server ran; to finish the update, type: {RESTART}"
+        return Unavailable(message, reference=reference, outcome="unknown", reason="updated")
     return Internal(reference=reference, outcome="unknown")

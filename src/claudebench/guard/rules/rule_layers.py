@@ -50,6 +50,7 @@ def builtin_file() -> RuleFile:
     return _shipped_file("builtin")
 
 
+@cache
 def pack_names() -> tuple[str, ...]:
     """Return the names of the rule packs, sorted."""
     return tuple(sorted(path.name.removesuffix(".toml") for path in _rulesets().joinpath("packs").iterdir()))

@@ -13,6 +13,7 @@ from claudebench.cli.setup.doctor.installation import StoreFacts
 from claudebench.cli.setup.doctor.local_checks import quoted_command
 from claudebench.core.store.engine import find_engine
 from claudebench.errors import ClaudeBenchError, Unavailable
+from claudebench.machine.lock_file import describe_old_server
 
 if TYPE_CHECKING:
     from claudebench.cli.setup.doctor.installation import Installation
@@ -23,6 +24,8 @@ CLOCK_WARNING_S = 0.5
 
 def check_server(installation: Installation) -> Finding:
     url = installation.url
+    if installation.requested_url == OWN_SERVER and (difference := describe_old_server(installation.settings.data_dir)):
+        return warning(difference, "claudebench restart", why="an update takes effect with a restart")
     try:
         health = installation.health
     except Unavailable as failure:
@@ -39,7 +42,7 @@ def check_server(installation: Installation) -> Finding:
         )
     if health["version"] != __version__:
         message = f"{url} runs version {health['version']}, but {__version__} is installed"
-        return warning(message, "restart it: claudebench up")
+        return warning(message, "install the same version here and there, and restart the server")
     return ok(f"{url} is {health['status']}, durability {health['durability']}")
 
 

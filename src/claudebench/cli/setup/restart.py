@@ -1,0 +1,131 @@
+"""`claudebench restart`: replaces the server by one of the installed build, and renews the settings of the agents.
+
+The new server copies the data itself (`backup/before_update.py`), so an automatic start does this too.
+"""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+import msgspec
+
+from claudebench.agents.checks import check_clients
+from claudebench.agents.programs.mcp_stdio import remember_tools
+from claudebench.agents.programs.server_start import LOG_FILE, ServerStarter
+from claudebench.agents.setup.server_link import ServerLink, check_installation
+from claudebench.agents.setup.settings_files import BACKUPS, SettingsFiles
+from claudebench.agents.supported import AGENTS, settings_files
+from claudebench.cli import output
+from claudebench.cli.output import errors
+from claudebench.cli.parsing.options import data_dir_option, example, json_option
+from claudebench.cli.setup import background, user_service
+from claudebench.client.address import read_token_file
+from claudebench.core.store.datadir import DataDir
+from claudebench.errors import SettingsError
+from claudebench.machine.build import running_build
+from claudebench.machine.repository import find_root
+from claudebench.settings import load
+
+if TYPE_CHECKING:
+    from claudebench.agents.setup.settings_files import SettingsOutcome
+    from claudebench.agents.supported import Agent
+
+SETUPS = "setups.json"
+"""In the data directory: for each agent, and each repository of `--project`, the link that `init` has written."""
+
+
+@click.command(epilog=example("claudebench restart"))
+@data_dir_option
+@json_option
+def restart(data_dir: str | None, json: bool) -> int:
+    """Restart the server on this machine, and finish an update.
+
+    After an update, the data is copied first, and stays as it is if the new version does not start. The hooks and tools
+    of the agents that `claudebench init` has set up are renewed.
+    """
+    from claudebench.backup.before_update import list_backups
+
+    check_installation()
+    path = load(data_dir=data_dir).data_dir
+    if data_dir is None and not DataDir(path).find_holder():
+        background.refuse_other_server()
+    former = list_backups(path)
+    url = restart_server(path).url
+    backup = next((str(each) for each in list_backups(path) if each not in former), None)
+    with SettingsFiles(path / BACKUPS).locked():
+        outcome = renew_settings(path, url)
+    remember_tools(url)
+    if json:
+        changed = {"changed": [str(change.path) for change in outcome.changes], "failed": outcome.failures}
+        output.print_json({"url": url, "build": running_build(), "backup": backup, **changed})
+    else:
+        notes = [f"the data from before the update is in {backup}"] if backup else []
+        output.print_text(
+            "\n  ".join([f"ready at {url} · build {running_build()}", *notes, *describe_renewal(outcome)])
+        )
+    return errors.FAILED if outcome.failures else 0
+
+
+def restart_server(data_dir: Path) -> background.Started:
+    """Stop the server if it runs, and start it in the same way: by the login service, or in the background.
+
+    Raises:
+        SettingsError: it runs in the foreground, with options that are not remembered.
+        Exit: it did not start. It has printed the reason.
+    """
+    import psutil
+
+    directory = DataDir(data_dir)
+    directory.create()
+    with ServerStarter(data_dir).lock():
+        pid = (holder := directory.find_holder()) and holder.pid
+        is_service = bool(pid) and pid == user_service.find_pid()
+        if pid and not is_service and psutil.pid_exists(pid) and "--detached" not in psutil.Process(pid).cmdline():
+            raise SettingsError(
+                f"server {pid} runs in a terminal; restart it there, or run: claudebench stop && claudebench restart"
+            )
+        background.stop_server(data_dir)
+        if is_service:
+            user_service.start()
+            deadline = time.monotonic() + background.URL_WITHIN_S
+            while not directory.find_holder() and user_service.find_pid() and time.monotonic() < deadline:
+                time.sleep(background.POLL_S)
+        return background.start_locked(data_dir)._replace(is_new=True)  # shows why a service has failed
+
+
+def remember_setup(data_dir: Path, agents: list[Agent], link: ServerLink, *, is_own: bool) -> None:
+    """Save what `renew_settings` needs, without the token. `is_own` is for the URL of the server of this directory."""
+    starter = ServerStarter(data_dir)
+    repository = str(find_root(Path.cwd())) if link.scope == "project" else ""
+    fields = msgspec.to_builtins(link._replace(token="")._asdict(), enc_hook=str)
+    added = {f"{agent.name} {repository}": {"link": fields, "isOwn": is_own} for agent in agents}
+    starter.write(SETUPS, starter.read(SETUPS) | added)
+
+
+def renew_settings(data_dir: Path, url: str) -> SettingsOutcome:
+    """Write the present entries into the files that still have any. The caller holds `SettingsFiles.locked`."""
+    backups, home = SettingsFiles(data_dir / BACKUPS), Path.home()
+    setups = ServerStarter(data_dir).read(SETUPS)
+    files = [user_service.service_file(home, data_dir / LOG_FILE)] if setups else []
+    for key, setup in setups.items():
+        link = ServerLink(**{name: value for name, value in setup["link"].items() if name in ServerLink._fields})
+        if setup["isOwn"]:
+            link = link._replace(url=url)
+        if link.token_file and not Path(link.token_file).exists():
+            continue
+        link = link._replace(token=read_token_file(link.token_file) if link.token_file else "")
+        name, _, repository = key.partition(" ")
+        agents = [AGENTS[name]] if name in AGENTS else []
+        files += settings_files(agents, link, home, Path(repository) if repository else None)
+    return backups.add(backups.find_installed(files))
+
+
+def describe_renewal(outcome: SettingsOutcome) -> list[str]:
+    """Return lines for the user. Codex ignores a changed hook until it is trusted again."""
+    notes = [f"renewed {change.path}" for change in outcome.changes]
+    if any(change.path.name == "hooks.json" for change in outcome.changes):
+        notes += [f"codex: {check.message}" for check in check_clients([AGENTS["codex"]], Path.home())]
+    return notes + [f"{agent}: not renewed: {reason}" for agent, reason in outcome.failures.items()]

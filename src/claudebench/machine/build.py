@@ -1,0 +1,61 @@
+"""Identifies the installed code. The version does not: development wheels and edited checkouts share one."""
+
+from __future__ import annotations
+
+import os
+import zlib
+from functools import cache
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from claudebench import __version__
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+PACKAGE = Path(__file__).parents[1]
+BUILD_FILE = "build"
+RESTART = "claudebench restart"
+
+
+def installed_build() -> str:
+    """Return the build on the disk now, such as `0.1.0+9f3c01aa`, or '' if its files were removed.
+
+    A wheel has the same build wherever it is installed. In a checkout, it changes with the time of any file.
+    """
+    try:
+        if PACKAGE.parent.name == "site-packages":
+            lines = (PACKAGE.parent / f"claudebench-{__version__}.dist-info/RECORD").read_bytes().splitlines()
+            files = [line for line in lines if line.startswith(b"claudebench/") and b"__pycache__" not in line]
+        else:
+            files = list(_describe_files(os.fsencode(PACKAGE)))
+    except OSError:
+        return ""
+    return f"{__version__}+{zlib.crc32(b''.join(sorted(files))):08x}"
+
+
+@cache
+def running_build() -> str:
+    """Return the build of this process. A server calls this while it starts."""
+    return installed_build()
+
+
+def was_replaced() -> bool:
+    """Whether the files of this process were changed or removed since it started."""
+    return running_build() != installed_build()
+
+
+def read_last_build(data_dir: Path) -> str:
+    """Return the build that last started on a data directory; '' for a new or restored one."""
+    file = data_dir / BUILD_FILE
+    return file.read_text(errors="replace") if file.is_file() else ""
+
+
+def _describe_files(folder: bytes) -> Iterator[bytes]:
+    for entry in list(os.scandir(folder)):
+        if entry.name == b"__pycache__" or entry.name.startswith(b"."):
+            continue
+        if entry.is_dir():
+            yield from _describe_files(entry.path)
+        else:
+            yield b"%b %d" % (entry.path, entry.stat().st_mtime_ns)
