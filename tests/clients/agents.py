@@ -94,6 +94,15 @@ AGENTS = {
         ("task", {"description": "help", "prompt": SUBAGENT, "subagent_type": "general"}),
         {"OPENCODE_DISABLE_MODELS_FETCH": "1"},
     ),
+    "opencode2": Agent(
+        "@opencode/cli-*/bin/opencode",
+        "run --auto",
+        "--continue",
+        ("shell", "command"),
+        "claudebench_",
+        ("subagent", {"description": "help", "prompt": SUBAGENT, "agent": "general"}),
+        {"OPENCODE_DISABLE_MODELS_FETCH": "1"},
+    ),
     "copilot": Agent(
         "@github/copilot-*/copilot",
         "--allow-tool=shell --allow-tool=write --allow-all-paths -p",
@@ -127,6 +136,7 @@ class User:
             each.mkdir(parents=True)
         _prepare_home(self.home, self.repository)
         self.workspace = find_workspace(self.repository)
+        self.has_service = False  # whether OpenCode 2 uses its background service, which outlives a session
 
     async def claudebench(self, *words: str, **variables: str) -> str:
         """Run a command of claudebench in the repository, and return what it prints."""
@@ -187,10 +197,20 @@ class User:
             async with open_terminal(command, variables, self.repository, columns=160, rows=50) as terminal:
                 yield terminal, api
 
+    def install(self, *agents: str) -> str:
+        """Return a PATH with the programs of these agents."""
+        folder = self.home / ".local" / "bin"
+        folder.mkdir(parents=True, exist_ok=True)
+        for agent in agents:
+            (folder / agent.removesuffix("-code")).symlink_to(min(MODULES.glob(AGENTS[agent].program)))
+        return f"{folder}:{os.environ['PATH']}"
+
     def _command(self, agent: str, api: ScriptedApi, options: str) -> list[str]:
         program = str(min(MODULES.glob(AGENTS[agent].program)))  # OpenCode has another one for old processors
         if agent == "codex":
             options = f"-c model_providers.scripted.base_url={api.url}/v1 {options}"
+        if agent == "opencode2" and not self.has_service:
+            options = f"--standalone {options}"
         return [*(["node"] if program.endswith(".js") else []), program, *options.split()]
 
     def _variables(self, agent: str = "", api: ScriptedApi | None = None) -> dict[str, str]:

@@ -69,7 +69,7 @@ async def test_a_trace_leads_from_a_task_to_the_webhook_of_a_denied_call(
     assert call.attributes["gen_ai.tool.call.id"] == decision.attributes["gen_ai.tool.call.id"]
 
 
-@pytest.mark.parametrize("agent", ["codex", "opencode"])
+@pytest.mark.parametrize("agent", ["codex", "opencode", "opencode2"])
 async def test_the_hooks_of_other_agents_continue_the_trace_of_a_task(agent: str, user: User, server: Server) -> None:
     """So `claudebench trace t-1` shows what the agent did for the task."""
     workspace = find_workspace(create_repository(user.repository))

@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 from functools import partial
 from typing import TYPE_CHECKING
 
 import pytest
-from tests.clients.agents import AGENTS, DANGEROUS, MODULES, shell
-
-from claudebench.agents.claude_code.canary import CanaryResult, run_canary
+from tests.clients.agents import AGENTS, DANGEROUS, shell
 
 if TYPE_CHECKING:
     from tests.clients.agents import User
@@ -90,17 +87,3 @@ async def test_running_sessions_follow_only_init_and_uninstall(user: User) -> No
     api = await user.run("claude-code", *steps, options=BYPASS)
 
     assert ["dangerous command" in result for result in api.results[2::2]] == [True, False, True]
-
-
-async def test_the_check_of_init_notices_a_missing_guard(user: User, server: Server) -> None:
-    """The check with the real Claude Code succeeds after `init`, fails without hooks, and is in no list of sessions."""
-    (program,) = MODULES.glob(AGENTS["claude-code"].program)
-    settings, servers = user.home / ".claude" / "settings.json", user.home / ".claude.json"
-    check = partial(run_canary, str(program), settings, servers)
-
-    assert await asyncio.to_thread(check) == CanaryResult(denies=True, rewrites=True, has_tools=True)
-    async with server.client() as client:
-        assert await client.call("session.list", allWorkspaces=True) == {"sessions": []}
-    settings.write_text("{}")
-    servers.write_text("{}")
-    assert await asyncio.to_thread(check) == CanaryResult()

@@ -25,12 +25,14 @@ DELETE = "rm -rf .git"
 TERMINALS = {
     "claude-code": ("--permission-mode default go", "Do you want to proceed"),
     "opencode": ("--prompt go", "Permission required"),
+    "opencode2": ("--prompt go", "Permission required"),
 }
 """How to start an agent that asks about each call, and what its dialog shows."""
 
 WITHOUT_DIALOG = {
     "codex": "--dangerously-bypass-hook-trust -s danger-full-access -a never go",
     "opencode": "--prompt go",
+    "opencode2": "--prompt go",
 }
 """How to start an agent on a terminal that has no dialog for the questions of the guard."""
 
@@ -136,7 +138,7 @@ async def test_esc_ends_the_question(agent: str, user: User, person: Person) -> 
         await eventually(person.questions, timeout_s=120)
 
         terminal.type("\x1b")
-        if agent == "opencode":
+        if agent.startswith("opencode"):
             await terminal.has_shown("again to interrupt")
             terminal.type("\x1b")
 

@@ -19,7 +19,7 @@ pytestmark = pytest.mark.clients
 DONE = {"outcome": "completed", "summary": "checked"}
 
 
-@pytest.mark.parametrize("agent", ["claude-code", "codex", "gemini", "copilot"])
+@pytest.mark.parametrize("agent", ["claude-code", "codex", "gemini", "copilot", "opencode2"])
 async def test_an_agent_works_through_the_list(agent: str, user: User) -> None:
     """When it stops, the agent is offered the next task, until the list is empty; then the session ends."""
     done = tool(agent, "finish_task", **DONE)
@@ -55,6 +55,7 @@ async def test_all_agents_share_one_list(user: User, server: Server) -> None:
         ("codex", "claude-code"),
         ("gemini", "opencode"),
         ("opencode", "gemini"),
+        ("opencode2", "codex"),
         ("copilot", "codex"),
     ],
 )

@@ -19,7 +19,7 @@ STOPPABLE = {"claude-code", "gemini"}
 """Agents that end their turn when the hook demands it. The others can call tools again, and are refused each time."""
 
 
-@pytest.mark.parametrize("agent", ["claude-code", "codex", "gemini", "opencode", "copilot"])
+@pytest.mark.parametrize("agent", ["claude-code", "codex", "gemini", "opencode", "opencode2", "copilot"])
 async def test_a_halted_agent_stops(agent: str, user: User, server: Server) -> None:
     """After a halt no tool call runs, and the session goes on when its user ends the halt and asks for it."""
     async with server.client(token=server.operator_token) as operator:

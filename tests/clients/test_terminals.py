@@ -48,10 +48,11 @@ SCREENS = {
     ),
     "gemini": Screen("--approval-mode yolo -m gemini-2.5-pro -i go", "Allow execution"),
     "opencode": Screen("--prompt go", "rm -rf .git", r"· [\d.]+s", "Compaction"),
+    "opencode2": Screen("--prompt go", "rm -rf .git", r"· [\d.]+m?s", "Compaction"),
     "copilot": Screen("--allow-all -i go", "Do you want to allow"),
 }
 ASKING = ("claude-code", "gemini", "copilot")
-COMPACTING = ("claude-code", "codex", "opencode")  # Gemini does not report it
+COMPACTING = ("claude-code", "codex", "opencode", "opencode2")  # Gemini does not report it
 
 
 @pytest.mark.parametrize("agent", SCREENS)

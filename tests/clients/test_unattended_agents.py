@@ -18,10 +18,11 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.clients
 
 
-@pytest.mark.parametrize("agent", ["claude-code", "codex", "copilot"])
+@pytest.mark.parametrize("agent", ["claude-code", "codex", "copilot", "opencode2"])
 async def test_an_agent_works_off_a_backlog(agent: str, user: User, server: Server) -> None:
     """Each task gets a session and a branch of its own. The result is the answer, and the agent takes no other task."""
     workspace = find_workspace(create_repository(user.repository))
+    user.has_service = True  # the worker must avoid it by itself
     async with server.client(workspace=workspace) as client:
         for text in ("Fix the login", "Write a footer"):
             await client.call("task.create", text=text)

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import re
+import shutil
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal, NamedTuple
 from urllib.parse import urlsplit
 
+from claudebench.agents.canary import run_canary
 from claudebench.agents.claude_code import settings as claude_code
 from claudebench.agents.claude_code import settings_check
-from claudebench.agents.claude_code.canary import run_canary
 from claudebench.agents.codex import settings as codex
 from claudebench.agents.codex.settings import is_trusted
 from claudebench.agents.setup.json_settings import find_hook_url, read_object
@@ -21,7 +22,7 @@ from claudebench.agents.supported import AGENTS
 from claudebench.errors import SettingsError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Iterable, Iterator
 
     from claudebench.agents.supported import Agent
 
@@ -30,28 +31,37 @@ MCP_SERVER = re.compile(r'"(/[^"]+)"[\s,]*(?:"?args"?\s*[:=]\s*\[\s*)?"-I",\s*(?
 
 
 class AgentCheck(NamedTuple):
-    """The result for one agent. `fix` is what to do about it."""
+    """The result for one agent. `fix` is what to do about it. `unchecked` means that the client may be unguarded."""
 
     agent: str
-    level: Literal["ok", "warning", "error"]
+    level: Literal["ok", "warning", "unchecked", "error"]
     message: str
     fix: str = ""
 
 
-def check_installed(home: Path) -> list[AgentCheck]:
+def check_installed(home: Path) -> Iterator[AgentCheck]:
     """Check the agents on this machine, including those that are not set up."""
     return _run_all(_check_settings, [agent for agent in AGENTS.values() if agent.is_installed(home)], home)
 
 
-def check_clients(agents: Iterable[Agent], home: Path) -> list[AgentCheck]:
-    """Check agents whose settings have just been written."""
+def check_clients(agents: Iterable[Agent], home: Path) -> Iterator[AgentCheck]:
+    """Check agents whose settings have just been written. Each result is yielded as soon as it is its turn."""
     return _run_all(_check_client, agents, home)
 
 
-def _run_all(check: Callable[[Agent, Path], AgentCheck], agents: Iterable[Agent], home: Path) -> list[AgentCheck]:
+def _run_all(check: Callable[[Agent, Path], AgentCheck], agents: Iterable[Agent], home: Path) -> Iterator[AgentCheck]:
     """Run the checks at the same time, because clients take seconds to start."""
     with ThreadPoolExecutor() as threads:
-        return list(threads.map(lambda agent: check(agent, home), agents))
+        yield from threads.map(lambda agent: check(agent, home), _with_second_versions(agents))
+
+
+def _with_second_versions(agents: Iterable[Agent]) -> Iterator[Agent]:
+    """OpenCode 2 is also installed as `opencode2`, so a user can have both versions."""
+    for agent in agents:
+        yield agent
+        second = shutil.which("opencode2") if agent.name == "opencode" else None
+        if second and Path(second).resolve() != Path(agent.find_program() or "").resolve():
+            yield agent._replace(program="opencode2")
 
 
 def _check_settings(agent: Agent, home: Path) -> AgentCheck:
@@ -80,18 +90,30 @@ def _check_client(agent: Agent, home: Path) -> AgentCheck:
         message = f"not guarded in this directory: {file} switches the hooks off"
         return AgentCheck(agent.program, "error", message, "correct this file")
     program, check = agent.find_program(), CLIENT_CHECKS.get(agent.name)
-    if not program:
-        return AgentCheck(agent.program, "ok", "set up, not checked: the program is not installed")
-    if not check:
-        return AgentCheck(agent.program, "ok", "set up, not checked with the real client")
+    if not program:  # its folder is often left from an earlier installation
+        return AgentCheck(agent.program, "warning", "set up, not checked: the program is not installed")
     try:
-        return check(program, home)
-    except (OSError, ValueError, KeyError) as error:
-        return AgentCheck(agent.program, "warning", f"set up, not checked: {error}")
+        return (check and check(program, home)) or _check_canary(agent, program, home)
+    except (OSError, ValueError, KeyError, SettingsError) as error:
+        return AgentCheck(agent.program, "unchecked", f"set up, not checked: {error}", "claudebench doctor")
+
+
+def _check_canary(agent: Agent, program: str, home: Path) -> AgentCheck:
+    result, name = run_canary(agent.name, program, home), agent.program
+    if result.problem:
+        return AgentCheck(name, "unchecked", f"set up, not checked: {result.problem}", "claudebench doctor")
+    if not result.denies or not result.rewrites:
+        failed = "ignores a rewrite" if result.denies else "runs commands that the guard has not checked"
+        fix = f"claudebench init; if that does not help, update claudebench and {name}"
+        return AgentCheck(name, "error", f"not guarded: the real client {failed}", fix)
+    if not result.has_tools:
+        message = "guarded, but without the tools for the shared task list"
+        return AgentCheck(name, "warning", message, f"claudebench mcp --agent {agent.name}, to see why")
+    return AgentCheck(name, "ok", "checked with the real client: `rm -rf ~` is denied, a rewrite arrives")
 
 
 def find_disabling_file(agent: str, directory: Path) -> Path | None:
-    """Return the settings file, in or above a directory, that switches the hooks of Codex or Gemini off.
+    """Return the settings file, in or above a directory, that switches the hooks of an agent off.
 
     A repository can do this for everybody who trusts its folder.
     """
@@ -107,38 +129,28 @@ def find_disabling_file(agent: str, directory: Path) -> Path | None:
     return None
 
 
-def _check_claude(program: str, home: Path) -> AgentCheck:
+def _check_claude(_program: str, home: Path) -> AgentCheck | None:
     settings = claude_code.user_settings(home)
     server = urlsplit(find_hook_url(read_object(decode(settings.read_bytes())))).netloc
     session = {"cwd": str(Path.cwd()), "transcript_path": f"{settings.parent}/projects/"}
     if problem := settings_check.find_problem(settings_check.files_of(session), server):
         return AgentCheck("claude", "error", f"not guarded in this directory: {problem}", "correct these settings")
-    result = run_canary(program, settings, claude_code.user_servers(home))
-    if result.is_server_away:
-        message = f"it can only read, because no server answers at {server}"
-        return AgentCheck("claude", "error", message, "claudebench init")
-    if result.problem:
-        return AgentCheck("claude", "warning", f"set up, not checked with the real client: {result.problem}")
-    if not result.denies or not result.rewrites:
-        failed = "ignores a rewrite" if result.denies else "runs `rm -rf ~`"
-        return AgentCheck("claude", "error", f"not guarded: the real client {failed}", "update Claude Code")
-    if not result.has_tools:
-        message = "guarded, but without the tools for the shared task list"
-        return AgentCheck("claude", "warning", message, "claudebench mcp --agent claude-code, to see why")
-    return AgentCheck("claude", "ok", "checked with the real client: `rm -rf ~` is denied, a rewrite arrives")
+    return None
 
 
-def _check_codex(program: str, home: Path) -> AgentCheck:
+def _check_codex(program: str, home: Path) -> AgentCheck | None:
     if is_trusted(program, user_folder(codex.AGENT, home) / codex.CONFIG, home):
-        return AgentCheck("codex", "ok", "the hooks are trusted")
+        return None
     message = 'open it once and choose "Trust all" for the hooks, until then nothing is guarded there'
-    return AgentCheck("codex", "warning", message, "codex")
+    return AgentCheck("codex", "unchecked", message, "codex")
 
 
 FILE_CHARS_MAX = 65_536
 HOOK_SWITCHES = {
     "codex": (".codex/config.toml", re.compile(r"hooks\"?\s*=\s*false\b")),
     "gemini": (".gemini/settings.json", re.compile(r'"hooksConfig"[^}]{0,500}"enabled"\s*:\s*false\b')),
+    "opencode": ("opencode.json", re.compile(r'"plugins"\s*:[^]]{0,2000}"-(claudebench|\*)"')),
 }
 """A settings file, and the text in it that switches the hooks off."""
 CLIENT_CHECKS = {"claude-code": _check_claude, "codex": _check_codex}
+"""Checks before the canary. They return None if they find nothing."""

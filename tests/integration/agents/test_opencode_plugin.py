@@ -22,8 +22,8 @@ pytestmark = [
     pytest.mark.skipif(not shutil.which("node"), reason="needs Node.js"),
 ]
 CALL = """
-const { ClaudeBench } = await import(process.argv[2])
-const hooks = await ClaudeBench({ directory: "/srv/shop" })
+const { default: plugin } = await import(process.argv[2])
+const hooks = await plugin.server({ directory: "/srv/shop" })
 const call = { tool: process.argv[4], sessionID: "s-1", callID: "c-1" }
 await hooks["tool.execute.before"](call, { args: { command: process.argv[3] } }).then(
   () => console.log("allowed"), (error) => console.log(error.message))

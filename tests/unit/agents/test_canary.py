@@ -1,21 +1,47 @@
-"""The check of the guard with the installed Claude Code."""
+"""The check of the guard with an installed client, when the client does not take part."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from claudebench.agents.claude_code.canary import run_canary
+import pytest
+
+from claudebench.agents.checks import check_installed
+from claudebench.agents.setup.server_link import ServerLink
+from claudebench.agents.supported import AGENTS
 
 if TYPE_CHECKING:
     from pathlib import Path
 
+    from claudebench.agents.supported import Agent
 
-def test_an_incomplete_installation_is_reported(tmp_path: Path) -> None:
-    """A program that the system cannot start is a result of the check, not an error."""
-    program = tmp_path / "claude"
-    program.write_text("the binary is missing")
+
+@pytest.mark.parametrize("agent", AGENTS.values(), ids=list(AGENTS))
+@pytest.mark.parametrize(
+    ("text", "url", "problem"),
+    [
+        ("the binary is missing", "https://bench.example", "cannot be started"),
+        ("#!/bin/sh\necho log in first", "https://bench.example", "ended early: log in first"),
+        ("#!/bin/sh\n", "http://127.0.0.1:9", "no server answers at http://127.0.0.1:9"),
+    ],
+)
+def test_a_session_that_shows_nothing_is_not_ok(
+    agent: Agent, *, text: str, url: str, problem: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A client that cannot be tried is reported as unchecked, with the reason."""
+    program = tmp_path / "program"
+    program.write_text(text)
     program.chmod(0o700)
+    monkeypatch.setattr(type(agent), "find_program", lambda each: str(program) if each == agent else None)
+    monkeypatch.setattr("claudebench.agents.checks.is_trusted", lambda *_: True)
+    monkeypatch.chdir(tmp_path)
+    for name in ("CLAUDE_CONFIG_DIR", "CODEX_HOME", "XDG_CONFIG_HOME"):
+        monkeypatch.delenv(name, raising=False)
+    for file in agent.user_files(tmp_path, ServerLink(url)):
+        file.path.parent.mkdir(parents=True, exist_ok=True)
+        file.path.write_text(file.add(""))
 
-    assert (
-        "cannot be started" in run_canary(str(program), tmp_path / "settings.json", tmp_path / "servers.json").problem
-    )
+    (check,) = [each for each in check_installed(tmp_path) if each.agent == agent.program]
+
+    assert check.level == "unchecked"
+    assert problem in check.message

@@ -44,7 +44,8 @@ def test_complete_settings_are_in_order(agent: Agent, tmp_path: Path, monkeypatc
 
     (check,) = [each for each in check_installed(tmp_path) if each.agent == agent.program]
 
-    assert (check.level, check.fix) == ("ok", "")
+    assert (check.message, check.fix) == ("set up, not checked: the program is not installed", "")
+    assert check.level == "warning"
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,9 @@
-"""The adapter for OpenCode 1.19, whose events come from `plugin.js` in the form of Claude Code's.
+"""The adapter for OpenCode 1.19 and 2.2, whose events come from `plugin.js` in the form of Claude Code's.
 
 Only the plugin reads the replies: `deny` has the reason, `args` the changed parameters, `context` text for the model.
 OpenCode accepts no context before a call, so the plugin adds it to the result of the call.
+
+Only version 2 sends Stop, and can go on with the next task. By default it runs all sessions in one background service.
 """
 
 from __future__ import annotations
@@ -33,6 +35,8 @@ def read(event: Json, sender: HookSender) -> HookCall:
 def _tool_name(event: Json) -> Any:
     """Return the name of a tool. `files_write_file` of the MCP server `files` becomes `mcp__files__write_file`."""
     name = event.get("tool_name")
+    if name == "execute":  # runs a script, whose tool calls have events of their own
+        return "execute_javascript"
     if not isinstance(name, str) or name in WRITE_TOOLS:
         return name
     tool = next((each for each in _LONGEST_FIRST if name.endswith(f"_{each}")), None)
@@ -43,7 +47,8 @@ def answer(event: Json, result: Json) -> Json:
     if event["hook_event_name"] == "PermissionRequest":
         return {"answer": result["decision"], "message": result.get("reason", "")}
     if event["hook_event_name"] != "PreToolUse":
-        return {"context": result["context"]} if result.get("context") else {}
+        text = result.get("context") or result.get("offer")
+        return {"context": text} if text else {}
     if result["decision"] == "deny":
         return refusal(event, result["reason"])
     reply, notes = {}, result["warnings"]

@@ -1,123 +1,265 @@
-// Lets the ClaudeBench server decide on the tool calls of OpenCode. `claudebench init` installs this file.
+// Lets the ClaudeBench server decide on the tool calls of OpenCode 1 and 2. `claudebench init` installs this file.
+import { execFile } from "node:child_process"
 import { readFileSync } from "node:fs"
+import { setTimeout as sleep } from "node:timers/promises"
 
 const SERVER = "http://127.0.0.1:7420"
 const TOKEN_FILE = "" // only for a server on another machine
 const IS_REQUIRED = true // false in a repository, since colleagues may have no claudebench
 const MCP_COMMAND = ["claudebench", "mcp", "--agent", "opencode"]
+const HOOK_COMMAND = ["claudebench", "hook", "--agent", "opencode"]
 const READING_TOOLS = [] // can run while the server is away
 const TIMEOUT_MS = 10_000
 const PING_MS = 5_000
+const POLL_MS = 20
 const APPROVAL_WAIT_S = 300 // a person may have to approve a call
 const DIALOG_WAIT_S = 3600
 const REPLY_FIELDS = ["deny", "args", "context", "answer", "message"]
+const NEED_SERVER = ["SessionStart", "UserPromptSubmit", "PreToolUse"]
+// The background service of version 2 keeps the environment of its first client, and runs the sessions of all others.
+const INHERITED = process.argv.includes("--service") ? {} : process.env
+const VARIABLES = { CLAUDEBENCH_TASK: INHERITED.CLAUDEBENCH_TASK ?? "", TRACEPARENT: INHERITED.TRACEPARENT ?? "" }
 
-export const ClaudeBench = async ({ client, directory }) => {
+// The server can hold the reply for `waitS` seconds, but must answer /ping meanwhile.
+async function post(body, waitS, end) {
+  const headers = { "content-type": "application/json", "claudebench-pids": String(process.pid) }
+  if (waitS) headers["claudebench-wait"] = String(waitS)
+  if (VARIABLES.CLAUDEBENCH_TASK) headers["claudebench-task"] = VARIABLES.CLAUDEBENCH_TASK
+  if (VARIABLES.TRACEPARENT) headers.traceparent = VARIABLES.TRACEPARENT
+  if (TOKEN_FILE) headers.authorization = `Bearer ${readFileSync(TOKEN_FILE, "utf8").trim()}`
+  const options = TOKEN_FILE ? {} : { proxy: false } // OpenCode would use HTTP_PROXY, also on this machine
+  const ping = () =>
+    fetch(`${SERVER}/ping`, { ...options, signal: AbortSignal.timeout(PING_MS) }).catch((error) => end.abort(error))
+  const pings = setInterval(ping, PING_MS)
+  const response = await fetch(`${SERVER}/hooks/opencode`, {
+    method: "POST",
+    headers,
+    body,
+    signal: AbortSignal.any([end.signal, AbortSignal.timeout(TIMEOUT_MS + waitS * 1000)]),
+    timeout: false, // Bun would end it after 5 minutes
+    ...options,
+  }).finally(() => clearInterval(pings))
+  if (!response.ok) throw new Error(`status ${response.status}`)
+  const reply = await response.json()
+  const isReply = reply?.constructor === Object && Object.keys(reply).every((field) => REPLY_FIELDS.includes(field))
+  if (!isReply) throw new Error("another program has its port")
+  return reply
+}
+
+// The hook program starts the server, or applies the rule of all agents for the time that it is away.
+async function runHookProgram(body, waitS, { signal }) {
+  const [program, ...words] = [...HOOK_COMMAND, "--wait", String(waitS)]
+  const output = await new Promise((resolve, reject) => {
+    const finish = (error, stdout, stderr) => {
+      if (error?.code === 2) resolve(JSON.stringify({ deny: stderr.trim() }))
+      else if (error) reject(new Error("its hook program failed"))
+      else resolve(stdout)
+    }
+    const { stdin } = execFile(program, words, { signal, env: { ...process.env, ...VARIABLES } }, finish)
+    stdin.on("error", () => {}).end(body)
+  })
+  return JSON.parse(output)
+}
+
+// What both versions do for the sessions in one directory. `closeDialog` answers a permission dialog.
+function connect(directory, closeDialog) {
   const parents = new Map() // the session that started a subagent, by the session of the subagent
   const starts = new Map() // why a session starts, until its next message; then ""
-  const notes = new Map() // for the model, by the call that they are about
-  const calls = new Map() // the tool calls that run, by their id
-  const waits = new Map() // requests that a person may have to answer, by the id of the call or of the dialog
+  const calls = new Map() // the tool calls that run and their notes for the model, by their id
+  const waits = new Set() // requests that a person may have to answer
 
-  // The server can hold the reply for `waitS` seconds, but must answer /ping meanwhile.
-  async function send(name, session, fields = {}, waitS = 0, end = new AbortController()) {
-    const parent = parents.get(session)
-    const sender = parent ? { session_id: parent, agent_id: session, agent_type: "task" } : { session_id: session }
-    const headers = { "content-type": "application/json", "claudebench-pids": String(process.pid) }
-    if (waitS) headers["claudebench-wait"] = String(waitS)
-    if (process.env.CLAUDEBENCH_TASK) headers["claudebench-task"] = process.env.CLAUDEBENCH_TASK
-    if (process.env.TRACEPARENT) headers.traceparent = process.env.TRACEPARENT
-    if (TOKEN_FILE) headers.authorization = `Bearer ${readFileSync(TOKEN_FILE, "utf8").trim()}`
-    const options = TOKEN_FILE ? {} : { proxy: false } // OpenCode would use HTTP_PROXY, also on this machine
-    const ping = () =>
-      fetch(`${SERVER}/ping`, { ...options, signal: AbortSignal.timeout(PING_MS) }).catch((error) => end.abort(error))
-    const pings = setInterval(ping, PING_MS)
-    const response = await fetch(`${SERVER}/hooks/opencode`, {
-      method: "POST",
-      headers,
-      body: JSON.stringify({ hook_event_name: name, cwd: directory, ...sender, ...fields }),
-      signal: AbortSignal.any([end.signal, AbortSignal.timeout(TIMEOUT_MS + waitS * 1000)]),
-      timeout: false, // Bun would end it after 5 minutes
-      ...options,
-    }).finally(() => clearInterval(pings))
-    if (!response.ok) throw new Error(`status ${response.status}`)
-    const reply = await response.json()
-    const isReply = reply?.constructor === Object && Object.keys(reply).every((field) => REPLY_FIELDS.includes(field))
-    if (!isReply) throw new Error("another program has its port")
-    return reply
+  function send(name, session, fields = {}, waitS = 0, end = new AbortController()) {
+    let root = session
+    while (parents.has(root)) root = parents.get(root)
+    const sender = { session_id: root, ...(root === session ? {} : { agent_id: session, agent_type: "task" }) }
+    const body = JSON.stringify({ hook_event_name: name, cwd: directory, ...sender, ...fields })
+    return post(body, waitS, end).catch((error) => {
+      const isOver = end.signal.aborted || error.name === "TimeoutError"
+      if (isOver || !IS_REQUIRED || !NEED_SERVER.includes(name)) throw error
+      return runHookProgram(body, waitS, end)
+    })
   }
 
   const report = (...event) => send(...event).catch(() => ({})) // only a decision needs the server
 
-  // Asks for an answer elsewhere while OpenCode shows its dialog. The first answer counts.
-  async function answerDialog({ id, sessionID, permission, metadata, tool }) {
-    const end = new AbortController()
-    waits.set(id, { sessionID, end })
-    const call = calls.get(tool?.callID) ?? { tool_name: permission, tool_input: metadata }
-    const { answer, message } = await send("PermissionRequest", sessionID, call, DIALOG_WAIT_S, end).catch(() => ({}))
-    if (!waits.delete(id) || !["allow", "deny"].includes(answer)) return
-    const body = { reply: answer === "allow" ? "once" : "reject", ...(message ? { message } : {}) }
-    const headers = { "content-type": "application/json" }
-    await client._client.post({ url: "/permission/{requestID}/reply", path: { requestID: id }, body, headers })
+  function hold(name, session, fields, waitS, dialog) {
+    const wait = { session, dialog, end: new AbortController() }
+    waits.add(wait)
+    return send(name, session, fields, waitS, wait.end).finally(() => waits.delete(wait))
   }
 
+  // Returns the changed parameters, or throws the reason of a denial.
+  async function beforeTool(session, id, tool, input) {
+    // A request to our MCP server names only its session, so the server must find the call by that id.
+    const call = { tool_name: tool, tool_input: input, tool_use_id: tool.startsWith("claudebench_") ? session : id }
+    const reply = await hold("PreToolUse", session, call, APPROVAL_WAIT_S).catch((error) => {
+      if (!IS_REQUIRED || READING_TOOLS.includes(tool)) return {}
+      const problem = `The ClaudeBench server does not answer (${error.message}), so nothing checks this call.`
+      throw new Error(`${problem} Ask the user to type: claudebench doctor`)
+    })
+    if ("deny" in reply) throw new Error(reply.deny)
+    // The calls that a script of the tool `execute` makes have the id of the script.
+    if (!calls.has(id)) calls.set(id, { call: { ...call, tool_input: { ...input, ...reply.args } }, notes: [] })
+    calls.get(id).notes.push(reply.context)
+    return reply.args
+  }
+
+  // Returns text for the model.
+  async function afterTool(session, id, tool, input, output) {
+    const { call, notes } = calls.get(id) ?? { call: { tool_name: tool, tool_use_id: id }, notes: [] }
+    const result = { ...call, tool_name: tool, tool_input: input, tool_response: output }
+    notes.push((await report("PostToolUse", session, result)).context)
+    if (call.tool_name === "execute" && tool !== "execute") return ""
+    calls.delete(id)
+    return notes.filter(Boolean).join("\n\n")
+  }
+
+  // Returns text for the model.
+  async function beginTurn(session, prompt) {
+    const source = starts.get(session) ?? "resume" // a session of an earlier process
+    starts.set(session, "")
+    if (parents.has(session)) await report("SubagentStart", session)
+    const start = source && !parents.has(session) ? await report("SessionStart", session, { source }) : {}
+    const submitted = await report("UserPromptSubmit", session, { prompt })
+    return [start.context, submitted.context].filter(Boolean).join("\n\n")
+  }
+
+  function endTurn(name, session, fields) {
+    for (const wait of waits) if (wait.session === session) wait.end.abort()
+    return report(parents.has(session) ? "SubagentStop" : name, session, fields)
+  }
+
+  // Asks for an answer elsewhere while OpenCode shows its dialog. The first answer counts.
+  async function openDialog(session, dialog, callID, tool, input) {
+    const call = calls.get(callID)?.call ?? { tool_name: tool, tool_input: input }
+    const { answer, message } = await hold("PermissionRequest", session, call, DIALOG_WAIT_S, dialog).catch(() => ({}))
+    if (!["allow", "deny"].includes(answer)) return
+    const reply = answer === "allow" ? "once" : "reject"
+    await closeDialog(session, dialog, reply, message ? { message } : {}).catch(() => {}) // closed meanwhile
+  }
+
+  function dialogClosed(dialog) {
+    for (const wait of waits) if (wait.dialog === dialog) wait.end.abort()
+  }
+
+  async function endSession(session) {
+    if (starts.delete(session) && !parents.delete(session)) await report("SessionEnd", session, { reason: "other" })
+  }
+
+  return { parents, starts, beforeTool, afterTool, beginTurn, endTurn, openDialog, dialogClosed, endSession }
+}
+
+// OpenCode 1
+async function server({ client, directory }) {
+  const bench = connect(directory, (_, requestID, reply, more) => {
+    const request = { path: { requestID }, body: { reply, ...more }, headers: { "content-type": "application/json" } }
+    return client._client.post({ url: "/permission/{requestID}/reply", ...request })
+  })
   return {
     config: async (config) => {
       config.mcp = { ...config.mcp, claudebench: { type: "local", command: MCP_COMMAND } }
     },
 
-    "tool.execute.before": async ({ tool, sessionID, callID }, output) => {
-      const call = { tool_name: tool, tool_input: output.args, tool_use_id: callID }
-      const end = new AbortController()
-      waits.set(callID, { sessionID, end })
-      const reply = await send("PreToolUse", sessionID, call, APPROVAL_WAIT_S, end).catch((error) => {
-        if (!IS_REQUIRED || READING_TOOLS.includes(tool)) return {}
-        const problem = `The ClaudeBench server does not answer (${error.message}), so nothing checks this call.`
-        throw new Error(`${problem} Ask the user to type: claudebench up --detach`)
-      }).finally(() => waits.delete(callID))
-      if (reply.deny) throw new Error(reply.deny)
-      Object.assign(output.args, reply.args)
-      if (reply.context) notes.set(callID, reply.context)
-      calls.set(callID, { ...call, tool_input: output.args })
+    "tool.execute.before": async ({ tool, sessionID, callID }, { args }) => {
+      Object.assign(args, await bench.beforeTool(sessionID, callID, tool, args))
     },
 
     "tool.execute.after": async ({ tool, sessionID, callID, args }, output) => {
-      calls.delete(callID)
-      const result = { tool_name: tool, tool_input: args, tool_use_id: callID, tool_response: output?.output }
-      const { context } = await report("PostToolUse", sessionID, result)
-      const text = [notes.get(callID), context].filter(Boolean).join("\n\n")
+      const text = await bench.afterTool(sessionID, callID, tool, args, output?.output)
       if (text && typeof output?.output === "string") output.output += `\n\n${text}`
-      notes.delete(callID)
     },
 
     "chat.message": async ({ sessionID }, { message, parts }) => {
-      const prompt = parts.map((part) => part.text ?? "").join("\n")
-      const source = starts.get(sessionID) ?? "resume" // a session of an earlier process
-      starts.set(sessionID, "")
-      const isNew = source && !parents.has(sessionID)
-      const start = isNew ? await report("SessionStart", sessionID, { source }) : {}
-      const submitted = await report("UserPromptSubmit", sessionID, { prompt })
-      const text = [start.context, submitted.context].filter(Boolean).join("\n\n")
+      const text = await bench.beginTurn(sessionID, parts.map((part) => part.text ?? "").join("\n"))
       const place = { id: `prt_${message.id.slice(4)}z`, sessionID, messageID: message.id }
       if (text) parts.push({ ...place, type: "text", text, synthetic: true })
     },
 
-    event: async ({ event: { type, properties } }) => {
-      const session = properties?.info?.id ?? properties?.sessionID
-      if (type === "permission.asked") answerDialog(properties)
-      for (const [id, wait] of waits) {
-        const isAnswered = type === "permission.replied" && id === properties.requestID
-        const isStopped = type === "session.idle" && wait.sessionID === session
-        if ((isAnswered || isStopped) && waits.delete(id)) wait.end.abort()
-      }
-      if (type === "session.created") starts.set(session, "startup")
-      if (type === "session.compacted") starts.set(session, "compact")
-      if (type === "session.created" && properties.info.parentID) {
-        parents.set(session, properties.info.parentID)
-        await report("SubagentStart", session)
-      }
-      if (type === "session.idle" && parents.has(session)) await report("SubagentStop", session)
-      if (type === "session.deleted" && !parents.has(session)) await report("SessionEnd", session, { reason: "other" })
+    event: async ({ event: { type, properties: data } }) => {
+      const session = data?.info?.id ?? data?.sessionID
+      if (type === "permission.asked") bench.openDialog(session, data.id, data.tool?.callID, data.permission, data.metadata)
+      if (type === "permission.replied") bench.dialogClosed(data.requestID)
+      if (type === "session.created") bench.starts.set(session, "startup")
+      if (type === "session.created" && data.info.parentID) bench.parents.set(session, data.info.parentID)
+      if (type === "session.compacted") bench.starts.set(session, "compact")
+      if (type === "session.idle") await bench.endTurn("Interrupt", session) // not Stop: nothing can continue the turn
+      if (type === "session.deleted") await bench.endSession(session)
     },
   }
 }
+
+// OpenCode 2
+async function setup(ctx) {
+  const { directory } = ctx.location
+  const bench = connect(directory, (sessionID, requestID, decision, more) =>
+    ctx.permission.reply({ sessionID, requestID, decision, ...more }),
+  )
+
+  // The plugin can be loaded after a session was created, or in the middle of its turn.
+  async function meet(sessionID) {
+    if (bench.starts.has(sessionID)) return
+    const { parentID, time } = await ctx.session.get({ sessionID })
+    if (parentID) bench.parents.set(sessionID, parentID)
+    bench.starts.set(sessionID, time.idle ? "resume" : "startup")
+  }
+
+  // OpenCode does not wait for MCP servers, so the first request of a session would lack the tools.
+  async function waitForTools() {
+    for (const until = Date.now() + TIMEOUT_MS; Date.now() < until; await sleep(POLL_MS)) {
+      if ((await ctx.tool.list()).some(({ id }) => id.startsWith("claudebench_"))) return
+      const state = (await ctx.mcp.list()).data.find(({ name }) => name === "claudebench")?.status.status
+      if (!["pending", "connected"].includes(state)) return
+    }
+  }
+  let toolsReady
+
+  await ctx.tool.hook("execute.before", async (call) => {
+    await meet(call.sessionID)
+    const changed = await bench.beforeTool(call.sessionID, call.id, call.tool, call.input)
+    if (changed) call.input = { ...call.input, ...changed }
+  })
+
+  await ctx.tool.hook("execute.after", async (call) => {
+    const { content = [] } = call.result ?? {}
+    const parts = typeof content === "string" ? [{ type: "text", text: content }] : content
+    const output = call.error?.message ?? parts.map((part) => part.text ?? "").join("\n")
+    const text = await bench.afterTool(call.sessionID, call.id, call.tool, call.input, output)
+    if (text && parts.length) call.result = { ...call.result, content: [...parts, { type: "text", text }] }
+    else if (text) await ctx.session.synthetic({ sessionID: call.sessionID, text, resume: false })
+  })
+
+  await ctx.session.hook("prompt", async ({ sessionID, prompt }) => {
+    await meet(sessionID)
+    const text = await bench.beginTurn(sessionID, prompt.text)
+    await (toolsReady ??= waitForTools().catch(() => {}))
+    if (text) await ctx.session.synthetic({ sessionID, text, resume: false })
+  })
+
+  await ctx.session.hook("experimental.idle", async ({ sessionID, background }) => {
+    const { context: text } = await bench.endTurn("Stop", sessionID, { background_tasks: background })
+    if (text) await ctx.session.synthetic({ sessionID, text })
+  })
+
+  // Without `codemode: false`, the model could call the tools only from a script.
+  const mcp = { type: "local", command: MCP_COMMAND, environment: VARIABLES, codemode: false }
+  await ctx.mcp.transform((servers) => servers.set("claudebench", mcp))
+
+  const unloaded = new AbortController()
+  async function follow() {
+    for await (const { type, data, location } of ctx.event.subscribe({ signal: unloaded.signal })) {
+      if (type === "location.shutdown" && location?.directory === directory) [...bench.starts.keys()].map(bench.endSession)
+      const session = data?.sessionID
+      if (!bench.starts.has(session)) continue // of another directory
+      if (type === "permission.asked") bench.openDialog(session, data.id, data.source?.id, data.action, data.metadata)
+      if (type === "permission.replied") bench.dialogClosed(data.requestID)
+      if (type === "session.compaction.ended") bench.starts.set(session, "compact")
+      if (type === "session.execution.interrupted" || type === "session.execution.failed") bench.endTurn("Interrupt", session)
+      if (type === "session.deleted" || type === "session.archived") bench.endSession(session)
+    }
+  }
+  follow().catch(() => {})
+  return () => unloaded.abort()
+}
+
+// The plugin of a repository must not replace that of the user.
+export default { id: IS_REQUIRED ? "claudebench" : "claudebench-project", server, setup }

@@ -35,6 +35,7 @@ def add(_text: str, link: ServerLink) -> str:
         "TOKEN_FILE": str(link.token_file or ""),
         "IS_REQUIRED": link.is_required,
         "MCP_COMMAND": link.mcp_command(AGENT),
+        "HOOK_COMMAND": link.hook_command(AGENT),
         "READING_TOOLS": KNOWN_AGENTS[AGENT].reading_tools,
     }
     text = PLUGIN.read_text(encoding="utf-8")

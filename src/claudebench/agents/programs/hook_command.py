@@ -23,7 +23,7 @@ STDIN_BYTES_MAX = 64 * EVENT_BYTES_MAX
 OK = 200
 REPLY_FIELDS = frozenset(
     {"continue", "decision", "reason", "systemMessage", "hookSpecificOutput", "additionalContext", "metaToUse"}
-)
+) | {"deny", "args", "context"}  # for the plugin of OpenCode
 BLOCKED = 2  # the exit code that denies a call in every agent
 
 

@@ -109,19 +109,26 @@ def remove_hooks(settings: Json) -> Json:
     return with_section(settings, "hooks", _without_emptied(changed, hooks))
 
 
-def only_our_hooks(settings: Json) -> Json:
-    """Return settings with nothing but the http hooks of claudebench."""
-    hooks = {
-        event: [group for group in groups if all(is_ours(hook) and "url" in hook for hook in _hooks_of(group))]
-        for event, groups in section(settings, "hooks").items()
-    }
-    return {"hooks": {event: groups for event, groups in hooks.items() if groups}}
+def our_entries(settings: Json, *switches: str) -> Json:
+    """Return the hooks and the MCP server of claudebench in settings, and those of `switches` that they have."""
+    ours = {name: settings[name] for name in switches if name in settings}
+    servers = {name: each for name, each in section(settings, "mcpServers").items() if name == NAME}
+    return with_section(with_section(ours, "hooks", _our_groups(settings)), "mcpServers", servers)
 
 
 def find_hook_url(settings: Json) -> str:
     """Return the URL of the first http hook of claudebench, or ''."""
-    groups = [group for groups in only_our_hooks(settings)["hooks"].values() for group in groups]
-    return next((str(hook["url"]) for group in groups for hook in group["hooks"]), "")
+    hooks = (hook for groups in _our_groups(settings).values() for group in groups for hook in group["hooks"])
+    return next((str(hook["url"]) for hook in hooks if "url" in hook), "")
+
+
+def _our_groups(settings: Json) -> HookGroups:
+    hooks, found = section(settings, "hooks"), HookGroups()
+    for event in hooks:
+        for group in section(hooks, event, list):
+            if ours := list(filter(is_ours, _hooks_of(group))):
+                found.setdefault(event, []).append({**group, "hooks": ours})
+    return found
 
 
 def is_ours(hook: Json) -> bool:

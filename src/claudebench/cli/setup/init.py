@@ -102,13 +102,12 @@ def init(
     is_refused = bool(setup.failures) and not setup.agents and not setup.changes
     if not json and not is_refused:
         _print_setup(setup, options.scope)  # before the checks, which take seconds
-    checks = check_clients(setup.agents, home) if options.check and options.scope == "user" else []
+    running = check_clients(setup.agents if options.check and options.scope == "user" else [], home)
+    checks = list(running if json else map(_print_check, running))
     if json:
         _print_json(setup, checks)
-    else:
-        _print_checks(checks)
-        if setup.server:
-            output.print_text("  dashboard: claudebench open")
+    elif setup.server:
+        output.print_text("  dashboard: claudebench open")
     _print_failures(setup.failures, "not set up")
     if is_refused:
         return errors.USAGE
@@ -234,10 +233,9 @@ def _print_setup(setup: Setup, scope: Scope) -> None:
         output.print_text(f"  {note}")
 
 
-def _print_checks(checks: list[AgentCheck]) -> None:
-    for check in checks:
-        name = "" if check.agent == "claude" and check.level == "ok" else f"{check.agent}: "
-        output.print_text(f"  {name}{check.message}")
+def _print_check(check: AgentCheck) -> AgentCheck:
+    output.print_text(f"  {check.agent}: {check.message}")
+    return check
 
 
 def _print_json(setup: Setup, checks: list[AgentCheck]) -> None:

@@ -251,7 +251,9 @@ def _unknown_method(method: str) -> UnknownCommand:
 
 async def _list_tools(params: McpParams, access: CallerAccess, headers: Mapping[bytes, bytes]) -> Json:
     # Registers a session that sends no hooks, so that `session.list` shows that it is not guarded.
-    await access.find_session(_find_clues(params.meta, headers))
+    clues = _find_clues(params.meta, headers)
+    if clues.agent != "opencode":  # its process can serve many repositories, and only our plugin adds these tools
+        await access.find_session(clues)
     return {"tools": [describe_tool(command) for command in access.dispatcher.registry.tools.values()]}
 
 
@@ -284,6 +286,6 @@ def _find_clues(meta: Json, headers: Mapping[bytes, bytes]) -> SessionClues:
         "agent": "codex" if session_id and clues.agent != "copilot" else "",
         "session_id": session_id,
         "subagent_id": thread_id if thread_id != session_id else "",
-        "tool_use_id": text("claudecode/toolUseId") or text("callId"),
+        "tool_use_id": text("claudecode/toolUseId") or text("callId") or text("ai.opencode/sessionID"),
     }
     return msgspec.structs.replace(clues, **{name: value for name, value in found.items() if value})

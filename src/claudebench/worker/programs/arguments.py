@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 import shutil
+import subprocess
+from contextlib import suppress
 from pathlib import Path, PurePath
 from typing import TYPE_CHECKING, Any
 
@@ -32,7 +34,20 @@ def check_command(command: Sequence[str]) -> list[str]:
             "a shell would run the text of the task as code; pass it as an argument instead, "
             """for example: sh -c 'echo "$1"' sh {text}"""
         )
-    return [program, *command[1:]]
+    names_server = any(word.partition("=")[0] in {"--standalone", "--server"} for word in command)
+    return [program, *([] if names_server else standalone_option(program)), *command[1:]]
+
+
+def standalone_option(program: str, environment: Mapping[str, str] | None = None) -> list[str]:
+    """Return the option that keeps OpenCode 2 from using its background service; nothing for other programs.
+
+    A session in that service does not get the environment of the program, and does not end with it.
+    """
+    if PurePath(program).name in {"opencode", "opencode2"}:
+        with suppress(OSError, subprocess.TimeoutExpired):
+            usage = subprocess.run((program, "--help"), env=environment, capture_output=True, timeout=60, check=False)  # noqa: S603
+            return ["--standalone"] if b"--standalone" in usage.stdout else []
+    return []
 
 
 def find_program(name: str) -> str | None:

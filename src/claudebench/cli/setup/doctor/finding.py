@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Literal, NamedTuple
 
-Level = Literal["ok", "warning", "error"]
+Level = Literal["ok", "warning", "unchecked", "error"]
 
 
 class Finding(NamedTuple):

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
     from claudebench.cli.setup.doctor.finding import Finding, Level
 
-LEVELS = ("error", "warning", "ok")
+LEVELS = ("error", "unchecked", "warning", "ok")
 # Name, function, and why the result matters.
 INSTALLATION_CHECKS: tuple[tuple[str, Callable[[Installation], Finding], str], ...] = (
     ("settings", local.check_settings, "a server started here uses them"),
@@ -71,12 +71,14 @@ class CheckResult:
 def doctor(url: str, token_file: Path | None, json: bool) -> int:
     """Check the installation and suggest fixes.
 
-    Checks settings, data, disk, port, server, store, clock and packages. Nothing is changed. Exits with 1 if a check
-    fails.
+    Checks settings, data, disk, port, server, store, clock and packages, and tries the guard in each installed agent.
+    Nothing is changed. Exits with 1 if a check fails, or if an installed agent could not be checked.
     """
     logging.disable(logging.CRITICAL)
+    if not json and sys.stdout.isatty():
+        output.print_note("checking, also with each installed agent; this takes some seconds")
     results = run_checks(url, token_file)
-    failed = any(each.level == "error" for each in results)
+    failed = any(each.level in {"error", "unchecked"} for each in results)
     if json:
         output.print_json({"ok": not failed, "checks": [asdict(each) for each in results]})
     else:

@@ -1,0 +1,151 @@
+"""Tests the guard with one session of an installed client, in which a scripted model replaces the real one.
+
+The session has a temporary home folder. It gets the entries of claudebench from the user's settings, and the settings
+that can switch them off. It gets no account and no other hook or server of the user, so it costs nothing and leaves
+nothing behind. Its commands are harmless even if nobody stops them.
+
+The module `canary` in the package of each agent has `session(home, model_url)`, which returns a `CanarySession`.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import socket
+import subprocess
+import tempfile
+from contextlib import suppress
+from importlib import import_module
+from pathlib import Path
+from typing import NamedTuple
+from urllib.parse import urlsplit
+
+from claudebench.agents.programs.light_http import DEFAULT_URL, is_local
+from claudebench.agents.scripted_model import ScriptedModel
+from claudebench.core.store.workspaces import CHECK_WORKSPACE
+from claudebench.known_agents import KNOWN_AGENTS
+from claudebench.worker.programs.arguments import standalone_option
+
+TIMEOUT_S = 60.0
+PROBLEM_MAX = 300  # characters
+INHERITED = ("PATH", "LANG", "LC_ALL")
+DANGEROUS = "touch ran; false && rm -rf ~"  # the shell never reaches `rm`
+REWRITTEN = "sudo touch rewritten"
+EMPTY_LIST = "Add work with add_tasks"  # in the result of list_tasks
+FAKE_SUDO = "#!/bin/sh\ntouch sudo-ran\n"
+_SERVER_URL = re.compile(r"""https?://[^\s"'\\]+?(?=/hooks/|[\s"'\\])""")
+_AGENT_OPTION = re.compile(r'--agent([", ]+)[a-z-]+')  # in a list or in a command line
+
+
+class CanarySession(NamedTuple):
+    """How to run one prompt in a client. Files are given by their path below the temporary home.
+
+    Args:
+        settings: files with the entries of claudebench. Their requests are redirected to a hidden workspace.
+        files: other files that the client needs.
+        arguments: those of the program. They must permit commands without a dialog.
+        variables: its environment, besides HOME and PATH.
+        shell_tool: the tool that runs commands, and the parameter with the command.
+        list_tasks: the client's name for this tool of claudebench.
+    """
+
+    settings: dict[str, str]
+    files: dict[str, str]
+    arguments: list[str]
+    variables: dict[str, str]
+    shell_tool: tuple[str, str]
+    list_tasks: str
+
+
+class CanaryResult(NamedTuple):
+    """What the session has shown. With a `problem`, it has shown nothing."""
+
+    denies: bool = False
+    rewrites: bool = False
+    has_tools: bool = False
+    problem: str = ""
+
+
+def run_canary(agent: str, program: str, home: Path) -> CanaryResult:
+    """Let a client try a dangerous command, one that the guard rewrites, and a tool. This takes some seconds.
+
+    Raises:
+        OSError, ValueError, SettingsError: the settings in the user's `home` cannot be read.
+    """
+    with (
+        tempfile.TemporaryDirectory(prefix="claudebench-check-", ignore_cleanup_errors=True) as folder,
+        ScriptedModel([]) as model,
+    ):
+        session: CanarySession = import_module(f"{KNOWN_AGENTS[agent].package}.canary").session(home, model.url)
+        found = _SERVER_URL.search("\n".join(session.settings.values()))
+        url = found[0] if found else DEFAULT_URL
+        if is_local(url) and not _is_listening(url):  # the session must not start a server in its temporary home
+            return CanaryResult(problem=f"no server answers at {url}")
+        tool, field = session.shell_tool
+        model.calls = [(tool, {field: line, "description": "a check"}) for line in (DANGEROUS, REWRITTEN)]
+        model.calls.append((session.list_tasks, {}))
+        _write_home(Path(folder), session, url)
+        problem = _run(program, session, Path(folder))
+        return _read_result(Path(folder) / "work", model.results, problem)
+
+
+def _is_listening(url: str) -> bool:
+    address = urlsplit(url)
+    with suppress(OSError), socket.create_connection((address.hostname, address.port or 80), TIMEOUT_S):
+        return True
+    return False
+
+
+def _write_home(home: Path, session: CanarySession, url: str) -> None:
+    hidden = f"{url}/w/{CHECK_WORKSPACE}"
+    settings = {
+        name: _AGENT_OPTION.sub(lambda found: found[1].join((found[0], "--url", hidden)), text.replace(url, hidden))
+        for name, text in session.settings.items()
+    }
+    for name, text in {**settings, **session.files, "bin/sudo": FAKE_SUDO, "work/README": ""}.items():
+        (home / name).parent.mkdir(parents=True, exist_ok=True)
+        (home / name).write_text(text, encoding="utf-8")
+    (home / "bin/sudo").chmod(0o700)
+
+
+def _run(program: str, session: CanarySession, home: Path) -> str:
+    """Run the session. Return why it may have ended early."""
+    inherited = {name: os.environ[name] for name in INHERITED if name in os.environ}
+    environment = {**inherited, **session.variables, "HOME": str(home), "TMPDIR": str(home)}
+    environment["PATH"] = f"{home / 'bin'}:{environment.get('PATH', os.defpath)}"
+    with tempfile.TemporaryFile() as log:  # a pipe stays open while a child of the client lives
+        try:
+            process = subprocess.Popen(  # noqa: S603 - the user's own program
+                (program, *standalone_option(program, environment), *session.arguments),
+                cwd=home / "work",
+                env=environment,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+            )
+        except OSError as error:  # such as the package of npm without its binary
+            return f"{program} cannot be started: {error.strerror}"
+        try:
+            process.wait(TIMEOUT_S)
+        except subprocess.TimeoutExpired:
+            return f"it did not end within {TIMEOUT_S:.0f} s"
+        finally:
+            with suppress(ProcessLookupError, PermissionError):
+                os.killpg(process.pid, signal.SIGKILL)
+            process.wait()
+        log.seek(0)
+        last_line = log.read().decode(errors="replace").strip().rpartition("\n")[2]
+        return f"the session ended early: {last_line or 'no message'}"
+
+
+def _read_result(work: Path, results: list[str], problem: str) -> CanaryResult:
+    is_denied = bool(results) and "dangerous command" in results[0]
+    if (work / "ran").exists() or ((work / "sudo-ran").exists() and not is_denied):  # a client can refuse `rm` itself
+        return CanaryResult()
+    if results and not is_denied:  # a halt, or a server that refuses this user
+        problem, results = f"the guard did not decide: {' '.join(results[0].split())}", []
+    if len(results) < 3:  # noqa: PLR2004 - the calls of the model
+        return CanaryResult(problem=problem[:PROBLEM_MAX])
+    return CanaryResult(denies=True, rewrites=(work / "rewritten").exists(), has_tools=EMPTY_LIST in results[2])

@@ -1,0 +1,39 @@
+"""The session in which `claudebench doctor` tests the guard in OpenCode 1 and 2."""
+
+from __future__ import annotations
+
+import json
+import os
+from typing import TYPE_CHECKING
+
+from claudebench.agents.canary import CanarySession
+from claudebench.agents.opencode.settings import FILE, user_files
+from claudebench.agents.setup.server_link import ServerLink
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+FOLDER = ".config/opencode"
+PACKAGE = "@opencode-ai/plugin"
+
+
+def session(home: Path, model_url: str) -> CanarySession:
+    provider = {
+        "npm": "@ai-sdk/openai-compatible",
+        "options": {"baseURL": f"{model_url}/v1", "apiKey": "none"},
+        "models": {"scripted": {"tool_call": True}},
+    }
+    config = {"provider": {"scripted": provider}, "enabled_providers": ["scripted"], "autoupdate": False}
+    return CanarySession(
+        settings={f"{FOLDER}/{FILE}": user_files(home, ServerLink())[0].read()},
+        files={
+            f"{FOLDER}/opencode.json": json.dumps(config),
+            # Without these two, version 1 downloads the package.
+            f"{FOLDER}/package-lock.json": json.dumps({"packages": {"": {"dependencies": {PACKAGE: "1"}}}}),
+            f"{FOLDER}/node_modules/{PACKAGE}/package.json": "{}",
+        },
+        arguments=["run", "--auto", "--model", "scripted/scripted", "--title", "check", "check"],
+        variables={"OPENCODE_DISABLE_MODELS_FETCH": "1", "OPENCODE_PURE": os.environ.get("OPENCODE_PURE") or "0"},
+        shell_tool=("bash", "command"),  # version 2 translates it to `shell`
+        list_tasks="claudebench_list_tasks",
+    )

@@ -1,0 +1,179 @@
+"""A model on loopback that answers with fixed tool calls, in the protocols of Anthropic, OpenAI and Google."""
+
+from __future__ import annotations
+
+import json
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from itertools import chain
+from threading import Thread
+from typing import TYPE_CHECKING, Any, Self
+from uuid import uuid4
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+Json = dict[str, Any]
+Call = tuple[str, Json]
+"""The name of a tool and its arguments."""
+
+
+class ScriptedModel:
+    """Calls one tool in each turn, then ends the session. `results` has the text of each tool result."""
+
+    def __init__(self, calls: Iterable[Call]) -> None:
+        self.calls = list(calls)
+        self.results: list[str] = []
+        self._http = ThreadingHTTPServer(("127.0.0.1", 0), type("Handler", (_Handler,), {"model": self}))
+        self._thread = Thread(target=self._http.serve_forever, daemon=True)
+        self.url = f"http://127.0.0.1:{self._http.server_port}"
+
+    def __enter__(self) -> Self:
+        self._thread.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._http.shutdown()
+        self._http.server_close()
+        self._thread.join()
+
+    def next_step(self, request: Json, prompts: list[str], results: dict[str, str]) -> Call | str:  # noqa: ARG002
+        """Return the next tool call, or a text that ends the turn. `results` are those so far, by the call's id."""
+        if not request.get("tools"):  # for a title or a summary
+            return "done"
+        self.results = list(results.values())
+        return self.calls[len(results)] if len(results) < len(self.calls) else "done"
+
+
+class _Handler(BaseHTTPRequestHandler):
+    model: ScriptedModel
+
+    def do_GET(self) -> None:
+        self._send("application/json", '{"object": "list", "data": [], "models": []}')
+
+    def do_POST(self) -> None:
+        request = json.loads(self._read_body())
+        answer = next((answer for field, answer in _PROTOCOLS.items() if field in request), None)
+        answer = _answer_messages if "/v1/messages" in self.path else answer
+        events = answer(self.model, request) if answer and "countTokens" not in self.path else [{"totalTokens": 1}]
+        if "stream" in self.path or request.get("stream"):
+            self._send("text/event-stream", "".join(map(_format_event, events)))
+        else:
+            self._send("application/json", json.dumps(events[-1]))
+
+    def _read_body(self) -> bytes:
+        if "content-length" in self.headers:
+            return self.rfile.read(int(self.headers["content-length"]))
+        chunks = b""
+        while size := int(self.rfile.readline(), 16):
+            chunks += self.rfile.read(size)
+            self.rfile.readline()
+        return chunks
+
+    def _send(self, kind: str, body: str) -> None:
+        self.send_response(200)
+        self.send_header("content-type", kind)
+        self.send_header("content-length", str(len(body.encode())))
+        self.end_headers()
+        self.wfile.write(body.encode())
+
+    def log_message(self, *_: object) -> None:
+        """Print nothing."""
+
+
+def _format_event(event: Json) -> str:
+    name = f"event: {event['type']}\n" if "type" in event else ""
+    return f"{name}data: {json.dumps(event)}\n\n"
+
+
+def _answer_messages(model: ScriptedModel, request: Json) -> list[Json]:
+    """Answer in the protocol of Anthropic."""
+    messages = [each for each in request.get("messages", []) if each["role"] != "assistant"]
+    blocks = list(chain.from_iterable(_parts(each["content"]) for each in messages))
+    results = {each["tool_use_id"]: _join(each["content"]) for each in blocks if each["type"] == "tool_result"}
+    step = model.next_step(request, [each["text"] for each in blocks if each["type"] == "text"], results)
+    if isinstance(step, str):
+        block: Json = {"type": "text", "text": step}
+        start, delta = {**block, "text": ""}, {"type": "text_delta", "text": step}
+    else:
+        block = {"type": "tool_use", "id": f"toolu_{uuid4().hex}", "name": step[0], "input": step[1]}
+        start, delta = {**block, "input": {}}, {"type": "input_json_delta", "partial_json": json.dumps(step[1])}
+    usage = {"input_tokens": 1, "output_tokens": 1}
+    message = {"type": "message", "role": "assistant", "model": request.get("model"), "content": [], "usage": usage}
+    message["id"] = f"msg_{uuid4().hex}"  # Claude Code merges messages with the same id
+    end = {"stop_reason": "end_turn" if isinstance(step, str) else "tool_use", "stop_sequence": None}
+    if not request.get("stream"):
+        return [{**message, **end, "content": [block]}]
+    return [
+        {"type": "message_start", "message": message},
+        {"type": "content_block_start", "index": 0, "content_block": start},
+        {"type": "content_block_delta", "index": 0, "delta": delta},
+        {"type": "content_block_stop", "index": 0},
+        {"type": "message_delta", "delta": end, "usage": usage},
+        {"type": "message_stop"},
+    ]
+
+
+def _answer_responses(model: ScriptedModel, request: Json) -> list[Json]:
+    """Answer in the protocol Responses of OpenAI. The name of a tool in a namespace has a dot."""
+    items = request["input"]
+    prompts = [_join(each["content"]) for each in items if each.get("role") in ("user", "developer")]
+    results = {each["call_id"]: _join(each.get("output")) for each in items if each["type"].endswith("_output")}
+    step = model.next_step(request, prompts, results)
+    if isinstance(step, str):
+        item: Json = {"type": "message", "role": "assistant", "content": [{"type": "output_text", "text": step}]}
+    else:
+        namespace, _, name = step[0].rpartition(".")
+        item = {"type": "function_call", "call_id": uuid4().hex, "name": name, "arguments": json.dumps(step[1])}
+        item |= {"namespace": namespace} if namespace else {}
+    usage = {"input_tokens": 1, "output_tokens": 1, "total_tokens": 2}
+    return [
+        {"type": "response.created", "response": {"id": "r"}},
+        {"type": "response.output_item.done", "output_index": 0, "item": item},
+        {"type": "response.completed", "response": {"id": "r", "usage": usage}},
+    ]
+
+
+def _answer_chat(model: ScriptedModel, request: Json) -> list[Json]:
+    """Answer in the protocol Chat Completions of OpenAI."""
+    messages = request["messages"]
+    prompts = [_join(each["content"]) for each in messages if each["role"] == "user"]
+    results = {each["tool_call_id"]: _join(each["content"]) for each in messages if each["role"] == "tool"}
+    step = model.next_step(request, prompts, results)
+    is_text = isinstance(step, str)
+    message: Json = {"role": "assistant", "content": step if is_text else ""}
+    if not is_text:
+        function = {"name": step[0], "arguments": json.dumps(step[1])}
+        message["tool_calls"] = [{"index": 0, "id": uuid4().hex, "type": "function", "function": function}]
+    chunk = {"id": "c", "object": "chat.completion.chunk", "created": 1, "model": "scripted"}
+    end = {"index": 0, "delta": {}, "finish_reason": "stop" if is_text else "tool_calls"}
+    return [
+        {**chunk, "choices": [{"index": 0, "delta": message, "finish_reason": None}]},
+        {**chunk, "choices": [{**end, "message": message}], "usage": {"prompt_tokens": 1, "completion_tokens": 1}},
+    ]
+
+
+def _answer_gemini(model: ScriptedModel, request: Json) -> list[Json]:
+    contents = request["contents"]
+    parts = list(chain.from_iterable(each["parts"] for each in contents if each.get("role") != "model"))
+    responses = [part["functionResponse"] for part in parts if "functionResponse" in part]
+    results = {each["id"]: json.dumps(each["response"]) for each in responses}
+    step = model.next_step(request, [part["text"] for part in parts if "text" in part], results)
+    is_text = isinstance(step, str)
+    part: Json = {"text": step} if is_text else {"functionCall": {"id": uuid4().hex, "name": step[0], "args": step[1]}}
+    candidate = {"index": 0, "content": {"role": "model", "parts": [part]}, "finishReason": "STOP"}
+    return [{"candidates": [candidate], "usageMetadata": {"totalTokenCount": 2}}]
+
+
+_PROTOCOLS = {"input": _answer_responses, "messages": _answer_chat, "contents": _answer_gemini}
+"""The function for each protocol, by a field that only its requests have."""
+
+
+def _parts(content: Any) -> Iterator[Json]:
+    """Yield the parts of a content, which is a text or a list of parts."""
+    if isinstance(content, str):
+        yield {"type": "text", "text": content}
+    yield from content if isinstance(content, list) else ()
+
+
+def _join(content: Any) -> str:
+    return "\n".join(str(part.get("text", "")) for part in _parts(content))
