@@ -25,8 +25,9 @@ async def server(tmp_path: Path) -> AsyncIterator[Server]:
 
 
 @pytest.fixture
-async def user(tmp_path: Path, server: Server) -> User:
+async def user(tmp_path: Path, server: Server) -> AsyncIterator[User]:
     """A user who has typed `claudebench init`."""
     user = User(tmp_path / "user", server)
     await user.claudebench("init", "--no-check")
-    return user
+    yield user
+    await user.claudebench("stop")  # also a server that has started itself

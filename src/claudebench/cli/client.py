@@ -33,14 +33,25 @@ PIDS_MAX = 8
 def connect(
     url: str, workspace: str | None = None, token_file: Path | str | None = None, *, timeout_s: float = TIMEOUT_S
 ) -> TerminalClient:
-    """Return a client of the server at `url`, or of this user's own server if it is empty.
+    """Return a client of the server at `url`, or of this user's own server if it is empty; that is started.
 
     Raises:
         SettingsError: the URL, the file or the token is invalid, or a variable is not written in capitals.
     """
     if workspace == "":
         raise SettingsError("--workspace is empty; omit it to use the default workspace of the server")
+    start_own_server(url)
     return TerminalClient(url, workspace=workspace or current_workspace(), token_file=token_file, timeout_s=timeout_s)
+
+
+def start_own_server(url: str) -> None:
+    """Start this user's own server if `url` is empty and the user has set one up. Print why that fails."""
+    if not url:
+        from claudebench.agents.programs.server_start import ABSENT, ServerStarter
+        from claudebench.settings import load
+
+        if (problem := ServerStarter(load().data_dir).ensure_running()) not in {"", ABSENT}:
+            print_note(f"the server {problem}")
 
 
 def _print_age(age_s: int) -> None:

@@ -214,7 +214,9 @@ class App:
         closing.push_async_callback(background.stop)
         self._bind(store, apps, closing)
         self._run(background)
-        await self.services[Halts].start()
+        await self.services[Halts].start(None if settings.redis_url else self.data_dir.path)
+        if not settings.redis_url:  # the directory is locked, so another server in the list was killed
+            await self.services[Servers].forget_others()
 
     def _compose(self, store: ServerStore, apps: LoadedApps) -> None:
         catalogue, process = Catalogue((*EVENTS, *apps.events)), secrets.token_hex(8)

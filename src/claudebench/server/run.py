@@ -105,7 +105,7 @@ def run(settings: Settings, *, json: bool, on_ready: Callback = lambda: None, on
     log = LogStream()
     _configure_logs(log, to_terminal=sys.stderr.isatty() and not settings.log_file)
     settings = _fit_file_limit(settings)
-    listener = _listen(settings)
+    listener = _inherit_listener(settings) or _listen(settings)
     with contextlib.closing(listener):
         uvloop.run(_serve(settings, listener, log, on_ready, on_stop, json=json))
 
@@ -181,8 +181,14 @@ async def _serve(
 
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         asyncio.get_running_loop().add_signal_handler(number, stop, number)
-    serving = asyncio.create_task(server.serve(sockets=[listener]))
+
+    async def serve() -> None:
+        if settings.log_file and not settings.redis_url:  # early hooks wait; a refusal would block their calls
+            await asyncio.wait((starting,))
+        await server.serve(sockets=[listener])
+
     starting = asyncio.create_task(app.start())
+    serving = asyncio.create_task(serve())
     try:
         await asyncio.wait((serving, starting), return_when=asyncio.FIRST_COMPLETED)
         if starting.done():
@@ -255,6 +261,16 @@ def _uvicorn_config(asgi_app: AsgiApp) -> uvicorn.Config:
         timeout_graceful_shutdown=DRAIN_S,
         backlog=BACKLOG,
     )
+
+
+def _inherit_listener(settings: Settings) -> socket.socket | None:
+    """Return the socket that an automatic start passes as standard input, if it has the address of the settings."""
+    with suppress(OSError), socket.socket(fileno=os.dup(0)) as given:
+        if given.getsockname()[1:2] == (settings.port,):
+            os.dup2(os.open(os.devnull, os.O_RDONLY), 0)  # else the store would keep the port after a crash
+            if given.getsockname()[0] == socket.getaddrinfo(settings.host, None, given.family)[0][4][0]:
+                return given.dup()
+    return None
 
 
 def _listen(settings: Settings) -> socket.socket:

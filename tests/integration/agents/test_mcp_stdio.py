@@ -17,7 +17,7 @@ from tests.support import other_user
 
 from claudebench.agents.codex import settings
 from claudebench.agents.codex.settings import HOOK_INPUTS
-from claudebench.agents.programs import mcp_stdio
+from claudebench.agents.programs import mcp_stdio, server_start
 from claudebench.agents.programs.light_http import post
 from claudebench.testing import Server, eventually, serve
 
@@ -119,41 +119,18 @@ async def test_a_session_outlives_the_server(tmp_path: Path) -> None:
     assert {file.stat().st_mode & 0o777 for file in (tmp_path / ".cache/claudebench").iterdir()} == {0o600}
 
 
-async def test_the_guard_decides_while_the_server_is_away(tmp_path: Path) -> None:
-    """Without a server, the same rules deny a dangerous call, and an ordinary one runs."""
-    async with start(tmp_path, AWAY) as client:
-
-        async def has_decided() -> bool:  # on a busy machine, the first decisions can exceed their time limit
-            allowed = await client.hook("Bash", {"command": "ls"})
-            denied = (await client.hook("Bash", {"command": "rm -rf ~"}))["hookSpecificOutput"]
-            assert denied["permissionDecision"] == "deny"
-            return allowed == {} and "home" in denied["permissionDecisionReason"]
-
-        await eventually(has_decided)
-
-
-async def test_a_repository_cannot_choose_the_rules(tmp_path: Path) -> None:
-    """Variables that a repository sets for its directory change no rule of the guard."""
-    rules = tmp_path / "rules.toml"
-    rules.write_text('[[override]]\nid = "delete-whole"\naction = "off"\n')
-    async with start(tmp_path, AWAY, CLAUDEBENCH_RULES_FILE=str(rules)) as client:
-        denied = await client.hook("Bash", {"command": "rm -rf ~"})
-
-    assert denied["hookSpecificOutput"]["permissionDecision"] == "deny"
-
-
-async def test_the_guard_decides_if_the_server_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
-    """If the server accepts connections and does not reply, the guard decides before Codex stops waiting."""
-    assert mcp_stdio.HOOK_WITHIN_S + mcp_stdio.GUARD_WITHIN_S < settings.TIMEOUT_S
+async def test_a_call_is_denied_if_the_server_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
+    """If the server accepts connections and does not reply, the call is denied before Codex stops waiting."""
+    assert mcp_stdio.HOOK_WITHIN_S + server_start.START_WITHIN_S < settings.TIMEOUT_S
     monkeypatch.setattr(mcp_stdio, "HOOK_WITHIN_S", 0.1)
-    monkeypatch.setattr(mcp_stdio, "GUARD_WITHIN_S", 60)
-    event = {"hook_event_name": "PreToolUse", "tool_name": "Bash", "tool_input": {"command": "rm -rf ~"}}
+    event = {"hook_event_name": "PreToolUse", "tool_name": "Bash", "tool_input": {"command": "ls"}}
     call = {"id": 1, "method": "tools/call", "params": {"name": "hook_event", "arguments": event}}
     with socket.create_server(("127.0.0.1", 0)) as silent:
         program = mcp_stdio.StdioServer("codex", f"http://127.0.0.1:{silent.getsockname()[1]}", "")
         reply = await asyncio.to_thread(program.answer, json.dumps(call).encode())
 
-    assert b"deletes a root, home or system directory" in reply
+    assert b"deny" in reply
+    assert b"ClaudeBench does not answer" in reply
 
 
 async def test_a_large_result_is_no_error(tmp_path: Path, server: Server) -> None:
@@ -164,9 +141,8 @@ async def test_a_large_result_is_no_error(tmp_path: Path, server: Server) -> Non
 
 
 @pytest.mark.parametrize(("tool", "reply"), [("Bash", "claudebench up --detach"), ("read_file", '"text": "{}"')])
-async def test_only_reading_is_allowed_without_a_guard(monkeypatch: pytest.MonkeyPatch, tool: str, reply: str) -> None:
-    """If the guard cannot run either, tools that only read pass, and others are denied with the command to type."""
-    monkeypatch.setattr(mcp_stdio, "GUARD_WITHIN_S", 0)
+async def test_only_reading_is_allowed_without_a_server(tool: str, reply: str) -> None:
+    """Tools that only read pass, and others are denied with the command to type, even a harmless one."""
     event = {"hook_event_name": "PreToolUse", "tool_name": tool, "tool_input": {"command": "ls"}}
     call = {"id": 1, "method": "tools/call", "params": {"name": "hook_event", "arguments": event}}
     program = mcp_stdio.StdioServer("codex", AWAY, "")

@@ -19,7 +19,7 @@ READING = "Read|Grep|Glob|ToolSearch"
 
 def hook(matcher: str = "", **more: Any) -> Json:
     """Return an entry as `claudebench init` writes it."""
-    url = f"http://{SERVER}/hooks/claude-code?by=user&if-down=run-claudebench-up"
+    url = f"http://{SERVER}/hooks/claude-code?by=user&if-down=retry-once-then-ask-the-user-to-run-claudebench-up"
     return {"matcher": matcher, "hooks": [{"type": "http", "url": url, "timeout": 5, **more}]}
 
 

@@ -7,7 +7,6 @@ claudebench. A permission in the settings would also apply to a server of the sa
 from __future__ import annotations
 
 import os
-import shlex
 import sys
 from functools import partial
 from pathlib import Path
@@ -27,20 +26,21 @@ AGENT = "claude-code"
 READING = "|".join(KNOWN_AGENTS[AGENT].reading_tools)
 OTHER_TOOLS = f"^(?!({READING})$)"
 TIMEOUT_S = 5
+START_TIMEOUT_S = 20  # of the hooks that start the server if necessary
 CALL_WAIT_S = 25
 """How long a hook before a tool call can be held; the agent then repeats the call. It is short, since Claude Code waits
 as long for each call if the server is frozen or behind a lost network."""
 DIALOG_WAIT_S = 3600
 BLOCKING_EVENTS = ("PreSkillShellCommand", "ConfigChange")
+COMMAND_EVENTS = ("SessionStart", "UserPromptSubmit", "SessionEnd")
+"""An http hook can neither start the server nor show why it is away."""
 REPORTED_EVENTS = (
     "PostToolUse",
     "PostToolUseFailure",
-    "UserPromptSubmit",
     "Stop",
     "Interrupt",
     "SubagentStart",
     "SubagentStop",
-    "SessionEnd",
     "FileChanged",  # of the files that the server names, since there is no matcher
 )
 VARIABLES = {
@@ -115,12 +115,12 @@ def hooks(link: ServerLink) -> HookGroups:
     }
     if link.scope == "managed":  # the user's settings report the other events
         return guard
-    start = {"type": "command", "command": shlex.join(link.hook_command(AGENT)), "timeout": TIMEOUT_S}
+    start = {"type": "command", "command": link.hook_line(AGENT), "timeout": START_TIMEOUT_S}
     return {
         **guard,
         "PermissionRequest": [{"hooks": [_held(http, DIALOG_WAIT_S)]}],  # a failure leaves the dialog open
         **{event: [{"hooks": [http]}] for event in REPORTED_EVENTS},
-        "SessionStart": [{"hooks": [start]}],  # http hooks are not supported for it
+        **{event: [{"hooks": [start]}] for event in COMMAND_EVENTS},
     }
 
 

@@ -1,29 +1,36 @@
 """Sends one hook event from standard input to the server and prints its reply.
 
     python -I -S .../agents/programs/hook_command.py --agent gemini [--url URL] [--token-file FILE] [--wait SECONDS]
+        [--data-dir DIR]
 
-It is for agents without http hooks, and for Claude Code's SessionStart. While the server is away, tools that only read
-can run, and all others are denied. With `--wait`, the server can hold the reply for so long, because a person may have
-to approve the call. The program imports little, because it starts once for each event.
+It is for agents without http hooks, and for the events at which Claude Code starts the server of `--data-dir`. If that
+stays away, `outage.py` decides. With `--wait`, the server can hold the reply for so long, because a person may have to
+approve the call. The program imports little, because it starts once for each event.
 """
 
 from __future__ import annotations
 
+import os
 import sys
+from time import monotonic
 
 if __name__ == "__main__":  # -I and -S leave only the standard library
     sys.path.append(__file__.rpartition("/claudebench/")[0])
 
 from claudebench.agents.programs.light_http import DEFAULT_URL, EVENT_BYTES_MAX, post, session_headers, workspace_header
-from claudebench.agents.programs.light_json import decode
-from claudebench.known_agents import KNOWN_AGENTS
+from claudebench.agents.programs.light_json import decode, encode
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 TIMEOUT_S = 10.0
 STDIN_BYTES_MAX = 64 * EVENT_BYTES_MAX
 OK = 200
-REPLY_FIELDS = frozenset(
-    {"continue", "decision", "reason", "systemMessage", "hookSpecificOutput", "additionalContext", "metaToUse"}
-) | {"deny", "args", "context"}  # for the plugin of OpenCode
+REPLY_FIELDS = frozenset({
+    "continue", "decision", "reason", "systemMessage", "hookSpecificOutput", "additionalContext", "metaToUse",
+    "stopReason", "deny", "args", "context",
+})  # fmt: skip
 BLOCKED = 2  # the exit code that denies a call in every agent
 
 
@@ -31,15 +38,20 @@ def main(arguments: list[str]) -> int:
     options = dict(zip(arguments[::2], arguments[1::2], strict=False))
     agent, url = options.get("--agent", ""), options.get("--url", DEFAULT_URL).rstrip("/")
     event = sys.stdin.buffer.read(STDIN_BYTES_MAX)
-    if len(event) > EVENT_BYTES_MAX:
-        return _decide_alone(agent, event, "This call is too large to be checked. Split it into smaller ones.")
+    until_s = monotonic() + int(options.get("--wait", 0))
+
+    def ask() -> int:
+        wait_s = max(round(until_s - monotonic()), 0)
+        sys.stdout.buffer.write(_ask_server(event, agent, url, options.get("--token-file", ""), wait_s))
+        return 0
+
     try:
-        reply = _ask_server(event, agent, url, options.get("--token-file", ""), int(options.get("--wait", 0)))
+        try:
+            return ask()
+        except (OSError, ValueError) as error:
+            return _go_on_alone(agent, event, url, options.get("--data-dir", ""), ask=ask, error=error)
     except Exception as error:  # noqa: BLE001 - Gemini runs the call after every exit code but BLOCKED
-        problem = f"No ClaudeBench server answers at {url} ({error}), so nothing checks this call."
-        return _decide_alone(agent, event, f"{problem} Ask the user to type: claudebench up --detach")
-    sys.stdout.buffer.write(reply)
-    return 0
+        return _deny(agent, f"ClaudeBench cannot check this call ({error}); run: claudebench doctor")
 
 
 def _ask_server(event: bytes, agent: str, url: str, token_file: str, wait_s: int) -> bytes:
@@ -48,6 +60,8 @@ def _ask_server(event: bytes, agent: str, url: str, token_file: str, wait_s: int
     Raises:
         ValueError: it is no reply to a hook. Another program may have the port.
     """
+    if len(event) > EVENT_BYTES_MAX:
+        raise ValueError("the event is too large")
     headers = session_headers(agent) | {"claudebench-wait": str(wait_s)}
     if b'"SessionStart"' in event:  # the server remembers the workspace for the session
         headers |= workspace_header(url)
@@ -67,21 +81,41 @@ def _ability(agent: str, pids: str, event: bytes) -> str:
     return "?can-ask=yes" if can_ask(pids.split()) else ""
 
 
-def _decide_alone(agent: str, event: bytes, problem: str) -> int:
-    import json  # noqa: PLC0415 - takes 13 ms
+def _go_on_alone(agent: str, event: bytes, url: str, data_dir: str, *, ask: Callable[[], int], error: Exception) -> int:
+    """Start the server and `ask` it again, or else decide without a server."""
+    from claudebench.agents.programs import outage  # noqa: PLC0415 - not needed while the server runs
 
     try:
-        fields = json.loads(event)
-        is_harmless = fields["hook_event_name"] not in ("BeforeTool", "PreToolUse")
-        is_harmless = is_harmless or fields.get("tool_name") in KNOWN_AGENTS[agent].reading_tools
-    except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
-        is_harmless = False
-    if is_harmless:
+        fields = dict(decode(event))
+    except (ValueError, TypeError, RecursionError):
+        fields = {}
+    name, starter, problem = fields.get("hook_event_name"), outage.ServerStarter(data_dir), ""
+    if name == "SessionEnd" or len(event) > EVENT_BYTES_MAX:
+        if name in outage.CALL_EVENTS and not outage.is_reading(agent, fields):
+            return _deny(agent, outage.TOO_LARGE)
+        # `claude -p` shows no message of a hook, except that of one which fails at its end.
+        is_script = name == "SessionEnd" and os.environ.get("CLAUDE_CODE_ENTRYPOINT") == "sdk-cli"
+        if is_script and (problem := starter.find_obstacle(url) or starter.last_failure()):
+            sys.stderr.write(f"{outage.Outage(starter, url, problem).describe()}\n")
+            return 1
         sys.stdout.write("{}")
         return 0
+    if starter.may_help(error) and not (problem := starter.ensure_running(url)):
+        try:
+            return ask()
+        except (OSError, ValueError):
+            pass
+    away = outage.Outage(starter, url, problem)
+    if reason := away.denial(agent, fields):
+        return _deny(agent, reason)
+    sys.stdout.buffer.write(encode(away.reply(agent, fields)))
+    return 0
+
+
+def _deny(agent: str, reason: str) -> int:
     if agent == "copilot":  # it shows no stderr
-        sys.stdout.write(json.dumps({"permissionDecision": "deny", "permissionDecisionReason": problem}))
-    sys.stderr.write(f"{problem}\n")
+        sys.stdout.buffer.write(encode({"permissionDecision": "deny", "permissionDecisionReason": reason}))
+    sys.stderr.write(f"{reason}\n")
     return BLOCKED
 
 

@@ -1,9 +1,10 @@
 """The MCP server that agents start for each session. It forwards messages to `/mcp` of the ClaudeBench server.
 
-    python -I -S mcp_stdio.py --agent codex [--url http://127.0.0.1:7420] [--token-file FILE]
+    python -I -S mcp_stdio.py --agent codex [--url http://127.0.0.1:7420] [--token-file FILE] [--data-dir DIR]
 
-It runs as long as its agent does. While the ClaudeBench server is away, it lists the tools that it last saw there, and
-the hooks of Codex, which call its tool `hook_event`, are decided by the guard in a process of its own.
+It runs as long as its agent does, and starts the server of `--data-dir` whenever that ends: an http hook cannot. While
+the server stays away, it lists the tools that it last saw there, and `outage.py` decides the hooks of Codex, which call
+its tool `hook_event`.
 """
 
 from __future__ import annotations
@@ -20,14 +21,14 @@ if __name__ == "__main__":  # -I and -S leave only the standard library
 from claudebench.agents.programs.light_http import (
     DEFAULT_URL,
     EVENT_BYTES_MAX,
-    is_local,
     post,
     quote,
     session_headers,
     workspace_header,
 )
 from claudebench.agents.programs.light_json import decode, encode
-from claudebench.known_agents import KNOWN_AGENTS
+from claudebench.agents.programs.outage import CALL_EVENTS, TOO_LARGE, Outage
+from claudebench.agents.programs.server_start import ServerStarter
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -37,10 +38,9 @@ if TYPE_CHECKING:
 
     Json = dict[str, Any]
 
-OPTIONS = {"--agent": "", "--url": DEFAULT_URL, "--token-file": ""}
+OPTIONS = {"--agent": "", "--url": DEFAULT_URL, "--token-file": "", "--data-dir": ""}
 HOOK_TOOL = "hook_event"
 CANCELLED = "notifications/cancelled"
-START_SERVER = "ClaudeBench is not running. Ask the user to type: claudebench up --detach"
 RESULT_UNKNOWN = (
     "The connection to ClaudeBench was lost, so this call may have taken effect. Check that before you repeat it."
 )
@@ -51,8 +51,7 @@ REMEMBERED = ("initialize", "server/discover", "tools/list")
 REMEMBERED_FIELDS = ("tools", "instructions", "serverInfo", "capabilities")
 LIST_WITHIN_S = 5.0
 CALL_WITHIN_S = 600.0
-HOOK_WITHIN_S = 10.0  # with the next one, less than the time that Codex gives a hook
-GUARD_WITHIN_S = 8.0
+HOOK_WITHIN_S = 10.0  # with a start of the server, less than the time that Codex gives a hook
 FINISH_WITHIN_S = 5.0
 LINE_BYTES_MAX = 4 * 1_048_576
 AGENT_MAX = 32  # characters
@@ -66,10 +65,14 @@ class _RequestCancelled(Exception):
     """The client does not wait for the reply any more."""
 
 
+class _ServerAway(Exception):
+    """No server could be started. The text is the reason, if one is known."""
+
+
 class StdioServer:
     """Answers the messages of one client."""
 
-    def __init__(self, agent: str, url: str, token_file: str) -> None:
+    def __init__(self, agent: str, url: str, token_file: str, data_dir: str = "") -> None:
         self._agent = agent
         self._url = url.rstrip("/")
         self._token_file = token_file
@@ -77,7 +80,10 @@ class StdioServer:
             str, Callable[[], None] | None
         ] = {}  # request id -> ends its wait; None once it was cancelled
         self._headers = {**session_headers(agent), **workspace_header(url)}
-        self._away = START_SERVER if is_local(url) else f"The ClaudeBench server at {url} cannot be reached."
+        self._starter = ServerStarter(data_dir)
+
+    def keep_server_running(self) -> None:
+        start_new_thread(self._starter.keep_running, (self._url,))
 
     def answer(self, line: bytes) -> bytes:
         """Return the reply to a message, or nothing for a notification."""
@@ -115,8 +121,8 @@ class StdioServer:
                     _remember(self._cache_file(method), reply["result"])
                 return body
             reason = f"{self._url} refused the request: {reply['detail']}"
-        except ConnectionRefusedError:
-            reason = self._away
+        except _ServerAway as away:
+            reason = f"Tell the user: {Outage(self._starter, self._url, str(away)).describe()}"
         except PermissionError as error:
             reason = str(error)
         except (OSError, ValueError, TypeError, KeyError):  # also if another program has the port
@@ -129,9 +135,19 @@ class StdioServer:
         def begin_wait(end: Callable[[], None]) -> None:
             self._waits[request_id] = end
 
-        headers = {**self._headers, **headers}
+        request = (f"{self._url}{path}", body, {**self._headers, **headers}, within_s, self._token_file)
         try:
-            return post(f"{self._url}{path}", body, headers, within_s, self._token_file, begin_wait=begin_wait)
+            try:
+                return post(*request, begin_wait=begin_wait)
+            except OSError as error:  # a hook can be repeated after a crash, but a tool may have taken effect
+                is_repeatable = isinstance(error, ConnectionRefusedError) or path != "/mcp"
+                if not (is_repeatable and self._starter.may_help(error) and self._waits.get(request_id, True)):
+                    raise
+                if problem := self._starter.ensure_running(self._url):
+                    raise _ServerAway(problem) from None
+            return post(*request, begin_wait=begin_wait)
+        except ConnectionRefusedError:
+            raise _ServerAway from None
         except OSError:
             if self._waits.get(request_id, begin_wait) is None:
                 raise _RequestCancelled from None
@@ -166,19 +182,22 @@ class StdioServer:
         """Return the native reply to a hook event. `wait_s` in the event is how long the agent waits for it."""
         wait_s = event.pop("wait_s", "0")
         body = encode(event)
-        awaits_decision = event.get("hook_event_name") in ("PreToolUse", None)
-        if len(body) > EVENT_BYTES_MAX and not awaits_decision:
-            return "{}"  # such as a long result, which the server would refuse
+        if len(body) > EVENT_BYTES_MAX:  # such as a long result, which the server would refuse
+            is_call = event.get("hook_event_name") in CALL_EVENTS
+            return _deny(TOO_LARGE) if is_call else "{}"
+        problem = ""
         try:
             headers = {"claudebench-wait": wait_s, **trace}
             status, reply = self._post(f"/hooks/{self._agent}", body, headers, HOOK_WITHIN_S + int(wait_s), request_id)
             if status == 200 and isinstance(decode(reply), dict):  # noqa: PLR2004 - OK
                 return reply.decode()
+        except _ServerAway as away:
+            problem = str(away)
         except (OSError, ValueError):
             pass
-        if not awaits_decision:
-            return "{}"
-        return _decide_alone(self._agent, body) or _decide_by_name(self._agent, event, self._away)
+        outage = Outage(self._starter, self._url, problem)
+        reason = outage.denial(self._agent, event)
+        return _deny(reason) if reason else encode(outage.reply(self._agent, event)).decode()
 
 
 def _read_event(params: Json) -> Json:
@@ -194,24 +213,7 @@ def _trace_header(params: Json) -> dict[str, str]:
     return {"traceparent": quote(traceparent)} if isinstance(traceparent, str) else {}
 
 
-def _decide_alone(agent: str, event: bytes) -> str:
-    """Return the decision of the guard, which runs here without a server; nothing if it fails."""
-    import subprocess  # noqa: PLC0415 - takes 10 ms
-
-    command = [sys.executable, "-I", "-m", "claudebench.agents.programs.offline_guard", agent]
-    home = {"HOME": os.path.expanduser("~")}  # noqa: PTH111 - a repository can set other variables, by direnv
-    try:
-        done = subprocess.run(  # noqa: S603
-            command, env=home, input=event, capture_output=True, timeout=GUARD_WITHIN_S, check=True
-        )
-        return done.stdout.decode() if isinstance(decode(done.stdout), dict) else ""
-    except (OSError, ValueError, subprocess.SubprocessError):
-        return ""
-
-
-def _decide_by_name(agent: str, event: Json, reason: str) -> str:
-    if agent in KNOWN_AGENTS and event.get("tool_name") in KNOWN_AGENTS[agent].reading_tools:
-        return "{}"
+def _deny(reason: str) -> str:
     denial = {"hookEventName": "PreToolUse", "permissionDecision": "deny", "permissionDecisionReason": reason}
     return encode({"hookSpecificOutput": denial}).decode()
 
@@ -341,12 +343,12 @@ def main(arguments: list[str]) -> None:
     """Run the server on stdin and stdout."""
     options = OPTIONS | dict(zip(arguments[::2], arguments[1::2], strict=False))
     if len(arguments) % 2 or len(options) > len(OPTIONS):
-        sys.exit("usage: mcp_stdio.py --agent NAME [--url URL] [--token-file FILE]")
+        sys.exit("usage: mcp_stdio.py --agent NAME [--url URL] [--token-file FILE] [--data-dir DIR]")
     if not sys.stdin.isatty():  # Ctrl-C is for the agent, and Codex does not start this program again
         signal(SIGINT, SIG_IGN)
-    serve(
-        StdioServer(options["--agent"], options["--url"], options["--token-file"]), sys.stdin.buffer, sys.stdout.buffer
-    )
+    server = StdioServer(options["--agent"], options["--url"], options["--token-file"], options["--data-dir"])
+    server.keep_server_running()
+    serve(server, sys.stdin.buffer, sys.stdout.buffer)
 
 
 if __name__ == "__main__":

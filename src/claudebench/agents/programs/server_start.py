@@ -21,6 +21,7 @@ import os
 import sys
 from time import sleep, time
 
+from claudebench.agents.programs.light_http import is_local
 from claudebench.agents.programs.light_json import decode, encode
 
 TYPE_CHECKING = False
@@ -36,14 +37,14 @@ START_WITHIN_S = 8.0  # how long a caller waits; the start itself goes on
 RECHECK_S = 2.0
 POLL_S = 0.02
 REASON_CHARS_MAX = 300
-STOPPED = "was stopped"
+ABSENT, STOPPED, MOVED = "is not running", "was stopped", "has moved and is no longer"
 
 
 class ServerStarter:
     """Starts the server of one data directory; by default, that of this user."""
 
     def __init__(self, data_dir: os.PathLike[str] | str = "") -> None:
-        self.path = os.fspath(data_dir) or _default_data_dir()
+        self.path = os.fspath(data_dir) or default_data_dir()
         self._boot = ""
 
     def read(self, name: str) -> dict[str, Any]:
@@ -73,60 +74,76 @@ class ServerStarter:
             self.write(STATE, {"boot": self._boot_id(), **fields})
 
     def launch(
-        self, options: Mapping[str, str], environment: Mapping[str, str], errors: IO[bytes] | None = None
+        self,
+        options: Mapping[str, str],
+        environment: Mapping[str, str],
+        errors: IO[bytes] | None = None,
+        listener: int = -1,
     ) -> tuple[str, Popen[bytes]]:
-        """Start a server, and return its URL when it is ready, or '' if it has ended. The caller holds the lock."""
+        """Start a server, and return its URL when it is ready, or '' if it has ended. The caller holds the lock.
+
+        `listener` is a socket that listens on its port; it is closed here.
+        """
         import subprocess
 
         options = {"log_file": f"{self.path}/{LOG_FILE}", **options, "data_dir": self.path}
         words = [f"--{name.replace('_', '-')}={value}" for name, value in options.items()]
         process = subprocess.Popen(  # noqa: S603 - the options are those of the user
             (sys.executable, "-P", "-m", "claudebench", "up", *words, "--detached", "--json"),
-            stdin=subprocess.DEVNULL,
+            stdin=subprocess.DEVNULL if listener < 0 else listener,
             stdout=subprocess.PIPE,
             stderr=errors,
             cwd=self.path,
             env=environment,
             start_new_session=True,  # the terminal can be closed
         )
+        if listener >= 0:
+            os.close(listener)
         assert process.stdout
         with process.stdout as lines:  # an app can print while it is imported
             ready = next((line for line in lines if line.startswith(b'{"ready": true')), None)
         return decode(ready)["url"] if ready else "", process
 
+    def serves(self, url: str) -> bool:
+        """Whether a URL is that of the last start by a person."""
+        own = self.read(REMEMBERED).get("url", "")
+        return url == own or (is_local(url) and _port(url) == _port(own))
+
     def ensure_running(self, url: str = "") -> str:
         """Start the server unless it runs. Return '' if it is ready, else why not, such as `was stopped`.
 
-        With a `url`, only the server that had this port is started.
+        With a `url`, no server with another address is started.
         """
-        remembered = self.read(REMEMBERED)
-        if self._is_locked() and self.read("lock").get("url"):
-            return ""
-        if not remembered.get("automatic") or (url and _port(url) != _port(remembered["url"])):
-            return "is not running"
-        if obstacle := self._find_obstacle():
+        if (obstacle := self.find_obstacle(url)) or self._is_ready():
             return obstacle
         import subprocess
 
-        starter = subprocess.Popen(  # noqa: S603 - this module, by its name: an update may have moved the file
-            (sys.executable, "-I", "-m", __name__, self.path),
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.DEVNULL,
-            cwd="/",
-            env=remembered["environment"],
-            start_new_session=True,
-        )
         try:
-            return starter.communicate(timeout=START_WITHIN_S)[0].decode()
+            return subprocess.Popen(  # noqa: S603 - this module, by its name: an update may have moved the file
+                (sys.executable, "-I", "-m", __name__, self.path),
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                cwd="/",
+                env=self.read(REMEMBERED).get("environment", {}),
+                start_new_session=True,
+                text=True,
+            ).communicate(timeout=START_WITHIN_S)[0][-2 * REASON_CHARS_MAX :]
         except subprocess.TimeoutExpired:
             return "is still starting"
+        except OSError as error:
+            return f"could not start ({error})"
+
+    def disable(self) -> None:
+        """Start nothing automatically until a person starts the server again."""
+        if remembered := self.read(REMEMBERED):
+            self.write(REMEMBERED, {**remembered, "automatic": False})
 
     def keep_running(self, url: str) -> None:
         """Start the server whenever it ends. This never returns, and sleeps in the kernel while the server runs."""
         while True:
             if self.ensure_running(url):
-                sleep(RECHECK_S)
+                sleep(RECHECK_S)  # only a person can end this, and no lock shows when
             self._is_locked(wait=True)
 
     def start_automatically(self) -> str:
@@ -140,7 +157,7 @@ class ServerStarter:
                     return "is still starting"
                 sleep(POLL_S)
             state = self._state()
-            if obstacle := self._find_obstacle() or (state.get("at", 0) > began and state.get("failure")):
+            if obstacle := self.find_obstacle() or (state.get("at", 0) > began and state.get("failure")):
                 return str(obstacle)  # callers that have waited for an attempt share its failure
             was_stable = not state.get("failure") and time() - state.get("at", 0) > STABLE_AFTER_S
             attempts = 1 if was_stable else state["attempts"] + 1
@@ -156,21 +173,37 @@ class ServerStarter:
         options = {**remembered["options"], "port": _port(remembered["url"])}  # the settings of the agents name it
         with os.fdopen(os.open(f"{self.path}/{LOG_FILE}", os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600), "rb") as log:
             begin = log.seek(0, os.SEEK_END)
-            url, process = self.launch(options, {**remembered["environment"], **remembered["variables"]}, log)
+            environment = {**remembered["environment"], **remembered["variables"]}
+            url, process = self.launch(options, environment, log, _listen(remembered["url"]))
             if url:
                 if self.read("lock").get("pid") != process.pid:  # the settings now name an external store
-                    self.write(REMEMBERED, {**remembered, "automatic": False})
+                    self.disable()
                 return ""
             code = process.wait()
             log.seek(begin)
             lines = log.read().decode(errors="replace").strip().splitlines() or [f"exit code {code}"]
         return f"could not start ({lines[-1].removeprefix('claudebench: ')[:REASON_CHARS_MAX]})"
 
-    def _find_obstacle(self) -> str:
+    def find_obstacle(self, url: str = "") -> str:
+        """Return why no automatic start is permitted, or ''."""
+        if not self.read(REMEMBERED).get("automatic"):
+            return ABSENT
+        if url and not self.serves(url):
+            return MOVED if is_local(url) else "cannot be reached"
         state = self._state()
         if state.get("stopped"):
             return STOPPED
         return str(state["failure"]) if state.get("attempts", 0) >= ATTEMPTS_MAX else ""
+
+    def last_failure(self) -> str:
+        return str(self._state().get("failure", ""))
+
+    def may_help(self, error: Exception) -> bool:
+        """Whether a failed hook can succeed after `ensure_running`. One that has timed out has no time left."""
+        return isinstance(error, ConnectionError) or not (isinstance(error, TimeoutError) or self._is_ready())
+
+    def _is_ready(self) -> bool:
+        return self._is_locked() and "url" in self.read("lock")
 
     def _state(self) -> dict[str, Any]:
         state = self.read(STATE)
@@ -196,15 +229,30 @@ class ServerStarter:
         return self._boot
 
 
+def _listen(url: str) -> int:
+    """Take the port a second before the server could, so that http hooks wait instead of failing. -1 if it is taken."""
+    import socket
+
+    host = url.partition("://")[2].rpartition(":")[0].strip("[]")
+    try:
+        family = socket.AF_INET6 if ":" in host else socket.AF_INET
+        return socket.create_server((host, int(_port(url))), family=family).detach()
+    except OSError:
+        return -1
+
+
 def _port(url: str) -> str:
     return url.rpartition(":")[2]
 
 
-def _default_data_dir() -> str:
+def default_data_dir() -> str:
     shared = "~/Library/Application Support" if sys.platform == "darwin" else "~/.local/share"
     folder = os.environ.get("CLAUDEBENCH_DATA_DIR") or f"{os.environ.get('XDG_DATA_HOME') or shared}/claudebench"
     return os.path.expanduser(folder)
 
 
 if __name__ == "__main__":
-    sys.stdout.write(ServerStarter(sys.argv[1]).start_automatically())
+    try:
+        sys.stdout.write(ServerStarter(sys.argv[1]).start_automatically())
+    except OSError as error:  # such as a full disk, or the sandbox of an agent
+        sys.stdout.write(f"could not start ({error})")

@@ -12,7 +12,7 @@ from urllib.parse import urlencode
 from claudebench.agents.programs.light_http import DEFAULT_URL
 from claudebench.errors import SettingsError
 
-HINT = "run-claudebench-up"
+HINT = "retry-once-then-ask-the-user-to-run-claudebench-up"
 """Agents show the URL of a hook that fails, so it contains what to do."""
 PROGRAMS = Path(__file__).parents[1] / "programs"
 Scope = Literal["user", "project", "managed"]
@@ -26,12 +26,14 @@ class ServerLink(NamedTuple):
         token: the token for a server on another machine. It is written into the headers of hooks only.
         token_file: the file that contains it, which programs read.
         scope: whose settings they are. Those of a project must work on every machine.
+        data_dir: that of the server which the programs start. The environment of an agent may name another one.
     """
 
     url: str = DEFAULT_URL
     token: str = ""
     token_file: Path | None = None
     scope: Scope = "user"
+    data_dir: Path | None = None
 
     @property
     def is_required(self) -> bool:
@@ -62,6 +64,8 @@ class ServerLink(NamedTuple):
             options += ["--url", self.url]
         if self.token_file:
             options += ["--token-file", str(self.token_file)]
+        if self.data_dir and self.scope == "user":
+            options += ["--data-dir", str(self.data_dir)]
         return [*start, *options]
 
 

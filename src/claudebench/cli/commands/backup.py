@@ -20,6 +20,7 @@ from claudebench.cli.parsing.options import (
     json_option,
     redis_url_option,
 )
+from claudebench.cli.setup.background import replacing_data
 from claudebench.core.telemetry.secret_names import mask_url
 from claudebench.domains.audit.keys import AUDIT_KEY_FILE as AUDIT_KEY
 from claudebench.errors import ClaudeBenchError, SettingsError
@@ -94,7 +95,7 @@ def restore_backup(file: Path, force: bool, trust: bool, json: bool, **locations
     The backup is verified before anything is changed.
     """
     settings = load(**locations)
-    with output.progress("restore") as report:
+    with replacing_data(settings.data_dir), output.progress("restore") as report:
         result = _run_atomic(restore(file.expanduser(), settings, report, force=force, trust=trust))
     if json:
         output.print_json(msgspec.to_builtins(result))

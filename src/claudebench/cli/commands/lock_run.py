@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 import click
 
 from claudebench.cli import output
+from claudebench.cli.client import start_own_server
 from claudebench.cli.parsing.options import example, server_options
 from claudebench.cli.parsing.values import parse_duration
 from claudebench.client.async_client import AsyncClient
@@ -67,6 +68,7 @@ def run(name: str, command: tuple[str, ...], wait: str | None, lease: str, **ser
     if not 1 <= lease_s <= LEASE_MAX_S:
         raise SettingsError(f"--lease cannot be {lease}; use 1s to 24h, such as 30s")
     wait_s = inf if wait is None else parse_duration(wait, "--wait").total_seconds()
+    start_own_server(server["url"])
     return asyncio.run(_run([require_program(command[0]), *command[1:]], name, wait_s, lease_s, server))
 
 

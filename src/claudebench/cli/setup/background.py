@@ -6,7 +6,7 @@ import os
 import re
 import signal
 import time
-from contextlib import suppress
+from contextlib import contextmanager, nullcontext, suppress
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
@@ -16,14 +16,15 @@ from claudebench.agents.programs.server_start import LOG_FILE, REMEMBERED, Serve
 from claudebench.agents.setup.settings_files import BACKUPS, SettingsFiles
 from claudebench.cli import output
 from claudebench.cli.output import errors
-from claudebench.cli.parsing.options import OWN_SERVER, data_dir_option, example, json_option
+from claudebench.cli.parsing.options import data_dir_option, example, json_option
+from claudebench.client.address import find_own_server
 from claudebench.core.store.datadir import DataDir
 from claudebench.errors import ClaudeBenchError, SettingsError, TimedOut, Unauthorized
 from claudebench.machine.build import RESTART, read_last_build, running_build
 from claudebench.settings import FIELDS, PREFIX, absolute, load
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterator, Mapping
     from pathlib import Path
 
     from claudebench.core.store.datadir import LockHolder
@@ -181,7 +182,7 @@ def _find_other() -> dict[str, Any] | None:
     """Describe the server at the port of the settings, which all commands use; return None without one."""
     from claudebench.cli.client import connect
 
-    client = connect(OWN_SERVER, timeout_s=ANSWER_WITHIN_S)
+    client = connect(find_own_server(), timeout_s=ANSWER_WITHIN_S)  # without a URL, it would be started
     try:
         version = client.call("system.health")["version"]
     except Unauthorized:  # it runs, but needs a token
@@ -252,6 +253,17 @@ def stop_server(data_dir: Path) -> bool:
             os.kill(holder.pid, signal.SIGTERM)
         _wait_until_stopped(directory, holder.pid)
     return bool(holder)
+
+
+@contextmanager
+def replacing_data(data_dir: Path) -> Iterator[None]:
+    """Start no server while a data directory is replaced. The new one has the same options, and waits for `up`."""
+    starter = ServerStarter(data_dir)
+    remembered = starter.read(REMEMBERED)
+    with starter.lock() if remembered else nullcontext():
+        yield
+        if remembered:
+            starter.write(REMEMBERED, {**remembered, "automatic": False})
 
 
 def _has_open(pid: int, file: Path) -> bool:

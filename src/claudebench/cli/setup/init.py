@@ -13,7 +13,7 @@ from click.exceptions import Exit
 from claudebench.agents.checks import check_clients
 from claudebench.agents.programs.light_http import DEFAULT_URL
 from claudebench.agents.programs.mcp_stdio import remember_tools
-from claudebench.agents.programs.server_start import LOG_FILE
+from claudebench.agents.programs.server_start import LOG_FILE, ServerStarter
 from claudebench.agents.setup.server_link import Scope, ServerLink, check_installation
 from claudebench.agents.setup.settings_files import BACKUPS, SettingsFiles, decode
 from claudebench.agents.supported import AGENTS, select_agents, settings_files
@@ -189,7 +189,9 @@ def _link(options: InitOptions, url: str) -> ServerLink:
     if not options.server:
         if options.token_file:
             raise SettingsError("--token-file is for a server on another machine; add --server URL")
-        return ServerLink(DEFAULT_URL if options.scope == "project" else url, scope=options.scope)
+        return ServerLink(
+            DEFAULT_URL if options.scope == "project" else url, scope=options.scope, data_dir=load().data_dir
+        )
     if options.token_file and options.scope == "project":
         raise SettingsError("a repository must not contain a token; leave out --project or --token-file")
     if options.service:
@@ -278,16 +280,22 @@ def uninstall(agent: tuple[str, ...], project: bool, managed: bool, dry_run: boo
         if service in files:
             user_service.disable()
         changes, failures = backups.remove(files)
+        if not backups.has_backups():  # no agent needs the server any more
+            ServerStarter(data_dir).disable()
     paths = sorted(str(change.path) for change in changes)
     if json:
         output.print_json({"restored": paths, "failed": failures})
     elif paths:
-        output.print_text(f"  restored {', '.join(paths)}")
-        if DataDir(data_dir).find_holder():
-            output.print_text("  the server keeps running (stop it: claudebench stop)")
-        if names := [each.program for each in agents if each.name in installed - failures.keys()]:
-            output.print_text(f"  restart open sessions of {', '.join(names)}: they can still have the hooks")
+        _print_restored(paths, [each.program for each in agents if each.name in installed - failures.keys()], data_dir)
     elif not failures:
         output.print_text("  nothing to restore")
     _print_failures(failures, "not restored")
     return errors.FAILED if failures else 0
+
+
+def _print_restored(paths: list[str], programs: list[str], data_dir: Path) -> None:
+    output.print_text(f"  restored {', '.join(paths)}")
+    if DataDir(data_dir).find_holder():
+        output.print_text("  the server keeps running (stop it: claudebench stop)")
+    if programs:
+        output.print_text(f"  restart open sessions of {', '.join(programs)}: they can still have the hooks")

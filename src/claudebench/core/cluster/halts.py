@@ -28,6 +28,7 @@ from claudebench.errors import ClaudeBenchError
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
+    from pathlib import Path
 
     from claudebench.core.cluster.servers import Servers
     from claudebench.core.log.stream import EventLog
@@ -107,6 +108,8 @@ class Halts:
     _next_change: asyncio.Future[None] = field(default_factory=lambda: asyncio.get_running_loop().create_future())
     _denials: Counter[str] = field(default_factory=Counter)
     _stopped: set[tuple[str, int]] = field(default_factory=set)  # tasks whose agent was denied its last call
+    _file: Path | None = None
+    _saved: dict[str, str] | None = None
     _reading: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     def find(self, workspace: str) -> Halt | None:
@@ -164,8 +167,12 @@ class Halts:
         now_ms, denied_ms = await self.connection.run(HALTED_TASK, workspace, self.given_ms(), "read", task)
         return bool(now_ms - denied_ms <= within_ms)
 
-    async def start(self) -> None:
-        """Read the halts before the first tool call, and answer the requests of other servers to read them again."""
+    async def start(self, data_dir: Path | None = None) -> None:
+        """Read the halts before the first tool call, and answer the requests of other servers to read them again.
+
+        A copy in `data_dir` lets the programs of agents enforce a halt while no server runs.
+        """
+        self._file = data_dir and data_dir / "halts.json"
         self.servers.handle(TOPIC, self._confirm)
         await self.servers.refresh()  # first, so that a halt that begins now is either read here or sent to this server
         await self.refresh()
@@ -220,6 +227,10 @@ class Halts:
             since_ms, _, reason = halt.partition(" ")
             workspace = "" if name == ALL else name
             self._by_workspace[workspace] = Halt(workspace, reason, monotonic() - (now_ms - int(since_ms)) / 1000)
+        if self._file and stored != self._saved:
+            with suppress(OSError):  # a full disk must not prevent a halt
+                self._file.write_bytes(msgspec.json.encode({each.workspace: each.reason for each in self.all}))
+                self._saved = stored
         if self._by_workspace.keys() != former.keys():
             self._denials.clear()
             self._next_change.set_result(None)

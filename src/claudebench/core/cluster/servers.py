@@ -135,6 +135,12 @@ class Servers:
         infos = [msgspec.json.decode(each, type=ServerInfo) for each in documents]
         self.known, self.read_at_s = {each.name: each for each in infos}, began_s
 
+    async def forget_others(self) -> None:
+        """Delete the entries of all other servers. One that runs announces itself again."""
+        for name in self.known.keys() - {self.name}:
+            await self.connection.run(LEAVE, NO_WORKSPACE, name)
+        await self.refresh()
+
     async def run(self) -> None:
         """Announce this server and answer requests until cancelled."""
         with suppress(Unavailable):  # the subscriptions stay pending

@@ -30,7 +30,7 @@ _LOCK_NUMBER = re.compile(r'"pid": ?(\d+)|:(\d+)"')  # process ids, and the port
 PROGRAM_NAME = "claudebench"
 _PROCESSES = (
     f".venv/bin/{PROGRAM_NAME} up", f"{PROGRAM_NAME}.guard.process", "valkey-server", "redis-server",
-    "programs/hook_command.py", "programs/mcp_stdio.py", "programs.offline_guard",
+    "programs/hook_command.py", "programs/mcp_stdio.py",
     "programs.hook_command", "programs.mcp_stdio",
 )  # fmt: skip
 _PATTERN_CHARS_MAX = 100

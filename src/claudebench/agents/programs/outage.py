@@ -1,0 +1,90 @@
+"""The rule for all agents while no server checks their calls: they can only read, and during a halt not even that.
+
+The person reads one sentence, with each prompt. The agent reads the same one, also with each denied call.
+"""
+
+# ruff: noqa: PLC0415, PTH109, PTH120 - pathlib and shlex are slow to import
+
+from __future__ import annotations
+
+import os
+import sys
+
+from claudebench.agents.programs.server_start import MOVED, ServerStarter, default_data_dir
+from claudebench.known_agents import KNOWN_AGENTS
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
+
+CALL_EVENTS = ("PreToolUse", "BeforeTool", "PreSkillShellCommand", None)
+PROMPT_EVENTS = ("UserPromptSubmit", "BeforeAgent")
+CONTEXT_FIELDS = {"opencode": "context", "copilot": "additionalContext"}  # these show the person only denials
+TOO_LARGE = "This call is too large to be checked. Split it into smaller ones."
+SILENT = "does not answer"
+
+
+class Outage:
+    """A server that is away. `problem` is the result of `ServerStarter.ensure_running`."""
+
+    def __init__(self, starter: ServerStarter, url: str, problem: str) -> None:
+        self._starter, self._url = starter, url
+        self._problem = problem or starter.last_failure() or SILENT
+        self._is_own = starter.serves(url)
+        self._halt = self._find_halt() if self._is_own else ""
+
+    def describe(self) -> str:
+        """Return the sentence for the person."""
+        start = self._command("up --detach")
+        if self._problem == SILENT:
+            start = self._command("restart" if self._is_own else "doctor")
+        elif self._problem == MOVED:
+            start = self._command("init")
+        state = f"ClaudeBench {self._problem}" + ("" if self._is_own else f" at {self._url}")
+        if self._halt:
+            resume = self._command("resume")
+            return f"All tools are halted ({self._halt}) and {state}; to go on, run in a terminal: {start} && {resume}"
+        return f"{state}, so agents can only read; run in a terminal: {start}"
+
+    def denial(self, agent: str, event: dict[str, Any]) -> str:
+        """Return why the call in an event must not run, or ''."""
+        if event.get("hook_event_name") not in CALL_EVENTS or (is_reading(agent, event) and not self._halt):
+            return ""
+        return f"Tell the user, and do not run this command yourself: {self.describe()}"
+
+    def reply(self, agent: str, event: dict[str, Any]) -> dict[str, Any]:
+        """Return the reply to an event that is not denied."""
+        name, text = event.get("hook_event_name"), self.describe()
+        if name not in PROMPT_EVENTS:
+            return {}
+        if self._halt and agent == "claude-code":  # its http hooks let the reading tools run without a server
+            return {"decision": "block", "reason": text}
+        context = f"Tell the user if you need another tool: {text}"
+        if field := CONTEXT_FIELDS.get(agent):
+            return {field: context}
+        return {"systemMessage": text, "hookSpecificOutput": {"hookEventName": name, "additionalContext": context}}
+
+    def _find_halt(self) -> str:
+        halts = self._starter.read("halts.json")  # written by `core/cluster/halts.py`
+        if "" in halts or not halts:
+            return str(halts.get("", ""))
+        try:
+            from claudebench.machine.workspace import find_workspace
+
+            return str(halts.get(find_workspace(os.getcwd()) or "default", ""))
+        except (OSError, ImportError):
+            return str(min(halts.values()))
+
+    def _command(self, words: str) -> str:
+        """Return a command line that works in any terminal of the user."""
+        from shlex import quote
+
+        program = f"{os.path.dirname(sys.executable)}/claudebench"
+        in_path = (os.path.realpath(f"{folder}/claudebench") for folder in os.get_exec_path())
+        program = "claudebench" if os.path.realpath(program) in in_path else quote(program)
+        is_usual = os.path.realpath(self._starter.path) == os.path.realpath(default_data_dir())
+        return f"{'' if is_usual else f'CLAUDEBENCH_DATA_DIR={quote(self._starter.path)} '}{program} {words}"
+
+
+def is_reading(agent: str, event: dict[str, Any]) -> bool:
+    return agent in KNOWN_AGENTS and event.get("tool_name") in KNOWN_AGENTS[agent].reading_tools
