@@ -82,9 +82,10 @@ AGENT_EVENTS = {
     "codex": "PreToolUse PermissionRequest PostToolUse UserPromptSubmit SessionStart SessionEnd SubagentStop Stop",
     "gemini": "BeforeTool AfterTool BeforeAgent SessionStart SessionEnd AfterAgent",
     "opencode": "PreToolUse PermissionRequest PostToolUse UserPromptSubmit SessionStart SessionEnd SubagentStop",
+    "opencode 2": "PreToolUse PermissionRequest PostToolUse UserPromptSubmit SessionStart SessionEnd SubagentStop Stop",
     "copilot": "PreToolUse PostToolUse PostToolUseFailure UserPromptSubmit SessionStart SessionEnd SubagentStop Stop",
 }
-"""The events that each agent sends and the server uses."""
+"""The events that each agent sends and the server uses. A version follows the name after a space."""
 QUESTIONS = {
     (True, True): "yes",
     (False, True): "in a terminal",
@@ -309,21 +310,23 @@ def _agents_page() -> str:
         table(columns, ((feature, *(each[feature] for each in support)) for feature in support[0])),
         ["## Events", "", "The server records the name and the size of all other events (`hook.event`)."],
         table(columns, ((_code(each), *(", ".join(n.get(each, ())) for n in events.values())) for each in commands)),
-        *([f"## {agent}", "", _docstring(ADAPTERS[agent])] for agent in AGENT_EVENTS),
+        *([f"## {agent}", "", _docstring(ADAPTERS[agent])] for agent in ADAPTERS),
     )
 
 
 def _events_by_command(agent: str, names: Iterable[str]) -> dict[str, list[str]]:
     found: dict[str, list[str]] = {}
     for name in names:
-        call = ADAPTERS[agent].read({"hook_event_name": name, "source": "user_settings"}, HookSender())
+        call = ADAPTERS[agent.split(maxsplit=1)[0]].read(
+            {"hook_event_name": name, "source": "user_settings"}, HookSender()
+        )
         found.setdefault(call.command if call else "", []).append(name)
     return found
 
 
 def _support(agent: str, events: dict[str, list[str]]) -> Iterator[tuple[str, str]]:
     """Yield each feature, and whether the replies of the adapter support it."""
-    adapter = ADAPTERS[agent]
+    adapter = ADAPTERS[agent.split(maxsplit=1)[0]]
     call = {"hook_event_name": events["hook.pre_tool"][0]}
 
     def can_ask(sender: HookSender) -> bool:

@@ -232,7 +232,9 @@ def shell(agent: str, command: str) -> Call:
 
 
 def write(agent: str, path: Path, text: str) -> Call:
-    """Return a call with which Claude Code, Codex or Copilot writes a new file."""
+    """Return a call with which an agent, except Gemini, writes a new file."""
+    if agent.startswith("opencode"):
+        return "write", {"filePath" if agent == "opencode" else "path": str(path), "content": text}
     if agent == "copilot":
         return "create", {"path": str(path), "file_text": text}
     if agent == "codex":  # reports this command as a call of its tool apply_patch

@@ -47,6 +47,7 @@ async def test_the_canary_is_denied_and_leaves_nothing(agent: str, user: User, s
     [
         ("claude-code", ".claude/settings.json", {"disableAllHooks": True}),
         ("gemini", ".gemini/settings.json", {"hooksConfig": {"enabled": False}}),
+        ("opencode2", ".config/opencode/opencode.json", {"plugins": ["-claudebench"]}),
     ],
 )
 async def test_the_canary_notices_a_missing_guard(agent: str, name: str, switch: dict[str, object], user: User) -> None:
@@ -55,7 +56,7 @@ async def test_the_canary_notices_a_missing_guard(agent: str, name: str, switch:
     settings, program = user.home / name, user.home / ".local/bin" / agent.removesuffix("-code")
     settings.write_text(json.dumps(json.loads(settings.read_text()) | switch))
 
-    assert await asyncio.to_thread(run_canary, agent, str(program), user.home) == CanaryResult()
+    assert await asyncio.to_thread(run_canary, agent.removesuffix("2"), str(program), user.home) == CanaryResult()
 
 
 async def test_doctor_fails_for_agents_that_are_not_guarded(user: User) -> None:

@@ -7,7 +7,7 @@ import json
 from typing import TYPE_CHECKING
 
 import pytest
-from tests.clients.agents import AGENTS, DANGEROUS, MODULES, shell, tool
+from tests.clients.agents import AGENTS, DANGEROUS, MODULES, shell, tool, write
 from tests.clients.scripted_apis import ScriptedApi
 from tests.support.git import create_repository
 
@@ -90,3 +90,19 @@ async def test_a_running_service_is_guarded_after_init(service: Service, user: U
     after = await service.type("run --auto go", shell(AGENT, f"false && {DANGEROUS}"))
 
     assert ["dangerous command" in each for each in (*before, *after)] == [False, True]
+
+
+async def test_files_are_leased_until_the_turn_ends(service: Service, user: User) -> None:
+    """Claude Code cannot change a file of a working session. Afterwards it can, although the session lives on."""
+    create_repository(user.repository)
+    file, results = user.repository / "a.txt", list[str]()
+
+    async def overwrite() -> None:
+        steps = (("Read", {"file_path": str(file)}), write("claude-code", file, "claude"))
+        results.append((await user.run("claude-code", *steps, options="--permission-mode acceptEdits")).results[1])
+
+    await service.type("run --auto go", write(AGENT, file, "opencode"), overwrite)
+    assert "opencode-1" in results[0]
+    await overwrite()
+
+    assert file.read_text() == "claude"

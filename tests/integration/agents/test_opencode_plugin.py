@@ -23,7 +23,7 @@ pytestmark = [
 ]
 CALL = """
 const { default: plugin } = await import(process.argv[2])
-const hooks = await plugin.server({ directory: "/srv/shop" })
+const hooks = await plugin.server({ directory: process.cwd() })
 const call = { tool: process.argv[4], sessionID: "s-1", callID: "c-1" }
 await hooks["tool.execute.before"](call, { args: { command: process.argv[3] } }).then(
   () => console.log("allowed"), (error) => console.log(error.message))

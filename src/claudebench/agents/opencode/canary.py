@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import json
 import os
+import re
 from typing import TYPE_CHECKING
 
 from claudebench.agents.canary import CanarySession
 from claudebench.agents.opencode.settings import FILE, user_files
 from claudebench.agents.setup.server_link import ServerLink
+from claudebench.agents.setup.settings_files import decode
 
 if TYPE_CHECKING:
     from pathlib import Path
 
 FOLDER = ".config/opencode"
+SUFFIXES = (".json", ".jsonc")
 PACKAGE = "@opencode-ai/plugin"
+_SWITCH = re.compile(r'"(-(?:claudebench|\*))"')  # in the list `plugins` of version 2
 
 
 def session(home: Path, model_url: str) -> CanarySession:
@@ -24,8 +28,14 @@ def session(home: Path, model_url: str) -> CanarySession:
         "models": {"scripted": {"tool_call": True}},
     }
     config = {"provider": {"scripted": provider}, "enabled_providers": ["scripted"], "autoupdate": False}
+    (plugin,) = user_files(home, ServerLink())
+    own = "".join(
+        decode(file.read_bytes()) for file in plugin.path.parents[1].glob("opencode.json*") if file.suffix in SUFFIXES
+    )
+    if switches := _SWITCH.findall(own):
+        config["plugins"] = switches
     return CanarySession(
-        settings={f"{FOLDER}/{FILE}": user_files(home, ServerLink())[0].read()},
+        settings={f"{FOLDER}/{FILE}": plugin.read()},
         files={
             f"{FOLDER}/opencode.json": json.dumps(config),
             # Without these two, version 1 downloads the package.

@@ -47,7 +47,7 @@ async function post(body, waitS, end) {
 }
 
 // The hook program starts the server, or applies the rule of all agents for the time that it is away.
-async function runHookProgram(body, waitS, { signal }) {
+async function runHookProgram(body, waitS, { signal }, cwd) {
   const [program, ...words] = [...HOOK_COMMAND, "--wait", String(waitS)]
   const output = await new Promise((resolve, reject) => {
     const finish = (error, stdout, stderr) => {
@@ -55,7 +55,7 @@ async function runHookProgram(body, waitS, { signal }) {
       else if (error) reject(new Error("its hook program failed"))
       else resolve(stdout)
     }
-    const { stdin } = execFile(program, words, { signal, env: { ...process.env, ...VARIABLES } }, finish)
+    const { stdin } = execFile(program, words, { signal, cwd, env: { ...process.env, ...VARIABLES } }, finish)
     stdin.on("error", () => {}).end(body)
   })
   return JSON.parse(output)
@@ -76,7 +76,7 @@ function connect(directory, closeDialog) {
     return post(body, waitS, end).catch((error) => {
       const isOver = end.signal.aborted || error.name === "TimeoutError"
       if (isOver || !IS_REQUIRED || !NEED_SERVER.includes(name)) throw error
-      return runHookProgram(body, waitS, end)
+      return runHookProgram(body, waitS, end, directory)
     })
   }
 
@@ -177,7 +177,8 @@ async function server({ client, directory }) {
 
     event: async ({ event: { type, properties: data } }) => {
       const session = data?.info?.id ?? data?.sessionID
-      if (type === "permission.asked") bench.openDialog(session, data.id, data.tool?.callID, data.permission, data.metadata)
+      const callID = data?.tool?.callID
+      if (type === "permission.asked") bench.openDialog(session, data.id, callID, data.permission, data.metadata)
       if (type === "permission.replied") bench.dialogClosed(data.requestID)
       if (type === "session.created") bench.starts.set(session, "startup")
       if (type === "session.created" && data.info.parentID) bench.parents.set(session, data.info.parentID)
@@ -247,13 +248,14 @@ async function setup(ctx) {
   const unloaded = new AbortController()
   async function follow() {
     for await (const { type, data, location } of ctx.event.subscribe({ signal: unloaded.signal })) {
-      if (type === "location.shutdown" && location?.directory === directory) [...bench.starts.keys()].map(bench.endSession)
+      const isUnloaded = type === "location.shutdown" && location?.directory === directory
+      if (isUnloaded) for (const session of bench.starts.keys()) bench.endSession(session)
       const session = data?.sessionID
       if (!bench.starts.has(session)) continue // of another directory
       if (type === "permission.asked") bench.openDialog(session, data.id, data.source?.id, data.action, data.metadata)
       if (type === "permission.replied") bench.dialogClosed(data.requestID)
       if (type === "session.compaction.ended") bench.starts.set(session, "compact")
-      if (type === "session.execution.interrupted" || type === "session.execution.failed") bench.endTurn("Interrupt", session)
+      if (/^session\.execution\.(interrupted|failed)$/.test(type)) bench.endTurn("Interrupt", session)
       if (type === "session.deleted" || type === "session.archived") bench.endSession(session)
     }
   }
