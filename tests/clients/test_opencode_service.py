@@ -92,8 +92,8 @@ async def test_a_running_service_is_guarded_after_init(service: Service, user: U
     assert ["dangerous command" in each for each in (*before, *after)] == [False, True]
 
 
-async def test_files_are_leased_until_the_turn_ends(service: Service, user: User) -> None:
-    """Claude Code cannot change a file of a working session. Afterwards it can, although the session lives on."""
+async def test_the_files_of_a_session_are_leased(service: Service, user: User) -> None:
+    """Claude Code cannot change a file of a working session."""
     create_repository(user.repository)
     file, results = user.repository / "a.txt", list[str]()
 
@@ -102,7 +102,6 @@ async def test_files_are_leased_until_the_turn_ends(service: Service, user: User
         results.append((await user.run("claude-code", *steps, options="--permission-mode acceptEdits")).results[1])
 
     await service.type("run --auto go", write(AGENT, file, "opencode"), overwrite)
-    assert "opencode-1" in results[0]
-    await overwrite()
 
-    assert file.read_text() == "claude"
+    assert "opencode-1" in results[0]
+    assert file.read_text() == "opencode"

@@ -85,7 +85,7 @@ async def test_a_compacted_session_keeps_its_task(agent: str, user: User) -> Non
     async with user.open(agent, *steps, options=SCREENS[agent].options) as (terminal, api):
         await terminal.has_shown(SCREENS[agent].idle)
         if agent == "opencode2":  # it refuses a summary without one of its headings
-            api.steps.append("## Additional Context\nnone")
+            api.steps.append("## Objective\nnone")
         await terminal.enter("/compact")
         await terminal.has_shown(SCREENS[agent].compacted)
         await terminal.enter("continue")
