@@ -98,8 +98,8 @@ def _answer_messages(model: ScriptedModel, request: Json) -> list[Json]:
         block = {"type": "tool_use", "id": f"toolu_{uuid4().hex}", "name": step[0], "input": step[1]}
         start, delta = {**block, "input": {}}, {"type": "input_json_delta", "partial_json": json.dumps(step[1])}
     usage = {"input_tokens": 1, "output_tokens": 1}
-    message = {"type": "message", "role": "assistant", "model": request.get("model"), "content": [], "usage": usage}
-    message["id"] = f"msg_{uuid4().hex}"  # Claude Code merges messages with the same id
+    message: Json = {"type": "message", "role": "assistant", "content": [], "usage": usage}
+    message |= {"model": request.get("model"), "id": f"msg_{uuid4().hex}"}  # Claude Code merges those with one id
     end = {"stop_reason": "end_turn" if isinstance(step, str) else "tool_use", "stop_sequence": None}
     if not request.get("stream"):
         return [{**message, **end, "content": [block]}]
