@@ -146,7 +146,7 @@ def _set_up(options: InitOptions, agents: list[Agent], home: Path, data_dir: Pat
         notes = restart.describe_renewal(restart.renew_settings(data_dir, server.url)) if server and is_update else []
     if server:
         remember_tools(server.url)
-    notes += ["server restarted after the update, with a copy of its data"] if is_update else []
+    notes += ["server restarted after the update"] if is_update else []
     notes += [f"commit {change.path}" for change in changes] if options.scope == "project" else []
     if options.server and options.scope == "user":
         notes.append(f"for your own commands, add to the profile of your shell: {_shell_variables(link)}")

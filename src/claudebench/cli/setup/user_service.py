@@ -37,9 +37,9 @@ WantedBy=default.target
 
 def service_file(home: Path, log: Path) -> SettingsFile:
     """Return the file that describes the service."""
-    command = (lasting_python(), "-P", "-m", "claudebench", "up")
+    command = (lasting_python(), "-P", "-m", "claudebench", "up", "--log-file", str(log))
     if sys.platform == "darwin":
-        text = launchd_agent((*command, "--log-file", str(log)), log)
+        text = launchd_agent(command, log)
         path = home / "Library" / "LaunchAgents" / f"{LABEL}.plist"
     else:
         text = systemd_unit(command)
