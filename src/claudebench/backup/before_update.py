@@ -111,7 +111,8 @@ def _copy(source: Path, target: Path, names: tuple[str, ...]) -> None:
             (target / name).mkdir()
             _copy(source / name, target / name, tuple(each.name for each in (source / name).iterdir()))
         elif (source / name).exists():
-            with shutil.copy(source / name, target / name).open("rb") as file:
+            shutil.copy(source / name, target / name)
+            with (target / name).open("rb") as file:
                 flush_to_disk(file.fileno())
     sync_folder(target)
 

@@ -8,8 +8,6 @@ from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from claudebench import __version__
-
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
@@ -25,13 +23,14 @@ def installed_build() -> str:
     """
     try:
         if PACKAGE.parent.name == "site-packages":
-            lines = (PACKAGE.parent / f"claudebench-{__version__}.dist-info/RECORD").read_bytes().splitlines()
+            metadata = max(PACKAGE.parent.glob("claudebench-*.dist-info"))
+            version, lines = metadata.stem.partition("-")[2], (metadata / "RECORD").read_bytes().splitlines()
             files = [line for line in lines if line.startswith(b"claudebench/") and b"__pycache__" not in line]
         else:
-            files = list(_describe_files(os.fsencode(PACKAGE)))
-    except OSError:
+            version, files = "checkout", list(_describe_files(os.fsencode(PACKAGE)))
+    except (OSError, ValueError):
         return ""
-    return f"{__version__}+{zlib.crc32(b''.join(sorted(files))):08x}"
+    return f"{version}+{zlib.crc32(b''.join(sorted(files))):08x}"
 
 
 @cache

@@ -329,6 +329,8 @@ def _is_page(scope: Scope) -> bool:
 def _error_response(scope: Scope, error: ClaudeBenchError) -> HttpResponse:
     """Return an error as a page for browsers, and as JSON for programs."""
     problem = http.problem_response(error)
+    if _is_page(scope) and error.data.get("reason") == "updated":  # the templates can be gone
+        return HttpResponse(problem.status, error.message.encode(), ((b"content-type", b"text/plain; charset=utf-8"),))
     return sign_in_pages.error_page(error.message, problem) if _is_page(scope) else problem
 
 
