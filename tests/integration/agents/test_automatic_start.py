@@ -8,15 +8,17 @@ import os
 import signal
 import socket
 from asyncio.subprocess import PIPE
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
 import psutil
 import pytest_asyncio
 from tests.integration.command_line import run_command
 
+from claudebench.agents.programs import server_start
 from claudebench.agents.programs.server_start import ATTEMPTS_MAX, REMEMBERED, STATE, ServerStarter
 from claudebench.agents.setup.server_link import ServerLink
+from claudebench.cli.setup.background import replacing_data
 from claudebench.core.store.datadir import DataDir
 from claudebench.testing import eventually, serve
 
@@ -50,7 +52,7 @@ class Machine:
     async def run(self, *words: str, **variables: str) -> CommandResult:
         """Run a command line as the user."""
         own = {"HOME": str(self.home), "CLAUDEBENCH_DATA_DIR": str(self.data), "CLAUDEBENCH_PORT": "0"}
-        return await run_command(self.home, *words, environment=own, **variables)
+        return await run_command(self.home, *words, environment=own | variables)
 
     async def kill(self) -> None:
         """Kill the server, which leaves its store and its lock file behind."""
@@ -74,13 +76,16 @@ class Machine:
 
     @asynccontextmanager
     async def session(self) -> AsyncIterator[None]:
-        """Run the MCP program of an agent that calls no tool."""
+        """Run the MCP program of an agent that calls no tool. It must end with its input."""
         process = await asyncio.create_subprocess_exec(*self.link.mcp_command("claude-code"), stdin=PIPE, env={})
         try:
             yield
+            assert process.stdin
+            process.stdin.close()
+            await eventually(lambda: process.returncode == 0)
         finally:
-            for each in (*psutil.Process(process.pid).children(), process):
-                each.kill()
+            with suppress(ProcessLookupError):
+                process.kill()
             await process.wait()
 
 
@@ -89,6 +94,11 @@ async def machine(tmp_path: Path) -> AsyncIterator[Machine]:
     found = Machine(tmp_path)
     yield found
     assert (await found.run("stop")).code == 0
+
+
+def has_waiting_start(data: Path) -> bool:
+    commands = (each.info["cmdline"] or [] for each in psutil.process_iter(["cmdline"]))
+    return any(words[-2:] == [server_start.__name__, str(data)] for words in commands)
 
 
 def call(tool: str) -> dict[str, Any]:
@@ -174,3 +184,17 @@ async def test_nothing_starts_against_the_will_of_the_user(machine: Machine) -> 
     machine.starter.set_state()
     await machine.run("uninstall")
     assert "ClaudeBench is not running" in await machine.hook(PROMPT)
+
+
+async def test_no_server_starts_during_a_restore(machine: Machine) -> None:
+    """A start waits while the data directory is replaced, and then leaves the new one to the person."""
+    machine.remember(9)
+    with replacing_data(machine.data):
+        prompt = asyncio.create_task(machine.hook(PROMPT))
+        await eventually(lambda: has_waiting_start(machine.data))
+        machine.data.rename(machine.home / "replaced")
+        machine.data.mkdir(mode=0o700)
+
+    assert "ClaudeBench is not running" in await prompt
+    assert machine.starter.serves("http://127.0.0.1:9")
+    assert not (machine.data / "lock").exists()

@@ -83,13 +83,13 @@ def _ability(agent: str, pids: str, event: bytes) -> str:
 
 def _go_on_alone(agent: str, event: bytes, url: str, data_dir: str, *, ask: Callable[[], int], error: Exception) -> int:
     """Start the server and `ask` it again, or else decide without a server."""
-    from claudebench.agents.programs import outage  # noqa: PLC0415 - not needed while the server runs
+    from claudebench.agents.programs import outage, server_start  # noqa: PLC0415 - not needed while the server runs
 
     try:
         fields = dict(decode(event))
     except (ValueError, TypeError, RecursionError):
         fields = {}
-    name, starter, problem = fields.get("hook_event_name"), outage.ServerStarter(data_dir), ""
+    name, starter, problem = fields.get("hook_event_name"), server_start.ServerStarter(data_dir), ""
     if name == "SessionEnd" or len(event) > EVENT_BYTES_MAX:
         if name in outage.CALL_EVENTS and not outage.is_reading(agent, fields):
             return _deny(agent, outage.TOO_LARGE)

@@ -348,7 +348,10 @@ def main(arguments: list[str]) -> None:
         signal(SIGINT, SIG_IGN)
     server = StdioServer(options["--agent"], options["--url"], options["--token-file"], options["--data-dir"])
     server.keep_server_running()
-    serve(server, sys.stdin.buffer, sys.stdout.buffer)
+    try:
+        serve(server, sys.stdin.buffer, sys.stdout.buffer)
+    finally:  # Python would wait for the thread that first imported `threading`, and that of the starter never ends
+        os._exit(1 if sys.exc_info()[0] else 0)
 
 
 if __name__ == "__main__":

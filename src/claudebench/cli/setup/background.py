@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
     from claudebench.core.store.datadir import LockHolder
 
-NOT_REMEMBERED = frozenset({"data_dir", "adopt_record"})
+NOT_REMEMBERED = frozenset({"data_dir", "adopt_record", "workspace"})  # as variables; the last is set per repository
 KEPT_VARIABLES = re.compile(
     r"HOME|PATH|USER|LOGNAME|LANG|TZ|TMPDIR|PYTHONPATH|(WAYLAND_)?DISPLAY|DBUS_SESSION_BUS_ADDRESS|CLAUDE_CONFIG_DIR"
     r"|CODEX_HOME|(LC|XDG|OTEL|SSL_CERT)_\w+|(?i:\w+_proxy)"
