@@ -9,7 +9,7 @@ import pytest
 from tests.clients.agents import shell, tool, write
 from tests.support.git import create_repository, git
 
-from claudebench.testing import Store, faults
+from claudebench.testing import Store, eventually, faults
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -122,7 +122,7 @@ async def test_worktrees_are_warned_of_the_merge(agent: str, user: User) -> None
 
 
 async def test_git_commands_spare_the_work_of_active_agents(user: User, clock: faults.Clock) -> None:
-    """While another agent is active, git commands for the whole checkout are refused, and name it. Then they run."""
+    """While another agent is active, git commands for the whole checkout are refused, and name it; later, one."""
 
     async def results() -> list[str]:
         return (await user.run("claude-code", *(shell("claude-code", command) for command in WHOLE_TREE))).results
@@ -137,4 +137,71 @@ async def test_git_commands_spare_the_work_of_active_agents(user: User, clock: f
     after_end = await results()
 
     assert ["claude-1" in result for result in while_active] == [True] * 4
-    assert "claude-1" not in "".join((*while_idle, *after_end))
+    for later in (while_idle, after_end):  # only `git clean` would delete its new file
+        assert ["claude-1" in result for result in later] == [False, False, False, True]
+        assert "changes that claude-1 made to cart.py" in later[-1]
+
+
+@pytest.mark.parametrize("has_background", [False, True])
+async def test_codex_changes_what_an_idle_claude_code_wrote(
+    user: User, server: Server, *, has_background: bool
+) -> None:
+    """The file is free when the turn and its background command have ended, but Codex cannot delete the changes."""
+    cart, flag = user.repository / "cart.py", user.home / "flag"
+    waiting = "Bash", {"command": f"until test -e {flag}; do sleep 0.1; done", "run_in_background": True}
+    steps = (write("claude-code", cart, "ada"), *([waiting] if has_background else []))
+    options = f"--allowedTools=Bash {EDITS['claude-code']} go"
+
+    async def is_free() -> bool:
+        return not (await client.call("lease.list"))["leases"]
+
+    async with (
+        user.open("claude-code", *steps, options=options) as ada,
+        server.client(workspace=user.workspace) as client,
+    ):
+        await ada[0].has_shown("done")
+        if has_background:
+            assert "is changing cart.py" in (await user.run("codex", shell("codex", "echo eve >> cart.py"))).results[0]
+            flag.touch()
+        await eventually(cart.exists)
+        await eventually(is_free, timeout_s=60)
+        api = await user.run("codex", shell("codex", "rm cart.py"), shell("codex", "echo eve >> cart.py"))
+
+    assert "uncommitted changes that claude-1 made to cart.py" in api.results[0]
+    assert cart.read_text() == "adaeve\n"
+
+
+async def test_two_sessions_that_need_each_others_file_get_out(user: User) -> None:
+    """The one that is denied last is asked to hand its file over, also when it tries to stop, and both finish."""
+    have_written, is_denied, handed_over, finished = asyncio.Barrier(2), *(asyncio.Event() for _ in range(3))
+    for text in ("Cart", "Login"):
+        await user.claudebench("task", "create", text)
+
+    def append(name: str, file: str) -> Step:
+        return shell("claude-code", f"echo {name} >> {file}")
+
+    def report(event: asyncio.Event) -> Step:
+        async def set_event() -> None:
+            event.set()
+
+        return set_event
+
+    take, finish = (
+        tool("claude-code", "next_task"),
+        tool("claude-code", "finish_task", outcome="completed", summary="ok"),
+    )
+    hand_over = tool("claude-code", "comment_task", text="my part is in", to="cart.py", handOver="login.py")
+    first = (take, append("ada", "cart.py"), have_written.wait, append("ada", "login.py"), report(is_denied))
+    first_end = (handed_over.wait, append("ada", "login.py"), finish, report(finished))
+    second = (take, append("bob", "login.py"), have_written.wait, is_denied.wait, append("bob", "cart.py"), "I wait")
+    second_end = (hand_over, report(handed_over), finished.wait, append("bob", "cart.py"), finish)
+    ada, bob = await asyncio.gather(
+        user.run("claude-code", *first, *first_end), user.run("claude-code", *second, *second_end)
+    )
+
+    assert "you give way" in bob.results[2]
+    assert "my part is in" in ada.prompts + "".join(ada.results)
+    assert [(user.repository / name).read_text().split() for name in ("cart.py", "login.py")] == [
+        ["ada", "bob"],
+        ["bob", "ada"],
+    ]

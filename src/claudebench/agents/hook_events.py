@@ -83,7 +83,7 @@ def read_event(name: str, event: Json, agent: str) -> HookCall:
             params = {"tool": event.get("tool_name"), "result": {"error": event.get("error")}}
         case "UserPromptSubmit":
             command = "hook.user_prompt"
-            params = {"prompt": event.get("prompt"), "context": {"source": event.get("source")}}
+            params = {"prompt": event.get("prompt"), "context": {"source": event.get("source")}, **_read_turn(event)}
         case "SessionStart":
             source = event.get("source")
             command, params = "hook.session_start", {"source": source if source in SESSION_SOURCES else "startup"}
@@ -92,7 +92,9 @@ def read_event(name: str, event: Json, agent: str) -> HookCall:
         case "SubagentStop":
             command = "hook.subagent_end"
         case "Stop":
-            command, params = "hook.stop", {"continued": event.get("stop_hook_active") is True}
+            command, params = "hook.stop", {"continued": event.get("stop_hook_active") is True, **_read_turn(event)}
+            running = event.get("background_tasks")
+            params |= {"backgroundTasks": len(running)} if isinstance(running, list) else {}
         case "FileChanged":
             command, params = "hook.file_changed", {"path": event.get("file_path")}
         case "TaskCompleted":
@@ -100,8 +102,13 @@ def read_event(name: str, event: Json, agent: str) -> HookCall:
             command, params = "hook.todo_change", {"todos": [todo]}
         case _:
             native_name = str(name_of(event))[:EVENT_NAME_MAX]
-            command, params = "hook.event", {"event": native_name, "bytes": len(_encode(event))}
+            command, params = "hook.event", {"event": native_name, "bytes": len(_encode(event)), **_read_turn(event)}
     return build_call(command, event, agent, **params)
+
+
+def _read_turn(event: Json) -> Json:
+    turn = event.get("turn_id") or event.get("prompt_id")
+    return {"turnId": turn[:EVENT_NAME_MAX]} if isinstance(turn, str) else {}
 
 
 def _read_tool_result(event: Json) -> tuple[str, Json]:
@@ -110,7 +117,8 @@ def _read_tool_result(event: Json) -> tuple[str, Json]:
     if todos is not None:
         return "hook.todo_write" if event.get("tool_name") in _TODO_LISTS else "hook.todo_change", {"todos": todos}
     result = event.get("tool_response")
-    return "hook.post_tool", {"tool": event.get("tool_name"), "result": "" if result is None else result}
+    background = {"goesOn": True} if isinstance(result, dict) and result.get("backgroundTaskId") else {}
+    return "hook.post_tool", {"tool": event.get("tool_name"), "result": "" if result is None else result, **background}
 
 
 def _todos_of(event: Json) -> list[Json] | None:

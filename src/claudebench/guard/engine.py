@@ -208,14 +208,17 @@ class _EffectsBuilder:
 
     def build(self) -> SharedEffects | None:
         files, globs, hits = self.changed.files, self.changed.globs, self._hits
-        if not (files or globs or hits):
+        if not (files or globs or hits or self.changed.discarded):
             return None
         repository_hits = [hit for hit in hits if hit.rule.shared == "repository"]
         # `if_shared` applies to agents in any worktree if one rule concerns the repository, so it then has only those.
         hits = repository_hits or hits
         if_shared = _with_hits(ALLOW, hits, "\n".join(self._lines)) if hits else None
         directories = dict.fromkeys(self._directory(hit.command) for hit in hits)
-        return SharedEffects(tuple(files), tuple(globs), if_shared, tuple(directories), bool(repository_hits))
+        discarded = tuple(self.changed.discarded.items())
+        return SharedEffects(
+            tuple(files), tuple(globs), if_shared, tuple(directories), bool(repository_hits), discarded
+        )
 
     def _directory(self, command: ShellCommand | None) -> str:
         """Return the directory that a command works in. `git worktree remove DIR` concerns the agents in DIR.

@@ -77,6 +77,7 @@ class SharedEffects(msgspec.Struct, frozen=True):
     if_shared: Decision | None = None  # replaces a weaker decision if another agent works in the same checkout
     directories: tuple[str, ...] = ()  # `if_shared` is about the checkouts that contain these
     repository_wide: bool = False  # `if_shared` is about all worktrees of the repository
+    discarded: tuple[tuple[str, str], ...] = ()  # globs, each with the files that lose changes: tracked, untracked, all
 
 
 ALLOW = Decision("allow")

@@ -94,6 +94,8 @@ async def test_whole_tree_commands_ask_while_others_are_active(tmp_path: Path, s
 
         await ada.join()
         await bob.join()
+        await ada.use("add_tasks", tasks=[{"text": "Fix the cart"}])
+        await ada.use("next_task")  # which keeps its files after its turn
         await ada.edit("cart.py")
         assert await name_ada() == {True}
         assert (await bob.edit("cart.py")).decision == "deny"

@@ -307,6 +307,8 @@ async def test_every_changing_command_is_tested(client: RawClient) -> None:
         "hook.file_changed",
         "hook.permission_request",
         "lease.take",
+        "lease.hand_over",
+        "lease.report_turn",
     }
     of_sessions |= {"approval.request", "approval.wait", "approval.close"}
 

@@ -39,6 +39,7 @@ REPORTED_EVENTS = (
     "PostToolUseFailure",
     "Stop",
     "Interrupt",
+    "StopFailure",
     "SubagentStart",
     "SubagentStop",
     "FileChanged",  # of the files that the server names, since there is no matcher

@@ -42,12 +42,12 @@ EVENT_FIELDS = {
     "PreToolUse": (*_SESSION, *_CALL),
     "PermissionRequest": (*_SESSION, "tool_name", "tool_input"),
     "PostToolUse": (*_SESSION, *_CALL, "tool_response"),
-    "UserPromptSubmit": (*_SESSION, "prompt"),
+    "UserPromptSubmit": (*_SESSION, "prompt", "turn_id"),
     "SessionStart": (*_SESSION, "source"),
     "SubagentStart": (*_SESSION, "agent_id", "agent_type"),
     "SubagentStop": (*_SESSION, "agent_id", "agent_type"),
-    "Stop": (*_SESSION, "stop_hook_active"),
-    "Interrupt": _SESSION,
+    "Stop": (*_SESSION, "stop_hook_active", "turn_id"),
+    "Interrupt": (*_SESSION, "turn_id"),
 }
 """The fields of each event. Codex skips a hook without a message if the event lacks a field that its input names."""
 

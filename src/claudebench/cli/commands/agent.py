@@ -46,6 +46,10 @@ def list_(client: TerminalClient, workspace: str, json: bool) -> None:
         output.print_json({"agents": agents})
     elif agents:
         places = shorten_workspaces(each["workspace"] for each in agents)
+        halted = {each["workspace"] for each in client.call("agent.list_halts")["halts"]}
+        for each in agents:
+            if each["state"] != "ended" and halted & {"", each["workspace"]}:
+                each["state"] = "halted"
         output.print_table(COLUMNS, (_agent_row(each, places[each["workspace"]]) for each in agents), fold=2)
     else:
         output.print_note("no agent is running; open one in a repository, or connect yours first: claudebench init")

@@ -103,7 +103,8 @@ def _read_page(client: TerminalClient, key: str, prompt: QuestionPrompt) -> Scre
     try:
         prompt.refresh()
         alerts = [describe_halt(each) for each in client.call("agent.list_halts")["halts"]]
-        return replace(PAGES[key][1](client), alerts=alerts)
+        page = PAGES[key][1](client)
+        return replace(page, alerts=alerts + page.alerts)
     except (TimedOut, Unavailable) as error:
         is_away = error.data.get("reason") == "server"
         return ScreenPage((), [], [error.message, *(START_SERVER if is_away else ())])

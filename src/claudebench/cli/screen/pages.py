@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import shlex
 from collections import Counter
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from claudebench.cli.caller import person_name
 from claudebench.core.telemetry.timestamps import format_duration
+from claudebench.errors import join_names
 from claudebench.machine.workspace import without_hash
 
 if TYPE_CHECKING:
@@ -72,7 +74,17 @@ def read_sessions(client: TerminalClient) -> ScreenPage:
         hints += TASKS_WAIT if _read_open_tasks(client) else NO_TASKS
     if not all(each["guarded"] for each in sessions):
         hints += UNGUARDED
-    return ScreenPage(("session", "workspace", "task", "activity"), rows, hints)
+    return ScreenPage(("session", "workspace", "task", "activity"), rows, hints, _describe_deadlocks(sessions))
+
+
+def _describe_deadlocks(sessions: Iterable[dict[str, Any]]) -> list[str]:
+    """Return a line for each circle of sessions that wait for each other's files."""
+    return [
+        f"{join_names(sorted(each['holder'] for each in files))} wait for each other's files; unless "
+        f"{files[0]['holder']} hands its file over: claudebench lease release {shlex.quote(files[0]['absolutePath'])}"
+        for session in sessions
+        if (files := session.get("deadlock"))
+    ]
 
 
 def _session_row(session: dict[str, Any], workspace: str, *, has_question: bool) -> tuple[str, ...]:

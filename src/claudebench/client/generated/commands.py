@@ -23,8 +23,8 @@ from claudebench.client.generated.types import (
     StateEntry, StateKeys, StateWritten, SwitchSteps, SwitchoverResult, TakenTask, Task, TaskAssignResult, TaskBacklog,
     TaskClaimResult, TaskComment, TaskCounts, TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory,
     TaskOffer, TaskOutput, TaskOverview, TaskPage, TaskReportResult, Todo, TodoChange, TodoLists, TraceList, TraceTree,
-    UnregisterResult, UserPromptResult, Vote, VoteList, VoteResult, WebhookAddResult, WebhookDetails, WebhookPage,
-    WebhookRemoveResult, WebhookRotateResult, WebhookTestResult, WorkspaceNames, WorkspaceState,
+    TurnAdvice, UnregisterResult, UserPromptResult, Vote, VoteList, VoteResult, WebhookAddResult, WebhookDetails,
+    WebhookPage, WebhookRemoveResult, WebhookRotateResult, WebhookTestResult, WorkspaceNames, WorkspaceState,
 )
 
 if TYPE_CHECKING:
@@ -290,13 +290,13 @@ class HookCommands(CommandGroup):
         )
 
     def event(
-        self, event: str, *, bytes: int | None = None, session_id: str | None = None, instance_id: str | None = None,
-        cwd: str | None = None, agent: str | None = None, tool_use_id: str | None = None,
-        **options: Unpack[CallOptions],
+        self, event: str, *, bytes: int | None = None, turn_id: str | None = None, session_id: str | None = None,
+        instance_id: str | None = None, cwd: str | None = None, agent: str | None = None,
+        tool_use_id: str | None = None, **options: Unpack[CallOptions],
     ) -> HookProcessed:
         """Record the name and the size of an event that has no command of its own."""
         return self._run(
-            "hook.event", HookProcessed, options, event=event, bytes=bytes, sessionId=session_id,
+            "hook.event", HookProcessed, options, event=event, bytes=bytes, turnId=turn_id, sessionId=session_id,
             instanceId=instance_id, cwd=cwd, agent=agent, toolUseId=tool_use_id,
         )
 
@@ -324,13 +324,13 @@ class HookCommands(CommandGroup):
         )
 
     def post_tool(
-        self, tool: str, result: Any, *, session_id: str | None = None, instance_id: str | None = None,
-        cwd: str | None = None, agent: str | None = None, tool_use_id: str | None = None,
-        **options: Unpack[CallOptions],
+        self, tool: str, result: Any, *, goes_on: bool | None = None, session_id: str | None = None,
+        instance_id: str | None = None, cwd: str | None = None, agent: str | None = None,
+        tool_use_id: str | None = None, **options: Unpack[CallOptions],
     ) -> RecordedToolUse:
         """Record that a tool call has ended, and return messages that others sent to the session."""
         return self._run(
-            "hook.post_tool", RecordedToolUse, options, tool=tool, result=result, sessionId=session_id,
+            "hook.post_tool", RecordedToolUse, options, tool=tool, result=result, goesOn=goes_on, sessionId=session_id,
             instanceId=instance_id, cwd=cwd, agent=agent, toolUseId=tool_use_id,
         )
 
@@ -371,15 +371,15 @@ class HookCommands(CommandGroup):
         )
 
     def stop(
-        self, *, continued: bool | None = None, session_id: str | None = None, instance_id: str | None = None,
-        cwd: str | None = None, agent: str | None = None, tool_use_id: str | None = None,
-        **options: Unpack[CallOptions],
+        self, *, continued: bool | None = None, turn_id: str | None = None, background_tasks: int | None = None,
+        session_id: str | None = None, instance_id: str | None = None, cwd: str | None = None,
+        agent: str | None = None, tool_use_id: str | None = None, **options: Unpack[CallOptions],
     ) -> TaskOffer:
         """Offer the next free task to a session that works through the list. An offer that it ignores is the last one.
         """
         return self._run(
-            "hook.stop", TaskOffer, options, continued=continued, sessionId=session_id, instanceId=instance_id,
-            cwd=cwd, agent=agent, toolUseId=tool_use_id,
+            "hook.stop", TaskOffer, options, continued=continued, turnId=turn_id, backgroundTasks=background_tasks,
+            sessionId=session_id, instanceId=instance_id, cwd=cwd, agent=agent, toolUseId=tool_use_id,
         )
 
     def subagent_end(
@@ -415,14 +415,14 @@ class HookCommands(CommandGroup):
         )
 
     def user_prompt(
-        self, prompt: str, context: Mapping[str, Any], *, session_id: str | None = None,
+        self, prompt: str, context: Mapping[str, Any], *, turn_id: str | None = None, session_id: str | None = None,
         instance_id: str | None = None, cwd: str | None = None, agent: str | None = None,
         tool_use_id: str | None = None, **options: Unpack[CallOptions],
     ) -> UserPromptResult:
         """Record that an agent received a prompt, and return messages that others sent to the session."""
         return self._run(
-            "hook.user_prompt", UserPromptResult, options, prompt=prompt, context=context, sessionId=session_id,
-            instanceId=instance_id, cwd=cwd, agent=agent, toolUseId=tool_use_id,
+            "hook.user_prompt", UserPromptResult, options, prompt=prompt, context=context, turnId=turn_id,
+            sessionId=session_id, instanceId=instance_id, cwd=cwd, agent=agent, toolUseId=tool_use_id,
         )
 
 
@@ -449,6 +449,11 @@ class InstanceCommands(CommandGroup):
 class LeaseCommands(CommandGroup):
     """The commands `lease.*`."""
 
+    def hand_over(self, path: str, **options: Unpack[CallOptions]) -> ReleasedLeases:
+        """Let other sessions change one file of the calling session. Agents use `hand_over` of `session.comment_task`.
+        """
+        return self._run("lease.hand_over", ReleasedLeases, options, path=path)
+
     def list(
         self, *, path: str | None = None, limit: int | None = None, all_workspaces: bool | None = None,
         **options: Unpack[CallOptions],
@@ -460,15 +465,24 @@ class LeaseCommands(CommandGroup):
         """Let other sessions change a file, although its holder has not finished. Needs the operator token."""
         return self._run("lease.release", ReleasedLeases, options, path=path)
 
+    def report_turn(
+        self, step: Literal["abort", "background", "begin", "stop", "subagent_end"], *, turn_id: str | None = None,
+        background_tasks: int | None = None, **options: Unpack[CallOptions],
+    ) -> TurnAdvice:
+        """Report the start or the end of a turn of the calling session. The hooks do this for agents."""
+        return self._run(
+            "lease.report_turn", TurnAdvice, options, step=step, turnId=turn_id, backgroundTasks=background_tasks,
+        )
+
     def take(
         self, *, files: Sequence[str] | None = None, globs: Sequence[str] | None = None, cwd: str | None = None,
         directories: Sequence[str] | None = None, repository_wide: bool | None = None, is_watching: bool | None = None,
-        **options: Unpack[CallOptions],
+        discarded: Mapping[str, Literal["all", "tracked", "untracked"]] | None = None, **options: Unpack[CallOptions],
     ) -> LeaseAnswer:
         """Lease files to the calling session before it changes them. `hook.pre_tool` does this for agents."""
         return self._run(
             "lease.take", LeaseAnswer, options, files=files, globs=globs, cwd=cwd, directories=directories,
-            repositoryWide=repository_wide, isWatching=is_watching,
+            repositoryWide=repository_wide, isWatching=is_watching, discarded=discarded,
         )
 
 
@@ -635,10 +649,11 @@ class SessionCommands(CommandGroup):
         return self._run("session.add_tasks", AddedTasks, options, tasks=tasks)
 
     def comment_task(
-        self, text: str, *, id: str | None = None, to: str | None = None, **options: Unpack[CallOptions],
+        self, text: str, *, id: str | None = None, to: str | None = None, hand_over: str | None = None,
+        **options: Unpack[CallOptions],
     ) -> CommentedTask:
         """Write down a decision, a finding or your progress on a task, or send a message to another agent."""
-        return self._run("session.comment_task", CommentedTask, options, text=text, id=id, to=to)
+        return self._run("session.comment_task", CommentedTask, options, text=text, id=id, to=to, handOver=hand_over)
 
     def finish_task(
         self, outcome: Literal["completed", "failed", "given_back"], summary: str, *, id: str | None = None,

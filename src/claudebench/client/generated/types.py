@@ -770,6 +770,8 @@ class LeaseAnswer(ApiType, kw_only=True):
     warnings: list[str]
     others: list[str]
     """Other sessions that were active in this checkout just now"""
+    question: str | None = None
+    """Whose uncommitted changes it would discard"""
 
 
 class LeaseList(ApiType, kw_only=True):
@@ -876,6 +878,14 @@ class Metrics(ApiType, kw_only=True):
     average_latency: float | None = None
     record_behind_ms: int | None = None
     fleet: FleetMetrics | None = None
+
+
+class NeededFile(ApiType, kw_only=True):
+    """A file that the session `holder` has, and another one waits for."""
+
+    holder: str
+    path: str
+    absolute_path: str
 
 
 class NewTask(ApiType, kw_only=True):
@@ -1301,6 +1311,8 @@ class SessionInfo(ApiType, kw_only=True):
     """Time since its last hook"""
     waits_for: str | None = None
     """A file that another session has"""
+    deadlock: list[NeededFile] | None = None
+    """Sessions that wait for each other; this one has to give way"""
     kind: str | None = None
     parent: str | None = None
     task: SessionTask | None = None
@@ -1834,6 +1846,12 @@ class TraceTree(ApiType, kw_only=True):
     events: list[TraceEvent]
     missing: list[str] = []
     dropped: int = 0
+
+
+class TurnAdvice(ApiType, kw_only=True):
+    """What the model has to do before it stops, '' for nothing."""
+
+    advice: str
 
 
 class UnregisterResult(ApiType, kw_only=True):

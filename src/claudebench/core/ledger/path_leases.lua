@@ -1,14 +1,15 @@
 -- path_leases: the files that sessions have leased, and those that they wait for.
 -- uses  event agent_sessions
--- KEYS  active leases leasepaths leased awaited
+-- KEYS  active leases leasepaths leased awaited authors
 
 -- The files that sessions have leased.
 -- A file is a text: its repository, path and checkout, separated by null characters. A lease is the text of a file,
 -- another null character and the session. Defines split_file(file) -> repository, path, checkout; split_lease(lease) ->
 -- file, session; add_path(i, file); release_paths(i, files, reason); release_all_paths(i, reason); and emit_paths(type,
 -- i, files, payload), which writes events: each has files of one checkout, at most PATHS_MAX. The last three return the
--- position of the last event, or nil.
-local PATHS_MAX = 100
+-- position of the last event, or nil. The newest AUTHORS_MAX ended leases are kept, since their changes may be
+-- uncommitted.
+local PATHS_MAX, AUTHORS_MAX, AUTHORS_KEPT_MS = 100, 2000, 2592000000
 local function split_file(file) return string.match(file, '^(%Z*)%z(%Z*)%z(%Z*)$') end
 local function split_lease(lease) return string.match(lease, '^(.*)%z(.*)$') end
 
@@ -41,11 +42,14 @@ end
 
 local function release_paths(i, files, reason)
   if not files[1] then return end
-  local leases, paths = {}, {}
+  local leases, paths, began = {}, {}, redis.call('ZMSCORE', k_leased(i), unpack(files))
   for at, file in ipairs(files) do
     leases[at] = file .. '\0' .. i
     paths[at] = absolute(file) .. '\0' .. leases[at]
+    redis.call('ZADD', k_authors, now_ms, string.format('%d', began[at] or now_ms) .. '\0' .. leases[at])
   end
+  redis.call('ZREMRANGEBYRANK', k_authors, 0, -AUTHORS_MAX - 1)
+  redis.call('PEXPIRE', k_authors, AUTHORS_KEPT_MS)
   redis.call('ZREM', k_leased(i), unpack(files))
   redis.call('ZREM', k_leases, unpack(leases))
   redis.call('ZREM', k_leasepaths, unpack(paths))
@@ -66,7 +70,7 @@ end
 -- are kept for AWAITED_MS.
 local AWAITED_MAX, AWAITED_MS, NAMED_MAX = 20, 86400000, 3
 local function await_files(i, files)
-  for _, file in ipairs(files) do redis.call('ZADD', k_awaited(i), now_ms, file) end
+  for _, file in ipairs(files) do redis.call('ZADD', k_awaited(i), 'NX', now_ms, file) end
   redis.call('ZREMRANGEBYRANK', k_awaited(i), 0, -AWAITED_MAX - 1)
   redis.call('PEXPIRE', k_awaited(i), AWAITED_MS)
 end
@@ -108,4 +112,33 @@ local function awaited_path(i)
     if holder and holder ~= session_of(i) then return (string.match(file, '^%Z*%z(%Z*)')) end
   end
   return ''
+end
+
+-- Sessions that wait for each other's files.
+-- Defines find_deadlock(i) -> {{session, file}, ...}, where each session has a file that the one before it waits for,
+-- and the first one a file that the last one waits for. It is empty if i is in no such circle of at most CIRCLE_MAX
+-- sessions. The first session began to wait last, so it was running when the circle closed. It has to hand over.
+local CIRCLE_MAX = 20
+local function find_deadlock(i)
+  local seen, count, circle = {}, 0, {}
+  local function leads_back(waiter)
+    seen[waiter], count = true, count + 1
+    for _, file in ipairs(redis.call('ZRANGE', k_awaited(waiter), 0, -1)) do
+      local holder = holder_of(file, waiter) or waiter
+      if holder ~= waiter and (holder == i or not seen[holder] and count < CIRCLE_MAX and leads_back(holder)) then
+        table.insert(circle, 1, {holder, file})
+        return true
+      end
+    end
+  end
+  leads_back(i)
+  local first, newest_ms = 1, 0
+  for at, link in ipairs(circle) do
+    local since_ms = tonumber(redis.call('ZRANGE', k_awaited(link[1]), -1, -1, 'WITHSCORES')[2])
+    if since_ms > newest_ms or since_ms == newest_ms and link[1] > circle[first][1] then
+      first, newest_ms = at, since_ms
+    end
+  end
+  for _ = 2, first do table.insert(circle, table.remove(circle, 1)) end
+  return circle
 end

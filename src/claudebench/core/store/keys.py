@@ -238,6 +238,13 @@ KEYS: dict[str, Key] = {
             "files that i was denied, as in leased:{i} -> ms; at most 20, kept for a day",
         ),
         Key(
+            "authors",
+            "authors",
+            "zset",
+            "ms of the start of an ended lease and its entry of `leases`, separated by a null character -> ms of its "
+            "end; the newest 2,000, kept for 30 days after the last one",
+        ),
+        Key(
             "leasepaths",
             "lease_paths",
             "zset",

@@ -60,6 +60,7 @@ SPOOL_FULL_REASON = (
 )
 HALTED = "halted"
 """The rule id of calls that a halt denies."""
+UNCOMMITTED = "uncommitted-changes"
 HALTED_FIRST = (
     "This call did not run, and no other call will. End your turn now, and tell the user how far you are. "
     "Continue when the user asks you to; the user ends the halt with `claudebench resume`."
@@ -266,6 +267,8 @@ async def post_tool(
 ) -> requests.RecordedToolUse:
     """Record that a tool call has ended, and return messages that others sent to the session."""
     await questions.end_call(request.tool_use_id, context)
+    if request.goes_on:
+        await context.call("lease.report_turn", step="background")
     payload = {"tool": request.tool, "toolUseId": request.tool_use_id, "bytes": len(bytes(request.result))}
     change = await reports.append(_origin(context, request), "hook.tool_used", _subject(request), _encode(payload))
     return requests.RecordedToolUse(processed=True, context=context.record_change(change))
@@ -276,6 +279,8 @@ async def receive_event(request: requests.ReceivedEvent, context: Context, log: 
     """Record the name and the size of an event that has no command of its own."""
     payload = {"event": request.event, "bytes": request.bytes, "agent": request.agent}
     await _append(log, context, request, "hook.received", payload)
+    if request.event in requests.ABORTS:
+        await context.call("lease.report_turn", step="abort", turnId=request.turn_id)
     return requests.HookProcessed(processed=True)
 
 
@@ -287,6 +292,7 @@ async def user_prompt(
 
     Only the hash and the length of the prompt are stored.
     """
+    await context.call("lease.report_turn", step="begin", turnId=request.turn_id)
     digest = hashlib.sha256(request.prompt.encode()).hexdigest()
     payload = _encode({"sha256": digest, "characters": len(request.prompt)})
     change = await reports.append(_origin(context, request), "hook.prompted", _subject(request), payload)
@@ -436,11 +442,22 @@ async def protect_other_agents(
         directories=effects.directories,
         repositoryWide=effects.repository_wide,
         isWatching=is_watching,
+        discarded=dict(effects.discarded),
     )
     if answer.denial:
         return Decision("deny", answer.denial, "leased-file", severity="medium")
     decision = msgspec.structs.replace(decision, warnings=(*decision.warnings, *answer.warnings))
-    return _in_shared_checkout(decision, effects, answer.others) if answer.others and effects.if_shared else decision
+    if answer.others and effects.if_shared:
+        decision = _in_shared_checkout(decision, effects, answer.others)
+    if not answer.question or decision.decision == "deny":
+        return decision
+    if decision.decision == "ask":  # with its own rule id, a remembered answer would also cover this
+        return msgspec.structs.replace(
+            decision, reason=f"{answer.question} Also: {decision.reason}", rule_id=UNCOMMITTED
+        )
+    return msgspec.structs.replace(
+        decision, decision="ask", reason=answer.question, rule_id=UNCOMMITTED, severity="high"
+    )
 
 
 def _in_shared_checkout(decision: Decision, effects: SharedEffects, others: Sequence[str]) -> Decision:

@@ -82,19 +82,30 @@ class ConfigChange(HookRequest):
     ]
 
 
+ABORTS = ("Interrupt", "StopFailure")
+"""The events of a turn that the user or an error has ended. The agent sends no `hook.stop` then."""
+TurnId = Annotated[MetadataText | None, Meta(description="Id that the agent gives the turn")]
+BackgroundTasks = Annotated[
+    Annotated[int, Meta(ge=0)] | None, Meta(description="Number of its commands and subagents that go on, if known")
+]
+
+
 class PostTool(HookRequest):
     tool: Tool
     result: Raw
+    goes_on: Annotated[bool, Meta(description="Whether the command goes on in the background")] = False
 
 
 class UserPrompt(HookRequest):
     prompt: Annotated[str, Meta(min_length=1, description="Text of the prompt")]
     context: Annotated[dict[str, Any], IGNORED]
+    turn_id: TurnId = None
 
 
 class ReceivedEvent(HookRequest):
     event: Annotated[MetadataText, Meta(description="Name that the agent gives the event")]
     bytes: Annotated[int, Meta(ge=0, description="Size of the event")] = 0
+    turn_id: TurnId = None
 
 
 class HookDecision(msgspec.Struct, rename="camel", kw_only=True):

@@ -9,11 +9,13 @@ from claudebench.domains.sessions.model import read_text_start
 from claudebench.errors import join_names
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterable, Sequence
 
-    from claudebench.domains.leases.store import HeldFile
+    from claudebench.domains.leases.store import AuthoredFile, Deadlock, HeldFile
 
 TITLE_MAX = 60  # characters of a task
+NAMED_MAX = 3  # files or authors
+WAIT = "If nothing else is left to do, end your turn and keep your task. You get a message when the file is free."
 
 
 def describe_unchecked(others: Sequence[str]) -> str:
@@ -51,8 +53,8 @@ def describe_denial(held: Sequence[HeldFile], session: str, times: int, *, is_na
     if times == 2:  # noqa: PLR2004 - the second time
         return (
             f"{holder} is still changing {files}, and repeating the call does not help. The file becomes free when "
-            f"{holder} finishes its task, ends, or makes no call for 10 minutes. Until then, do the parts of your work "
-            f"that do not need it. {release}"
+            f"{holder} {'finishes its task' if first.task else 'ends its turn'}, hands the file over, or makes no call "
+            f"for 10 minutes. Until then, do the parts of your work that do not need it. {release}"
         )
     return (
         f"Denied {times} times: {path} belongs to {holder} for now. Do not try it again, and do not change the file in "
@@ -67,13 +69,42 @@ def _alternatives(held: HeldFile, session: str) -> str:
         if checkout and not checkout.endswith(":")
         else ""
     )
-    advice = "Do the parts of your work that do not need it, or take another task: call next_task."
+    advice = "Do the parts of your work that do not need it."
     if _is_foreign(held):
         return f"{advice} {worktree}".rstrip()
     return (
-        f"{advice} When {held.holder} has finished, you get a message. {worktree}"
-        f'Or send it a message: call comment_task with to: "{held.holder}".'
+        f"{advice} {WAIT} {worktree}"
+        f'Or ask {held.holder} to hand the file over: call comment_task with to: "{held.holder}".'
     )
+
+
+def describe_deadlock(deadlock: Deadlock, session: str, denied: HeldFile | None = None) -> str:
+    """Return how a session goes on that waits in a circle. All of them read that the same one has to give way."""
+    (giver, file), (receiver, _) = deadlock[0], deadlock[-1]
+    start = f"{denied.holder} is changing {denied.location.path}{_purpose(denied)}. " if denied else ""
+    start += f"{join_names(['You', *(name for name, _ in deadlock if name != session)])} wait for each other's files."
+    if session != giver:
+        return f"{start} {giver} is asked to hand {file.path} over to {receiver}, so keep yours. {WAIT}"
+    to = "" if "/" in receiver else f'to: "{receiver}", '
+    return (
+        f"{start} You began to wait last, so you give way: call comment_task now with {to}handOver: "
+        f'"{file.absolute.partition(":")[2]}" and a text on the state of your changes. They stay in the file. '
+        f"Then leave {file.path} alone until you get {deadlock[1][1].path}. {WAIT}"
+    )
+
+
+def describe_discarded(files: Sequence[AuthoredFile]) -> str:
+    """Return the question about a call that discards the changes of others."""
+    authors, paths = _name_some(each.author for each in files), _name_some(each.location.path for each in files)
+    return (
+        f"This discards uncommitted changes that {authors} made to {paths}. To keep them, commit them first. "
+        "To undo only your own changes, edit the file."
+    )
+
+
+def _name_some(names: Iterable[str]) -> str:
+    unique = sorted(set(names))
+    return join_names([*unique[:NAMED_MAX], f"{len(unique) - NAMED_MAX} more"] if unique[NAMED_MAX:] else unique)
 
 
 def describe_other_checkout(held: HeldFile) -> str:

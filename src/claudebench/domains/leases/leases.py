@@ -7,6 +7,7 @@ Their leases must meet in one place, so they are in the workspace of the reposit
 from __future__ import annotations
 
 import asyncio
+import os.path
 import posixpath
 import re
 from collections import defaultdict
@@ -25,30 +26,32 @@ from claudebench.core.resilience.policy import UNLIMITED
 from claudebench.core.rpc.command import HOOK_TRANSPORTS, handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Change, Context
-from claudebench.core.threads import ThreadsBusy
+from claudebench.core.threads import ThreadedFunction, ThreadsBusy
 from claudebench.domains.hooks.model import HookProcessed
 from claudebench.domains.leases import conflicts, model
+from claudebench.domains.leases.authors import keep_uncommitted
 from claudebench.domains.leases.model import NOT_CHECKED, LeaseAnswer
-from claudebench.domains.leases.store import HeldFile, LeaseStore
+from claudebench.domains.leases.store import HeldFile, LeaseStore, TakenLeases
 from claudebench.domains.sessions.model import SessionTask, read_text_start
 from claudebench.errors import ClaudeBenchError, Stale
 from claudebench.guard.paths.globs import globs_of
 from claudebench.machine.workspace import find_workspace
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Iterator
 
     from claudebench.core.checkouts import FileLocation
     from claudebench.core.store.lookup import Lookup
     from claudebench.core.store.origin import Origin
     from claudebench.core.store.workspaces import Workspaces
     from claudebench.domains.leases.model import TakeLeases
-    from claudebench.domains.leases.store import TakenLeases
+    from claudebench.domains.leases.store import AuthoredFile
 
 WORKSPACE_KEPT_MS = 7_200_000  # by then, no lease is valid any more
 WORKSPACE_CACHED_S = 3_600.0  # shorter than WORKSPACE_KEPT_MS, so the store has every workspace that is cached
 WORKSPACES_CACHED_MAX = 10_000
 WITHIN_S = 1.0
+AUTHORS_WITHIN_S = 5.0
 ACTIVE_S = 600.0  # so long the last answer counts while the store does not reply
 REMEMBERED_MAX = 10_000
 MATCHED_MAX = 1_000  # leased files that are compared with a glob
@@ -67,7 +70,8 @@ class PathsLeased(EventPayload):
 class PathsReleased(PathsLeased):
     """The former holder and the files.
 
-    `reason` is `session ended`, `task ended`, `inactive`, `released`, or `handed over` to an agent that it has started.
+    `reason` is `session ended`, `task ended`, `turn ended`, `inactive`, `released` by a person, or `handed over` by the
+    holder, or to an agent that it has started.
     """
 
     reason: str
@@ -157,6 +161,8 @@ class PathLeases:
         self._workspaces = workspaces
         self._others: dict[Any, tuple[float, list[str]]] = {}  # by session: time and other agents of the last answer
         self._denials: dict[Any, int] = {}  # by session and lease
+        self._elsewhere: dict[Any, set[str]] = {}  # by session: the other workspaces in which it has leased files
+        self._keep_uncommitted = ThreadedFunction(keep_uncommitted, "commits").call
 
     async def take(self, request: TakeLeases, context: Context) -> Change[LeaseAnswer]:
         """Lease files to the calling session. While the store does not reply, its last answer decides."""
@@ -172,7 +178,24 @@ class PathLeases:
                 return Change("", LeaseAnswer(conflicts.describe_unchecked(others), [], others))
             return Change("", LeaseAnswer("", [NOT_CHECKED], []))
         _remember(self._others, session, (monotonic(), change.result.others))
+        if request.discarded and not change.result.denial:
+            try:
+                async with asyncio.timeout(AUTHORS_WITHIN_S):
+                    if authored := await self._find_discarded(request, context):
+                        change.result.question = conflicts.describe_discarded(authored)
+            except (TimeoutError, ThreadsBusy, ClaudeBenchError):
+                change.result.warnings.append(NOT_CHECKED)
         return change
+
+    async def report_turn(self, request: model.ReportTurn, context: Context) -> Change[str]:
+        """Release the files of the calling session if it is idle, and return what it has to do before it stops."""
+        change = await self._store.report_turn(context.origin(), request)
+        is_idle, deadlock = change.result
+        session = context.metadata.instance_id.partition(".")[0]
+        for workspace in self._elsewhere.pop((context.workspace, session), ()) if is_idle else ():
+            origin = _origin_in(workspace, context)
+            await self._store.leave(origin, origin.actor, "turn ended")
+        return Change(change.position, conflicts.describe_deadlock(deadlock, session) if deadlock else "")
 
     async def find(self, path: str | None, limit: int, context: Context, *, for_all: bool = False) -> list[FoundLease]:
         """Return leased files: with a path, or all files of the workspace or, with `for_all`, of all workspaces.
@@ -201,6 +224,9 @@ class PathLeases:
             others = [*dict.fromkeys((*answer.others, *change.result.others))]
             answer = LeaseAnswer(change.result.denial, answer.warnings + change.result.warnings, others)
             position = change.position if is_own else position
+            if not is_own and part.files:
+                session = context.workspace, context.metadata.instance_id.partition(".")[0]
+                _remember(self._elsewhere, session, {workspace, *self._elsewhere.get(session, ())})
             if answer.denial:
                 break
         return Change(position, answer)
@@ -213,14 +239,31 @@ class PathLeases:
             parts[await self._find_workspace(each, context, cwd)].directories.append(each)
         for file in await self._finder.locate_files(request.files, address):
             parts[await self._find_workspace(file.parent, context, cwd)].files[file] = None
-        for glob in request.globs:
-            names = glob.split("/")
-            fixed = [*takewhile(lambda name: not _WILDCARD.search(name), names)]
-            (directory,) = await self._finder.locate(["/".join(fixed) or "/"], address)
-            parts[await self._find_workspace(directory, context, cwd)].globs.append(
-                LeasedGlob(directory, names[len(fixed) :])
-            )
+        for glob in await self._locate_globs(request.globs, address) if request.globs else ():
+            parts[await self._find_workspace(glob.directory, context, cwd)].globs.append(glob)
         return cwd, parts
+
+    async def _locate_globs(self, globs: Iterable[str], address: str) -> list[LeasedGlob]:
+        split = [glob.split("/") for glob in globs]
+        fixed = [[*takewhile(lambda name: not _WILDCARD.search(name), names)] for names in split]
+        found = await self._finder.locate(["/".join(names) or "/" for names in fixed], address)
+        return [LeasedGlob(each, names[len(start) :]) for each, names, start in zip(found, split, fixed, strict=True)]
+
+    async def _find_discarded(self, request: TakeLeases, context: Context) -> list[AuthoredFile]:
+        """Return the files with uncommitted changes of other sessions that a call would discard."""
+        (cwd,) = await self._finder.locate([request.cwd or "/"], context.caller.address)
+        globs = await self._locate_globs(request.discarded, context.caller.address)
+        parts = defaultdict[str, list[tuple[LeasedGlob, str]]](list)
+        for glob, kind in zip(globs, request.discarded.values(), strict=True):
+            if self._finder.is_local(glob.directory):
+                parts[await self._find_workspace(glob.directory, context, cwd)].append((glob, kind))
+        found = []
+        for workspace, part in parts.items():
+            prefix = os.path.commonprefix([glob.directory.absolute for glob, _ in part])  # noqa: RUF071 - any prefix
+            if leases := await self._store.find_authors(_origin_in(workspace, context), prefix):
+                kept = await self._keep_uncommitted(_match_discarded(leases, part))
+                found += [each._replace(author=_name(each.author, workspace, context.workspace)) for each in kept]
+        return found
 
     async def _find_workspace(self, directory: FileLocation, context: Context, cwd: FileLocation | None = None) -> str:
         """Return the workspace that has the leases of a directory."""
@@ -246,6 +289,8 @@ class PathLeases:
             first, session = taken.denied[0], context.metadata.instance_id
             times = self._count_denials((context.workspace, session), first)
             denial = conflicts.describe_denial(taken.denied, session, times, is_named=first.location in part.files)
+            if taken.deadlock and first.location in part.files:
+                denial = conflicts.describe_deadlock(taken.deadlock, session.partition(".")[0], first)
             return Change(change.position, LeaseAnswer(denial, [], taken.others))
         others = dict.fromkeys(taken.others)
         for _, checkout in places if request.directories else ():  # agents from elsewhere can have changed files there
@@ -296,7 +341,24 @@ def _name_sessions(taken: TakenLeases, workspace: str, own: str) -> TakenLeases:
         return [each._replace(holder=_name(each.holder, workspace, own)) for each in files]
 
     others = [_name(each, workspace, own) for each in taken.others]
-    return taken._replace(others=others, denied=rename(taken.denied), elsewhere=rename(taken.elsewhere))
+    deadlock = tuple((_name(session, workspace, own), file) for session, file in taken.deadlock)
+    return TakenLeases(taken.unleased, others, rename(taken.denied), rename(taken.elsewhere), deadlock)
+
+
+def _match_discarded(
+    leases: Iterable[AuthoredFile], globs: list[tuple[LeasedGlob, str]]
+) -> Iterator[tuple[AuthoredFile, set[str]]]:
+    """Return the leases in repositories that a glob matches, each with the kinds of files that are discarded there."""
+    starts = [(f"{glob.directory.absolute}/", glob.wildcards, kind) for glob, kind in globs]
+    for lease in leases:
+        path = lease.location.absolute
+        kinds = {
+            kind
+            for start, wildcards, kind in starts
+            if f"{path}/".startswith(start) and _matches(path[len(start) :].split("/"), wildcards)
+        }
+        if kinds and not lease.location.checkout.endswith(":"):
+            yield lease, {"tracked", "untracked"} if "all" in kinds else kinds
 
 
 def _describe_warnings(taken: TakenLeases) -> list[str]:
@@ -349,6 +411,31 @@ async def release(
     return model.ReleasedLeases([_describe(*each) for each in found])
 
 
+@handler("lease.hand_over", policy=UNLIMITED)
+async def hand_over(
+    request: model.ReleaseLeases, context: Context, leases: PathLeases, store: LeaseStore
+) -> model.ReleasedLeases:
+    """Let other sessions change one file of the calling session. Agents use `handOver` of `session.comment_task`."""
+    session = context.metadata.instance_id.partition(".")[0]
+    found = await leases.find(request.path, model.LISTED_MAX, context)
+    own = [each for each in found if _name(each.held.holder, each.workspace, context.workspace) == session]
+    if own:  # all are in one workspace
+        origin = _origin_in(own[0].workspace, context)
+        context.record_change(await store.release(origin, [each.held for each in own], "handed over"))
+    return model.ReleasedLeases([_describe(*each) for each in own])
+
+
+@handler("lease.report_turn", policy=UNLIMITED, idempotent=True)
+async def report_turn(request: model.ReportTurn, context: Context, leases: PathLeases) -> model.TurnAdvice:
+    """Report the start or the end of a turn of the calling session. The hooks do this for agents.
+
+    A session without a task loses its files when its turn, its subagents and its background commands have ended.
+    """
+    if not context.metadata.instance_id:
+        return model.TurnAdvice("")
+    return model.TurnAdvice(context.record_change(await leases.report_turn(request, context)))
+
+
 @handler("hook.file_changed", transports=HOOK_TRANSPORTS, policy=UNLIMITED)
 async def file_changed(
     request: model.FileChanged, context: Context, store: LeaseStore, checkouts: CheckoutFinder
@@ -371,12 +458,14 @@ def _describe(workspace: str, age_ms: int, held: HeldFile) -> model.PathLease:
     )
 
 
-COMMANDS = (take, list_, release, file_changed)
+COMMANDS = (take, list_, release, hand_over, report_turn, file_changed)
 
 EXAMPLES = {
     "lease.take": CommandDocs(
         (Example("a call that changes no file", {"files": []}, {"denial": "", "warnings": [], "others": []}),)
     ),
+    "lease.report_turn": CommandDocs((Example("the end of a turn", {"step": "stop"}, {"advice": ""}),)),
+    "lease.hand_over": CommandDocs((Example("a file that it does not have", {"path": "a.py"}, {"released": []}),)),
     "lease.list": CommandDocs((Example("no agent is changing a file", {}, {"leases": []}),)),
     "hook.file_changed": CommandDocs(
         (Example("a file that no agent has", {"path": "/srv/shop/README.md"}, {"processed": True}),)

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 import msgspec
 from msgspec import UNSET, Meta, UnsetType, field
 
 from claudebench.core.store.workspaces import AllWorkspaces
-from claudebench.domains.hooks.model import HookRequest
+from claudebench.domains.hooks.model import BackgroundTasks, HookRequest, TurnId
 from claudebench.domains.sessions.model import SessionTask
 
 LEASED_MAX = 100  # of one call
@@ -36,6 +36,10 @@ class TakeLeases(msgspec.Struct, rename="camel", forbid_unknown_fields=True, kw_
         False
     )
     is_watching: Annotated[bool, Meta(description="The call runs despite a denial, so it waits for no file")] = False
+    discarded: Annotated[
+        dict[Path, Literal["tracked", "untracked", "all"]],
+        Meta(max_length=CHECKED_MAX, description="Absolute globs below which it discards changes, and of which files"),
+    ] = field(default_factory=dict)
 
 
 class LeaseAnswer(msgspec.Struct):
@@ -44,6 +48,24 @@ class LeaseAnswer(msgspec.Struct):
     denial: Annotated[str, Meta(description="Why it must not change them, and what to do instead; '' if it may")]
     warnings: list[str]
     others: Annotated[list[str], Meta(description="Other sessions that were active in this checkout just now")]
+    question: Annotated[str, Meta(description="Whose uncommitted changes it would discard")] | UnsetType = UNSET
+
+
+class ReportTurn(msgspec.Struct, rename="camel", forbid_unknown_fields=True, kw_only=True):
+    """lease.report_turn."""
+
+    step: Annotated[
+        Literal["begin", "background", "stop", "abort", "subagent_end"],
+        Meta(description="What has happened; `background` is the start of a command that goes on after its call"),
+    ]
+    turn_id: TurnId = None
+    background_tasks: BackgroundTasks = None
+
+
+class TurnAdvice(msgspec.Struct):
+    """What the model has to do before it stops, '' for nothing."""
+
+    advice: str
 
 
 class ListLeases(msgspec.Struct, rename="camel", forbid_unknown_fields=True, kw_only=True):
@@ -58,7 +80,7 @@ class ListLeases(msgspec.Struct, rename="camel", forbid_unknown_fields=True, kw_
 
 
 class ReleaseLeases(msgspec.Struct, rename="camel", forbid_unknown_fields=True, kw_only=True):
-    """lease.release."""
+    """lease.release and lease.hand_over."""
 
     path: Annotated[
         Path, Meta(description="The file: an absolute path, or relative to its checkout for agents of this workspace")

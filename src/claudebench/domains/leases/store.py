@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
     from claudebench.core.store.connection import Connection
     from claudebench.core.store.origin import Origin
+    from claudebench.domains.leases.model import ReportTurn
 
 TAKE = LuaScript(__package__, "take")
 LIST = LuaScript(__package__, "list")
@@ -25,7 +26,9 @@ BELOW = LuaScript(__package__, "below")
 RELEASE = LuaScript(__package__, "release")
 LEAVE = LuaScript(__package__, "leave")
 IS_REGISTERED = LuaScript(__package__, "is_registered")
-SCRIPTS = (TAKE, LIST, BELOW, RELEASE, CHANGED, LEAVE, IS_REGISTERED)
+TURN = LuaScript(__package__, "turn")
+AUTHORS = LuaScript(__package__, "authors")
+SCRIPTS = (TAKE, LIST, BELOW, RELEASE, CHANGED, LEAVE, IS_REGISTERED, TURN, AUTHORS)
 _encode = msgspec.json.Encoder().encode
 
 
@@ -42,6 +45,19 @@ class HeldFile(NamedTuple):
     task_text: bytes
 
 
+class AuthoredFile(NamedTuple):
+    """A file that a session has or had leased."""
+
+    location: FileLocation
+    author: str
+    began_ago_ms: int
+    ended_ago_ms: int
+
+
+Deadlock = tuple[tuple[str, FileLocation], ...]
+"""Sessions, each with a file that the one before it waits for. The first has to hand its file over to the last."""
+
+
 class TakenLeases(NamedTuple):
     """The result of a request for leases. With `denied`, none was taken.
 
@@ -50,12 +66,14 @@ class TakenLeases(NamedTuple):
         others: the other active sessions in the watched checkouts.
         denied: the requested files that other sessions have.
         elsewhere: the same files, as other sessions have them in other checkouts.
+        deadlock: the sessions that wait for each other, if the denied session is one of them.
     """
 
     unleased: int
     others: list[str]
     denied: list[HeldFile]
     elsewhere: list[HeldFile]
+    deadlock: Deadlock = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,10 +109,12 @@ class LeaseStore:
         )
         if not taken:
             return Change("", TakenLeases(0, [], [], []))
-        unleased, others, denied, elsewhere = taken
+        unleased, others, denied, elsewhere, *deadlock = taken
         names = list(dict.fromkeys(map(bytes.decode, others)))
         held = [_held_file(*row) for row in denied], [_held_file(*row) for row in elsewhere]
-        return Change(position.decode(), TakenLeases(unleased, names, *held))
+        return Change(
+            position.decode(), TakenLeases(unleased, names, *held, _deadlock(deadlock[0]) if deadlock else ())
+        )
 
     async def find_below(self, origin: Origin, directory: str, limit: int) -> list[tuple[FileLocation, str]]:
         """Return files that other sessions than the actor have leased in a directory, each with its holder.
@@ -103,6 +123,19 @@ class LeaseStore:
         """
         rows = await self.connection.run(BELOW, origin.workspace, self.given_ms(), origin.actor, directory, limit)
         return [(FileLocation.from_key(key), holder.decode()) for key, holder in rows]
+
+    async def find_authors(self, origin: Origin, prefix: str) -> list[AuthoredFile]:
+        """Return the leases, also ended ones, of other sessions than the actor whose `absolute` path has a prefix."""
+        rows = await self.connection.run(AUTHORS, origin.workspace, self.given_ms(), origin.actor, prefix)
+        return [AuthoredFile(FileLocation.from_key(key), name.decode(), *ages) for key, name, *ages in rows]
+
+    async def report_turn(self, origin: Origin, report: ReportTurn) -> Change[tuple[bool, Deadlock]]:
+        """Return whether the session of the actor is idle now, and a deadlock that it has to end before it stops."""
+        background = "" if report.background_tasks is None else report.background_tasks
+        position, is_idle, rows = await self.connection.change(
+            TURN, origin, report.step, report.turn_id or "", background
+        )
+        return Change(position.decode(), (bool(is_idle), _deadlock(rows)))
 
     async def list(self, workspace: str, path: str, limit: int) -> tuple[int, list[HeldFile]]:
         """Return the time of the store, and the leases in a workspace by repository and path.
@@ -117,20 +150,24 @@ class LeaseStore:
         (position,) = await self.connection.change(CHANGED, origin, file.key)
         return Change(position.decode(), None)
 
-    async def release(self, origin: Origin, held: Iterable[HeldFile]) -> Change[int]:
+    async def release(self, origin: Origin, held: Iterable[HeldFile], reason: str = "released") -> Change[int]:
         """End leases, and return how many had not ended before."""
         leases = [(each.holder, each.location.key) for each in held]
-        position, released = await self.connection.change(RELEASE, origin, _encode(leases))
+        position, released = await self.connection.change(RELEASE, origin, _encode(leases), reason)
         return Change(position.decode(), released)
 
-    async def leave(self, origin: Origin, session: str) -> None:
+    async def leave(self, origin: Origin, session: str, reason: str = "session ended") -> None:
         """Release all files that a session of another workspace has leased here."""
-        await self.connection.change(LEAVE, origin, session)
+        await self.connection.change(LEAVE, origin, session, reason)
 
     async def is_registered(self, session: str) -> bool:
         """Return whether the session `workspace/session` has not ended."""
         workspace, _, instance = session.partition("/")
         return bool(await self.connection.run(IS_REGISTERED, workspace, instance))
+
+
+def _deadlock(rows: Iterable[tuple[bytes, bytes]]) -> Deadlock:
+    return tuple((session.decode(), FileLocation.from_key(key)) for session, key in rows)
 
 
 def _held_file(key: bytes, holder: bytes, since_ms: int, task: int, text: bytes) -> HeldFile:

@@ -12,6 +12,7 @@ import msgspec
 
 from claudebench.core.telemetry.tracing import defer_span
 from claudebench.core.threads import ThreadsBusy
+from claudebench.domains.hooks.model import ABORTS
 from claudebench.domains.sessions.store import Activity, Presence
 from claudebench.errors import ClaudeBenchError
 from claudebench.guard.facts.tools import PATH_FIELDS, kind_of
@@ -43,7 +44,6 @@ _VERBS = {
 _VERB_OF = {tool: verb for verb, tools in _VERBS.items() for tool in tools}
 _OF_OTHERS = {"hook.file_changed", "hook.config_change"}  # report what somebody else did, so the session can be idle
 _BETWEEN_CALLS = {"hook.session_start", "hook.user_prompt", "hook.stop"}  # sent while no call runs
-_INTERRUPT = "Interrupt"  # the user has stopped the agent, which sends no `hook.stop` then
 _CALL_ENDS = {"hook.post_tool", "hook.todo_write", "hook.todo_change"}
 _OBJECT_FIELDS = ("pattern", "query", "url", *PATH_FIELDS, "description", "prompt")
 _PASSING = {"halted", "leased-file"}  # rule ids of denials that do not depend on the call
@@ -93,7 +93,7 @@ class RunningCalls:
             calls[str(hook.params.get("toolUseId"))] = session.instance_id, hook.call
         elif hook.command in _CALL_ENDS:
             calls.pop(str(hook.params.get("toolUseId")), None)
-        elif not subagent and (hook.command in _BETWEEN_CALLS or hook.params.get("event") == _INTERRUPT):
+        elif not subagent and (hook.command in _BETWEEN_CALLS or hook.params.get("event") in ABORTS):
             calls.clear()  # an interrupted call has no end
         if calls:
             self._calls[session.workspace, instance] = calls
@@ -153,7 +153,7 @@ def describe_activity(hooks: Sequence[ObservedHook], running: ToolCall | None = 
     entries = [entry for hook in hooks if hook.command == "hook.pre_tool" for entry in _memory_entries(hook)]
     for hook in reversed(hooks):
         has_stopped = hook.command == "hook.stop" and not hook.result.get("offer")
-        if has_stopped or hook.command == "hook.session_start" or hook.params.get("event") == _INTERRUPT:
+        if has_stopped or hook.command == "hook.session_start" or hook.params.get("event") in ABORTS:
             return Activity("idle", "waiting for the user", entries)
         if hook.command == "hook.user_prompt" or hook.is_denied:
             return Activity("working", "thinking", entries)

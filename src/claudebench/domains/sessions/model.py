@@ -34,6 +34,14 @@ def read_text_start(start: bytes) -> str:
     return str(msgspec.json.decode(f'{found[0]}"')) if found else ""
 
 
+class NeededFile(msgspec.Struct, rename="camel"):
+    """A file that the session `holder` has, and another one waits for."""
+
+    holder: str
+    path: str
+    absolute_path: str
+
+
 class SessionInfo(msgspec.Struct, rename="camel"):
     """An agent session, or a running subagent of the session `parent`.
 
@@ -53,6 +61,10 @@ class SessionInfo(msgspec.Struct, rename="camel"):
     silent: bool
     seen_ms: Annotated[int, Meta(description="Time since its last hook")] | UnsetType = UNSET
     waits_for: Annotated[str, Meta(description="A file that another session has")] | UnsetType = UNSET
+    deadlock: (
+        Annotated[list[NeededFile], Meta(description="Sessions that wait for each other; this one has to give way")]
+        | UnsetType
+    ) = UNSET
     kind: str | UnsetType = UNSET
     parent: str | UnsetType = UNSET
     task: SessionTask | UnsetType = UNSET

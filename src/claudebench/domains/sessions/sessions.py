@@ -9,6 +9,7 @@ from typing import Any, Literal
 import msgspec
 from msgspec import UNSET
 
+from claudebench.core.checkouts import FileLocation
 from claudebench.core.patterns.label import Consistency
 from claudebench.core.resilience.policy import UNLIMITED
 from claudebench.core.rpc.command import HOOK_TRANSPORTS, handler
@@ -106,7 +107,9 @@ async def subagent_end(request: model.SubagentEnd, context: Context, sessions: S
     instance = request.instance_id or context.metadata.instance_id
     if "." not in instance:  # the session itself, in whose name subagents beyond the limit act
         return model.EndedSession([])
-    return await _end(instance, context, sessions, "subagent ended")
+    ended = await _end(instance, context, sessions, "subagent ended")
+    await context.call("lease.report_turn", step="subagent_end")
+    return ended
 
 
 async def _end(instance: str, context: Context, sessions: SessionDirectory, reason: str) -> model.EndedSession:
@@ -122,7 +125,8 @@ def _memory_item(now_ms: int, entry: _MemoryEntry) -> model.MemoryItem:
 
 def describe_session(workspace: str, now_ms: int, row: list[Any]) -> model.SessionInfo:
     """Return a session from a row of the scripts `list` and `get`."""
-    instance, details_json, process, state, activity, since_ms, seen_ms, calling, ended_ms, plan, awaited, n, text = row
+    instance, details_json, process, state, activity, since_ms, seen_ms, calling, ended_ms, *work = row
+    plan, awaited, n, text, deadlock = work
     details, name = _decode_details(details_json or b"{}"), instance.decode()
     shown: Literal["working", "idle", "ended"]
     shown = "ended" if ended_ms else "working" if state == b"working" else "idle"
@@ -139,11 +143,17 @@ def describe_session(workspace: str, now_ms: int, row: list[Any]) -> model.Sessi
         silent=bool(shown == "working" and seen_ms and _age_ms(now_ms, seen_ms) >= silent_after_ms),
         seen_ms=_age_ms(now_ms, seen_ms) if seen_ms else UNSET,
         waits_for=awaited.decode() or UNSET,
+        deadlock=[_needed_file(*each) for each in deadlock] or UNSET,
         kind=details.kind or UNSET,
         parent=name.rpartition(".")[0] or UNSET,
         plan=plan.decode(errors="ignore") or UNSET,
         task=model.SessionTask(f"t-{n}", model.read_text_start(text)) if n else UNSET,
     )
+
+
+def _needed_file(holder: bytes, key: bytes) -> model.NeededFile:
+    file = FileLocation.from_key(key)
+    return model.NeededFile(holder.decode(), file.path, file.absolute.partition(":")[2])
 
 
 def _age_ms(now_ms: int, at_ms: bytes | int) -> int:

@@ -80,6 +80,10 @@ class CommentTaskRequest(AgentRequest):
             description="An agent that reads the text soon: its name, such as claude-1, or a file that it is changing"
         ),
     ] = None
+    hand_over: Annotated[
+        Annotated[str, Meta(min_length=1, max_length=4096)] | None,
+        Meta(description="A file that you are changing and another agent needs: it is free at once, with your changes"),
+    ] = None
 
 
 class ListTasksRequest(AgentRequest):

@@ -48,6 +48,11 @@ REPEATED_HINT = (
     "You had this task already. If you cannot go on with it, call finish_task with given_back, and then next_task."
 )
 COMMENTED_HINT = "The comment is saved. Go on with your work."
+HANDED_OVER = (
+    "{} is handed over, with your text. Do not change it now. Go on with other work; if you wait for a file, end your "
+    "turn and keep your task."
+)
+NOT_HELD = "You do not have the file {}, so nothing was handed over; list_tasks shows your files."
 READS_WHEN = {
     "working": "reads the message after its next tool call",
     "idle": "reads the message when its user writes to it",
@@ -158,12 +163,17 @@ async def comment_task(
 
     You get your comments back when your context was compacted. People read them, and so does an agent that takes over.
     With `to`, another agent reads it while it works: ask for a file that it is changing, or report what you found.
+    With `handOver`, you let it have one of your files.
     """
     n = task_number(request.id) if request.id else None
     session = _session(context)
     to = await _find_agent(request.to, context) if request.to else ""
     written = context.record_change(await tasks.comment(session, n, masked(request.text), to))
-    return tool_model.CommentedTask(id=f"t-{written.task}" if written.task else "", hint=_who_reads(written))
+    hint = _who_reads(written)
+    if request.hand_over:  # after the text, which the agent that is woken for the file must find
+        released = (await context.call("lease.hand_over", path=request.hand_over)).released
+        hint = HANDED_OVER.format(released[0].path) if released else f"{NOT_HELD.format(request.hand_over)} {hint}"
+    return tool_model.CommentedTask(id=f"t-{written.task}" if written.task else "", hint=hint)
 
 
 @handler("session.list_tasks", changes=False, transports=TRANSPORTS, title="List the shared tasks")

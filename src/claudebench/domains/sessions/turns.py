@@ -13,7 +13,7 @@ from claudebench.core.resilience.policy import UNLIMITED
 from claudebench.core.rpc.command import HOOK_TRANSPORTS, handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context
-from claudebench.domains.hooks.model import HookRequest
+from claudebench.domains.hooks.model import BackgroundTasks, HookRequest, TurnId
 from claudebench.domains.sessions.task_store import SessionTaskStore, describe_tasks, describe_work, join_lines
 from claudebench.domains.tasks.model import TaskComment, TaskId, task_number
 from claudebench.errors import ClaudeBenchError
@@ -45,6 +45,8 @@ class Stop(HookRequest):
         bool,
         Meta(description="Whether a hook has continued this turn before; the server counts its own offers instead"),
     ] = False
+    turn_id: TurnId = None
+    background_tasks: BackgroundTasks = None
 
 
 class TaskOffer(msgspec.Struct):
@@ -86,12 +88,18 @@ async def _describe_worker_task(task_id: str, context: Context) -> str:
 
 @handler("hook.stop", transports=HOOK_TRANSPORTS, policy=UNLIMITED)
 async def stop(request: Stop, context: Context, tasks: SessionTaskStore, halts: Halts) -> TaskOffer:
-    """Offer the next free task to a session that works through the list. An offer that it ignores is the last one."""
+    """Offer the next free task to a session that works through the list. An offer that it ignores is the last one.
+
+    Without an offer, the turn has ended, which frees the files of a session without a task.
+    """
     instance = request.instance_id or context.metadata.instance_id
     may_go_on = instance and not halts.find(context.workspace)
     task = context.record_change(await tasks.offer(context.origin(instance))) if may_go_on else None
     if not task:
-        return TaskOffer("")
+        turn = {"turnId": request.turn_id, "backgroundTasks": request.background_tasks}
+        return TaskOffer(
+            (await context.call("lease.report_turn", step="stop" if may_go_on else "abort", **turn)).advice
+        )
     return TaskOffer(
         f"The user wants you to work through the shared list. {task.id} is free: {' '.join(task.text.split())}. "
         "Call next_task to take it."

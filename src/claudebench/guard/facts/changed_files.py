@@ -68,6 +68,7 @@ class ChangedFiles:
         self._paths = paths
         self.files: dict[str, None] = {}
         self.globs: dict[str, None] = {}
+        self.discarded: dict[str, str] = {}
 
     def add_command(self, command: ShellCommand) -> None:
         """Add the files that a command changes on this machine."""
@@ -80,6 +81,11 @@ class ChangedFiles:
         if find_changes:
             for change in find_changes(command):
                 self._add(change, command.directory)
+            words, kind = _discarded(command)
+            for word in words[: FILES_MAX - len(self.discarded)]:
+                if not _UNREADABLE.search(word) and (path := self._resolve(word, command.directory, removed=True)):
+                    glob = _BRACES.sub("*", path) if "*" in path or "?" in path else escape(path)
+                    self.discarded[glob] = kind if self.discarded.get(glob, kind) == kind else "all"
 
     def add_file(self, name: str) -> None:
         """Add a file that a tool writes, whose name can contain any character, or a directory that it moves."""
@@ -91,7 +97,7 @@ class ChangedFiles:
         entry = basename(copy_of.rstrip("/"))
         if any(map(_UNREADABLE.search, (word, entry or word))):
             return
-        path = self._relevant_path(word, directory, removed=removed) if word != _TOP else self._find_top(directory)
+        path = self._resolve(word, directory, removed=removed)
         if not path:
             return
         if entry and (word.endswith("/") or _is_directory(path)):
@@ -114,6 +120,9 @@ class ChangedFiles:
     def _add_glob(self, glob: str) -> None:
         is_full = len(self.globs) >= GLOBS_MAX
         self.globs[escape(self._paths.cwd or "/") if is_full else glob] = None
+
+    def _resolve(self, word: str, directory: str, *, removed: bool) -> str:
+        return self._relevant_path(word, directory, removed=removed) if word != _TOP else self._find_top(directory)
 
     def _find_top(self, directory: str) -> str:
         """Return the top directory of the checkout, or '' outside of one."""
@@ -319,6 +328,7 @@ _GIT_VALUES = (
 _GIT_VERBS = frozenset({
     "checkout", "restore", "rm", "clean", "stash", "mv", "worktree", "apply", "add", "stage", "commit",
 })  # fmt: skip
+_DISCARDING = frozenset({"checkout", "restore", "rm", "clean", "stash", "worktree", "reset", "switch"})
 _TOP = ":/"
 _WHOLE_TREE = frozenset({".", "./", "..", "../", ":/", "*", ":(top)"})  # the rules for shared checkouts cover them
 
@@ -356,6 +366,36 @@ def _staged(verb: str, operands: list[str], arguments: Arguments) -> Iterator[Pa
     if not operands and any(arguments.has(option, abbreviated=False) for option in takes_all):
         operands = [_TOP]
     yield from (PathChange(path, "staged") for path in operands)
+
+
+def _discarded(command: ShellCommand) -> tuple[list[str], str]:
+    """Return the paths whose uncommitted changes a command discards, and of which files: tracked, untracked or all."""
+    find_changes = _PROGRAMS[command.program]
+    if find_changes is _removed or (find_changes is _found and not {"-delete", "rm"}.isdisjoint(command.words)):
+        return [change.path for change in find_changes(command)], "all"
+    is_git = command.program == "git" and not _DISCARDING.isdisjoint(command.words)
+    return _discarded_by_git(command) if is_git else ([], "")
+
+
+def _discarded_by_git(command: ShellCommand) -> tuple[list[str], str]:
+    arguments = read_arguments(command.words, _GIT_VALUES)
+    verb, *paths = arguments.operands or [""]
+
+    def has(options: str) -> bool:
+        return any(arguments.has(option, abbreviated=True) for option in options.split())
+
+    if verb == "stash" and (paths[:1] in ([], ["push"], ["save"]) or "--" in command.words):
+        named = [] if paths[:1] == ["save"] else paths[paths[:1] == ["push"] :]
+        return named or [_TOP], "all" if has("-u --include-untracked -a --all") else "tracked"
+    if verb == "clean" and not has("-n --dry-run"):
+        return paths or ["."], "untracked"
+    if verb == "worktree" and paths[:1] == ["remove"]:
+        return paths[1:], "all"
+    is_forced = verb in ("checkout", "switch") and has("-f --force --discard-changes") and "--" not in command.words
+    if is_forced or (verb == "reset" and has("--hard")):
+        return [_TOP], "tracked"
+    keeps_files = has("-n --dry-run --cached -S --staged -b -B") and not has("-W --worktree")
+    return paths if verb in ("checkout", "restore", "rm") and not keeps_files else [], "tracked"
 
 
 _PROGRAMS: dict[str, Callable[[ShellCommand], Iterator[PathChange]]] = {

@@ -1,4 +1,4 @@
-"""What needs a person: questions of agents, failed tasks, silent agents, halts, open circuits and dead letters."""
+"""What needs a person: questions, deadlocks, failed tasks, silent agents, halts, open circuits and dead letters."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from claudebench.errors import join_names
 from claudebench.machine.workspace import without_hash
 from claudebench.server.dashboard.agent_rows import read_agents_and_questions
 
@@ -16,7 +17,7 @@ if TYPE_CHECKING:
 
     from claudebench.domains.approvals.model import Question
     from claudebench.domains.halts.halts import HaltInfo
-    from claudebench.domains.sessions.model import SessionTask
+    from claudebench.domains.sessions.model import SessionInfo, SessionTask
     from claudebench.domains.system.problems import Problems
     from claudebench.server.dashboard.agent_rows import AgentRow
     from claudebench.server.dashboard.page import PageRequest
@@ -56,6 +57,12 @@ class Attention:
         """The sessions that send nothing any more. A silent subagent keeps no task, and its session may go on."""
         return [each for each in self.agents if each.is_silent and not each.session.parent]
 
+    @property
+    def deadlocked(self) -> list[tuple[SessionInfo, str]]:
+        """For each circle of agents that wait for each other's files: the one that has to give way, and all names."""
+        sessions = (agent.session for agent in self.agents)
+        return [(each, join_names(sorted(file.holder for file in each.deadlock))) for each in sessions if each.deadlock]
+
     def task_of(self, question: Question) -> SessionTask | None:
         """Return the task of the agent that asks."""
         for each in self.agents:
@@ -74,6 +81,9 @@ class Attention:
         for question in self.questions:
             text = f"{question.instance_id or 'A program'} asks to run {question.call}"
             yield AttentionItem(question.workspace, f"question-{question.workspace}-{question.id}", text)
+        for session, names in self.deadlocked:
+            id_ = f"deadlock-{session.workspace}-{session.instance_id}"
+            yield AttentionItem(session.workspace, id_, f"{names} wait for each other's files")
         for circuit in self.problems.circuits:
             id_ = f"circuit-{circuit.workspace}-{circuit.circuit}"
             yield AttentionItem(circuit.workspace, id_, f"Calls of {circuit.circuit} are refused")

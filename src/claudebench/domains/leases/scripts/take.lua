@@ -9,6 +9,7 @@
 -- many files are not leased because of a limit; the other sessions that are active in the watched places; the leases of
 -- others for these files, and for the same files in other checkouts, both as in `list`. Only the position is returned
 -- if the actor is no agent session. With `waits` 1, the session waits for the denied files.
+-- A denial also returns the result of find_deadlock.
 
 -- The leases that other sessions have for a file.
 -- Defines add_conflicts(session, file, found), which adds the leases for a file to the lists of `found`: `denied`, of
@@ -78,7 +79,7 @@ if found.denied[1] then
   await_files(actor, awaited)
   if actor ~= session then await_files(session, awaited) end -- the session goes on when its subagent has given up
   return {emit_paths('path.conflict', session, denied, {holders = holders}), 0, others,
-    describe_leases(found.denied), {}}
+    describe_leases(found.denied), {}, find_deadlock(session)}
 end
 
 local free = math.min(SESSION_MAX - redis.call('ZCARD', k_leased(session)), LEASES_MAX - redis.call('ZCARD', k_leases))

@@ -1,7 +1,7 @@
 -- cancel: ends an unfinished task. Its holder is refused from then on. A repeated call changes nothing.
 --
 -- flags  allow-oom
--- uses  presence sweep ownership refuse event
+-- uses  presence sweep ownership agent_sessions refuse event
 -- ARGV  given_ms actor meta n reason
 -- Returns {position, n, doc, row, result, error, text, metadata}. `reason` is JSON.
 local t = load_task(n)
@@ -9,6 +9,7 @@ if not t then return refuse(NOT_FOUND, 'there is no such task') end
 if t.status == 'cancelled' then return {last_position(), t.n, unpack(stored(n))} end
 if finished(t) then return refuse(CONFLICT, 'the task is already ' .. t.status, 'status', t.status) end
 
+send_message(reader_of(t), '', nil, '"Your task t-' .. t.n .. ' was cancelled. Stop working on it, and tell the user."')
 finish(t, 'cancelled', 'error', reason)
 local payload = '{' .. task_members(t) .. ',"error":' .. reason .. '}'
 return {emit('task.cancelled', 't-' .. t.n, payload), t.n, unpack(stored(n))}

@@ -95,6 +95,8 @@ def summarise(attention: Attention, *, is_past: bool = False) -> str:
     if asking:
         verb = "waited" if is_past else "waits" if asking == 1 else "wait"
         parts.append(f"{_count(asking, 'agent')} {verb} for your answer")
+    if blocked := sum(len(session.deadlock or ()) for session, _ in attention.deadlocked):
+        parts.append(f"{blocked} agents {'waited' if is_past else 'wait'} for each other's files")
     if circuits := len(attention.problems.circuits):
         parts.append(f"{_count(circuits, 'circuit')} {is_ if circuits == 1 else are} open")
     if tasks := attention.problems.tasks:
