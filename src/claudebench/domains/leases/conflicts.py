@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 TITLE_MAX = 60  # characters of a task
 NAMED_MAX = 3  # files or authors
-WAIT = "If nothing else is left to do, end your turn and keep your task. You get a message when the file is free."
+WAIT = "If nothing else is left to do, end your turn without giving up a task. You get a message when the file is free."
 
 
 def describe_unchecked(others: Sequence[str]) -> str:
@@ -72,10 +72,8 @@ def _alternatives(held: HeldFile, session: str) -> str:
     advice = "Do the parts of your work that do not need it."
     if _is_foreign(held):
         return f"{advice} {worktree}".rstrip()
-    return (
-        f"{advice} {WAIT} {worktree}"
-        f'Or ask {held.holder} to hand the file over: call comment_task with to: "{held.holder}".'
-    )
+    request = f'To ask {held.holder} to hand the file over, call comment_task with to: "{held.holder}".'
+    return f"{advice} {request} {worktree}{WAIT}"
 
 
 def describe_deadlock(deadlock: Deadlock, session: str, denied: HeldFile | None = None) -> str:
