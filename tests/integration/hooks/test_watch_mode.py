@@ -35,7 +35,7 @@ async def test_a_watched_repository_is_only_recorded(tmp_path: Path) -> None:
         return (await run_command(shop, *words, environment=variables | more)).out
 
     async def runs() -> bool:
-        return await agent.run(DANGEROUS, cwd=str(shop)) == {}
+        return not await agent.run(DANGEROUS, cwd=str(shop))
 
     async def shows(path: str, text: str) -> bool:
         return text in (await client.get(path, {"accept": "text/html"})).body.decode()
@@ -49,7 +49,11 @@ async def test_a_watched_repository_is_only_recorded(tmp_path: Path) -> None:
         await command("guard", "mode", "watch", "--here")
         await eventually(runs)
 
-        write = {"tool_name": "Write", "tool_input": {"file_path": str(shop / "a.py"), "content": ""}, "cwd": str(shop)}
+        write: dict[str, Any] = {
+            "tool_name": "Write",
+            "tool_input": {"file_path": str(shop / "a.py"), "content": ""},
+            "cwd": str(shop),
+        }
         replies = [await agent.run(each, cwd=str(shop)) for each in ("git push --force", "sudo ls", "ls")]
         replies += [await each.hook("PreToolUse", **write) for each in (agent, other)]
         assert replies == 5 * [{}]

@@ -64,6 +64,9 @@ def read(event: Json, sender: HookSender) -> HookCall | None:
         is_nested_script = sender.is_nested and sender.entrypoint != "cli"
         call.params["isHeadless"] = is_nested_script or sender.entrypoint.startswith(SCRIPTED)
         return call
+    if name == "Idle":  # sent by `wake_hook.py`
+        waits = {"waitMs": sender.wait_s * 1000, "isWaiting": event.get("is_waiting")}
+        return build_call("hook.idle", event, AGENT, promptId=event.get("prompt_id"), **waits)
     if name == "ConfigChange":
         return _config_change(event, sender.server)
     return read_event(name, event, AGENT)
@@ -80,6 +83,8 @@ def answer(event: Json, result: Json) -> Json:
     name = event["hook_event_name"]
     if name == "ConfigChange":
         return {} if result["allow"] else {"decision": "block", "reason": result["reason"]}
+    if name == "Idle":
+        return result
     if name == "PermissionRequest":
         return answer_permission_request(result)
     output = _decision_of(event, result) if name in CALL_EVENTS else _context_of(result)

@@ -7,12 +7,14 @@ claudebench. A permission in the settings would also apply to a server of the sa
 from __future__ import annotations
 
 import os
+import shlex
 import sys
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from claudebench.agents.claude_code.settings_check import MANAGED_SETTINGS
+from claudebench.agents.programs.wake_hook import WAKE
 from claudebench.agents.setup.json_settings import add_entry, add_hooks, read_object, remove_all, remove_server
 from claudebench.agents.setup.json_text import update
 from claudebench.agents.setup.settings_files import UTF8, UTF8_BOM, UTF16, SettingsFile, user_folder
@@ -31,13 +33,13 @@ CALL_WAIT_S = 25
 """How long a hook before a tool call can be held; the agent then repeats the call. It is short, since Claude Code waits
 as long for each call if the server is frozen or behind a lost network."""
 DIALOG_WAIT_S = 3600
+IDLE_WAIT_S = 86_400
 BLOCKING_EVENTS = ("PreSkillShellCommand", "ConfigChange")
 COMMAND_EVENTS = ("SessionStart", "UserPromptSubmit", "SessionEnd")
 """An http hook can neither start the server nor show why it is away."""
 REPORTED_EVENTS = (
     "PostToolUse",
     "PostToolUseFailure",
-    "Stop",
     "Interrupt",
     "StopFailure",
     "SubagentStart",
@@ -122,6 +124,20 @@ def hooks(link: ServerLink) -> HookGroups:
         "PermissionRequest": [{"hooks": [_held(http, DIALOG_WAIT_S)]}],  # a failure leaves the dialog open
         **{event: [{"hooks": [http]}] for event in REPORTED_EVENTS},
         **{event: [{"hooks": [start]}] for event in COMMAND_EVENTS},
+        "Stop": [{"hooks": [http]}, *([{"hooks": [_wake_hook(link)]}] if link.scope == "user" else [])],
+    }
+
+
+def _wake_hook(link: ServerLink) -> Json:
+    """Return the hook that wakes an idle session in a terminal. `claude -p` would wait for its end."""
+    command = shlex.join(link.wake_command(AGENT))
+    return {
+        "type": "command",
+        "command": f'[ "$CLAUDE_CODE_ENTRYPOINT" = cli ] || exit 0; {command}; [ $? != {WAKE} ] || exit 2',
+        "timeout": IDLE_WAIT_S,
+        "asyncRewake": True,
+        "rewakeSummary": "ClaudeBench: a file or task that this session has waited for is free",
+        "rewakeMessage": "ClaudeBench:",
     }
 
 

@@ -17,7 +17,7 @@ HookGroups = dict[str, list[Json]]
 NAME = "claudebench"
 """The name of the MCP server in all settings."""
 _OUR_URL = re.compile(r"/hooks/[a-z-]+\?by=")
-_OUR_COMMAND = re.compile(r"claudebench[./]agents[./]programs[./]hook_command\b|(^|\|\| )claudebench hook ")
+_OUR_COMMAND = re.compile(r"claudebench[./]agents[./]programs[./](hook_command|wake_hook)\b|(^|\|\| )claudebench hook ")
 
 
 def read_object(text: str, *, comments: bool = False, commas: bool = False) -> Json:

@@ -52,6 +52,10 @@ class ServerLink(NamedTuple):
         """Return the command that sends an event of an agent to the server."""
         return self._command("hook", "hook_command.py", agent)
 
+    def wake_command(self, agent: str) -> list[str]:
+        """Return the command that waits for a reason to wake an agent. The settings of a project have none."""
+        return self._command("", "wake_hook.py", agent)
+
     def hook_line(self, agent: str, wait_s: int = 0) -> str:
         """Return `hook_command` for a shell. In a project, it does nothing for a colleague without claudebench."""
         line = shlex.join([*self.hook_command(agent), *(["--wait", str(wait_s)] if wait_s else [])])

@@ -23,8 +23,9 @@ from claudebench.client.generated.types import (
     StateEntry, StateKeys, StateWritten, SwitchSteps, SwitchoverResult, TakenTask, Task, TaskAssignResult, TaskBacklog,
     TaskClaimResult, TaskComment, TaskCounts, TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory,
     TaskOffer, TaskOutput, TaskOverview, TaskPage, TaskReportResult, Todo, TodoChange, TodoLists, TraceList, TraceTree,
-    TurnAdvice, UnregisterResult, UserPromptResult, Vote, VoteList, VoteResult, WebhookAddResult, WebhookDetails,
-    WebhookPage, WebhookRemoveResult, WebhookRotateResult, WebhookTestResult, WorkspaceNames, WorkspaceState,
+    TurnAdvice, UnregisterResult, UserPromptResult, Vote, VoteList, VoteResult, WakeState, WebhookAddResult,
+    WebhookDetails, WebhookPage, WebhookRemoveResult, WebhookRotateResult, WebhookTestResult, WorkspaceNames,
+    WorkspaceState,
 )
 
 if TYPE_CHECKING:
@@ -308,6 +309,18 @@ class HookCommands(CommandGroup):
         return self._run(
             "hook.file_changed", HookProcessed, options, path=path, sessionId=session_id, instanceId=instance_id,
             cwd=cwd, agent=agent, toolUseId=tool_use_id,
+        )
+
+    def idle(
+        self, prompt_id: str, *, wait_ms: int | None = None, is_waiting: bool | None = None,
+        session_id: str | None = None, instance_id: str | None = None, cwd: str | None = None,
+        agent: str | None = None, tool_use_id: str | None = None, **options: Unpack[CallOptions],
+    ) -> WakeState:
+        """Wait for a reason to wake a session. The first call after a turn returns as soon as `hook.stop` has arrived.
+        """
+        return self._run(
+            "hook.idle", WakeState, options, promptId=prompt_id, waitMs=wait_ms, isWaiting=is_waiting,
+            sessionId=session_id, instanceId=instance_id, cwd=cwd, agent=agent, toolUseId=tool_use_id,
         )
 
     def permission_request(

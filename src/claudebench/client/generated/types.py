@@ -1916,6 +1916,16 @@ class VoteResult(ApiType, kw_only=True):
     voted: bool
 
 
+class WakeState(ApiType, kw_only=True):
+    """`woken` with a `reason` for the model; `waiting` or `over` if a reason can or cannot come.
+
+    `unknown`: the turn is not the last one that has ended.
+    """
+
+    state: str
+    reason: str = ""
+
+
 class Webhook(ApiType, kw_only=True):
     """A webhook. Without the operator token, `url` has no path and query."""
 

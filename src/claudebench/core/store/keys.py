@@ -65,7 +65,7 @@ KEYS: dict[str, Key] = {
             "doc (JSON, `text` first), row (state, MessagePack); result, error, description, arguments (JSON); "
             "worker, since: last session; former: the one before it and when it had the task (MessagePack); agent: "
             "epoch and session that a worker has started; progress, outputBytes, outputAfter: reports; halted: ms at "
-            "which a halt denied its agent a tool call",
+            "which a halt denied its agent a tool call; offered: ms of its last offer to a session",
         ),
         Key("comments", "comments:{n}", "list", "comments on the task, newest first (JSON); at most 100"),
         Key("ready", "ready:{sig}", "zset", "n -> rank: tasks that can be claimed and need the roles sig"),
@@ -104,7 +104,7 @@ KEYS: dict[str, Key] = {
             "session:{i}",
             "hash",
             "id, details (JSON), process, startedBy, runs, started, ended; state, activity, since, seen, calling, "
-            "checkout, repository: from hooks",
+            "checkout, repository: from hooks; idleAfter: the prompt after whose turn it can be woken",
         ),
         Key("subagents", "subagents:{i}", "hash", "id of a subagent -> its instance; at most 1,000"),
         Key("recent", "recent", "zset", "i -> ms at which session i was last active; at most 10,000, kept for 30 days"),

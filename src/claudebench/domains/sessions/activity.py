@@ -13,6 +13,7 @@ import msgspec
 from claudebench.core.telemetry.tracing import defer_span
 from claudebench.core.threads import ThreadsBusy
 from claudebench.domains.hooks.model import ABORTS
+from claudebench.domains.sessions.model import ASKS
 from claudebench.domains.sessions.store import Activity, Presence
 from claudebench.errors import ClaudeBenchError
 from claudebench.guard.facts.tools import PATH_FIELDS, kind_of
@@ -42,7 +43,8 @@ _VERBS = {
     "running a subagent:": {"agent", "task", "spawn_agent"},
 }
 _VERB_OF = {tool: verb for verb, tools in _VERBS.items() for tool in tools}
-_OF_OTHERS = {"hook.file_changed", "hook.config_change"}  # report what somebody else did, so the session can be idle
+_OF_OTHERS = {"hook.file_changed", "hook.config_change", "hook.idle"}  # not caused by the model, which can be idle
+_ASKING = {"AskUserQuestion", "request_user_input", "ask_user", "question"}  # the tools of each agent for its user
 _BETWEEN_CALLS = {"hook.session_start", "hook.user_prompt", "hook.stop"}  # sent while no call runs
 _CALL_ENDS = {"hook.post_tool", "hook.todo_write", "hook.todo_change"}
 _OBJECT_FIELDS = ("pattern", "query", "url", *PATH_FIELDS, "description", "prompt")
@@ -180,6 +182,10 @@ def _memory_entries(hook: ObservedHook) -> list[bytes]:
 
 
 def _describe_tool(call: ToolCall) -> str:
+    if call.tool in _ASKING and isinstance(call.params, dict):
+        asked = found if isinstance(found := call.params.get("questions"), list) else [call.params]
+        text = " ".join(str(each.get("question", "")) for each in asked if isinstance(each, dict))
+        return _shorten(f"{ASKS}{mask_start(text)}", ENTRY_MAX)
     summary = summarise_call(call)
     if "command" in summary:
         text = f"running {summary['command']}"
@@ -205,10 +211,10 @@ def _entry(kind: str, text: str) -> bytes:
     return _encode({"kind": kind, "text": text[:ENTRY_MAX]})[1:-1]
 
 
-def _shorten(text: str) -> str:
+def _shorten(text: str, size: int = ACTIVITY_MAX) -> str:
     """Return the start of a text as one line."""
-    line = " ".join(text[: 4 * ACTIVITY_MAX].split())
-    return line if len(line) <= ACTIVITY_MAX else f"{line[: ACTIVITY_MAX - 1]}…"
+    line = " ".join(text[: 4 * size].split())
+    return line if len(line) <= size else f"{line[: size - 1]}…"
 
 
 def _relative(path: str, folder: str | None) -> str:

@@ -12,6 +12,8 @@ from claudebench.core.rpc.envelope import InstanceId
 from claudebench.core.store.workspaces import AllWorkspaces
 from claudebench.domains.hooks.model import HookRequest
 
+ASKS = "asks you: "
+"""Begins the activity of a session that waits for its user to answer a question of its model."""
 # the start of a JSON string that can be cut off
 _TEXT_START = re.compile(r'"(?:[^"\\]|\\(?:[^u]|u[0-9a-f]{4}))*', re.IGNORECASE)
 

@@ -168,9 +168,9 @@ class SessionTaskStore:
             free, [(read_task(n, StoredTask(*stored)), comments) for n, *stored, comments in rows], memory
         )
 
-    async def offer(self, origin: Origin) -> Change[Task | None]:
+    async def offer(self, origin: Origin, prompt_id: str = "") -> Change[Task | None]:
         """Return the next free task if the session works through the list and has begun the task of the last offer."""
-        position, n, *stored = await self.connection.change(OFFER, origin)
+        position, n, *stored = await self.connection.change(OFFER, origin, prompt_id)
         return Change(position.decode(), read_task(n, StoredTask(*stored)) if n else None)
 
 

@@ -94,7 +94,8 @@ async def stop(request: Stop, context: Context, tasks: SessionTaskStore, halts: 
     """
     instance = request.instance_id or context.metadata.instance_id
     may_go_on = instance and not halts.find(context.workspace)
-    task = context.record_change(await tasks.offer(context.origin(instance))) if may_go_on else None
+    origin = context.origin(instance)
+    task = context.record_change(await tasks.offer(origin, request.turn_id or "")) if may_go_on else None
     if not task:
         turn = {"turnId": request.turn_id, "backgroundTasks": request.background_tasks}
         return TaskOffer(

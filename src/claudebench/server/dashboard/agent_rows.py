@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from msgspec import UNSET
 
+from claudebench.domains.sessions.model import ASKS
 from claudebench.known_agents import KNOWN_AGENTS
 
 if TYPE_CHECKING:
@@ -62,8 +63,13 @@ class AgentRow:
         )
 
     @property
+    def asks(self) -> str:
+        """The question that its model has for the user, who answers in the agent itself, or ''."""
+        return self.session.activity.removeprefix(ASKS) if self.session.activity.startswith(ASKS) else ""
+
+    @property
     def is_silent(self) -> bool:
-        return self.session.silent and not self.question
+        return self.session.silent and not self.question and not self.asks
 
     @property
     def silence(self) -> str:
@@ -107,6 +113,8 @@ class AgentRow:
             state = "pending", "quiet", "Ended", ""
         elif self.question:
             state = "ask", "is-accent", "Asks to run", self.question.call
+        elif self.asks:
+            state = "ask", "is-accent", "Asks you", self.asks
         elif not session.guarded:
             state = "warn", "is-unsure", "Not guarded", ""
         elif self.is_person:

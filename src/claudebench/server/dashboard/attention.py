@@ -58,6 +58,10 @@ class Attention:
         return [each for each in self.agents if each.is_silent and not each.session.parent]
 
     @property
+    def asking_agents(self) -> list[AgentRow]:
+        return [each for each in self.agents if each.asks]
+
+    @property
     def deadlocked(self) -> list[tuple[SessionInfo, str]]:
         """For each circle of agents that wait for each other's files: the one that has to give way, and all names."""
         sessions = (agent.session for agent in self.agents)
@@ -81,6 +85,9 @@ class Attention:
         for question in self.questions:
             text = f"{question.instance_id or 'A program'} asks to run {question.call}"
             yield AttentionItem(question.workspace, f"question-{question.workspace}-{question.id}", text)
+        for agent in self.asking_agents:
+            workspace, name = agent.session.workspace, agent.session.instance_id
+            yield AttentionItem(workspace, f"asks-{workspace}-{name}", f"{name} asks: {agent.asks}")
         for session, names in self.deadlocked:
             id_ = f"deadlock-{session.workspace}-{session.instance_id}"
             yield AttentionItem(session.workspace, id_, f"{names} wait for each other's files")

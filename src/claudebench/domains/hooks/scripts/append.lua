@@ -1,7 +1,7 @@
 -- append: appends the event of a hook, and returns the unread messages of the session `actor`, oldest first.
 --
 -- uses  presence sweep agent_sessions path_leases questions event
--- KEYS  unread
+-- KEYS  unread session
 -- ARGV  given_ms actor meta type subject payload
 -- A reply has at most about MESSAGE_BYTES; the next hook returns the other messages. A message about a task is also a
 -- comment, and returns with the task after a compaction. Any other becomes part of the session's memory. The first can
@@ -9,6 +9,7 @@
 local MESSAGE_BYTES = 6000
 local reply, bytes, read = {emit(type, subject, payload)}, 0, 0
 if actor == '' then return reply end
+if type == 'hook.prompted' then redis.call('HDEL', k_session(actor), 'idleAfter') end
 
 for _, text in pairs({describe_free(actor), describe_answers(actor)}) do
   reply[#reply + 1] = '{"by":"","text":' .. text .. '}'

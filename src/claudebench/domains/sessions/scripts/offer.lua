@@ -4,14 +4,17 @@
 --
 -- flags  allow-oom
 -- uses  presence sweep session event
--- KEYS  work
--- ARGV  given_ms actor meta
+-- KEYS  session
+-- ARGV  given_ms actor meta prompt
+-- Without an offer, the turn of `prompt` has ended, and `wake` can start another one.
 -- Returns {position, n, doc, row, result, error, text, metadata}; n is 0 if there is nothing to offer.
-local work, limits = redis.call('HMGET', k_work(actor), 'keepGoing', 'offered'), capabilities(actor)
-local is_idle = work[1] == '1' and not work[2] and limits and not current_tasks(actor)[1]
+local limits = capabilities(actor)
 local t, was_tried
-if is_idle then t, was_tried = pick_untried(actor, limits) end
-if not t or was_tried then return {last_position(), 0} end
+if limits and wants_task(actor) then t, was_tried = pick_untried(actor, limits) end
+if not t or was_tried then
+  if prompt ~= '' and limits then redis.call('HSET', k_session(actor), 'idleAfter', prompt) end
+  return {last_position(), 0}
+end
 
-set_work(actor, 'offered', t.n)
+offer_task(actor, t)
 return {emit('session.task_offered', 't-' .. t.n, cjson.encode({taskId = 't-' .. t.n})), t.n, unpack(stored(t.n))}

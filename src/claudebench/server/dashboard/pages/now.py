@@ -90,7 +90,7 @@ def total(series: Sequence[int | None]) -> int | None:
 def summarise(attention: Attention, *, is_past: bool = False) -> str:
     """Return what needs a person as one sentence. With `is_past`, it continues "At 14:31, "."""
     is_, are = ("was", "were") if is_past else ("is", "are")
-    asking = len({(each.workspace, each.instance_id) for each in attention.questions})
+    asking = len({(each.workspace, each.instance_id) for each in attention.questions}) + len(attention.asking_agents)
     parts = [f"{_halted(attention)} {are} halted"] if attention.halts else []
     if asking:
         verb = "waited" if is_past else "waits" if asking == 1 else "wait"
@@ -123,7 +123,9 @@ def describe_work(rows: Sequence[AgentRow]) -> str:
     agents = [each for each in rows if not each.is_person]
     if not agents:
         return "No agent is running"
-    working = sum(each.session.state == "working" and not each.question and not each.is_silent for each in agents)
+    working = sum(
+        each.session.state == "working" and not (each.question or each.asks or each.is_silent) for each in agents
+    )
     of_all = "" if working == len(agents) else f"{working} of "
     text = f"{of_all}{_count(len(agents), 'agent')} {'is' if working == 1 else 'are'} working"
     unguarded = sum(not each.session.guarded for each in agents)

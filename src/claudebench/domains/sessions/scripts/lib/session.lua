@@ -1,6 +1,6 @@
 -- session: the work of an agent session.
 -- uses  task refuse agent_sessions claiming clock path_leases
--- KEYS  held work session ready inst
+-- KEYS  held work session ready inst task
 
 -- The tasks that an agent session works on.
 -- Defines current_tasks(i) -> tasks in progress, most urgent first; choose(i, n) -> the task n, or for '' the one that
@@ -50,6 +50,18 @@ end
 local function set_work(i, ...)
   redis.call('HSET', k_work(i), ...)
   redis.call('PEXPIRE', k_work(i), WORK_KEPT_MS)
+end
+
+-- Offers of tasks to a session that works through the list.
+-- Defines wants_task(i), whether i has no task and has taken up its last offer; and offer_task(i, t).
+local function wants_task(i)
+  local work = redis.call('HMGET', k_work(i), 'keepGoing', 'offered')
+  return work[1] == '1' and not work[2] and not current_tasks(i)[1]
+end
+
+local function offer_task(i, t)
+  set_work(i, 'offered', t.n)
+  redis.call('HSET', k_task(t.n), 'offered', now_ms)
 end
 
 -- Prefers tasks that an instance has neither failed nor given back.

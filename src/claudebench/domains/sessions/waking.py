@@ -1,0 +1,94 @@
+"""Wakes an idle session when a file that it was denied is free, or a task if it works through the list.
+
+A turn costs money, so the script that finds a reason also uses it up. Several reasons have no event, such as the end of
+a halt or of a delay. A waiting call therefore also reads the store once a second, unless the server is idle.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from time import monotonic
+from typing import TYPE_CHECKING, Annotated, Literal
+
+import msgspec
+from msgspec import Meta
+
+from claudebench.core.cluster.halts import Halts
+from claudebench.core.log.event import EventPayload, EventType
+from claudebench.core.log.type_filter import compile_filter
+from claudebench.core.resilience.policy import UNLIMITED
+from claudebench.core.rpc.command import HOOK_TRANSPORTS, handler
+from claudebench.core.rpc.command_docs import CommandDocs, Example
+from claudebench.core.rpc.context import Context
+from claudebench.core.rpc.envelope import MetadataText  # noqa: TC001 - msgspec reads the annotation
+from claudebench.core.rpc.event_waits import AwaitedState, EventWaits
+from claudebench.core.store.idle import IDLE_PAUSE_S
+from claudebench.core.store.script import LuaScript
+from claudebench.domains.hooks.model import HookRequest
+
+if TYPE_CHECKING:
+    from claudebench.core.store.connection import Connection
+    from claudebench.core.store.origin import Origin
+
+WAKE = LuaScript(__package__, "wake")
+CHECK_EVERY_S = 1.0
+RELEASES = compile_filter(frozenset({"path.released"}))
+
+
+class Idle(HookRequest):
+    prompt_id: Annotated[MetadataText, Meta(description="Id of the prompt whose turn has ended")]
+    wait_ms: Annotated[int, Meta(ge=0, le=3_600_000, description="How long the call waits")] = 0
+    is_waiting: Annotated[bool, Meta(description="Whether a former call has returned `waiting`")] = False
+
+
+class WakeState(msgspec.Struct):
+    """`woken` with a `reason` for the model; `waiting` or `over` if a reason can or cannot come.
+
+    `unknown`: the turn is not the last one that has ended.
+    """
+
+    state: Literal["woken", "waiting", "over", "unknown"]
+    reason: str = ""
+
+
+class SessionWoken(EventPayload):
+    """`reason` is the text that the model reads."""
+
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class WakeStore:
+    connection: Connection
+
+    async def check(self, origin: Origin, prompt_id: str, *, is_halted: bool) -> WakeState:
+        """Return the state of the session that is the actor. Only one call after a turn returns `woken`."""
+        _, state, reason = await self.connection.change(WAKE, origin, prompt_id, int(is_halted))
+        return WakeState(state.decode(), msgspec.json.decode(reason))
+
+
+@handler("hook.idle", transports=HOOK_TRANSPORTS, policy=UNLIMITED)
+async def idle(request: Idle, context: Context, store: WakeStore, halts: Halts, waits: EventWaits) -> WakeState:
+    """Wait for a reason to wake a session. The first call after a turn returns as soon as `hook.stop` has arrived."""
+    origin, unchanged = context.origin(request.instance_id or ""), "waiting" if request.is_waiting else "unknown"
+    found, due_s = WakeState("over"), 0.0
+
+    async def read() -> WakeState:
+        nonlocal found, due_s
+        if monotonic() >= due_s or not store.connection.idle.is_idle:
+            found = await store.check(origin, request.prompt_id, is_halted=bool(halts.find(context.workspace)))
+            due_s = monotonic() + IDLE_PAUSE_S
+        return found
+
+    awaited = AwaitedState("", RELEASES, read, lambda each: each.state != unchanged, lambda _: CHECK_EVERY_S, "work")
+    return await waits.wait(context, awaited, request.wait_ms / 1000)
+
+
+COMMANDS = (idle,)
+SCRIPTS = (WAKE,)
+EVENTS = (EventType("session.woken", "an idle session was woken", SessionWoken),)
+EXAMPLES = {
+    "hook.idle": CommandDocs(
+        (Example("a session that waits for nothing", {"promptId": "1"}, {"state": "over", "reason": ""}),)
+    )
+}
