@@ -137,6 +137,7 @@ class User:
         _prepare_home(self.home, self.repository)
         self.workspace = find_workspace(self.repository)
         self.has_service = False  # whether OpenCode 2 uses its background service, which outlives a session
+        self.variables: dict[str, str] = {}
 
     async def claudebench(self, *words: str, **variables: str) -> str:
         """Run a command of claudebench in the repository, and return what it prints."""
@@ -221,6 +222,7 @@ class User:
             "HOME": str(self.home),
             "TMPDIR": str(self.home.parent),
             "SCRIPTED_API": f"{url}/v1",
+            **self.variables,
             **{name: value.format(api=url) for name, value in own.items()},
         }
 
