@@ -147,8 +147,11 @@ def _check_codex(program: str, home: Path) -> AgentCheck | None:
 
 FILE_CHARS_MAX = 65_536
 HOOK_SWITCHES = {
-    "codex": (".codex/config.toml", re.compile(r"hooks\"?\s*=\s*false\b")),
-    "gemini": (".gemini/settings.json", re.compile(r'"hooksConfig"[^}]{0,500}"enabled"\s*:\s*false\b')),
+    "codex": (".codex/config.toml", re.compile(r"(?m)^[^#\n]*\b(codex_)?hooks\"?\s*=\s*false\b")),
+    "gemini": (
+        ".gemini/settings.json",
+        re.compile(r'(?m)^(?![ \t]*//).*"hooksConfig"[^}]{0,500}(?<!// )"enabled"\s*:\s*false\b'),
+    ),
     "opencode": ("opencode.json", re.compile(r'"plugins"\s*:[^]]{0,2000}"-(claudebench|\*)"')),
 }
 """A settings file, and the text in it that switches the hooks off."""

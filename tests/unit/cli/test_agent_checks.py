@@ -56,6 +56,8 @@ def test_complete_settings_are_in_order(agent: Agent, tmp_path: Path, monkeypatc
         ("codex", ".codex/config.toml", "[features]\nhooks = true\n", False),
         ("gemini", ".gemini/settings.json", '{"hooksConfig": {/* quiet */ "enabled": false}}', True),
         ("gemini", ".gemini/settings.json", '{"hooksConfig": {"enabled": true}, "ui": {"enabled": false}}', False),
+        ("codex", ".codex/config.toml", "[features]\n# hooks = false\nplugin_hooks = false\n", False),
+        ("gemini", ".gemini/settings.json", '{\n  // "hooksConfig": {"enabled": false}\n}', False),
         ("opencode", ".codex/config.toml", "[features]\nhooks = false\n", False),
     ],
 )

@@ -142,6 +142,7 @@ def _set_up(options: InitOptions, agents: list[Agent], home: Path, data_dir: Pat
         server = None if is_elsewhere else _start_server(data_dir, is_update=is_update)
         link = _link(options, server.url if server else DEFAULT_URL)
         changes, failures = backups.add(_files(options, agents, link, home, data_dir))
+        agents = [agent for agent in agents if agent.name not in failures]
         restart.remember_setup(data_dir, agents, link, is_own=bool(server) and options.scope == "user")
         notes = restart.describe_renewal(restart.renew_settings(data_dir, server.url)) if server and is_update else []
     if server:
@@ -153,7 +154,7 @@ def _set_up(options: InitOptions, agents: list[Agent], home: Path, data_dir: Pat
     if options.service and "service" not in failures:
         problem = user_service.enable()
         notes.append(f"the server will not start at login: {problem}" if problem else "the server starts at each login")
-    return Setup([agent for agent in agents if agent.name not in failures], server, changes, notes, failures)
+    return Setup(agents, server, changes, notes, failures)
 
 
 def _shell_variables(link: ServerLink) -> str:
