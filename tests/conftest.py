@@ -16,6 +16,7 @@ from hypothesis import HealthCheck, settings
 from tests.scripts.private_store import private_store
 from tests.support import leftovers, stores, time_limit
 from tests.support.fork_launcher import ForkLauncher
+from tests.support.numbers import restart_numbers
 from tests.support.postgres import Postgres, postgres
 
 import claudebench
@@ -86,6 +87,13 @@ async def shared(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Serv
         yield running
 
 
+@pytest.fixture(autouse=True)
+def _first_numbers(request: pytest.FixtureRequest) -> None:
+    """Let agents and questions on the shared server begin with `claude-1` and `q-1`, whichever tests ran before."""
+    if "shared" in request.fixturenames:
+        restart_numbers(request.getfixturevalue("shared"))
+
+
 @pytest.fixture
 async def asking(shared: Server) -> AsyncIterator[RawClient]:
     """A client of the shared server, in a new workspace."""
@@ -103,8 +111,8 @@ async def client(server: Server) -> AsyncIterator[RawClient]:
 @pytest.fixture(scope="module")
 def store_socket() -> Iterator[str]:
     """The socket of a private store without persistence."""
-    with private_store() as socket:
-        yield socket
+    with private_store() as path:
+        yield path
 
 
 @pytest.fixture(scope="session")

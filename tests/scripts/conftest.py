@@ -12,6 +12,8 @@ from tests.scripts.script_ledger import Ledger
 from tests.support.stores import chosen_engines, use_engine
 
 from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.keys import prefix
+from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.server.app import SCRIPTS
 
 if TYPE_CHECKING:
@@ -59,6 +61,7 @@ async def connection(store_socket: str) -> AsyncIterator[Connection]:
 async def ledger(connection: Connection) -> AsyncIterator[Ledger]:
     """A new workspace, whose invariants are checked after the test."""
     new_ledger = Ledger(connection, f"w{next(_numbers)}")
+    await connection.command("DEL", f"{prefix(NO_WORKSPACE)}numbers")  # of agents and questions
     await new_ledger.begin()
     yield new_ledger
     await new_ledger.check()

@@ -23,6 +23,7 @@ STDERR = 2
 SERVER_ENDED = "the fork server has ended"
 IGNORED_PREFIXES = (
     "HOME",
+    "TZ",
     PREFIX,
     "PYTEST_",
     "COLUMNS",

@@ -20,7 +20,8 @@ from claudebench.client import client
 from claudebench.client.base_client import TIMEOUT_S, encode_headers
 from claudebench.client.calls import Attempts
 from claudebench.client.events import EventStream
-from claudebench.errors import InvalidParams, RateLimited, SettingsError, from_wire
+from claudebench.errors import InvalidParams, NotFound, RateLimited, SettingsError, from_wire
+from claudebench.machine.workspace import as_exact, expand_workspace, read_names, without_hash
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -28,20 +29,48 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 SESSION_VARIABLE = "CLAUDE_CODE_SESSION_ID"
 PIDS_MAX = 8
+AGENTS_MAX = 500
 
 
 def connect(
-    url: str, workspace: str | None = None, token_file: Path | str | None = None, *, timeout_s: float = TIMEOUT_S
+    url: str,
+    workspace: str | None = None,
+    token_file: Path | str | None = None,
+    *,
+    timeout_s: float = TIMEOUT_S,
+    may_create: bool = False,
 ) -> TerminalClient:
     """Return a client of the server at `url`, or of this user's own server if it is empty; that is started.
 
     Raises:
         SettingsError: the URL, the file or the token is invalid, or a variable is not written in capitals.
+        NotFound: `workspace` is given and does not exist, without `may_create`.
     """
     if workspace == "":
         raise SettingsError("--workspace is empty; omit it to use the default workspace of the server")
     start_own_server(url)
-    return TerminalClient(url, workspace=workspace or current_workspace(), token_file=token_file, timeout_s=timeout_s)
+    name = workspace or as_exact(current_workspace())
+    client = TerminalClient(url, workspace=name, token_file=token_file, timeout_s=timeout_s)
+    if workspace:
+        client.select_workspace(as_exact(_find_full_name(client, may_create=may_create)))
+    return client
+
+
+def _find_full_name(client: TerminalClient, *, may_create: bool) -> str:
+    """Return the workspace that a person means. Those of the user's repositories exist before their first change."""
+    name, own = client.workspace, read_names().owners
+    if name in own or (may_create and without_hash(name) != name):
+        return name
+    client.select_workspace("")
+    try:
+        found = client.call("workspace.get", name=name)
+    except NotFound:
+        if (name := expand_workspace(name, own)) in own or may_create:
+            return name
+        raise
+    for other in found["similar"][:1]:
+        print_note(f"claudebench: {name} is a workspace of its own; for the repository, use --workspace {other}")
+    return str(found["workspace"])
 
 
 def start_own_server(url: str) -> None:
@@ -115,6 +144,14 @@ class TerminalClient(client.Client):
     def _forget_connections(self) -> None:
         self.close()
         self._begin_process()
+
+
+def select_workspace_of(client: TerminalClient, agent: str) -> None:
+    """Send the next requests to the workspace of an agent session, if a list of agents shows it."""
+    sessions = client.call("session.list", allWorkspaces=True, limit=AGENTS_MAX)["sessions"]
+    names = [each["workspace"] for each in sessions if each["instanceId"] == agent.partition(".")[0]]
+    if len(names) == 1:  # a person has the same name in each
+        client.select_workspace(names[0])
 
 
 def call_in_session(client: TerminalClient, method: str, metadata: dict[str, str], params: dict[str, Any]) -> Any:

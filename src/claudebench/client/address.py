@@ -95,16 +95,16 @@ def find_current_workspace() -> tuple[str, tuple[str, ...]]:
 
 
 def check_workspace(name: str) -> str:
-    """Return the name of a workspace; '' is the default workspace of the server.
+    """Return the name of a workspace without `EXACT`; '' is the default workspace of the server.
 
     Raises:
         SettingsError: it is not valid.
     """
-    from claudebench.machine.workspace import WORKSPACE_RULE, is_workspace  # noqa: PLC0415 - see above
+    from claudebench.machine.workspace import EXACT, WORKSPACE_RULE, is_workspace  # noqa: PLC0415 - see above
 
-    if name and not is_workspace(name):
+    if name and not is_workspace(name.removesuffix(EXACT)):
         raise SettingsError(f"the workspace {name[:60]!r} is not valid; {WORKSPACE_RULE}")
-    return name
+    return name.removesuffix(EXACT)
 
 
 def find_token(token_file: Path | str | None = None) -> str:

@@ -23,6 +23,7 @@ TIMEOUT_S = 30.0
 OK = 200
 DEGRADED_HEADER = b"claudebench-degraded"
 TRACE_HEADER = b"claudebench-trace"
+WORKSPACE_HEADER = b"claudebench-workspace"
 logger = logging.getLogger("claudebench.client")
 
 
@@ -46,7 +47,7 @@ class BaseClient:
         Args:
             url: the server. Default: `CLAUDEBENCH_URL`, else the running server of this user.
             workspace: '' is the default workspace of the server. Default: `CLAUDEBENCH_WORKSPACE`, else that of the
-                repository in the working directory, else ''.
+                repository in the working directory, else ''. The first reply replaces a short name by the full one.
             token: '' is none. Default: the content of `token_file` or of `CLAUDEBENCH_TOKEN_FILE`, else
                 `CLAUDEBENCH_TOKEN`. Without a token, the client reads the operator token by itself if a command needs
                 it and the server runs on this machine as the same user.
@@ -88,7 +89,7 @@ class BaseClient:
         return f"{self.url}/w/{self.workspace}" if self.workspace else self.url
 
     def _select_workspace(self, name: str) -> None:
-        self.workspace = address.check_workspace(name)
+        self.workspace, self._name_in_url = address.check_workspace(name), name
         self._root = self._base + (f"/w/{name}".encode() if name else b"")
         self._rpc_line = b"POST %b/rpc" % self._root
 
@@ -120,7 +121,7 @@ class BaseClient:
         """Return the arguments for another client with the same settings, of either class."""
         return {
             "url": self.url,
-            "workspace": self.workspace,
+            "workspace": self._name_in_url,
             "token": self._token,
             "instance_id": self._instance_id,
             "timeout_s": self.timeout_s,
@@ -140,6 +141,8 @@ class BaseClient:
             error.trace_id = response.headers.get(TRACE_HEADER, b"").decode()
             raise
         self._was_reached = True
+        if WORKSPACE_HEADER in response.headers:  # the short name may become ambiguous
+            self._select_workspace(response.headers[WORKSPACE_HEADER].decode("latin-1"))
         if DEGRADED_HEADER in response.headers:
             self._on_degraded(int(response.headers.get(b"age", b"0")))
         return result
@@ -178,7 +181,9 @@ def encode_headers(headers: Mapping[str, str]) -> bytes:
 def _find_workspace() -> str:
     if name := os.environ.get(address.WORKSPACE_VARIABLE):
         return name
+    from claudebench.machine.workspace import as_exact  # noqa: PLC0415 - not needed with a workspace
+
     name, notes = address.find_current_workspace()
     for note in notes:
         logger.warning("%s", "".join(char if char.isprintable() else "?" for char in note))
-    return name
+    return as_exact(name)

@@ -133,7 +133,7 @@ class Domain:
 
 def _services(server: Services) -> Iterable[object]:
     connection, given_ms = server.connection, server.given_ms
-    log, workspace_names = EventLog(connection, server.catalogue), Workspaces(connection)
+    log, workspace_names = EventLog(connection, server.catalogue), Workspaces(connection, server.settings.workspace)
     components, leases = ComponentStore(connection, given_ms), RoleLeases(connection, given_ms)
     pubsub, switchover = PubSub(connection.address), Switchover(components, leases, server.process)
     start_workspace = partial(

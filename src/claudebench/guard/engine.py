@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 import threading
 from collections import OrderedDict
@@ -43,6 +44,7 @@ if TYPE_CHECKING:
     from claudebench.guard.rules.rule_set import RuleSet
     from claudebench.shell import Language, ShellCommand
 
+_NAME = re.compile(r"[\w.+-]+")
 CACHED_DECISIONS_MAX = 10_000
 CACHED_PARAMS_BYTES_MAX = 4 * 1024  # calls with larger parameters are rarely repeated
 WARNINGS_MAX = 10  # of one check
@@ -348,6 +350,8 @@ def _decide_line(line: str, context: _DecisionContext) -> Decision:
 
 def _decide_commands(line: str, context: _DecisionContext) -> Decision:
     script = parse(line, context.language)
+    if context.paths.ignores_case and (objection := _decide_in_lower_case(line, script, context)):
+        return objection
     hits = context.rules.match_script(script, context.paths, context.tool)
     script = context.rules.with_unknown_commands(script)
     if context.checked is not None:
@@ -373,6 +377,14 @@ def _decide_commands(line: str, context: _DecisionContext) -> Decision:
     if strictest and strictest.rule.action == "rewrite":
         return _remove_wrappers(line, script, hits, context)
     return Decision("allow", warnings=warnings, fail_mode=_fail_mode(hits)) if warnings else ALLOW
+
+
+def _decide_in_lower_case(line: str, script: ShellScript, context: _DecisionContext) -> Decision | None:
+    """Return a denial or question about the programs that a line runs on a disk that ignores case: `RM` runs `rm`."""
+    names = {command.program for command in script.commands if not command.program.islower()}
+    usual = _NAME.sub(lambda found: found[0].lower() if found[0] in names else found[0], line) if names else line
+    decision = _decide_commands(usual, context) if usual != line and context.language == "bash" else ALLOW
+    return decision if decision.decision in ("deny", "ask") else None
 
 
 def _describe_command_hit(hit: Hit, script: ShellScript, paths: PathClassifier) -> str:

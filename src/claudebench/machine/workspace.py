@@ -14,17 +14,18 @@ import json
 import os
 import re
 import sys
+from collections import Counter
 from contextlib import contextmanager, suppress
 from itertools import islice
 from pathlib import Path
 from time import monotonic, sleep
 from typing import IO, TYPE_CHECKING, NamedTuple
 
-from claudebench.errors import SettingsError
+from claudebench.errors import Conflict, SettingsError
 from claudebench.machine.repository import SMALL_FILE_BYTES, Repository, find_repository, read_start
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Collection, Iterable, Iterator
 
 NAMES_MAX = 1000
 LOCK_WITHIN_S = 1.0
@@ -37,6 +38,8 @@ _HASH = re.compile(r"-([0-9a-f]{6}|[0-9a-f]{16})\Z")
 RESERVED = re.compile(r"default\Z|.*-([0-9a-f]{6}|[0-9a-f]{16})\Z")
 """Names that `claudebench.toml` cannot take without confirmation: that of the server, and those made of a hash."""
 NAMES_SHOWN = 5
+EXACT = "."
+"""After a name in a URL, it prevents that the server takes it for a short one."""
 
 
 class SavedWorkspaceNames(NamedTuple):
@@ -112,6 +115,32 @@ def is_workspace(name: str) -> bool:
 def without_hash(workspace: str) -> str:
     """Return the name of a workspace without the hash of its repository at the end."""
     return _HASH.sub("", workspace)
+
+
+def shorten_workspaces(names: Iterable[str]) -> dict[str, str]:
+    """Return the shortest name for each workspace that `expand_workspace` maps back to it."""
+    short = {name: without_hash(name) for name in names}
+    uses = Counter(short.values())
+    return {name: each if uses[each] == 1 else name for name, each in short.items()}
+
+
+def expand_workspace(name: str, known: Collection[str]) -> str:
+    """Return the workspace that has this name, else the one that has it before its hash, else the name of a new one.
+
+    Raises:
+        Conflict: several have it before their hash.
+    """
+    if name in known:
+        return name
+    found = sorted(each for each in known if each.startswith(name) and without_hash(each) == name)
+    if len(found) > 1:
+        raise Conflict(f"several workspaces are called {name}; use one of these: {', '.join(found[:NAMES_SHOWN])}")
+    return found[0] if found else name
+
+
+def as_exact(name: str) -> str:
+    """Return the name for a URL. Otherwise a repository could reach another one by naming it in `claudebench.toml`."""
+    return name + EXACT if name and not _HASH.search(name) else name
 
 
 def find_workspace(directory: Path | str) -> str:

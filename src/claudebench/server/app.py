@@ -48,7 +48,7 @@ from claudebench.domains.tasks.stalled_queues import StalledQueues
 from claudebench.domains.tasks.store import TaskStore
 from claudebench.errors import InvalidParams, SettingsError
 from claudebench.machine.build import PACKAGE, running_build
-from claudebench.machine.workspace import is_workspace
+from claudebench.machine.workspace import EXACT, is_workspace
 from claudebench.server.health.backlog import BacklogMonitor
 from claudebench.server.health.derived_views import find_late_views
 from claudebench.server.health.installation import InstallationChecks
@@ -160,18 +160,19 @@ class App:
         self.services[Servers].url = self.settings.advertise or url
 
     def resolve_workspace(self, name: str) -> str:
-        """Return `name`, or the default workspace for ''.
+        """Return the full name of the workspace in a URL, or the default workspace for ''.
 
         Raises:
             InvalidParams: the name is not valid.
+            Conflict: it is short for several workspaces.
         """
         if not name:
             return self.settings.workspace
-        if not is_workspace(name):
+        if not is_workspace(bare := name.removesuffix(EXACT)):
             raise InvalidParams(
                 f"the workspace {name[:60]!r} is not valid; use up to 40 lowercase letters, digits and hyphens"
             )
-        return name
+        return self.services[Workspaces].expand(name) if bare == name and self.ready else bare
 
     @property
     def paused_reason(self) -> str:

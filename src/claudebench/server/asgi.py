@@ -7,11 +7,14 @@ from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import parse_qsl, quote
 
+from msgspec.structs import replace
+
 from claudebench.core.cluster.ping import PING_PATH, SERVER_HEADER
 from claudebench.core.cluster.servers import Servers
 from claudebench.core.feed.tailer import Tailer
 from claudebench.core.rpc.dispatcher import log_internal_error
 from claudebench.core.rpc.event_waits import EventWaits
+from claudebench.core.store.workspaces import Workspaces
 from claudebench.domains.sessions.directory import SessionDirectory
 from claudebench.domains.tasks.waiting_claims import WaitingClaims
 from claudebench.errors import ClaudeBenchError, NotFound, Unauthorized, Unavailable, UnknownCommand
@@ -89,7 +92,7 @@ class AsgiApp:
         await receive()
         try:
             headers = websocket.add_subprotocol_token(self._access_control.check_headers(scope), scope["subprotocols"])
-            grant_access = self._stream_access(scope, headers, websocket.PATH)
+            grant_access = await self._stream_access(scope, headers, websocket.PATH)
             tailer = self._ready_app().services[Tailer]
             await websocket.answer(
                 scope,
@@ -112,7 +115,7 @@ class AsgiApp:
                 self._page_request(scope, headers, workspace, path)  # checks the access
                 await self._updates.answer(scope, receive, send, self._connections)
                 return None
-            grant_access = self._stream_access(scope, headers, sse.PATH)
+            grant_access = await self._stream_access(scope, headers, sse.PATH)
             await sse.answer(
                 scope,
                 receive,
@@ -126,13 +129,13 @@ class AsgiApp:
             return http.problem_response(error)
         return None
 
-    def _stream_access(self, scope: Scope, headers: dict[bytes, bytes], expected_path: str) -> GrantAccess:
+    async def _stream_access(self, scope: Scope, headers: dict[bytes, bytes], expected_path: str) -> GrantAccess:
         """Return the access check of a long-lived connection, which is repeated for each command."""
         workspace, path = _split_workspace(scope["path"])
         if path != expected_path:
             raise NotFound(f"no resource at {path[:100]}")
         role = self._access_control.authenticate(scope, headers, path)
-        self._ready_app()
+        await self._ready_app().services[Workspaces].load(workspace)
         name = self._app.resolve_workspace(workspace)
         return lambda: self._access(name, role, scope, headers)
 
@@ -172,12 +175,17 @@ class AsgiApp:
         role = self._find_role_or_error(scope, headers, path)
         # Callers without access get their error after the body. Their bodies have a limit of their own.
         bodies = self._refused_bodies if isinstance(role, Unauthorized) else self._bodies
+        if workspace and self._app.ready and bodies is self._bodies:
+            await self._app.services[Workspaces].load(workspace)
+        full_name = workspace
 
         def grant_access() -> CallerAccess:
+            nonlocal full_name
             if isinstance(role, Unauthorized):
                 self._access_control.record_denied(role, "token", scope)
                 raise role
-            return self._access(self._app.resolve_workspace(workspace), role, scope, headers)
+            full_name = self._app.resolve_workspace(workspace)
+            return self._access(full_name, role, scope, headers)
 
         traceparent = headers.get(b"traceparent", b"").decode("latin-1")
         with self._app.tracer.begin("request", f"POST {path}", traceparent) as span:
@@ -187,6 +195,10 @@ class AsgiApp:
             except ClaudeBenchError as error:
                 response = http.problem_response(error)
                 span.fail(error.code)
+            if workspace and len(full_name) > len(workspace):
+                response = replace(
+                    response, headers=(*response.headers, (b"claudebench-workspace", full_name.encode()))
+                )
             return http.add_trace(response, span.trace_id)
 
     async def _run_command(
@@ -234,7 +246,7 @@ class AsgiApp:
         app = self._ready_app()  # first, because a starting server does not know its browser sessions yet
         role = self._access_control.authenticate(scope, headers, path)
         query = dict(parse_qsl(scope["query_string"].decode("latin-1")))
-        return PageRequest(app, app.resolve_workspace(workspace) if workspace else "", role, path, query)
+        return PageRequest(app, workspace and app.resolve_workspace(workspace), role, path, query)
 
     def _ready_app(self) -> App:
         if not self._app.ready:

@@ -377,6 +377,7 @@ async def test_events_can_be_emitted_and_lag_is_shown(shell: Shell) -> None:
 
 async def test_gaps_are_resolved_and_groups_dropped(shell: Shell) -> None:
     """`event group resolve-gaps` and `event group drop` find the operator token that they need."""
+    await shell.call("task.create", text="creates the workspace")
     async with store_of(shell.server) as connection:
         cursors = Cursors(connection)
         await cursors.register(shell.workspace, "notify", 1)

@@ -43,6 +43,7 @@ async def test_people_decide_by_a_majority(shared: Server, asking: RawClient, tm
 async def test_people_share_values(shared: Server, asking: RawClient, tmp_path: Path) -> None:
     """A value can be written, read, listed and deleted. A write must name the current version."""
     state = partial(_run, shared, asking, tmp_path, "state")
+    await asking.call("task.create", text="creates the workspace")
 
     assert await state("get", "builds") == (REFUSED, "version\t0\nThe key has no value.\n")
     assert await state("set", "builds", "4", "--expected-version", "0") == (0, "version\t1\n")

@@ -59,7 +59,7 @@ async def test_a_person_takes_and_finishes_a_task(shell: TaskShell, asking: RawC
     task = await asking.call("task.get", id="t-1")
     assert [each.code for each in (taken, noted, finished)] == [0, 0, 0], (taken, noted, finished)
     assert ("t-1  Fix the login" in taken.out, "claudebench task finish" in taken.err) == (True, True)
-    assert (task["status"], task["assignedTo"]) == ("completed", f"{getpass.getuser()}-1")
+    assert (task["status"], task["assignedTo"]) == ("completed", getpass.getuser())
 
 
 async def test_a_person_takes_tasks_of_the_present_repository(shell: TaskShell, server: Server) -> None:

@@ -244,6 +244,7 @@ def shell(shared: Server, operator: RawClient, tmp_path: Path) -> Shell:
 
 async def test_command_line_runs_switchovers(shared: Server, operator: RawClient, shell: Shell) -> None:
     """The command line exits with 1 after a rolled back switchover and with 5 after a conflict."""
+    await operator.call("task.create", text="creates the workspace")
     async with members(shared, workspace_of(operator), "a", "b") as connection:
         await wait_until_running(operator, "hybrid", "a", "b")
         shown = await shell("pattern", "show")
@@ -277,8 +278,9 @@ async def test_command_line_exit_codes(shell: Shell) -> None:
     assert (invalid.code, unauthorised.code, unreachable.code) == (USAGE, FAILED, UNREACHABLE)
 
 
-async def test_shares_are_shown(shell: Shell) -> None:
+async def test_shares_are_shown(operator: RawClient, shell: Shell) -> None:
     """The shares are lines of text in a pipe and bars on a terminal."""
+    await operator.call("task.create", text="creates the workspace")
     piped = await shell("pattern", "shares")
     shown = await shell.on_a_terminal("pattern", "shares")
 

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 from typing import TYPE_CHECKING
 from uuid import uuid4
 
 from tests.scripts.server_load import store_of
+from tests.support.numbers import restart_numbers
 
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.errors import ClaudeBenchError
@@ -43,7 +43,9 @@ async def test_commands_reply_as_with_the_default_strategy(shared: Server) -> No
         hybrid.token = distributed.token = shared.operator_token
         await distributed.call("pattern.switch", component="resilience", to="distributed")
 
-        replies, expected = await asyncio.gather(outcomes(distributed), outcomes(hybrid))
+        replies = await outcomes(distributed)
+        restart_numbers(shared)
+        expected = await outcomes(hybrid)
 
     assert replies == expected
 

@@ -84,7 +84,7 @@ async def test_people_are_not_reported_as_unguarded(asking: RawClient) -> None:
     headers = {"claudebench-session": "ann@host", "claudebench-agent": "ann"}
     await asking.post(asking.path, json.dumps(request).encode(), headers)
 
-    await eventually(lambda: shows(asking, "ann-1", guarded=True, agent="ann"))
+    await eventually(lambda: shows(asking, "ann", guarded=True, agent="ann"))
 
 
 async def test_all_workspaces_are_listed_together(shared: Server) -> None:

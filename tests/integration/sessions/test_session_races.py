@@ -52,7 +52,8 @@ async def test_tools_at_one_server_and_hooks_at_another_are_one_session(store_so
             await first.find(clues(id_, new.pid), "two", is_local=True),
             await second.find(clues("", new.pid), "two", is_local=True),
         ]
-    assert {each.instance_id for each in found} == {"claude-1"}
+    (name,) = {each.instance_id for each in found}
+    assert name.startswith("claude-")
 
 
 async def test_clear_releases_the_task_although_the_server_was_away(server: Server) -> None:

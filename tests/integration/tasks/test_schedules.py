@@ -18,6 +18,7 @@ import pytest
 from tests.integration.command_line import run_command
 from tests.integration.tasks.test_tasks import redis
 
+from claudebench.cli.commands.schedule import find_local_zone
 from claudebench.core.store.connection import Connection, StoreAddress
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.testing import RawClient, Server, eventually, serve
@@ -142,7 +143,7 @@ async def test_the_schedule_commands(shared: Server, tmp_path: Path) -> None:
     local_time = datetime.fromisoformat(next_run).astimezone().strftime("%a %Y-%m-%d %H:%M:%S")
     heading, row = (await run("list")).out.splitlines()
     assert heading.split("\t") == ["name", "state", "times", "next run (local time)", "last task", "text"]
-    assert row == f"nightly\tactive\t0 2 * * * UTC\t{local_time}\tt-1 pending\tUpdate the docs --now"
+    assert row == f"nightly\tactive\t0 2 * * * {find_local_zone()}\t{local_time}\tt-1 pending\tUpdate the docs --now"
     assert "paused" in (await run("pause", "nightly")).out
     assert "active" in (await run("resume", "nightly")).out
     shown = (await run("show", "nightly")).out

@@ -15,6 +15,7 @@ from jsonschema import Draft7Validator, Draft202012Validator  # type: ignore[imp
 from referencing import Registry
 from referencing.jsonschema import DRAFT7
 from tests.scripts.server_load import store_of
+from tests.support.numbers import restart_numbers
 from tests.support.tables import for_each_row
 
 from claudebench.core.log.cursors import Cursors
@@ -266,6 +267,7 @@ async def test_example_matches_the_reply(
     server: Server, document: dict[str, Any], name: str, example: Example, transport: str
 ) -> None:
     """The server returns the result of each example over JSON-RPC or HTTP, except for values that vary."""
+    restart_numbers(server)
     async with server.client(workspace=uuid4().hex) as client:
         result = await run_example(server, client, document, name, example, transport)
 

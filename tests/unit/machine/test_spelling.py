@@ -8,7 +8,10 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from claudebench.core.checkouts import CheckoutFinder
+from claudebench.guard.engine import Guard
+from claudebench.guard.model import ToolCall
 from claudebench.guard.paths.call_paths import PathClassifier
+from claudebench.guard.rules.rule_layers import builtin_rules
 from claudebench.machine.spelling import fold, ignores_case
 from claudebench.machine.workspace import find_workspace
 
@@ -67,6 +70,17 @@ def test_the_guard_knows_protected_paths_in_any_case(shop: Path) -> None:
             assert paths.classify(other) == paths.classify(usual) != frozenset(), other
             assert paths.classify_name(other) == paths.classify_name(usual), other
     assert not paths.classify(f"{shop.with_name('shop')}/README.md")
+
+
+@pytest.mark.usefixtures("caseless")
+def test_the_guard_knows_programs_in_any_case(shop: Path) -> None:
+    """`RM` is checked like `rm`, which the shell finds under that name."""
+    guard = Guard(builtin_rules())
+    lines = ("RM -rf ~", "Env Git push --force origin main", "rm -rf .GIT", "Rscript Plot.R")
+
+    allowed = [guard.decide(ToolCall("Bash", {"command": line}, cwd=str(shop))).allow for line in lines]
+
+    assert allowed == [False, False, False, True]
 
 
 async def test_other_disks_keep_spellings_apart(shop: Path) -> None:

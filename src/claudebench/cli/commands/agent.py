@@ -9,7 +9,7 @@ import click
 from claudebench.cli import output
 from claudebench.cli.caller import person_name
 from claudebench.cli.parsing.groups import create_group
-from claudebench.cli.parsing.options import example, json_option, with_global_client
+from claudebench.cli.parsing.options import example, json_option, token_file_option, url_option, with_global_client
 from claudebench.cli.parsing.request_options import RequestCommand, add_commands
 from claudebench.cli.screen.pages import (
     NOT_GUARDED,
@@ -17,16 +17,15 @@ from claudebench.cli.screen.pages import (
     describe_halt,
     halted_agents,
     resume_command,
-    shorten_workspaces,
+    short_names,
 )
 from claudebench.core.telemetry.timestamps import format_duration
 from claudebench.known_agents import KNOWN_AGENTS
+from claudebench.machine.workspace import without_hash
 
 if TYPE_CHECKING:
     from claudebench.cli.client import TerminalClient
 
-
-AGENTS_MAX = 500
 COLUMNS = ("name", "program", "workspace", "state", "last seen", "task", "activity")
 _workspace_option = click.option("--workspace", metavar="NAME", default="", help="Only the agents of this workspace.")
 app = create_group("agent", "claudebench agent list")
@@ -34,18 +33,20 @@ app = create_group("agent", "claudebench agent list")
 
 @app.command("list", epilog=example("claudebench agent list"))
 @_workspace_option
-@with_global_client
+@url_option
+@token_file_option
 @json_option
-def list_(client: TerminalClient, workspace: str, json: bool) -> None:
+def list_(url: str, workspace: str, token_file: Any, json: bool) -> None:
     """List the agents of all repositories, and what each one does."""
-    if workspace:
-        client.select_workspace(workspace)
+    from claudebench.cli.client import AGENTS_MAX, connect
+
+    client = connect(url, workspace or None, token_file)
     found = client.call("session.list", allWorkspaces=not workspace, limit=AGENTS_MAX)["sessions"]
     agents = [each for each in found if each["agent"] != person_name()]
     if json:
         output.print_json({"agents": agents})
     elif agents:
-        places = shorten_workspaces(each["workspace"] for each in agents)
+        places = short_names(client, agents)
         halted = {each["workspace"] for each in client.call("agent.list_halts")["halts"]}
         for each in agents:
             if each["state"] != "ended" and halted & {"", each["workspace"]}:
@@ -68,6 +69,7 @@ add_commands(
         joins_words=True,
         show=lambda answer: output.print_note(answer["hint"]),
         in_session=True,
+        names_agent="to",
         defaults=lambda: {"by": person_name()},
     ),
 )
@@ -107,13 +109,15 @@ def halt(client: TerminalClient, reason: tuple[str, ...], workspace: str, json: 
     halted = {each["workspace"] for each in answer["halts"]}
     agents = [each for each in sessions if each["state"] != "ended" and each["agent"] != person_name()]
     concerned = [each for each in agents if halted & {"", each["workspace"]}]
-    places = shorten_workspaces(each["workspace"] for each in concerned)
+    places = short_names(client, concerned)
     named = [(f"{each['instanceId']} ({places[each['workspace']]})", each["guarded"]) for each in concerned]
     guarded = ", ".join(name for name, is_guarded in named if is_guarded)
     output.print_text(f"halted: {guarded or 'no agent with hooks is running, and new ones are halted too'}")
     for name, is_guarded in named:
         if not is_guarded:
             output.print_note(f"{name} sends no hooks, so stop it yourself; see: claudebench doctor")
+    for other in {each["workspace"] for each in agents if without_hash(each["workspace"]) == workspace} - halted:
+        output.print_note(f"{other} is another workspace; to halt its agents: claudebench halt --workspace {other}")
     _print_unconfirmed(answer)
     output.print_note(f"to let them work again: {resume_command(workspace)}")
 

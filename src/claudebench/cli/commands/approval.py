@@ -58,7 +58,7 @@ def find_workspace(items: list[dict[str, Any]], id_: str) -> str:
     """Return the workspace of the item with an id, '' if there is none.
 
     Raises:
-        SettingsError: several workspaces have one, since each counts its own.
+        SettingsError: several workspaces have one, which only data of an earlier version can have.
     """
     names = [each["workspace"] for each in items if each["id"] == id_]
     if len(names) > 1:

@@ -15,7 +15,7 @@ from click.exceptions import Exit
 
 from claudebench.cli import output
 from claudebench.cli.parsing.groups import create_group
-from claudebench.cli.parsing.options import PATH, example, json_option, with_client
+from claudebench.cli.parsing.options import PATH, example, json_option, with_creating_client
 from claudebench.cli.parsing.request_options import RequestCommand, add_commands
 from claudebench.errors import NotFound, SettingsError
 
@@ -78,7 +78,7 @@ app = create_group("batch", "claudebench batch run task.create tasks.jsonl")
 @click.argument("method", help="Command to run, such as task.create.")
 @click.argument("file", type=PATH, help="File with the parameters of one call in each line, as JSON; - for stdin.")
 @click.option("--id", "id_", metavar="NAME", help="Name of the batch [default: made from the file].")
-@with_client
+@with_creating_client
 @json_option
 def run(client: TerminalClient, method: str, file: Path, id_: str | None, json: bool) -> None:
     """Run a command once for each line of a file.

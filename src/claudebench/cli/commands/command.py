@@ -12,7 +12,13 @@ import click
 
 from claudebench.cli import output
 from claudebench.cli.parsing.groups import create_group
-from claudebench.cli.parsing.options import PATH, example, idempotency_key_option, json_option, with_client
+from claudebench.cli.parsing.options import (
+    PATH,
+    example,
+    idempotency_key_option,
+    json_option,
+    with_creating_client,
+)
 from claudebench.cli.parsing.values import OBJECT_METAVAR, parse_object
 from claudebench.errors import ClaudeBenchError, UnknownCommand, nearest
 
@@ -26,7 +32,7 @@ new_group = create_group("new", "claudebench new handler notes")
 
 
 @command_group.command("list", epilog=example("claudebench command list"))
-@with_client
+@with_creating_client
 @json_option
 def list_(client: TerminalClient, json: bool) -> None:
     """List the commands of the server. With --json, print their OpenRPC descriptions."""
@@ -52,7 +58,7 @@ def _command_row(method: dict[str, Any]) -> tuple[Any, ...]:
     help="Parameters: a JSON object, - to read it from stdin, or key=value; a.b=1 sets a nested value.",
 )
 @idempotency_key_option
-@with_client
+@with_creating_client
 @json_option
 def call(client: TerminalClient, name: str, params: tuple[str, ...], idempotency_key: str | None, json: bool) -> None:
     """Call a command and print its result as JSON."""

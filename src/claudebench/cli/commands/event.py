@@ -9,7 +9,7 @@ import click
 
 from claudebench.cli import output
 from claudebench.cli.parsing.groups import create_group
-from claudebench.cli.parsing.options import example, with_client
+from claudebench.cli.parsing.options import example, with_creating_client
 from claudebench.cli.parsing.request_options import Pagination, RequestCommand, add_commands
 from claudebench.errors import Unavailable
 
@@ -222,7 +222,7 @@ add_commands(
 @click.option("--after", metavar="POSITION", help="Start after this position [default: now].")
 @click.option("--types", metavar="A,B", multiple=True, help="Event types, such as task.* or task.failed.")
 @click.option("--count", type=click.IntRange(1), help="Stop after this number of events.")
-@with_client
+@with_creating_client
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object per line.")
 def tail(client: TerminalClient, after: str | None, types: tuple[str, ...], count: int | None, as_json: bool) -> None:
     """Print new events until interrupted."""

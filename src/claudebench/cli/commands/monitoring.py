@@ -9,7 +9,7 @@ import click
 
 from claudebench.cli import output
 from claudebench.cli.parsing.groups import create_group
-from claudebench.cli.parsing.options import example, json_option, with_client, with_global_client
+from claudebench.cli.parsing.options import example, json_option, with_creating_client, with_global_client
 
 if TYPE_CHECKING:
     from claudebench.cli.client import TerminalClient
@@ -55,7 +55,7 @@ def grafana() -> None:
 
 
 @click.command(epilog=example("claudebench scripts"))
-@with_client
+@with_creating_client
 @json_option
 def scripts(client: TerminalClient, json: bool) -> None:
     """List the Lua scripts and their latencies on all servers."""

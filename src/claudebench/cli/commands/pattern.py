@@ -158,12 +158,12 @@ def switch(component: str, to: str, timeout_ms: int, idempotency_key: str | None
     """
     from claudebench.cli.client import connect
 
-    client = connect(**server, timeout_s=timeout_ms / 1000 + ROLLBACK_WITHIN_S)
+    client = connect(**server, may_create=True, timeout_s=timeout_ms / 1000 + ROLLBACK_WITHIN_S)
     metadata = {} if idempotency_key is None else {"idempotencyKey": idempotency_key}
     with ThreadPoolExecutor(1) as pool:
         reply = pool.submit(client.call, "pattern.switch", metadata, component=component, to=to, timeoutMs=timeout_ms)
         if sys.stderr.isatty():
-            _report_progress(connect(**server), component, lambda: wait((reply,), POLL_EVERY_S).done)
+            _report_progress(connect(**server, may_create=True), component, lambda: wait((reply,), POLL_EVERY_S).done)
         result = reply.result()
     output.print_json(result) if json else output.print_fields(result)
     if result["outcome"] != "completed":

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import os
+import re
 from datetime import datetime
 from typing import Any
 
 from claudebench.cli import output
 from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.request_options import RequestCommand, add_commands
+from claudebench.machine.repository import read_start
 
 MODEL = "claudebench.domains.schedules.model"
 DETAILS = ("upcoming", "history")
@@ -53,6 +56,16 @@ def _run_row(run: dict[str, Any]) -> tuple[Any, ...]:
     return _local_time(run.get("scheduledFor", run["at"])), run["outcome"], run.get("taskId"), details
 
 
+def find_local_zone() -> str:
+    """Return the IANA name of the user's time zone, or UTC if the machine does not reveal it."""
+    from claudebench.domains.schedules.timing import load_zone
+
+    names = [given := os.environ.get("TZ", "/etc/localtime").removeprefix(":")]
+    if given.startswith("/"):  # a link into a folder such as /usr/share/zoneinfo, or a copy with its name beside it
+        names += [os.path.realpath(given), read_start("/etc/timezone").strip()]
+    return next(filter(load_zone, (re.sub(r".*/zoneinfo[^/]*/(posix/)?", "", each) for each in names)), "UTC")
+
+
 app = create_group("schedule", 'claudebench schedule add nightly --cron "0 2 * * *" -- Update the dependencies')
 
 add_commands(
@@ -66,6 +79,8 @@ add_commands(
         arguments=("name", "task.text"),
         hidden=("task.dependsOn", "task.parentId", "task.runAt", "task.delayMs"),
         joins_words=True,
+        descriptions={"tz": "Time zone of the cron expression, such as Europe/Berlin [default: yours]"},
+        defaults=lambda: {"tz": find_local_zone()},
     ),
     RequestCommand(
         name="list",

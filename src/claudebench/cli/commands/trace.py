@@ -12,7 +12,7 @@ import click
 import msgspec
 
 from claudebench.cli import output
-from claudebench.cli.client import connect
+from claudebench.cli.client import connect, select_workspace_of
 from claudebench.cli.parsing.options import example, json_option, server_options
 from claudebench.core.log.position import POSITION_PATTERN
 from claudebench.core.telemetry.timestamps import format_duration, format_latency
@@ -61,6 +61,8 @@ def trace(about: str, url: str, workspace: str | None, token_file: Path | None, 
     if TRACE_ID.fullmatch(about):
         _show_trace(client, {"id": about, "allWorkspaces": not has_workspace}, json=json)
         return
+    if about and not has_workspace and not SINGLE_SUBJECT.fullmatch(about):
+        select_workspace_of(client, about)
     answer = client.call("trace.list", about=about, allWorkspaces=not (about or has_workspace))
     traces = msgspec.convert(answer["traces"], list[TraceSummary])
     if about and not traces:

@@ -20,7 +20,7 @@ import click
 
 from claudebench.cli import output
 from claudebench.cli.caller import current_workspace
-from claudebench.cli.client import start_own_server
+from claudebench.cli.client import connect
 from claudebench.cli.parsing.options import example, json_option, server_options
 from claudebench.cli.parsing.values import parse_duration
 from claudebench.client.async_client import AsyncClient
@@ -171,7 +171,7 @@ def worker(
     of the output as its result, 75 returns it to the queue for a while, and any other one is a
     failed attempt.
     """
-    start_own_server(url)
+    workspace = connect(url, workspace, token_file, may_create=True).options()["workspace"]
     connection = {"url": url, "workspace": workspace, "token_file": token_file}
     try:
         return asyncio.run(_run(check_command(command), WorkerOptions(**options), json=json, connection=connection))

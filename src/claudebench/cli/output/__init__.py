@@ -7,6 +7,7 @@ Every function here makes control characters visible, and no other module prints
 from __future__ import annotations
 
 import json as jsonlib
+import re
 import sys
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
@@ -15,6 +16,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
 
 NAME_WIDTH = 16
+_WORKSPACE_OPTION = re.compile(r" --workspace[ =]([a-z0-9-]+)")
+_HINT = re.compile(r": claudebench (task|lease|schedule|webhook|batch|event|state|instance|limit|circuit) [^;,]*\Z")
 WIDTH_MIN = 80  # a narrower terminal wraps the lines; rich would leave out the text
 
 
@@ -78,9 +81,15 @@ def escape_controls(text: str) -> str:
     return "".join(each if each.isprintable() or each in "\n\t" else repr(each)[1:-1] for each in text)
 
 
+def with_workspace(hint: str) -> str:
+    """Add the `--workspace` of this command line to the command at the end of a hint."""
+    given = _WORKSPACE_OPTION.search(" ".join(sys.argv))
+    return f"{hint} --workspace {given[1]}" if given and _HINT.search(hint) and "--workspace" not in hint else hint
+
+
 def print_note(text: str) -> None:
-    """Print a note to stderr."""
-    print(escape_controls(text), file=sys.stderr)
+    """Print a note to stderr. A command at its end gets the `--workspace` of this one, if it needs one."""
+    print(escape_controls(with_workspace(text)), file=sys.stderr)
 
 
 @contextmanager

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from claudebench.cli.output import with_workspace
 from claudebench.errors import (
     ClaudeBenchError,
     Conflict,
@@ -68,6 +69,7 @@ REGISTER_HINT = "for example: claudebench command call system.register instanceI
 HINTS = (
     (RateLimited, "too many calls", "the limits are in: claudebench limit list"),
     (Unavailable, "circuit", "see: claudebench circuit list"),
+    (NotFound, "there is no workspace", "to see the name of one, run in its repository: claudebench workspace"),
     (NotFound, "there is no schedule", "list schedules with: claudebench schedule list"),
     (NotFound, "there is no such batch", "a batch is deleted a day after its end"),
     (NotFound, "there is no circuit", "a circuit has the name of its command; see: claudebench command list"),
@@ -89,7 +91,7 @@ def exit_code(error: ClaudeBenchError) -> int:
 
 
 def format_error(error: ClaudeBenchError) -> str:
-    return _join(_error_parts(error))
+    return _join(map(with_workspace, _error_parts(error)))
 
 
 def format_os_error(error: OSError) -> str:

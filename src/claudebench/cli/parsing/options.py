@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from functools import wraps
+from functools import partial, wraps
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -65,9 +65,13 @@ def server_options(function: Callback) -> Callback:
     return url_option(workspace_option(token_file_option(function)))
 
 
-def with_client(function: Callback) -> Callback:
+def with_client(function: Callback, *, may_create: bool = False) -> Callback:
     """Add the `server_options`, and pass a client as the first argument instead of their values."""
-    return server_options(_pass_client(function, "url", "workspace", "token_file"))
+    return server_options(_pass_client(function, "url", "workspace", "token_file", may_create=may_create))
+
+
+with_creating_client = partial(with_client, may_create=True)
+"""For a command whose workspace need not exist: it writes to it, waits for it, or reads nothing of it."""
 
 
 def with_global_client(function: Callback) -> Callback:
@@ -75,11 +79,11 @@ def with_global_client(function: Callback) -> Callback:
     return url_option(token_file_option(_pass_client(function, "url", "token_file")))
 
 
-def _pass_client(function: Callback, *names: str) -> Callback:
+def _pass_client(function: Callback, *names: str, may_create: bool = False) -> Callback:
     @wraps(function)
     def run(**values: Any) -> Any:
         from claudebench.cli.client import connect
 
-        return function(connect(**{name: values.pop(name) for name in names}), **values)
+        return function(connect(**{name: values.pop(name) for name in names}, may_create=may_create), **values)
 
     return run

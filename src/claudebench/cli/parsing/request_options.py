@@ -56,7 +56,8 @@ class RequestCommand:
 
     Fields in `hidden` have no option. `descriptions` replaces the help of fields that was written for models.
     `defaults` returns values for fields that were not given. With `in_session`, the command is called for the agent
-    session whose shell runs it. The reply of `extra_query` is added to that of a list without filters.
+    session whose shell runs it. The reply of `extra_query` is added to that of a list without filters. The field
+    `names_agent` has the name of an agent, whose workspace is the default.
 
     `show` prints the reply. On a terminal, a change is followed by its workspace, or replaced by the line that
     `summary` makes from reply and workspace. `is_failure` marks replies that must exit with 1.
@@ -76,6 +77,7 @@ class RequestCommand:
     show: Callable[[Any], None] = output.print_fields
     is_failure: Callable[[Any], bool] = lambda _: False
     in_session: bool = False
+    names_agent: str = ""
     defaults: Callable[[], dict[str, Any]] = dict
     extra_query: str = ""
     summary: Callable[[Any, str], str] | None = None
@@ -182,6 +184,8 @@ class RequestField:
             if maximum in self.schema
         ]
         limits = f" ({', '.join(bounds)})" if bounds else ""
+        if description.endswith("]"):  # it names its own default
+            return str(description)
         default = "" if self.default in (None, "", [], {}, False) else f" [default: {self.default}]"
         return f"{description}{limits}.{default}"
 
@@ -222,13 +226,13 @@ def _walk_fields(type_: Any, command: RequestCommand, parents: tuple[str, ...] =
 
 
 def _run_command(command: RequestCommand, fields: list[RequestField], /, **values: Any) -> int:
-    from claudebench.cli.client import call_in_session, connect
+    from claudebench.cli.client import call_in_session
 
     params = command.defaults()
     for field in fields:
         if (value := values[field.name]) not in (None, False, ()):
             _set_path(params, field.path, field.parse(value))
-    client = connect(values["url"], values["workspace"], values["token_file"])
+    client = _connect(command, params, values)
     metadata = {} if (key := values.get("idempotency_key")) is None else {"idempotencyKey": key}
     try:
         if command.pagination:
@@ -251,6 +255,16 @@ def _run_command(command: RequestCommand, fields: list[RequestField], /, **value
         if command.changes and client.workspace and sys.stdout.isatty():
             output.print_fields({"workspace": client.workspace})
     return int(command.is_failure(result))
+
+
+def _connect(command: RequestCommand, params: dict[str, Any], values: dict[str, Any]) -> TerminalClient:
+    from claudebench.cli.client import connect, select_workspace_of
+
+    may_create = command.changes and not command.names_agent
+    client = connect(values["url"], values["workspace"], values["token_file"], may_create=may_create)
+    if command.names_agent and not values["workspace"]:
+        select_workspace_of(client, params[command.names_agent])
+    return client
 
 
 def _set_path(params: dict[str, Any], path: tuple[str, ...], value: Any) -> None:

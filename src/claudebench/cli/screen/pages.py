@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import shlex
-from collections import Counter
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from claudebench.cli.caller import person_name
 from claudebench.core.telemetry.timestamps import format_duration
 from claudebench.errors import join_names
-from claudebench.machine.workspace import without_hash
+from claudebench.machine.workspace import shorten_workspaces
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -32,7 +31,7 @@ FIRST_STEPS = (
 OPEN_AGENT = (
     "No agent is running, and tasks are waiting.",
     'Open an agent in the repository, and write: "take the next task".',
-    "To see why a task waits: claudebench task why ID",
+    "To see why a task waits: claudebench task why ID --workspace NAME",
 )
 NO_TASKS = (
     "There are no open tasks. Add one in the directory of a repository:",
@@ -41,7 +40,7 @@ NO_TASKS = (
 TASKS_WAIT = ('Tasks are waiting. Write to an agent: "take the next task"',)
 UNGUARDED = ("Sessions that are not guarded run every command. To find the reason:", "  claudebench doctor")
 NO_FILES = "No agent is changing a file."
-FILES = "Other agents cannot change these files now. To release one: claudebench lease release FILE"
+FILES = "Other agents cannot change these files now. To release one:\n  claudebench lease release FILE --workspace NAME"
 NONE_DENIED = "The guard has denied no call in the last seven days."
 EXPLAIN = "To see the reason: claudebench guard explain 'COMMAND'"
 
@@ -62,7 +61,7 @@ def read_sessions(client: TerminalClient) -> ScreenPage:
     sessions = [each for each in found if each["agent"] != person_name() or "task" in each]
     questions = client.call("approval.list", allWorkspaces=True)["questions"]
     asking = {(each["workspace"], each["instanceId"]) for each in questions}
-    names = shorten_workspaces(each["workspace"] for each in sessions)
+    names = short_names(client, sessions)
     rows = [
         _session_row(each, names[each["workspace"]], has_question=(each["workspace"], each["instanceId"]) in asking)
         for each in sessions
@@ -111,7 +110,7 @@ def _describe_task(holder: dict[str, Any]) -> str:
 
 def read_tasks(client: TerminalClient) -> ScreenPage:
     tasks = _read_open_tasks(client)
-    names = shorten_workspaces(each["workspace"] for each in tasks)
+    names = short_names(client, tasks)
     rows = [
         (each["id"], names[each["workspace"]], each["text"], each.get("assignedTo") or each["status"]) for each in tasks
     ]
@@ -120,7 +119,7 @@ def read_tasks(client: TerminalClient) -> ScreenPage:
 
 def read_files(client: TerminalClient) -> ScreenPage:
     leases = client.call("lease.list", allWorkspaces=True)["leases"]
-    names = shorten_workspaces(each["workspace"] for each in leases)
+    names = short_names(client, leases)
     rows = [
         (
             each["path"],
@@ -131,12 +130,14 @@ def read_files(client: TerminalClient) -> ScreenPage:
         )
         for each in leases
     ]
-    return ScreenPage(("file", "workspace", "held by", "task", "since"), rows, [FILES if rows else NO_FILES])
+    return ScreenPage(
+        ("file", "workspace", "held by", "task", "since"), rows, FILES.split("\n") if rows else [NO_FILES]
+    )
 
 
 def read_denied(client: TerminalClient) -> ScreenPage:
     calls = client.call("session.list_denied")["calls"]
-    names = shorten_workspaces(each["workspace"] for each in calls)
+    names = short_names(client, calls)
     rows = [
         (each["instanceId"], names[each["workspace"]], f"{format_duration(each['agoMs'])} ago", each["call"])
         for each in calls
@@ -155,11 +156,10 @@ def _read_open_tasks(client: TerminalClient) -> list[dict[str, Any]]:
     return sorted(found, key=lambda each: each["status"] != "in_progress")
 
 
-def shorten_workspaces(names: Iterable[str]) -> dict[str, str]:
-    """Return each name without the hash of its repository, unless another workspace then has the same name."""
-    short = {name: without_hash(name) for name in names}
-    uses = Counter(short.values())
-    return {name: each if uses[each] == 1 else name for name, each in short.items()}
+def short_names(client: TerminalClient, items: Sequence[dict[str, Any]]) -> dict[str, str]:
+    """Return for the workspace of each item the shortest name that `--workspace` accepts."""
+    others = client.call("workspace.list")["workspaces"] if items else ()
+    return shorten_workspaces((*others, *(each["workspace"] for each in items)))
 
 
 def describe_halt(halt: dict[str, Any]) -> str:

@@ -22,12 +22,12 @@ from claudebench.cli.client import connect
 from claudebench.cli.output import errors
 from claudebench.cli.parsing.options import PATH, example, json_option
 from claudebench.cli.setup import background, restart, user_service
-from claudebench.client.address import read_token_file
+from claudebench.client.address import find_own_server, read_token_file
 from claudebench.core.store.datadir import DataDir
-from claudebench.errors import SettingsError
+from claudebench.errors import SettingsError, Unauthorized, Unavailable, UnknownCommand
 from claudebench.machine.lock_file import describe_old_server
 from claudebench.machine.repository import find_root
-from claudebench.machine.workspace import find_workspace, join_workspace
+from claudebench.machine.workspace import expand_workspace, find_workspace, join_workspace, read_names
 from claudebench.settings import load
 
 if TYPE_CHECKING:
@@ -96,7 +96,7 @@ def init(
         link = _link(options, DEFAULT_URL)._replace(token="***" if options.token_file else "")
         files = _files(options, agents, link, home, data_dir)
         return show_changes(SettingsFiles(data_dir / BACKUPS).add(files, dry_run=True), json=json)
-    joined = [_join_workspace(options.workspace)] if options.workspace else []
+    joined = [_join_workspace(options.workspace, options)] if options.workspace else []
     setup = _set_up(options, agents, home, data_dir)
     setup.notes.extend(joined)
     is_refused = bool(setup.failures) and not setup.agents and not setup.changes
@@ -118,9 +118,13 @@ def _scope(*, project: bool, managed: bool) -> Scope:
     return "managed" if managed else "project" if project else "user"
 
 
-def _join_workspace(name: str) -> str:
+def _join_workspace(name: str, options: InitOptions) -> str:
     """Let the repository use another workspace. Return what has changed."""
     previous = find_workspace(Path.cwd())
+    try:
+        name = connect(options.server or find_own_server(), name, options.token_file, may_create=True).workspace
+    except (Unavailable, Unauthorized, UnknownCommand):  # the server is set up later
+        name = expand_workspace(name, read_names().owners)
     join_workspace(Path.cwd(), name)
     earlier = f"; earlier ones stay in {previous}" if previous != name else ""
     return f"this repository uses the tasks of the workspace {name}{earlier}"

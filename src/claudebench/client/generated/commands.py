@@ -14,10 +14,10 @@ from claudebench.client.generated.types import (
     AuditVerifyResult, Batch, BatchList, CircuitInfo, CircuitPage, CommandLimits, Commands, CommentedTask,
     ComponentStatuses, ConfigDecision, ConsumerGroupDropResult, ConsumerGroupLags, DeadLetterListResult,
     DeadLetterResult, DeliveredMessage, DenialFound, DeniedCalls, Document, EmitResult, EndedSession, EventListResult,
-    EventSearchResult, EventWaitResult, FinishedTask, GossipAccepted, GossipView, HaltList, HaltResult, Health,
-    HeartbeatResult, HookDecision, HookProcessed, InstanceHealth, Instances, LeaderResult, LeaseAnswer, LeaseList,
-    LimitPage, LockList, LockState, Metrics, NewTask, PatternShares, PauseResult, PermissionAnswer, Problems,
-    QuestionList, RecentActivity, RecordStatus, RecordStep, RecordedToolUse, RegisterResult, ReleasedLeases,
+    EventSearchResult, EventWaitResult, FinishedTask, FoundWorkspace, GossipAccepted, GossipView, HaltList, HaltResult,
+    Health, HeartbeatResult, HookDecision, HookProcessed, InstanceHealth, Instances, LeaderResult, LeaseAnswer,
+    LeaseList, LimitPage, LockList, LockState, Metrics, NewTask, PatternShares, PauseResult, PermissionAnswer,
+    Problems, QuestionList, RecentActivity, RecordStatus, RecordStep, RecordedToolUse, RegisterResult, ReleasedLeases,
     ReportedView, ResolveGapsResult, ResumeResult, RevokedAnswer, Schedule, ScheduleDeleteResult, ScheduleDetails,
     SchedulePage, ScheduleTriggerResult, SessionContext, SessionDetails, SessionList, SessionTimeline, StateDeletion,
     StateEntry, StateKeys, StateWritten, SwitchSteps, SwitchoverResult, TakenTask, Task, TaskAssignResult, TaskBacklog,
@@ -1046,6 +1046,10 @@ class WebhookCommands(CommandGroup):
 
 class WorkspaceCommands(CommandGroup):
     """The commands `workspace.*`."""
+
+    def get(self, name: str, **options: Unpack[CallOptions]) -> FoundWorkspace:
+        """Return the full name of a workspace, if it exists."""
+        return self._run("workspace.get", FoundWorkspace, options, name=name)
 
     def list(self, **options: Unpack[CallOptions]) -> WorkspaceNames:
         """Return the 50 workspaces that were changed last."""

@@ -17,5 +17,5 @@ REPEATABLE = frozenset({
     "system.health", "system.heartbeat", "system.metrics", "system.quorum.vote", "system.register", "task.backlog",
     "task.count", "task.get", "task.history", "task.list", "task.output", "task.renew", "task.wait", "task.why",
     "todo.list", "trace.get", "trace.list", "vote.get", "vote.list", "webhook.get", "webhook.list", "webhook.test",
-    "workspace.list",
+    "workspace.get", "workspace.list",
 })

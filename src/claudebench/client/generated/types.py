@@ -579,6 +579,13 @@ class FleetMetrics(ApiType, kw_only=True):
     load_balance: LoadBalance
 
 
+class FoundWorkspace(ApiType, kw_only=True):
+    """The full name of a workspace, and the others that have this name before their hash."""
+
+    workspace: str
+    similar: list[str]
+
+
 class GossipAccepted(ApiType, kw_only=True):
     """The result of a command."""
 

@@ -111,6 +111,7 @@ KEYS: dict[str, Key] = {
         Key(
             "lookup", "lookup", "hash", "under `_`: `session ID` -> workspace, `call ID` -> the session of a tool call"
         ),
+        Key("numbers", "numbers", "hash", "under `_`: `agent NAME`, `question` or `answer` -> its last number"),
         Key("lookupage", "lookupage", "zset", "under `_`: field of lookup -> ms at which it expires; at most 100,000"),
         Key("processes", "processes:{host}", "hash", "under `_`: session -> its process on this host; at most 1,000"),
         Key("ls", "ls:{status}:{order}", "zset", "n -> sort value"),

@@ -3,18 +3,42 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.core.store.script import LuaScript
+from claudebench.core.store.workspaces import CHECK_WORKSPACE
+from claudebench.errors import Conflict
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from claudebench.core.store.connection import Connection
+    from claudebench.core.store.origin import Origin
 
 LOOKUP = LuaScript(__package__, "lookup")
-SCRIPTS = (LOOKUP,)
+NEXT_NUMBER = LuaScript(__package__, "next_number")
+SCRIPTS = (LOOKUP, NEXT_NUMBER)
+NUMBERS_MAX = 100  # for one name; a worker may have registered with it
+
+
+async def change_with_number(
+    connection: Connection, counter: str, script: LuaScript, origin: Origin, *rest: Any
+) -> Any:
+    """Run a script that may create a name such as `q-7`, whose number is its last argument and unique in the store.
+
+    The counter is in another cluster slot than the workspace. So the script first runs without a number, and refuses if
+    it needs one. The sessions of `claudebench doctor` count apart, so that the user's first agent has number 1.
+    """
+    counter, number = f"check {counter}" if origin.workspace == CHECK_WORKSPACE else counter, ""
+    for _ in range(NUMBERS_MAX):
+        try:
+            return await connection.change(script, origin, *rest, number)
+        except Conflict as error:
+            if "above" not in error.data:
+                raise
+            number = await connection.run(NEXT_NUMBER, NO_WORKSPACE, counter, str(error.data["above"]))
+    return await connection.change(script, origin, *rest, number)
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,6 +7,7 @@ for any number of idle workspaces.
 
 from __future__ import annotations
 
+import asyncio
 from collections import deque
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -19,10 +20,10 @@ from msgspec import Meta
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.core.store.script import LuaScript
-from claudebench.errors import ClaudeBenchError
+from claudebench.errors import ClaudeBenchError, NotFound, nearest
+from claudebench.machine.workspace import expand_workspace, is_workspace, without_hash
 
 if TYPE_CHECKING:
-    import asyncio
     from collections.abc import Callable
 
     from claudebench.core.store.connection import Connection
@@ -32,6 +33,7 @@ CHANGED = LuaScript(__package__, "changed_workspaces")
 SCRIPTS = (ADD, CHANGED)
 REFRESH_EVERY_S = 30.0
 ACTIVE_S = 10.0
+LOAD_WITHIN_S = 0.25  # a hook may be waiting
 IDLE_PER_S = 10
 WORKSPACES_MAX = 50
 """Of more workspaces, commands for all of them read those that changed last."""
@@ -45,10 +47,11 @@ CHECK_WORKSPACE = "setup-check"
 class Workspaces:
     """The workspaces in which anything was ever changed, as known to this server.
 
-    `on_foreign_change` is called with each workspace that another server has changed.
+    `on_foreign_change` is called with each workspace that another server has changed. `default` always exists.
     """
 
     connection: Connection
+    default: str = "default"
     on_foreign_change: Callable[[str], object] = str
     _known: dict[str, float] = field(default_factory=dict)  # when each was last seen active
     _active_until_s: dict[str, float] = field(default_factory=dict)
@@ -82,6 +85,31 @@ class Workspaces:
     def known(self) -> list[str]:
         """Return all workspaces, idle ones included."""
         return list(self._known)
+
+    def expand(self, name: str) -> str:
+        """Return the full name of a workspace, like `expand_workspace`. `load` comes first."""
+        return name if name == self.default else expand_workspace(name, self._known)
+
+    async def load(self, name: str) -> None:
+        """Read the names that other servers have added, if `name` can be short for one. The store need not reply."""
+        if name not in self._known and name != self.default and is_workspace(name) and without_hash(name) == name:
+            with suppress(TimeoutError, ClaudeBenchError):
+                async with asyncio.timeout(LOAD_WITHIN_S):
+                    await self.refresh()
+
+    async def find(self, name: str, consequence: str = "") -> str:
+        """Return the full name of a workspace that exists. `consequence` ends the message if it does not.
+
+        Raises:
+            NotFound: there is none. After a typing error, a person would rely on an empty list or a halt of nobody.
+            Conflict: several workspaces differ in their hash only.
+        """
+        if name not in self._known:
+            await self.refresh()
+        if (found := self.expand(name)) in self._known or found == self.default:
+            return found
+        similar = nearest(name, {*self._known, *map(without_hash, self._known)})
+        raise NotFound(f"there is no workspace {name!r}{consequence}", nearest=similar)
 
     async def select(self, workspace: str, *, all_workspaces: bool) -> list[str]:
         """Return the workspace of a call, or with `all_workspaces` those that changed last."""

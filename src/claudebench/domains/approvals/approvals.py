@@ -21,6 +21,7 @@ from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Change, Context
 from claudebench.core.rpc.event_waits import AwaitedState, EventWaits
+from claudebench.core.store.lookup import change_with_number
 from claudebench.core.store.script import LuaScript
 from claudebench.core.store.workspaces import Workspaces
 from claudebench.core.threads import ThreadsBusy
@@ -116,7 +117,9 @@ class QuestionStore:
             LimitReached: 1,000 calls of the workspace wait.
         """
         hashes = coverage.call, coverage.session, coverage.always
-        position, *answer = await self.connection.change(REQUEST, origin, _encode(call), *hashes, secrets.token_hex(16))
+        position, *answer = await change_with_number(
+            self.connection, "question", REQUEST, origin, _encode(call), *hashes, secrets.token_hex(16)
+        )
         return Change(position.decode(), _answer(*answer))
 
     async def take(self, origin: Origin, id_: str) -> model.Answer:
@@ -136,8 +139,8 @@ class QuestionStore:
             LimitReached: 10,000 answers of the workspace are remembered, or 1,000 for this session.
         """
         state: model.QuestionState = "allowed" if request.decision == "allow" else "denied"
-        position, answer_id, covers = await self.connection.change(
-            ANSWER, origin, request.id, state, request.scope, request.reason
+        position, answer_id, covers = await change_with_number(
+            self.connection, "answer", ANSWER, origin, request.id, state, request.scope, request.reason
         )
         remembered = model.RememberedAnswer(answer_id.decode(), covers.decode()) if answer_id else UNSET
         return Change(position.decode(), model.AnsweredQuestion(request.id, state, request.reason, remembered))

@@ -18,10 +18,10 @@ from claudebench.core.rpc.context import Context
 from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.core.store.workspaces import Workspaces
 from claudebench.domains.tasks.model import TaskId, task_number
-from claudebench.errors import Conflict, LimitReached, NotFound, nearest
-from claudebench.machine.workspace import without_hash
+from claudebench.errors import Conflict, LimitReached, NotFound
 
 NO_REASON = "the user wants to look at something first"
+UNCHANGED = ", so nothing has changed"
 RECORDED_IN_MAX = 50  # workspaces whose logs get the event of a halt of all workspaces
 _encode = msgspec.json.Encoder().encode
 Scope = Annotated[
@@ -102,7 +102,7 @@ EVENTS = (
 @handler("agent.halt", consistency=Consistency.LINEARIZABLE, operator=True, policy=UNLIMITED)
 async def halt(request: HaltAgents, context: Context, halts: Halts, workspaces: Workspaces) -> HaltResult:
     """Deny every tool call of every agent, and start no tasks, until `agent.resume`. Tasks keep their owners."""
-    workspace = await _find_workspace(request.workspace, workspaces)
+    workspace = request.workspace and await workspaces.find(request.workspace, UNCHANGED)
     reason = " ".join(request.reason.split()).rstrip(".") or NO_REASON  # sentences follow it
     payload = AgentsHalted(workspace, reason)
     event = await _describe_change("agent.halted", payload, context, workspaces)
@@ -113,7 +113,7 @@ async def halt(request: HaltAgents, context: Context, halts: Halts, workspaces: 
 @handler("agent.resume", consistency=Consistency.LINEARIZABLE, operator=True, policy=UNLIMITED)
 async def resume(request: ResumeAgents, context: Context, halts: Halts, workspaces: Workspaces) -> HaltResult:
     """End the halt of a workspace, or every halt. The agents continue when their users ask them to."""
-    workspace = await _find_workspace(request.workspace, workspaces)
+    workspace = request.workspace and await workspaces.find(request.workspace, UNCHANGED)
     await halts.refresh()
     if workspace and halts.find("") and workspace not in {each.workspace for each in halts.all}:
         raise Conflict("all workspaces are halted together; end this halt with: claudebench resume")
@@ -139,25 +139,6 @@ COMMANDS = (halt, resume, list_halts, was_halted)
 
 def _describe(halts: Halts) -> list[HaltInfo]:
     return [HaltInfo(each.workspace, each.reason, each.age_ms) for each in halts.all]
-
-
-async def _find_workspace(name: str, workspaces: Workspaces) -> str:
-    """Return the workspace that a person means. Screens show it without its hash.
-
-    Raises:
-        NotFound: it is unknown. After a typing error, a person would rely on a halt that stops no agent.
-        Conflict: several workspaces differ in their hash only.
-    """
-    await workspaces.refresh()
-    known = workspaces.known()
-    if not name or name in known:
-        return name
-    found = sorted(each for each in known if without_hash(each) == name)
-    if not found:
-        raise NotFound(f"there is no workspace {name!r}, so nothing has changed", nearest=nearest(name, known))
-    if len(found) > 1:
-        raise Conflict(f"nothing has changed, because several workspaces have this name: {', '.join(found)}")
-    return found[0]
 
 
 async def _describe_change(

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 import msgspec
 
 from claudebench.core.rpc.context import Change
-from claudebench.core.store.lookup import Lookup
+from claudebench.core.store.lookup import Lookup, change_with_number
 from claudebench.core.store.origin import Origin
 from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.core.store.script import LuaScript
@@ -123,19 +123,23 @@ class SessionStore:
         }
         doc = {"roles": [], "capacity": 10, "metadata": {name: value for name, value in metadata.items() if value}}
         details = {"agent": spec.agent, "kind": spec.kind, "directory": spec.directory}
-        _, instance = await self.connection.change(
+        name = spec.agent.removesuffix("-code")
+        _, instance = await change_with_number(
+            self.connection,
+            f"agent {name}",
             OPEN,
             Origin(spec.workspace, given_ms=self.given_ms()),
             spec.subagent_id or spec.session_id,
             former_id,
             spec.parent,
-            spec.agent.removesuffix("-code"),
+            name,
             _encode(doc),
             _encode(details),
             str(spec.process or ""),
             spec.started_by,
             SESSION_TIMEOUT_MS,
             int(is_late),
+            int("@" in spec.session_id and not spec.process),  # the command line sends USER@HOST
         )
         return str(instance.decode())
 

@@ -33,6 +33,19 @@ class Health(msgspec.Struct, omit_defaults=True):
     backlog: str = ""
 
 
+class GetWorkspace(msgspec.Struct, forbid_unknown_fields=True):
+    """workspace.get."""
+
+    name: Annotated[str, Meta(min_length=1, max_length=40, description="The name, with or without the hash at its end")]
+
+
+class FoundWorkspace(msgspec.Struct):
+    """The full name of a workspace, and the others that have this name before their hash."""
+
+    workspace: str
+    similar: list[str]
+
+
 class WorkspaceNames(msgspec.Struct):
     """At most 50 names, the most recently active workspace first."""
 

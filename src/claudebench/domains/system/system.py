@@ -17,7 +17,8 @@ from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.core.store.workspaces import Workspaces
 from claudebench.domains.system import model
 from claudebench.domains.system.metrics import MetricsCollector, measure_fleet, summarise
-from claudebench.errors import ClaudeBenchError
+from claudebench.errors import ClaudeBenchError, Conflict, NotFound
+from claudebench.machine.workspace import without_hash
 
 STATE_LIMIT = 10
 WORKSPACES_SHOWN = 50
@@ -57,6 +58,13 @@ async def get_state(request: EmptyRequest, context: Context, log: EventLog) -> m
     listed = await context.call("instance.list", limit=STATE_LIMIT)
     events = await log.recent(context.workspace, STATE_LIMIT)
     return model.WorkspaceState(page.tasks, listed.instances[:STATE_LIMIT], list(events))
+
+
+@handler("workspace.get", consistency=Consistency.DERIVED, changes=False, policy=UNLIMITED)
+async def get_workspace(request: model.GetWorkspace, workspaces: Workspaces) -> model.FoundWorkspace:
+    """Return the full name of a workspace, if it exists."""
+    name = await workspaces.find(request.name)
+    return model.FoundWorkspace(name, [each for each in workspaces.known() if without_hash(each) == name != each])
 
 
 @handler("workspace.list", consistency=Consistency.DERIVED, changes=False)
@@ -99,7 +107,7 @@ async def discover(request: EmptyRequest, collector: MetricsCollector) -> model.
     return model.Commands(collector.command_infos())
 
 
-COMMANDS = (health, get_state, list_workspaces, metrics, discover)
+COMMANDS = (health, get_state, get_workspace, list_workspaces, metrics, discover)
 
 _TRACEPARENT = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
 _WRITE = ("task.create", {"text": "Write the release notes"})
@@ -153,6 +161,10 @@ EXAMPLES = {
                 given=(_WRITE,),
             ),
         )
+    ),
+    "workspace.get": CommandDocs(
+        (Example("the default one", {"name": "default"}, {"workspace": "default", "similar": []}),),
+        errors=(NotFound, Conflict),
     ),
     "workspace.list": CommandDocs(
         (Example("one workspace has tasks", {}, {"workspaces": ["default"]}, given=(_WRITE,)),)

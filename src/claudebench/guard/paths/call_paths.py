@@ -180,6 +180,7 @@ class PathClassifier:
         """
         self._directories = call_directories(cwd or "", home or "", root or "", own_directories)
         self.cwd = self._directories.cwd
+        self.ignores_case = bool(self._directories.spellings)
         self.own_directories = own_directories
         self._links = LinkResolver(self._directories.prefix)
         self._cache: dict[tuple[str, str], frozenset[PathClass]] = {}
@@ -206,7 +207,7 @@ class PathClassifier:
             path = self.absolute(word, directory)
             real = self._resolve(path)
             is_ordinary = real == path and self._directories.is_ordinary_entry(path)
-            if is_ordinary and self._directories.spellings:
+            if is_ordinary and self.ignores_case:
                 is_ordinary = not may_be_secret(self._directories.respell(path))
             cached = NO_CLASSES if is_ordinary else self._classify(path, real)
             self._cache[word, directory] = cached
@@ -222,7 +223,7 @@ class PathClassifier:
         if len(word) > PATH_CHARS_MAX:
             return NO_CLASSES
         path = self.absolute(word, directory)
-        if self._directories.spellings:
+        if self.ignores_case:
             return NO_CLASSES.union(*map(self._classify_name, {path, fold(path), self._directories.respell(path)}))
         return self._classify_name(path)
 
@@ -241,7 +242,7 @@ class PathClassifier:
             is_special
             or not GLOB_CHARS.isdisjoint(text)
             or may_be_secret(text)
-            or (bool(self._directories.spellings) and may_be_secret(self._directories.respell(text)))
+            or (self.ignores_case and may_be_secret(self._directories.respell(text)))
             or (bool(self.own_directories) and any(own.split("/")[1] in text for own in self.own_directories))
         )
 
@@ -249,7 +250,7 @@ class PathClassifier:
         found = self._classify_absolute(path)
         if real != path:
             found |= self._classify_absolute(real)
-        if not self._directories.spellings:
+        if not self.ignores_case:
             return found | self._location_classes(real)
         usual = self._directories.respell(real)
         found = found.union(*map(self._classify_absolute, {usual, fold(real), self._directories.respell(path)}))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+from contextvars import ContextVar
 from datetime import datetime
 from functools import cache
 from pathlib import Path
@@ -12,9 +13,10 @@ from typing import TYPE_CHECKING, Literal
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from markupsafe import Markup, escape
 
+from claudebench.core.store.workspaces import Workspaces
 from claudebench.core.telemetry.timestamps import format_duration, format_latency, iso
 from claudebench.errors import ClaudeBenchError
-from claudebench.machine.workspace import without_hash
+from claudebench.machine.workspace import shorten_workspaces
 from claudebench.server.dashboard.assets import asset_url
 from claudebench.server.dashboard.attention import read_attention
 from claudebench.server.dashboard.charts import bars, lane, legend, sparkline
@@ -42,6 +44,7 @@ HEADERS = (
 OPTION = re.compile(r"(?<!\S)(--?\w)")
 EMPTY_LINES = re.compile(r"\n\s*\n")
 UNSEEN_BUT_HARMLESS = "\n\t\u00a0\u202f\u200c\u200d"  # line breaks, and what French, Persian and emoji need
+_short_names = ContextVar[dict[str, str]]("short_names")  # macros do not receive the values of a page
 
 
 async def render(content: PageContent, page: PageRequest) -> HttpResponse:
@@ -57,6 +60,7 @@ async def render(content: PageContent, page: PageRequest) -> HttpResponse:
     except ClaudeBenchError:
         if content.needs_store:
             raise
+    _short_names.set(names := shorten_workspaces(page.app.services[Workspaces].known()))
     template = _environment().get_template(content.template)
     body = template.render(
         content.values,
@@ -65,6 +69,7 @@ async def render(content: PageContent, page: PageRequest) -> HttpResponse:
         pages=SECTIONS,
         repositories=repositories,
         attention=attention,
+        is_unknown=page.workspace not in {"", page.app.settings.workspace, *names},
     )
     return HttpResponse(content.status, body.encode(), HEADERS)
 
@@ -106,7 +111,7 @@ def _environment() -> Environment:
     environment.globals |= {"asset": asset_url, "icon": icon, "since": since, "clock": clock}
     environment.globals |= {"bars": bars, "lane": lane, "legend": legend, "sparkline": sparkline}
     environment.filters |= {"duration": format_duration, "latency": format_latency, "sentence": begin_sentence}
-    environment.filters |= {"command": format_command, "repository": without_hash}
+    environment.filters |= {"command": format_command, "repository": lambda name: _short_names.get().get(name, name)}
     return environment
 
 

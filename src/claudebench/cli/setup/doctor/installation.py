@@ -55,7 +55,7 @@ class Installation:
         Raises:
             Unavailable: no server answers.
         """
-        client = connect(self.url, workspace, self.token_file, timeout_s=REPLY_WITHIN_S)
+        client = connect(self.url, workspace, self.token_file, timeout_s=REPLY_WITHIN_S, may_create=True)
         answer: dict[str, Any] = client.call(command)
         return answer
 

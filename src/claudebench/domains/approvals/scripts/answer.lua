@@ -1,8 +1,8 @@
 -- answer: stores the answer of a person to an open question. An answer for the session or for always is remembered.
 --
--- uses  refuse event questions
+-- uses  numbers refuse event questions
 -- KEYS  meta questions question asked answers remembered
--- ARGV  given_ms actor meta id state scope reason
+-- ARGV  given_ms actor meta id state scope reason number
 -- `scope` is 'once', 'session' or 'always'. A remembered answer also ends the other open questions that it covers.
 -- Returns {position, id and text of the remembered answer}; both are '' for an answer to one call.
 local SESSION_MAX, ALL_MAX, OPEN_MAX = 1000, 10000, 1000
@@ -36,7 +36,9 @@ if redis.call('HLEN', k_remembered) >= ALL_MAX
   return refuse(LIMIT, 'too many answers are remembered; revoke some: claudebench guard rules list',
     'reason', 'answers', 'limit', session ~= '' and SESSION_MAX or ALL_MAX)
 end
-local answer, covers = 'a-' .. redis.call('HINCRBY', k_meta, 'answerSeq', 1), cjson.decode(call).covers[scope]
+local refusal = use_number(k_meta, 'answerSeq', number)
+if refusal then return refusal end
+local answer, covers = 'a-' .. number, cjson.decode(call).covers[scope]
 local hash = redis.call('HGET', k_question(id), scope .. 'Hash')
 redis.call('HSET', k_answers(session), hash, answer)
 redis.call('HSET', k_remembered, answer,

@@ -1,8 +1,8 @@
 -- request: returns the answer that covers a tool call of `actor`, or its question. A new question joins the queue.
 --
--- uses  refuse event questions
+-- uses  numbers refuse event questions
 -- KEYS  meta questions question asked answers remembered
--- ARGV  given_ms actor meta call call_hash session_hash always_hash salt
+-- ARGV  given_ms actor meta call call_hash session_hash always_hash salt number
 -- `call` is a JSON object. The hashes are of this call, and of all that an answer for its session and for always
 -- covers. `salt` is random, for a workspace that has none. Returns {position, id, state, reason, age in ms}; the
 -- position is '' if nothing was added. A question that nobody has answered for OPEN_MS is closed by a later one.
@@ -37,7 +37,8 @@ if redis.call('ZCARD', k_questions) >= OPEN_MAX then
   return refuse(LIMIT, OPEN_MAX .. ' calls wait for an approval; answer some with: claudebench approval list',
     'reason', 'questions', 'limit', OPEN_MAX)
 end
-local id = 'q-' .. redis.call('HINCRBY', k_meta, 'questionSeq', 1)
+local id, refusal = 'q-' .. number, use_number(k_meta, 'questionSeq', number)
+if refusal then return refusal end
 redis.call('HSET', k_question(id), 'call', call, 'actor', actor, 'session', session, 'state', 'open',
   'callHash', call_hash, 'sessionHash', session_hash, 'alwaysHash', always_hash)
 redis.call('HSET', k_asked(session), call_hash, id)

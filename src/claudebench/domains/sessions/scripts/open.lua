@@ -1,12 +1,12 @@
 -- open: returns the instance of an agent session or of a subagent, and registers it under a new name if it has none.
 --
 -- flags  allow-oom
--- uses  sweep event refuse clock expiry
+-- uses  numbers sweep event refuse clock expiry
 -- KEYS  sessions subagents agents session recent inst alive held memory
--- ARGV  given_ms actor meta id former parent agent doc details process started_by timeout_ms is_late
+-- ARGV  given_ms actor meta id former parent agent doc details process started_by timeout_ms is_late is_person number
 -- `id` is the one that the agent gave, `parent` the instance of a subagent's session. If there is a session `former`,
 -- it gets the new id. A late request, which is a remainder of earlier work, registers nothing. `started_by` is the
--- session that has started the process, or ''.
+-- session that has started the process, or ''. The name of a person has no number, unless it is taken.
 -- Returns {position, instance}; the position is '' if nothing was registered, the instance '' if there is none.
 
 -- Deletes what is stored about agent sessions that ended long ago.
@@ -30,7 +30,7 @@ local function delete_old_sessions()
   end
 end
 
-local INSTANCES_MAX, SUBAGENTS_MAX, NAMES_MAX = 10000, 1000, 100
+local INSTANCES_MAX, SUBAGENTS_MAX = 10000, 1000
 local index = parent == '' and k_sessions or k_subagents(parent)
 local instance = redis.call('HGET', index, id)
 local renamed = not instance and former ~= '' and redis.call('HGET', index, former)
@@ -43,17 +43,13 @@ if not is_registered and redis.call('ZCARD', k_alive) >= INSTANCES_MAX then
 end
 if not instance and parent ~= '' and redis.call('HLEN', index) >= SUBAGENTS_MAX then return {'', parent} end
 
-local function new_name()
-  if parent ~= '' then return parent .. '.' .. redis.call('HLEN', index) + 1 end
-  local name
-  for _ = 1, NAMES_MAX do -- a worker may have registered with such a name
-    name = agent .. '-' .. redis.call('HINCRBY', k_agents, agent, 1)
-    if redis.call('EXISTS', k_inst(name)) == 0 then break end
-  end
-  return name
-end
+local function is_taken(name) return redis.call('EXISTS', k_inst(name), k_session(name)) > 0 end
 if not instance then
-  instance = renamed or new_name()
+  instance = renamed or parent ~= '' and parent .. '.' .. redis.call('HLEN', index) + 1
+    or is_person == '1' and not is_taken(agent) and agent
+  local refusal = not instance and use_number(k_agents, agent, number, is_taken(agent .. '-' .. number))
+  if refusal then return refusal end
+  instance = instance or agent .. '-' .. number
   if renamed then redis.call('HDEL', index, former) end
   redis.call('HSET', index, id, instance)
 end

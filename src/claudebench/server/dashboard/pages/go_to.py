@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from claudebench.errors import NotFound
-from claudebench.machine.workspace import without_hash
+from claudebench.machine.workspace import shorten_workspaces, without_hash
 from claudebench.server.dashboard.page import SECTIONS, PageContent
 
 if TYPE_CHECKING:
@@ -80,7 +80,11 @@ def _task_match(page: PageRequest, workspace: str, task: Any) -> Match:
 
 async def _find_repositories(page: PageRequest, text: str) -> list[Match]:
     names = await page.all_workspaces()
-    found = [Match("bench", without_hash(name), f"/w/{name}/") for name in names if _contains(name, text)]
+    found = [
+        Match("bench", short, f"/w/{name}/")
+        for name, short in shorten_workspaces(names).items()
+        if _contains(name, text)
+    ]
     return found[:MATCHES_MAX]
 
 
