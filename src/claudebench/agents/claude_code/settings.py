@@ -10,10 +10,11 @@ import os
 import shlex
 import sys
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from claudebench.agents.claude_code.settings_check import MANAGED_SETTINGS
+from claudebench.agents.claude_code.settings_check import CURL, MANAGED_SETTINGS
 from claudebench.agents.programs.wake_hook import WAKE
 from claudebench.agents.setup.json_settings import add_entry, add_hooks, read_object, remove_all, remove_server
 from claudebench.agents.setup.json_text import update
@@ -94,7 +95,21 @@ def _servers_file(path: Path, link: ServerLink) -> SettingsFile:
 
 def add_guard(text: str, link: ServerLink) -> str:
     """Return settings with the hooks."""
-    return update(text, add_hooks(read_object(text), hooks(link)))
+    wanted = hooks(link)
+    if link.scope == "project":
+        for group in chain.from_iterable(wanted.values()):
+            group["hooks"] = [_hidden_from_copilot(hook) for hook in group["hooks"]]
+    return update(text, add_hooks(read_object(text), wanted))
+
+
+def _hidden_from_copilot(hook: Json) -> Json:
+    """Return a hook for a file that Copilot CLI also reads, and rejects as a whole for one hook with `http://`."""
+    if hook["type"] == "http":
+        # Claude Code sets CLAUDECODE for each command, so it would mean nothing.
+        headers = " ".join(f'-H "{name}: {value}"' for name, value in hook["headers"].items() if value != "$CLAUDECODE")
+        line = f"{CURL} {shlex.quote(hook['url'])} {headers} || true"
+        hook = {"type": "command", "command": line, "timeout": hook["timeout"]}
+    return {**hook, "bash": "exit 0", "powershell": "exit 0"}  # Copilot prefers these to `command`
 
 
 def hooks(link: ServerLink) -> HookGroups:

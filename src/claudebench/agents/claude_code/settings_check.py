@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import stat
 from pathlib import PurePosixPath
 from typing import TYPE_CHECKING, Annotated, Any, Literal
@@ -36,6 +37,9 @@ MANAGED_SETTINGS = {
     "linux": "/etc/claude-code/managed-settings.json",
     "darwin": "/Library/Application Support/ClaudeCode/managed-settings.json",
 }
+CURL = "curl -qsf --noproxy 127.0.0.1,localhost -H content-type:application/json --data-binary @-"
+"""Begins the command that replaces an http hook in the settings of a project."""
+_CURL_HOOK = re.compile(rf"""{re.escape(CURL)} '([^']+)'( -H "[\w-]+: \$?\w+")* \|\| true""")
 _decode = msgspec.json.Decoder().decode
 Json = dict[str, Any]
 
@@ -51,6 +55,8 @@ class _CommandHook(msgspec.Struct, tag="command", tag_field="type"):
     command: str
     args: list[str] = []
     timeout: Annotated[float, Meta(gt=0)] = TIMEOUT_MIN_S
+    condition: str | None = msgspec.field(default=None, name="if")
+    is_async: bool = msgspec.field(default=False, name="async")
 
 
 class _PromptHook(msgspec.Struct, tag="prompt", tag_field="type"):
@@ -195,8 +201,15 @@ def _urls_of(groups: list[_HookGroup]) -> Iterator[tuple[str, str]]:
     """Yield the URLs that receive events without a further condition, each with its matcher."""
     for group in groups:
         for hook in group.hooks:
-            if isinstance(hook, _HttpHook) and hook.condition is None and hook.timeout >= TIMEOUT_MIN_S:
-                yield group.matcher, hook.url
+            if not isinstance(hook, _HttpHook | _CommandHook) or hook.condition is not None:
+                continue
+            if isinstance(hook, _HttpHook):
+                url = hook.url
+            else:
+                found = _CURL_HOOK.fullmatch(hook.command)
+                url = found[1] if found and not hook.args and not hook.is_async else ""
+            if url and hook.timeout >= TIMEOUT_MIN_S:
+                yield group.matcher, url
 
 
 def _match_all(matchers: set[str]) -> bool:

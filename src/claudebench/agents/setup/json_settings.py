@@ -134,7 +134,7 @@ def _our_groups(settings: Json) -> HookGroups:
 def is_ours(hook: Json) -> bool:
     """Whether `claudebench init` has written a hook. Hooks that a user has written by hand have no `by`."""
     command, url = str(hook.get("command", "")), str(hook.get("url", ""))
-    return bool(_OUR_URL.search(url)) or bool(_OUR_COMMAND.search(command)) or hook.get("server") == NAME
+    return bool(_OUR_URL.search(url + command)) or bool(_OUR_COMMAND.search(command)) or hook.get("server") == NAME
 
 
 def _events(hooks: Json) -> list[str]:
