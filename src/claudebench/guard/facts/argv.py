@@ -47,6 +47,7 @@ crm,crsctl,sentinelctl,tiup                                                     
 claudebench          --url --workspace --token-file --data-dir --redis-url --database-url --idempotency-key --agent
 claudebench          --server --cwd --since --file --key --out --format --count --reason --group --id --for --burst
 claudebench          --events --description --retries --keep-seconds --timeout-ms --lines -n
+claude               --model --permission-mode --add-dir --debug-file --mcp-config -s --scope
 adb                  -s -t -H -P
 systemctl            -H --host -M --machine -s --signal -t
 pkill                -t -s -P -g -G -u -U --user --signal

@@ -28,6 +28,7 @@ PathClass = Literal[
     "history",  # the history of a shell
     "browser",  # the profile of a web browser, with its cookies and logins
     "agent-settings",  # settings that control the hooks of an agent
+    "agent-plugins",  # places from which Claude Code loads plugins
     "git-hooks",  # hooks and settings through which git runs programs
     "ci",  # files that control the CI server
     "outside",  # outside the repository of the call, and neither temporary nor a cache
@@ -107,6 +108,9 @@ _BROWSER = re.compile(
 )
 _AGENT_SETTINGS = re.compile(
     "|".join(rf"{each.settings_pattern}|(^|/){re.escape(each.project_folder)}/?$" for each in KNOWN_AGENTS.values())
+)
+_AGENT_PLUGINS = re.compile(  # a folder in `skills` is a plugin if it has a manifest
+    r"(^|/)\.claude/((plugins(?!/data/)|dev-mods)(/.*)?|skills(/(?![^/]*\.md$)[^/]+(/(\.claude-plugin|hooks)(/.*)?)?)?/?)$"
 )
 _GIT_HOOKS = re.compile(
     r"(^|/)(\.git/(hooks(/.*)?|config(\.worktree)?|info/attributes)|\.husky(/.*)?|\.gitconfig|\.config/git(/.*)?)$"
@@ -232,6 +236,6 @@ def secret_classes(path: str) -> frozenset[PathClass]:
         ("credentials", _CREDENTIALS), ("keys", _KEYS), ("startup", _STARTUP), ("profile", _PROFILE),
         ("history", _HISTORY), ("browser", _BROWSER), ("agent-settings", _AGENT_SETTINGS),
         ("claudebench-data", _SERVER_DATA), ("claudebench-secrets", _SERVER_SECRETS),
-        ("git-hooks", _GIT_HOOKS), ("ci", _CI),
+        ("git-hooks", _GIT_HOOKS), ("ci", _CI), ("agent-plugins", _AGENT_PLUGINS),
     )  # fmt: skip
     return frozenset(name for name, pattern in patterns if pattern.search(path))

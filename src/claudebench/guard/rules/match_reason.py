@@ -46,6 +46,7 @@ CLASS_DESCRIPTIONS: dict[PathClass, str] = {
     "history": "the history of a shell",
     "browser": "the profile of a browser",
     "agent-settings": "the settings of an agent",
+    "agent-plugins": "a place from which Claude Code loads plugins",
     "git-hooks": "a file through which git runs programs",
     "ci": "a file that controls the CI server",
     "outside": "outside this repository",

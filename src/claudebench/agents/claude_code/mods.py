@@ -1,0 +1,52 @@
+"""Finds the mods that can overrule the guard. A mod is a plugin with code that runs inside Claude Code.
+
+The client lists its plugins and the events that their code handles, without running it. Measured with 2.1.358: a
+handler of `tool.check` or `classic.PreToolUse` turns a denial into a permission, and one of `tool.call` can carry out
+the call itself.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import subprocess
+from pathlib import Path
+
+TIMEOUT_S = 30
+_DECIDING_HANDLER = re.compile(r'"pattern":\s*"(tool\.(check|call|\*)|classic\.(PreToolUse|PermissionRequest|\*)|[*!])')
+_MAY_NAME_CODE = {"hooks/hooks.json": b'"modules"', ".claude-plugin/plugin.json": b'"hooks"'}
+
+
+def find_overruling_mods(program: str) -> list[str]:
+    """Return the ids of those that are enabled in the working directory.
+
+    Raises:
+        OSError, ValueError: the client does not list its plugins.
+    """
+    plugins = json.loads(_run_plugin_command(program, "list"))
+    # A plugin of a local marketplace is loaded from there, not from its installed copy.
+    folders = {each["id"]: each.get("readFromFolder") or each.get("installPath") for each in plugins if each["enabled"]}
+    return [name for name, folder in folders.items() if folder and _can_overrule(program, Path(folder))]
+
+
+def _can_overrule(program: str, folder: Path) -> bool:
+    if not any(
+        (folder / name).is_file() and key in (folder / name).read_bytes() for name, key in _MAY_NAME_CODE.items()
+    ):
+        return False  # saves a start of the client for most plugins
+    manifest = folder / ".claude-plugin/plugin.json"  # the folder can also be a marketplace
+    report = _run_plugin_command(program, "validate", str(manifest if manifest.exists() else folder))
+    return _DECIDING_HANDLER.search(report) is not None
+
+
+def _run_plugin_command(program: str, *words: str) -> str:
+    command = (program, "plugin", *words, "--json")
+    quiet = {**os.environ, "CLAUDE_CODE_DISABLE_NONESSENTIAL_TRAFFIC": "1"}
+    try:
+        done = subprocess.run(  # noqa: S603 - the user's own program
+            command, env=quiet, input="", capture_output=True, text=True, timeout=TIMEOUT_S, check=False
+        )
+    except subprocess.TimeoutExpired:
+        raise TimeoutError(f"`claude plugin {words[0]}` did not end within {TIMEOUT_S} s") from None
+    return done.stdout
