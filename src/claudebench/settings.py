@@ -157,7 +157,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         Meta(
             ge=0,
             le=3600,
-            description="seconds after which Codex and Gemini ask in their own dialog if nobody has answered; "
+            description="seconds after which Codex, Gemini and Copilot ask in their own dialog if nobody has answered; "
             "that of Claude Code opens at once",
         ),
     ] = 20
