@@ -221,7 +221,7 @@ async def test_the_settings_to_copy_are_complete(tmp_path: Path) -> None:
     (documented,) = [each for each in re.findall(r"```json\n(.*?)```", text, re.DOTALL) if '"hooks"' in each]
     file = tmp_path / "settings.json"
 
-    for settings in (documented, add_guard("", ServerLink())):
+    for settings in (documented, add_guard("", ServerLink()), add_guard("", ServerLink(scope="project"))):
         _write(file, settings)
         assert find_problem([str(file)], "localhost:7420") is None
 

@@ -85,6 +85,16 @@ def test_the_settings_can_be_added_and_removed(name: str) -> None:
 
 
 @for_each_agent
+def test_the_settings_of_a_project_can_be_renewed_and_removed(name: str) -> None:
+    """A second `claudebench init --project` adds nothing, and `claudebench uninstall` finds every entry."""
+    for file in AGENTS[name].project_files(REPOSITORY, ServerLink(scope="project")):
+        text = file.add("")
+
+        assert file.add(text) == text
+        assert "claudebench" not in file.remove(text)
+
+
+@for_each_agent
 def test_the_installed_hooks_reach_the_guard(name: str) -> None:
     """`claudebench init` installs a hook for each event that the adapter decides about."""
     adapter = import_module(f"{KNOWN_AGENTS[name].package}.adapter")

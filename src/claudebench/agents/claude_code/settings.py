@@ -97,6 +97,9 @@ def add_guard(text: str, link: ServerLink) -> str:
     """Return settings with the hooks."""
     wanted = hooks(link)
     if link.scope == "project":
+        del wanted[
+            "PermissionRequest"
+        ]  # if it exists, Copilot ignores other hooks that allow the tool of an MCP server
         for group in chain.from_iterable(wanted.values()):
             group["hooks"] = [_hidden_from_copilot(hook) for hook in group["hooks"]]
     return update(text, add_hooks(read_object(text), wanted))
