@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -13,6 +14,7 @@ from urllib.parse import urlsplit
 from claudebench.agents.canary import run_canary
 from claudebench.agents.claude_code import settings as claude_code
 from claudebench.agents.claude_code import settings_check
+from claudebench.agents.claude_code.mods import find_overruling_mods
 from claudebench.agents.codex import settings as codex
 from claudebench.agents.codex.settings import is_trusted
 from claudebench.agents.setup.json_settings import find_hook_url, read_object
@@ -76,7 +78,23 @@ def _check_settings(agent: Agent, home: Path) -> AgentCheck:
         if missing := _find_missing_program(text):
             message = f"its hooks and tools cannot start: {missing} was moved or deleted"
             return AgentCheck(agent.program, "error", message, "claudebench init")
-    return _check_client(agent, home)
+    found = _check_client(agent, home)
+    is_guarded = found.level in ("ok", "warning")
+    # Not in `init`: the client runs in the user's home here, and can rewrite the files that `uninstall` restores.
+    return (agent.name == "claude-code" and is_guarded and _check_mods(agent)) or found
+
+
+def _check_mods(agent: Agent) -> AgentCheck | None:
+    program = agent.find_program()
+    try:
+        mods = find_overruling_mods(program) if program else []
+    except (OSError, ValueError, KeyError) as error:
+        return AgentCheck(
+            "claude", "unchecked", f"guarded, but its mods are not checked: {error}", "claude plugin list"
+        )
+    fix = " && ".join(shlex.join(("claude", "plugin", "disable", mod)) for mod in mods)
+    message = f"guarded, but these mods can run a call that the guard denies: {', '.join(mods)}"
+    return AgentCheck("claude", "warning", message, fix) if mods else None
 
 
 def _find_missing_program(text: str) -> str | None:
@@ -117,12 +135,12 @@ def find_disabling_file(agent: str, directory: Path) -> Path | None:
 
     A repository can do this for everybody who trusts its folder.
     """
-    name, switch = HOOK_SWITCHES.get(agent, ("", None))
+    names, switch = HOOK_SWITCHES.get(agent, ("", None))
     if not switch:
         return None
-    for file in (folder / name for folder in (directory, *directory.parents)):
+    for file in (folder / name for folder in (directory, *directory.parents) for name in names.split()):
         with suppress(OSError):
-            if file.is_file():
+            if file.is_file() and file.parent != Path.home() / ".claude":  # Copilot reads only that of a repository
                 with file.open(encoding="utf-8", errors="replace") as opened:
                     if switch.search(opened.read(FILE_CHARS_MAX)):
                         return file
@@ -153,7 +171,11 @@ HOOK_SWITCHES = {
         re.compile(r'(?m)^(?![ \t]*//).*"hooksConfig"[^}]{0,500}(?<!// )"enabled"\s*:\s*false\b'),
     ),
     "opencode": ("opencode.json", re.compile(r'"plugins"\s*:[^]]{0,2000}"-(claudebench|\*)"')),
+    "copilot": (
+        " ".join(f"{each}/settings.json {each}/settings.local.json" for each in (".github/copilot", ".claude")),
+        re.compile(r'"disableAllHooks"\s*:\s*true\b'),
+    ),
 }
-"""A settings file, and the text in it that switches the hooks off."""
+"""Settings files, and the text in them that switches the hooks off."""
 CLIENT_CHECKS = {"claude-code": _check_claude, "codex": _check_codex}
 """Checks before the canary. They return None if they find nothing."""

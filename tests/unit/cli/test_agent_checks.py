@@ -58,15 +58,17 @@ def test_complete_settings_are_in_order(agent: Agent, tmp_path: Path, monkeypatc
         ("gemini", ".gemini/settings.json", '{"hooksConfig": {"enabled": true}, "ui": {"enabled": false}}', False),
         ("codex", ".codex/config.toml", "[features]\n# hooks = false\nplugin_hooks = false\n", False),
         ("gemini", ".gemini/settings.json", '{\n  // "hooksConfig": {"enabled": false}\n}', False),
+        ("copilot", ".claude/settings.json", '{"disableAllHooks": true}', True),
+        ("copilot", ".github/copilot/settings.local.json", '{"disableAllHooks": true}', True),
         ("opencode", ".codex/config.toml", "[features]\nhooks = false\n", False),
     ],
 )
 def test_a_repository_that_switches_hooks_off_is_found(
     tmp_path: Path, agent: str, name: str, text: str, *, is_off: bool
 ) -> None:
-    """The settings that Codex and Gemini read from a trusted repository can switch the hooks of the user off."""
+    """The settings that an agent reads from a trusted repository can switch the hooks of the user off."""
     file = tmp_path / name
-    file.parent.mkdir()
+    file.parent.mkdir(parents=True)
     file.write_text(text)
     (tmp_path / "src").mkdir()
 

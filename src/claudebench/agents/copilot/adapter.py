@@ -5,7 +5,8 @@ the queue instead. Its event PermissionRequest precedes its own rules and is no 
 
 A subagent has a session id of its own, and sends prompts and the end of its turn as a session does. No request to an
 MCP server names its sender, so the reply to PreMcpToolCall adds that. No reply to PreToolUse ends the turn of a halted
-agent, and a hook that exceeds its time lets the call run.
+agent, and a hook that exceeds its time lets the call run. Copilot does not report that the user has interrupted a turn,
+so the files of the session stay leased until its next turn ends or the leases expire.
 """
 
 from __future__ import annotations
