@@ -132,6 +132,7 @@ TYPED = {
     "agent.resume": "resume",
     "delivery.pause": "delivery pause",
     "delivery.resume": "delivery resume",
+    "record.list_workspaces": "record verify",
 }
 
 
@@ -149,7 +150,7 @@ def test_operator_commands_are_denied(data_dir: Path, command: CommandSpec) -> N
 
 USER_COMMANDS = {
     "init", "uninstall", "stop", "audit", "backup", "restore", "config", "delivery", "open", "halt", "resume",
-    "approval",
+    "approval", "restart", "logs",
 }  # fmt: skip
 AGENT_COMMANDS = {
     "up", "status", "mcp", "workspace", "demo", "scripts", "doctor", "completion", "bench", "new",
