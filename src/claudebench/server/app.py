@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections import Counter
-from contextlib import AsyncExitStack, nullcontext
+from contextlib import AsyncExitStack, nullcontext, suppress
 from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, cast
@@ -158,6 +158,12 @@ class App:
         if not self.settings.redis_url:
             self.data_dir.update_lock_file(url=url, build=self.build, package=str(PACKAGE))
         self.services[Servers].url = self.settings.advertise or url
+
+    def withdraw_url(self) -> None:
+        """Stop counting as ready, so that hooks wait for the next server instead of denying their calls."""
+        if not self.settings.redis_url:
+            with suppress(OSError):
+                self.data_dir.update_lock_file(url=None)
 
     def resolve_workspace(self, name: str) -> str:
         """Return the full name of the workspace in a URL, or the default workspace for ''.

@@ -86,6 +86,7 @@ class AsgiApp:
         if self._app.ready:
             self._app.services[WaitingClaims].stop()
             self._app.services[EventWaits].stop()
+            self._app.withdraw_url()
         await self._connections.drain()
 
     async def _serve_websocket(self, scope: Scope, receive: Receive, send: Send) -> None:

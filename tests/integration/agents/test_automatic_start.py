@@ -198,3 +198,27 @@ async def test_no_server_starts_during_a_restore(machine: Machine) -> None:
     assert "ClaudeBench is not running" in await prompt
     assert machine.starter.serves("http://127.0.0.1:9")
     assert not (machine.data / "lock").exists()
+
+
+async def test_a_call_during_a_restart_waits_for_the_new_server(machine: Machine) -> None:
+    """A server that is ending does not count as ready, or the call would be denied with the advice to restart."""
+    await machine.run("up", "--detach")
+    pid, port = machine.pid, int(machine.link.url.rpartition(":")[2])
+    assert pid
+    with socket.create_connection(("127.0.0.1", port)) as slow:  # an incomplete request delays the end
+        slow.sendall(b"POST /rpc HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/json\r\n")
+        slow.sendall(b"Content-Length: 9\r\n\r\n{")
+        await machine.hook(PROMPT)
+        os.kill(pid, signal.SIGTERM)
+        await eventually(lambda: not machine.pid)
+        assert DataDir(machine.data).find_holder()
+        reply = asyncio.create_task(machine.hook(call("Bash")))
+
+    assert "ClaudeBench" not in await reply
+
+
+async def test_up_remembers_nothing_if_it_starts_nothing(machine: Machine) -> None:
+    """Agents may run `up --detach`. Their variables must not reach later starts of a server in the foreground."""
+    async with serve(machine.data):
+        assert (await machine.run("up", "--detach", CLAUDEBENCH_LIMITS="off")).code == 0
+        assert not machine.starter.read(REMEMBERED)

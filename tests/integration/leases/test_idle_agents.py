@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from typing import TYPE_CHECKING
 from uuid import uuid4
 
@@ -182,6 +183,14 @@ def test_only_the_changes_of_a_lease_have_its_author(shop: Path) -> None:
     assert not is_authored(-30, -60)
     (shop / "cart.py").unlink()
     assert is_authored(-30, -60)
+
+
+def test_a_server_whose_files_were_removed_still_asks(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Between an update and the restart, commits cannot be read, so a changed file counts as uncommitted."""
+    monkeypatch.setitem(sys.modules, "claudebench.machine.commits", None)
+    lease = AuthoredFile(FileLocation("", "cart.py", f"host:{shop}"), "a", 60_000, 0)
+
+    assert keep_uncommitted([(lease, {"tracked"})]) == [lease]
 
 
 @pytest.mark.parametrize("count", [2, 3])

@@ -70,6 +70,8 @@ def start_locked(data_dir: Path, options: Mapping[str, str] | None = None) -> St
     starter = ServerStarter(directory.path)
     former = starter.read(REMEMBERED)
     if holder := _wait_for_url(directory):
+        if options is not None and not former:  # `up --detach`, which an agent may run with any variables
+            return Started(str(holder.url), is_new=False)
         url, kept = str(holder.url), former or recall(data_dir, {})
     else:
         kept = recall(data_dir, options or {})
@@ -108,7 +110,7 @@ def start_detached(data_dir: Path, options: Mapping[str, str], *, json: bool) ->
     else:
         output.print_text(f"{'ready' if started.is_new else 'already running'} at {started.url}")
     kept = ServerStarter(data_dir).read(REMEMBERED)
-    if not started.is_new and any(kept["options"].get(name, "") != value for name, value in options.items()):
+    if not started.is_new and any(kept.get("options", {}).get(name, "") != value for name, value in options.items()):
         output.print_note("its options are unchanged; to use others, run this first: claudebench stop")
     elif names := [*(f"--{name.replace('_', '-')}" for name in kept.get("options", ())), *kept.get("variables", ())]:
         output.print_note(f"remembered for each start: {', '.join(names)}; an empty value removes one")

@@ -25,14 +25,15 @@ def keep_uncommitted(candidates: Iterable[tuple[AuthoredFile, set[str]]]) -> lis
 
     Each candidate has the kinds of files that the command discards: `tracked`, `untracked`, or both.
     """
-    from claudebench.machine.commits import CommittedFiles  # noqa: PLC0415 - it would delay the start of the server
-
     checkouts: dict[str, CommittedFiles] = {}
     found: dict[object, AuthoredFile] = {}
     with ExitStack() as opened:
         for each, kinds in candidates:
             root, path = each.location.checkout.partition(":")[2], each.location.path
             try:
+                # It would delay the start of the server. After an update, its files can be gone.
+                from claudebench.machine.commits import CommittedFiles  # noqa: PLC0415
+
                 if root not in checkouts:
                     checkouts[root] = CommittedFiles(root)
                     opened.enter_context(checkouts[root].repository)
