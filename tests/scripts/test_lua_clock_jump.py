@@ -12,6 +12,7 @@ from tests.scripts.script_ledger import HOUR, MINUTE, SECOND
 
 from claudebench.core.cluster.servers import ANNOUNCE, LEASE_MS, LEAVE
 from claudebench.core.log.retention import TRIM
+from claudebench.core.record.log_reader import EXPIRABLE
 from claudebench.core.record.rows import parse_entry
 from claudebench.core.record.tables import METADATA
 from claudebench.core.store.keys import prefix
@@ -76,6 +77,16 @@ async def test_deletion_continues_a_day_after_a_clock_jump(ledger: Ledger) -> No
     assert await ledger.retire() == 0
     ledger.now_ms += MINUTE
     assert await ledger.retire() == 1
+
+
+async def test_the_record_keeps_its_rows_for_a_day_after_a_clock_jump(ledger: Ledger) -> None:
+    """Rows of trimmed events may leave the record, except during the day after a jump of the clock."""
+    position = await create_with_key(ledger)
+    origin = ledger.origin()
+    await ledger.connection.change(TRIM, origin, 7 * DAY, 0)
+    for step_ms, expected in ((0, position), (200 * DAY, b""), (DAY, position)):
+        ledger.now_ms += step_ms
+        assert await ledger.connection.run(EXPIRABLE, origin.workspace, str(ledger.now_ms)) == expected
 
 
 async def test_the_record_matches_a_store_whose_clock_was_set_back(ledger: Ledger) -> None:

@@ -19,7 +19,8 @@ READ_AFTER = LuaScript(__package__, "read_after")
 READ_BEFORE = LuaScript(__package__, "read_before")
 ADVANCE_PAST = LuaScript(__package__, "advance_past")
 APPEND_ONCE = LuaScript(__package__, "append_once")
-SCRIPTS = (READ_AFTER, READ_BEFORE, ADVANCE_PAST, APPEND_ONCE)
+EXPIRABLE = LuaScript(__package__, "expirable")
+SCRIPTS = (READ_AFTER, READ_BEFORE, ADVANCE_PAST, APPEND_ONCE, EXPIRABLE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,6 +79,10 @@ class LogReader:
         """Return the positions of at most `limit` entries, from `upto` backwards."""
         ids = await self.connection.run(READ_BEFORE, workspace, f"{upto[0]}-{upto[1]}", limit)
         return [parse_position(id_.decode()) for id_ in ids]
+
+    async def expirable(self, workspace: str) -> StreamId:
+        """Return the last position that the log no longer has; START while the clock of the store may be wrong."""
+        return parse_position((await self.connection.run(EXPIRABLE, workspace, "")).decode())
 
     async def advance_past(self, workspace: str, position: StreamId, counter: int, *, is_exact: bool = True) -> bool:
         """Move the log and the task counter past what is recorded; return whether the log was behind.

@@ -55,8 +55,7 @@ class RecordRetention:
             for workspace, (first, recorded) in list(oldest.items()):
                 if first > (limit := (now_ms - age_ms, 0)):
                     continue
-                trimmed = (await self.projector.log_reader.read_after(workspace, "", 0)).trimmed
-                if first <= (upto := min(limit, trimmed, recorded)):
+                if first <= (upto := min(limit, recorded, await self.projector.log_reader.expirable(workspace))):
                     await self._expire_workspace(workspace, upto)
                 if upto < limit:  # the store has all that is left
                     del oldest[workspace]
