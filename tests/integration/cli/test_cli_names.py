@@ -143,7 +143,7 @@ async def test_a_person_has_one_name(ada: Person) -> None:
 
     assert task["assignedTo"] == task["comments"][0]["by"] == person_name()
     assert (await ada.run("task", "finish", "completed", "done", cwd=ada.repository)).code == 0
-    assert missing.err.endswith(f"claudebench task list --workspace {ada.short}\n")
+    assert missing.err.endswith(f"its own tasks; list them with: claudebench task list --workspace {ada.short}\n")
 
 
 async def test_a_schedule_has_the_zone_of_its_author(ada: Person) -> None:

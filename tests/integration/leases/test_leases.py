@@ -248,6 +248,19 @@ async def test_a_person_releases_a_file(shared: Server, asking: RawClient, shop:
     assert (await second.edit("src/auth.py")).decision == "allow"
 
 
+async def test_the_list_of_all_repositories_says_where_a_file_is(server: Server, shop: Path) -> None:
+    """Also the only file has its full path there, and an empty list does not suggest the option that was given."""
+    command, environment = ("lease", "list", "--all-workspaces"), {"CLAUDEBENCH_URL": server.url}
+    empty = await run_command(shop.parent, *command, environment=environment)
+    async with server.client(workspace="shop") as client:
+        (colleague,) = await join(client, shop)
+        await colleague.edit("src/auth.py")
+        shown = await run_command(shop.parent, *command, environment=environment)
+
+    assert empty.err == "no agent is changing files\n"
+    assert shown.out.splitlines()[1].split("\t")[0] == str(shop / "src/auth.py")
+
+
 async def test_of_simultaneous_editors_one_gets_the_file(shared: Server, shop: Path) -> None:
     """When five sessions edit one file at the same moment, exactly one may."""
 

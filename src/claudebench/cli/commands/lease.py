@@ -5,6 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+from click import get_current_context
+
 from claudebench.cli import output
 from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.request_options import RequestCommand, add_commands
@@ -13,12 +15,14 @@ MODEL = "claudebench.domains.leases.model"
 
 
 def print_leases(answer: dict[str, Any]) -> None:
-    has_several = len({each["checkout"] for each in answer["leases"]}) > 1
+    is_all = get_current_context().params["allworkspaces"]
+    in_checkout = is_all or len({each["checkout"] for each in answer["leases"]}) > 1
     output.print_table(
-        ("file", "held by", "since", "task"), (_lease_row(each, has_several) for each in answer["leases"])
+        ("file", "held by", "since", "task"), (_lease_row(each, in_checkout) for each in answer["leases"])
     )
     if not answer["leases"]:
-        output.print_note("no agent is changing files here; for all repositories: add --all-workspaces")
+        where = "" if is_all else " here; for all repositories: add --all-workspaces"
+        output.print_note(f"no agent is changing files{where}")
 
 
 def _lease_row(lease: dict[str, Any], in_checkout: bool) -> tuple[str, ...]:

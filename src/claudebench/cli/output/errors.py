@@ -75,7 +75,7 @@ HINTS = (
     (NotFound, "there is no circuit", "a circuit has the name of its command; see: claudebench command list"),
     (NotFound, "there is no command", "list commands with: claudebench command list"),
     (NotFound, "would read the message", "list agents with: claudebench agent list"),
-    (NotFound, "task", "list tasks with: claudebench task list"),
+    (NotFound, "task", "each repository has its own tasks; list them with: claudebench task list"),
     (NotFound, "webhook", "list webhooks with: claudebench webhook list"),
     (Unavailable, "cannot connect to the store", "start it, or correct redis_url (see: claudebench config show)"),
 )
