@@ -30,6 +30,7 @@ async def test_the_commands_of_the_page_run(shared: Server, tmp_path: Path) -> N
     (tmp_path / "migrate.sh").chmod(0o700)
     (tmp_path / "tasks.jsonl").write_text('{"text": "a task"}\n')
     variables = {"CLAUDEBENCH_URL": shared.url, "CLAUDEBENCH_WORKSPACE": uuid4().hex}
+    await run_command(tmp_path, "task", "create", "so that the workspace exists", environment=variables)
     commands = [shlex.split(command) for command in COMMAND.findall(PAGE)]
     assert len(commands) == 11
     for words in commands:

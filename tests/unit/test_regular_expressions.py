@@ -7,7 +7,7 @@ from pathlib import Path
 
 import claudebench
 
-POSSESSIVE_GROUP = re.compile(r"^.*r[\"'].*\)(?:[*+?]|\{[\d,]+\})\+.*$", re.MULTILINE)
+POSSESSIVE_GROUP = re.compile(r"^.*rf?[\"'].*\)(?:[*+?]|\{[\d,]+\})\+.*$", re.MULTILINE)
 
 
 def test_no_group_has_a_possessive_quantifier() -> None:

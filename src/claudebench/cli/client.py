@@ -20,7 +20,16 @@ from claudebench.client import client
 from claudebench.client.base_client import TIMEOUT_S, encode_headers
 from claudebench.client.calls import Attempts
 from claudebench.client.events import EventStream
-from claudebench.errors import InvalidParams, NotFound, RateLimited, SettingsError, from_wire
+from claudebench.errors import (
+    InvalidParams,
+    NotFound,
+    RateLimited,
+    SettingsError,
+    TimedOut,
+    Unavailable,
+    UnknownCommand,
+    from_wire,
+)
 from claudebench.machine.workspace import as_exact, expand_workspace, read_names, without_hash
 
 if TYPE_CHECKING:
@@ -68,6 +77,8 @@ def _find_full_name(client: TerminalClient, *, may_create: bool) -> str:
         if (name := expand_workspace(name, own)) in own or may_create:
             return name
         raise
+    except (Unavailable, TimedOut, UnknownCommand):  # the command itself may work, from a cache or on an older build
+        return expand_workspace(name, own)
     for other in found["similar"][:1]:
         print_note(f"claudebench: {name} is a workspace of its own; for the repository, use --workspace {other}")
     return str(found["workspace"])

@@ -304,6 +304,7 @@ async def test_every_changing_command_is_tested(client: RawClient) -> None:
         "hook.session_end",
         "hook.subagent_end",
         "hook.stop",
+        "hook.idle",
         "hook.file_changed",
         "hook.permission_request",
         "lease.take",

@@ -6,11 +6,11 @@ import json
 import re
 from typing import Any, NamedTuple
 
-_STRING = r'"(?:[^"\\]++|\\.)*+"?'
+_STRING = r'"(?>(?:[^"\\]++|\\.)*)"?'
 _COMMENT = r"//[^\r\n]*+|/\*.*?(?:\*/|\Z)"
 _STRING_OR_COMMENT = re.compile(rf"{_STRING}|({_COMMENT})", re.DOTALL)
 _STRING_OR_LAST_COMMA = re.compile(rf"{_STRING}|(,)(?=\s*+[]}}])", re.DOTALL)
-_SPACE = re.compile(rf"(?:\s++|{_COMMENT})*+", re.DOTALL)
+_SPACE = re.compile(rf"(?>(?:\s++|{_COMMENT})*)", re.DOTALL)
 _INDENTATION = re.compile(r'\n([ \t]+)"')
 _DEFAULT_INDENTATION = "  "
 _SHORT_LINE_CHARS = 200  # a longer line was written by a program

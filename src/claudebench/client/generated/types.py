@@ -1930,7 +1930,7 @@ class WakeState(ApiType, kw_only=True):
     """
 
     state: str
-    reason: str = ""
+    reason: str
 
 
 class Webhook(ApiType, kw_only=True):

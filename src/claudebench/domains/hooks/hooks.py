@@ -292,7 +292,8 @@ async def user_prompt(
 
     Only the hash and the length of the prompt are stored.
     """
-    await context.call("lease.report_turn", step="begin", turnId=request.turn_id)
+    if context.metadata.instance_id:
+        await context.call("lease.report_turn", step="begin", turnId=request.turn_id)
     digest = hashlib.sha256(request.prompt.encode()).hexdigest()
     payload = _encode({"sha256": digest, "characters": len(request.prompt)})
     change = await reports.append(_origin(context, request), "hook.prompted", _subject(request), payload)

@@ -48,7 +48,7 @@ class WakeState(msgspec.Struct):
     """
 
     state: Literal["woken", "waiting", "over", "unknown"]
-    reason: str = ""
+    reason: str
 
 
 class SessionWoken(EventPayload):
@@ -71,7 +71,7 @@ class WakeStore:
 async def idle(request: Idle, context: Context, store: WakeStore, halts: Halts, waits: EventWaits) -> WakeState:
     """Wait for a reason to wake a session. The first call after a turn returns as soon as `hook.stop` has arrived."""
     origin, unchanged = context.origin(request.instance_id or ""), "waiting" if request.is_waiting else "unknown"
-    found, due_s = WakeState("over"), 0.0
+    found, due_s = WakeState("over", ""), 0.0
 
     async def read() -> WakeState:
         nonlocal found, due_s

@@ -22,7 +22,7 @@ class Store:
     def __init__(self) -> None:
         self.replies = [Change("", TakenLeases(0, ["claude-2"], [], []))]
 
-    async def take(self, *_: object) -> Change[TakenLeases]:
+    async def take(self, *_: object, **__: object) -> Change[TakenLeases]:
         """Return the reply, or fail."""
         if not self.replies:
             raise Unavailable("the store does not reply")
