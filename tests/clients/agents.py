@@ -101,7 +101,8 @@ AGENTS = {
         ("shell", "command"),
         "claudebench_",
         ("subagent", {"description": "help", "prompt": SUBAGENT, "agent": "general"}),
-        {"OPENCODE_DISABLE_MODELS_FETCH": "1"},
+        # Version 1 fails if version 2 creates their common database at the same time.
+        {"OPENCODE_DISABLE_MODELS_FETCH": "1", "OPENCODE_DB": "opencode2.db"},
     ),
     "copilot": Agent(
         "@github/copilot-*/copilot",

@@ -93,7 +93,7 @@ async def test_a_running_service_is_guarded_after_init(service: Service, user: U
 
 
 async def test_the_files_of_a_session_are_leased(service: Service, user: User) -> None:
-    """Claude Code cannot change a file of a working session."""
+    """Claude Code cannot change a file of a working session, which loses it at the end of its turn."""
     create_repository(user.repository)
     file, results = user.repository / "a.txt", list[str]()
 
@@ -105,3 +105,8 @@ async def test_the_files_of_a_session_are_leased(service: Service, user: User) -
 
     assert "opencode-1" in results[0]
     assert file.read_text() == "opencode"
+
+    async def is_free() -> bool:
+        return not json.loads(await user.claudebench("lease", "list", "--json"))["leases"]
+
+    await eventually(is_free)

@@ -29,6 +29,7 @@ from claudebench.core.store.datadir import DataDir
 from claudebench.core.telemetry.throttled_log import ThrottledLog
 from claudebench.errors import SettingsError
 from claudebench.guard.secrets.redaction import masked
+from claudebench.machine.build import running_build
 from claudebench.server.app import App
 from claudebench.server.asgi import AsgiApp
 from claudebench.server.transports.connections import HOOK_RESERVE
@@ -201,7 +202,10 @@ async def _serve(
                 _print_ready(app, url, json=json)
                 if settings.log_file:  # errors of the start are printed, so that a user sees them
                     log.move_to(settings.log_file)
+                    structlog.get_logger("claudebench").info("started", url=url, build=running_build())
             await serving
+            if settings.log_file:
+                structlog.get_logger("claudebench").info("stopping")
     finally:
         server.stop()
         starting.cancel()

@@ -100,6 +100,7 @@ async def test_restart_under_the_login_service(shell: Shell, tmp_path: Path) -> 
     new_pid = json.loads((await shell("status", "--json")).out)["pid"]
     assert new_pid == int((tmp_path / "service.pid").read_text()) != pid
     assert "runs in a terminal" in refused.err
+    assert {"started", "stopping"} <= {*(await shell("logs")).out.split()}
 
 
 async def start(data: Path, name: str, monkeypatch: pytest.MonkeyPatch, step: Callable[[], object] = list) -> list[str]:
