@@ -61,7 +61,7 @@ async def test_two_keys_allow_a_call(program: RawClient, page: Page) -> None:
 async def test_an_answer_for_always_can_be_taken_back(program: RawClient, page: Page) -> None:
     """It stands below the questions for an hour, with a button that revokes it."""
     await ask(program, page)
-    await page.get_by_label("More answers to q-1").click()
+    await page.get_by_label("More answers to q-").click()
     await page.get_by_role("button", name="Always allow").click()
     settled = page.locator("#settled li", has_text="make release")
     await settled.get_by_role("button", name="Take back").press("Enter")  # a click on a new button is ignored
