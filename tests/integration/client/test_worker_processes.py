@@ -172,6 +172,8 @@ async def test_a_function_that_ignores_its_cancellation_does_not_keep_the_proces
 async def test_a_worker_continues_after_an_outage(tmp_path: Path) -> None:
     """A result that could not be reported is stored when the server is back, and the worker takes further tasks."""
     async with serve(tmp_path / "data") as server, started(server, tmp_path) as workers:
+        # The store takes only a gap of two seconds for an outage, so a quicker restart would exceed a limit of one.
+        workers.environment["USUAL_LIMIT"] = "1"
         await workers.start()
         task = await workers.enqueue("hold")
         await workers.begun()

@@ -12,7 +12,9 @@ from claudebench import Job, Worker
 from claudebench.worker import heartbeat_thread, task_loop
 from claudebench.worker import worker as worker_module
 
-task_loop.DEAD_AFTER_MS, task_loop.HEARTBEAT_S = 1000, 0.1
+task_loop.HEARTBEAT_S = 0.1
+if "USUAL_LIMIT" not in os.environ:
+    task_loop.DEAD_AFTER_MS = 1000
 heartbeat_thread.CHECK_S, heartbeat_thread.BLOCKED_S = 0.1, 0.3
 worker_module.EXIT_WITHIN_S = 0.1
 worker = Worker("tester", concurrency=2)
