@@ -1,0 +1,1 @@
+"""Turns tasks into checked commits: a worktree for each task, the check, and the branch on which changes land."""

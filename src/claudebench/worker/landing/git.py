@@ -1,0 +1,91 @@
+"""The worker's own calls of git."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from asyncio.subprocess import PIPE
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Mapping
+    from pathlib import Path
+
+GIT_VARIABLES = frozenset({
+    "GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_COMMON_DIR", "GIT_OBJECT_DIRECTORY", "GIT_PREFIX",
+    "GIT_ALTERNATE_OBJECT_DIRECTORIES", "GIT_NAMESPACE",
+})  # fmt: skip
+"""Variables that bind git to another repository or index. The hooks and aliases of git set them."""
+NO_COMMANDS = ("-c", "core.hooksPath=/dev/null", "-c", "core.fsmonitor=false")
+OWN_IDENTITY = {
+    f"GIT_{role}_{part}": value
+    for role in ("AUTHOR", "COMMITTER")
+    for part, value in (("NAME", "ClaudeBench"), ("EMAIL", "claudebench@localhost"))
+}
+
+
+class GitError(Exception):
+    """A git command failed. The message is what it printed."""
+
+
+class MergedTree(NamedTuple):
+    """The result of a merge. The files in `conflicts` have conflict markers in `tree`, if they are text."""
+
+    tree: str
+    conflicts: list[str]
+
+
+@dataclass(frozen=True, slots=True)
+class Git:
+    """Runs git in a directory. `options` come before the subcommand."""
+
+    directory: Path
+    options: tuple[str, ...] = ()
+
+    async def run(
+        self, *arguments: str, stdin: bytes = b"", env: Mapping[str, str] | None = None, codes: Collection[int] = (0,)
+    ) -> str:
+        """Return the output without its last line break. `env` adds variables.
+
+        Raises:
+            GitError: the exit code is not in `codes`.
+        """
+        process = await asyncio.create_subprocess_exec(
+            *("git", "-C", str(self.directory), *NO_COMMANDS, *self.options, *arguments),
+            stdin=PIPE,
+            stdout=PIPE,
+            stderr=PIPE,
+            env={**environment(), **(env or {})},
+            start_new_session=True,
+        )
+        try:
+            output, errors = await process.communicate(stdin)
+        except asyncio.CancelledError:
+            process.terminate()  # git then removes its lock files
+            raise
+        if process.returncode not in codes:
+            lines = errors.decode(errors="replace").strip().splitlines()
+            raise GitError(f"git {arguments[0]} failed: {lines[-1] if lines else 'it printed nothing'}")
+        return os.fsdecode(output).removesuffix("\n")
+
+    async def resolve(self, name: str) -> str:
+        """Return the id of a revision, or '' if there is none."""
+        return await self.run("rev-parse", "--quiet", "--verify", "--end-of-options", name, codes=(0, 1))
+
+    async def merge(self, base: str, ours: str, theirs: str) -> MergedTree:
+        """Combine the changes from the commit `base` to two other commits. No worktree and no branch changes."""
+        sides = await asyncio.gather(  # `merge-tree --merge-base` needs git 2.40
+            *(
+                self.run("commit-tree", "--no-gpg-sign", "-p", base, "-m", "side", f"{each}^{{tree}}", env=OWN_IDENTITY)
+                for each in (ours, theirs)
+            )
+        )
+        options = ("--write-tree", "--name-only", "--no-messages", "-z")
+        tree, *conflicts = (await self.run("merge-tree", *options, *sides, codes=(0, 1))).split("\0")
+        return MergedTree(tree, [each for each in conflicts if each])
+
+
+def environment() -> dict[str, str]:
+    """Return the environment without the variables that bind git to another worktree."""
+    return {name: value for name, value in os.environ.items() if name not in GIT_VARIABLES}
