@@ -17,7 +17,8 @@ GIT_VARIABLES = frozenset({
     "GIT_ALTERNATE_OBJECT_DIRECTORIES", "GIT_NAMESPACE",
 })  # fmt: skip
 """Variables that bind git to another repository or index. The hooks and aliases of git set them."""
-NO_COMMANDS = ("-c", "core.hooksPath=/dev/null", "-c", "core.fsmonitor=false")
+SETTINGS = ("core.hooksPath=/dev/null", "core.fsmonitor=false", "submodule.recurse=false", "core.useReplaceRefs=false")
+"""With these, git runs no hook, enters no submodule, and takes each commit for what it is."""
 OWN_IDENTITY = {
     f"GIT_{role}_{part}": value
     for role in ("AUTHOR", "COMMITTER")
@@ -38,10 +39,11 @@ class MergedTree(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Git:
-    """Runs git in a directory. `options` come before the subcommand."""
+    """Runs git in a directory. `options` come before the subcommand. `locks` stay open until git has ended."""
 
     directory: Path
     options: tuple[str, ...] = ()
+    locks: tuple[int, ...] = ()
 
     async def run(
         self, *arguments: str, stdin: bytes = b"", env: Mapping[str, str] | None = None, codes: Collection[int] = (0,)
@@ -52,11 +54,13 @@ class Git:
             GitError: the exit code is not in `codes`.
         """
         process = await asyncio.create_subprocess_exec(
-            *("git", "-C", str(self.directory), *NO_COMMANDS, *self.options, *arguments),
+            *("git", "-C", str(self.directory), *(part for each in SETTINGS for part in ("-c", each))),
+            *(*self.options, *arguments),
             stdin=PIPE,
             stdout=PIPE,
             stderr=PIPE,
-            env={**environment(), **(env or {})},
+            env={**environment(), "PATH": ":".join(filter(os.path.isabs, os.get_exec_path())), **(env or {})},
+            pass_fds=self.locks,
             start_new_session=True,
         )
         try:
