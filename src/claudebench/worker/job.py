@@ -44,6 +44,15 @@ class ReleaseTask(Exception):
         self.delay_s = delay_s
 
 
+class Paused(ReleaseTask):
+    """The worker is paused. The task is not at fault, so the release does not count towards the 20 either."""
+
+    def __init__(self, reason: str = "", delay_s: float = 0.0) -> None:
+        """Create the exception. `reason` is a sentence for the person."""
+        super().__init__(delay_s)
+        self.reason = reason
+
+
 class Job:
     """One attempt at a task.
 

@@ -7,7 +7,7 @@ import logging
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from claudebench.worker.job import FailTask, Job, ReleaseTask, encode_result, last_line, to_utf8
+from claudebench.worker.job import FailTask, Job, Paused, ReleaseTask, encode_result, last_line, to_utf8
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -41,7 +41,9 @@ def find_outcome(job: Job, execution: asyncio.Future[Any]) -> Outcome | None:
         return failed(job, f"the time limit of {job.task['timeoutMs'] / 1000:g} s was exceeded", retryable=True)
     if isinstance(error, ReleaseTask) or (error and job.cancel_reason == "stopped"):
         delay_s = error.delay_s if isinstance(error, ReleaseTask) else 0.0
-        return _outcome(job, "task.release", {"delayMs": round(delay_s * 1000)})
+        return _outcome(
+            job, "task.release", {"delayMs": round(delay_s * 1000), "counted": not isinstance(error, Paused)}
+        )
     try:
         return _outcome(job, "task.complete", {"result": encode_result(execution.result())})
     except FailTask as failure:

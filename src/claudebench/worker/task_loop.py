@@ -37,6 +37,7 @@ from claudebench.errors import (
 from claudebench.retry import ExponentialBackoff
 from claudebench.worker.heartbeat_thread import HeartbeatThread
 from claudebench.worker.job import Job
+from claudebench.worker.open_tasks import can_do, expects_task, read_open_tasks
 from claudebench.worker.outcome import failed, find_outcome, log, log_end
 
 if TYPE_CHECKING:
@@ -54,6 +55,7 @@ DEAD_AFTER_MS = 5_000
 ABANDON_S = 12.0  # a process gets SIGKILL after 10
 REQUEST_TIMEOUT_S = 10.0
 WAIT_MS, WAIT_UNTIL_EMPTY_MS = 25_000, 1_000  # of a claim
+PAUSED_CHECK_S = 10.0  # how often a paused worker looks whether a task is left
 RECOVERED_S = 60.0  # longer than any claim takes
 CLAIMS_MAX = 100  # tasks in a claim
 OUTCOMES_MAX = 100  # in a request
@@ -102,7 +104,10 @@ class TaskLoop:
         self._client = client
         self._instance = {"instanceId": instance_id}
         self._execute = execute
-        self._concurrency = concurrency
+        self._concurrency = self._jobs_max = concurrency
+        self._is_awaited = True
+        self._next_check_s = 0.0
+        self.is_patient = False
         self._registration: dict[str, Any] = {
             "roles": list(roles),
             "capacity": concurrency,
@@ -128,6 +133,11 @@ class TaskLoop:
         self._stopping = asyncio.Event()
 
     @property
+    def instance_id(self) -> str:
+        """The id under which the loop is registered."""
+        return self._instance["instanceId"]
+
+    @property
     def is_stopping(self) -> bool:
         """Whether `stop` was called."""
         return self._stopping.is_set()
@@ -147,10 +157,29 @@ class TaskLoop:
         """How many jobs run now."""
         return len(self._jobs)
 
+    def throttle(self, jobs_max: int | None, *, is_awaited: bool = True) -> None:
+        """Claim only while fewer than `jobs_max` jobs run; None ends this.
+
+        With 0, `until_empty` ends the loop, unless the end of the pause `is_awaited` and a task is left.
+        """
+        limit = self._registration["capacity"] if jobs_max is None else jobs_max
+        if limit < self._jobs_max:
+            self._cancel_waiting_claim()
+        if limit != self._jobs_max:
+            self._is_drained, self._next_check_s = False, 0.0
+        if limit != self._jobs_max or not limit:
+            self._changed.set()
+        self._jobs_max, self._is_awaited = limit, is_awaited
+
+    async def count_unfinished(self) -> int:
+        """Return the number of pending and running tasks for which this loop has the type and the roles."""
+        return sum(can_do(self._registration, task) for task in await read_open_tasks(self._client))
+
     async def run(self, *, until_empty: bool = False) -> None:
         """Run tasks until `stop` was called and all jobs have ended.
 
-        With `until_empty`, it also ends when no job runs and no task can be claimed.
+        With `until_empty`, it also ends when no job runs and no task can be claimed. If `is_patient` is set, it
+        first waits for the tasks that `expects_task` describes.
 
         Raises:
             ClaudeBenchError: the server refused the registration.
@@ -161,7 +190,7 @@ class TaskLoop:
         background = [asyncio.create_task(each) for each in (self._send_heartbeats(), self._send_progress())]
         self._heartbeat_thread.start()
         try:
-            while self._jobs or self._outcomes or not (self.is_stopping or (until_empty and self._is_drained)):
+            while self._jobs or self._outcomes or not (self.is_stopping or (until_empty and await self._is_empty())):
                 await self._exchange(WAIT_UNTIL_EMPTY_MS if until_empty else WAIT_MS)
         finally:
             self._heartbeat_thread.stop()
@@ -171,6 +200,19 @@ class TaskLoop:
             self._cancel_all()
             with suppress(ClaudeBenchError):
                 await self._client.call("instance.unregister", timeout_s=HEARTBEAT_TIMEOUT_S, **self._instance)
+
+    async def _is_empty(self) -> bool:
+        if self._jobs_max and not (self._is_drained and self.is_patient):
+            return self._is_drained
+        if not self._jobs_max and not self._is_awaited:
+            return True
+        if monotonic() < self._next_check_s or self._waiting_claim:
+            return False
+        self._next_check_s = 0.0 if self._jobs_max else monotonic() + PAUSED_CHECK_S
+        try:
+            return not await expects_task(self._client, self._registration) and not self._jobs and not self._outcomes
+        except (RateLimited, TimedOut, Unavailable):
+            return False
 
     def stop(self, within_s: float) -> None:
         """Claim no more tasks. Jobs that have not ended within this time are cancelled, and their tasks released.
@@ -218,10 +260,12 @@ class TaskLoop:
 
     async def _exchange(self, wait_ms: int) -> None:
         """Send the outcomes and claim tasks. If there is nothing to send, wait until a job ends or a task arrives."""
-        free = 0 if self.is_stopping or self._waiting_claim else self._concurrency - len(self._jobs)
+        jobs_max = 0 if self.is_stopping or self._waiting_claim else min(self._concurrency, self._jobs_max)
+        free = jobs_max - len(self._jobs)
         if not self._outcomes and (free <= 0 or self._queue_is_empty):
             if free > 0:
                 self._waiting_claim = asyncio.create_task(self._claim_waiting(free, wait_ms))
+                self._waiting_claim.add_done_callback(self._end_waiting_claim)  # also if it is cancelled unstarted
             await self._changed.wait()
             self._changed.clear()
             return
@@ -261,9 +305,10 @@ class TaskLoop:
             self._accept(reply, free, is_last=is_last)
         except ClaudeBenchError as error:
             await self._handle(error)
-        finally:
-            self._waiting_claim = None
-            self._changed.set()
+
+    def _end_waiting_claim(self, _: asyncio.Task[None]) -> None:
+        self._waiting_claim = None
+        self._changed.set()
 
     async def _handle(self, error: ClaudeBenchError) -> None:
         """Register again if the server does not know this instance. After other errors wait for a moment."""

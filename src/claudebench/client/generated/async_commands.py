@@ -941,7 +941,7 @@ class AsyncTaskCommands(AsyncCommandGroup):
 
     async def release(
         self, id: str, *, instance_id: str | None = None, epoch: int | None = None, delay_ms: int | None = None,
-        **options: Unpack[CallOptions],
+        counted: bool | None = None, **options: Unpack[CallOptions],
     ) -> Task:
         """Release a task so that other instances can claim it.
 
@@ -949,6 +949,7 @@ class AsyncTaskCommands(AsyncCommandGroup):
         """
         return await self._run(
             "task.release", Task, options, id=id, instanceId=instance_id, epoch=epoch, delayMs=delay_ms,
+            counted=counted,
         )
 
     async def renew(

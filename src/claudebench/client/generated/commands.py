@@ -917,13 +917,16 @@ class TaskCommands(CommandGroup):
 
     def release(
         self, id: str, *, instance_id: str | None = None, epoch: int | None = None, delay_ms: int | None = None,
-        **options: Unpack[CallOptions],
+        counted: bool | None = None, **options: Unpack[CallOptions],
     ) -> Task:
         """Release a task so that other instances can claim it.
 
         This uses no attempt, but 20 releases make a dead letter.
         """
-        return self._run("task.release", Task, options, id=id, instanceId=instance_id, epoch=epoch, delayMs=delay_ms)
+        return self._run(
+            "task.release", Task, options, id=id, instanceId=instance_id, epoch=epoch, delayMs=delay_ms,
+            counted=counted,
+        )
 
     def renew(
         self, id: str, *, instance_id: str | None = None, epoch: int | None = None, lease_ms: int | None = None,

@@ -276,6 +276,9 @@ class TaskReleaseRequest(HeldTaskRequest):
     delay_ms: Annotated[
         int, Meta(ge=0, le=DELAY_MAX_MS, description="Time until the task can be claimed again, in milliseconds")
     ] = 0
+    counted: Annotated[
+        bool, Meta(description="Count it towards the 20 releases; false if the worker is paused and claims no more")
+    ] = True
 
 
 class TaskRenewRequest(HeldTaskRequest):

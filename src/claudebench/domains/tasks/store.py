@@ -199,8 +199,10 @@ class TaskStore:
         error_json = check_size("error", _encode(error), model.RESULT_MAX)
         return _finish_change(n, await self.connection.change(FAIL, origin, n, *fence, error_json, int(retryable)))
 
-    async def release(self, origin: Origin, n: int, fence: tuple[str, str], delay_ms: int = 0) -> Change[model.Task]:
-        return _task_change(await self.connection.change(RELEASE, origin, n, *fence, delay_ms))
+    async def release(
+        self, origin: Origin, n: int, fence: tuple[str, str], delay_ms: int = 0, *, counted: bool = True
+    ) -> Change[model.Task]:
+        return _task_change(await self.connection.change(RELEASE, origin, n, *fence, delay_ms, int(counted)))
 
     async def cancel(self, origin: Origin, n: int, reason: str) -> Change[model.Task]:
         return _task_change(await self.connection.change(CANCEL, origin, n, _encode(reason)))

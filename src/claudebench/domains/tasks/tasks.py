@@ -159,7 +159,8 @@ async def fail(request: model.TaskFailRequest, context: Context, tasks: TaskStor
 async def release(request: model.TaskReleaseRequest, context: Context, tasks: TaskStore) -> model.Task:
     """Release a task so that other instances can claim it. This uses no attempt, but 20 releases make a dead letter."""
     origin = context.origin(request.instance_id or "")
-    return context.record_change(await tasks.release(origin, request.number, request.fence, request.delay_ms))
+    released = await tasks.release(origin, request.number, request.fence, request.delay_ms, counted=request.counted)
+    return context.record_change(released)
 
 
 @handler("task.update", consistency=LINEARIZABLE)

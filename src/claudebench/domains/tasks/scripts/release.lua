@@ -2,7 +2,7 @@
 --
 -- flags  allow-oom
 -- uses  presence sweep transitions attempts refuse event
--- ARGV  given_ms actor meta n instance epoch delay_ms
+-- ARGV  given_ms actor meta n instance epoch delay_ms counted
 -- Returns {position, n, doc, row, result, error, text, metadata}.
 local t = load_task(n)
 if not t then return refuse(NOT_FOUND, 'there is no such task') end
@@ -10,4 +10,5 @@ local refusal = not_holder(t, instance, epoch)
 if refusal then return refusal end
 
 if delay_ms ~= '0' then t.options.run_at_ms = now_ms + delay_ms end
-return {give_back(t, 'released'), t.n, unpack(stored(n))}
+local position = counted == '1' and give_back(t, 'released') or release_or_fail(t, 'worker paused')
+return {position, t.n, unpack(stored(n))}
