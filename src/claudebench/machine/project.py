@@ -99,8 +99,13 @@ def remember(main_checkout: Path, project: Project) -> None:
 
 def propose(top: Path) -> Proposal:
     """Return the commands that test the code of a new worktree, judged by the files in the top directory."""
-    if found := _propose_python(top) or _propose_node(top):
-        return found
+    found = _propose_python(top) or _propose_node(top) or _propose_other(top)
+    if found.check and _read(top / ".gitmodules"):  # a new worktree has empty folders for them
+        return found._replace(setup=f"git submodule update --init --recursive && {found.setup}".removesuffix(" && "))
+    return found
+
+
+def _propose_other(top: Path) -> Proposal:
     if cargo := _read(top / "Cargo.toml"):
         return Proposal("", "cargo test --workspace" if "[workspace]" in cargo else "cargo test", "Cargo.toml")
     if _read(top / "go.mod"):

@@ -262,6 +262,7 @@ CHANGES: list[tuple[str, dict[str, Any], str]] = [
     ("task.delete", {"id": "t-2"}, "task.deleted"),
     ("task.create", {"text": "c"}, "task.created"),
     ("task.cancel", {"id": "t-3"}, "task.cancelled"),
+    ("task.import", {"markdown": "- d"}, "task.created"),
     ("system.quorum.vote", {"decision": "d", "value": "yes", "instanceId": "w"}, "vote.decided"),
     ("state.sync", {"key": "k", "data": 1, "expectedVersion": 0}, "state.changed"),
     ("state.delete", {"key": "k", "expectedVersion": 1}, "state.deleted"),

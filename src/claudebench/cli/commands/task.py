@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import re
 import sys
-from typing import TYPE_CHECKING, Any
+from typing import IO, TYPE_CHECKING, Any
 
 import click
 
 from claudebench.cli import output
 from claudebench.cli.caller import person_name
 from claudebench.cli.parsing.groups import create_group
-from claudebench.cli.parsing.options import example, with_client
+from claudebench.cli.parsing.options import example, with_client, with_creating_client
 from claudebench.cli.parsing.request_options import Pagination, RequestCommand, add_commands
 
 if TYPE_CHECKING:
@@ -60,6 +60,36 @@ def _read_output(client: TerminalClient, id_: str, *, follow: bool) -> Iterator[
             output.print_note(f"No output yet. To see why: claudebench task why {id_}")
             is_empty = False
         client.call("task.wait", id=id_, timeoutMs=FOLLOW_MS)  # returns earlier when the task ends
+
+
+@click.command("import", epilog=example("claudebench task import todo.md"))
+@click.argument("file", type=click.File(encoding="utf-8", errors="replace"), help="A Markdown file; - is stdin.")
+@with_creating_client
+@click.option("--json", "as_json", is_flag=True, help="Print the task of each item as JSON.")
+def import_list(client: TerminalClient, file: IO[str], as_json: bool) -> None:
+    """Create a task for each open item of a Markdown list. A second run adds only new items.
+
+    In an item, (after: 3), (after: Add the parser) or (after: t-7) names what must be completed first.
+    """
+    answer = client.call("task.import", markdown=file.read())
+    if as_json:
+        output.print_json(answer)
+        return
+    states = [each["state"] for each in answer["items"]]
+    waiting = states.count("waiting")
+    new = states.count("new") + waiting
+    parts = [f"{new} task{'s' * (new != 1)}", *[f"{waiting} wait{'s' * (waiting == 1)} for others"] * bool(waiting)]
+    output.print_text(
+        "; ".join(parts + [f"{len(states) - new} imported before and left unchanged"] * (new < len(states)))
+    )
+    for each in answer["items"]:
+        if each["state"] in ("gone", "cancelled", "failed"):
+            step = "change its text" if each["state"] == "gone" else f"run: claudebench task retry {each['id']}"
+            output.print_note(f"line {each['line']}: {each['id']} is {each['state']}. To have it done, {step}")
+    if answer["skipped"]:
+        output.print_note(f"skipped, without a checkbox: line {', '.join(map(str, answer['skipped']))}")
+    if not states:
+        output.print_note("the file has no open item, such as: - [ ] Fix the login")
 
 
 def print_tasks(answer: dict[str, Any]) -> None:
@@ -307,7 +337,7 @@ add_commands(
     ),
     section=MANAGE,
 )
-app.add_section(MANAGE, print_output)
+app.add_section(MANAGE, import_list, print_output)
 add_commands(
     app,
     RequestCommand(

@@ -15,17 +15,17 @@ from claudebench.client.generated.types import (
     ComponentStatuses, ConfigDecision, ConsumerGroupDropResult, ConsumerGroupLags, DeadLetterListResult,
     DeadLetterResult, DeliveredMessage, DenialFound, DeniedCalls, Document, EmitResult, EndedSession, EventListResult,
     EventSearchResult, EventWaitResult, FinishedTask, FoundWorkspace, GossipAccepted, GossipView, HaltList, HaltResult,
-    Health, HeartbeatResult, HookDecision, HookProcessed, InstanceHealth, Instances, LeaderResult, LeaseAnswer,
-    LeaseList, LimitPage, LockList, LockState, Metrics, NewTask, PatternShares, PauseResult, PermissionAnswer,
-    Problems, QuestionList, RecentActivity, RecordStatus, RecordStep, RecordedToolUse, RegisterResult, ReleasedLeases,
-    ReportedView, ResolveGapsResult, ResumeResult, RevokedAnswer, Schedule, ScheduleDeleteResult, ScheduleDetails,
-    SchedulePage, ScheduleTriggerResult, SessionContext, SessionDetails, SessionList, SessionTimeline, StateDeletion,
-    StateEntry, StateKeys, StateWritten, SwitchSteps, SwitchoverResult, TakenTask, Task, TaskAssignResult, TaskBacklog,
-    TaskClaimResult, TaskComment, TaskCounts, TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory,
-    TaskOffer, TaskOutput, TaskOverview, TaskPage, TaskReportResult, Todo, TodoChange, TodoLists, TraceList, TraceTree,
-    TurnAdvice, UnregisterResult, UserPromptResult, Vote, VoteList, VoteResult, WakeState, WebhookAddResult,
-    WebhookDetails, WebhookPage, WebhookRemoveResult, WebhookRotateResult, WebhookTestResult, WorkspaceNames,
-    WorkspaceState,
+    Health, HeartbeatResult, HookDecision, HookProcessed, ImportedList, InstanceHealth, Instances, LeaderResult,
+    LeaseAnswer, LeaseList, LimitPage, LockList, LockState, Metrics, NewTask, PatternShares, PauseResult,
+    PermissionAnswer, Problems, QuestionList, RecentActivity, RecordStatus, RecordStep, RecordedToolUse,
+    RegisterResult, ReleasedLeases, ReportedView, ResolveGapsResult, ResumeResult, RevokedAnswer, Schedule,
+    ScheduleDeleteResult, ScheduleDetails, SchedulePage, ScheduleTriggerResult, SessionContext, SessionDetails,
+    SessionList, SessionTimeline, StateDeletion, StateEntry, StateKeys, StateWritten, SwitchSteps, SwitchoverResult,
+    TakenTask, Task, TaskAssignResult, TaskBacklog, TaskClaimResult, TaskComment, TaskCounts, TaskDeleteResult,
+    TaskExplanation, TaskFinishResult, TaskHistory, TaskOffer, TaskOutput, TaskOverview, TaskPage, TaskReportResult,
+    Todo, TodoChange, TodoLists, TraceList, TraceTree, TurnAdvice, UnregisterResult, UserPromptResult, Vote, VoteList,
+    VoteResult, WakeState, WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult, WebhookRotateResult,
+    WebhookTestResult, WorkspaceNames, WorkspaceState,
 )
 
 if TYPE_CHECKING:
@@ -890,6 +890,10 @@ class TaskCommands(CommandGroup):
     ) -> TaskHistory:
         """Return what happened to a task, oldest first: its events without output and progress."""
         return self._run("task.history", TaskHistory, options, id=id, limit=limit, after=after, timeoutMs=timeout_ms)
+
+    def import_(self, markdown: str, **options: Unpack[CallOptions]) -> ImportedList:
+        """Create a task for each open item of a Markdown list, all or none. No text is ever imported twice."""
+        return self._run("task.import", ImportedList, options, markdown=markdown)
 
     def list(
         self, *,

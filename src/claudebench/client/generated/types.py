@@ -710,6 +710,21 @@ class HookProcessed(ApiType, kw_only=True):
     processed: bool
 
 
+class ImportedItem(ApiType, kw_only=True):
+    """The task of an item. `state` is `new` or `waiting` for a new task, else its status or `gone`."""
+
+    line: int
+    id: str
+    state: str
+
+
+class ImportedList(ApiType, kw_only=True):
+    """The open items of a list, and the lines of items that were `skipped` because only the others have a checkbox."""
+
+    items: list[ImportedItem]
+    skipped: list[int]
+
+
 class Instance(ApiType, kw_only=True):
     """An instance. `held` is the number of its tasks; `incarnation` is incremented whenever it restarts or comes back.
 

@@ -119,6 +119,7 @@ KEYS: dict[str, Key] = {
         Key("stuck", "stuck:{n}", "set", "tasks that are blocked because n failed, or was cancelled or deleted"),
         Key("freeing", "freeing", "set", "tasks whose dependents are not all updated yet"),
         Key("done", "done", "string", "bit n: task n is completed, even if it was deleted since"),
+        Key("imported", "imported", "hash", "hash of the text of an imported item -> its task; at most 200,000"),
         Key("dead", "dead", "zset", "n -> ms: tasks that failed too often"),
         Key("finished", "finished", "zset", "n -> ms: finished tasks by their end; at most 200,000"),
         Key("idem", "idem", "hash", "idempotency key -> fingerprint and reply (MessagePack); kept for up to a day"),

@@ -1,0 +1,82 @@
+"""`task.import`: creates the tasks of a Markdown list. The store remembers each text, so no item is added twice."""
+
+from __future__ import annotations
+
+import asyncio
+from hashlib import sha256
+from typing import TYPE_CHECKING, Annotated
+
+import msgspec
+from msgspec import Meta
+
+from claudebench.core.patterns.label import Consistency
+from claudebench.core.rpc.command import handler
+from claudebench.core.rpc.command_docs import CommandDocs, Example
+from claudebench.core.rpc.context import Change, Context
+from claudebench.core.store.script import LuaScript
+from claudebench.domains.tasks.markdown_list import comparable, line_error, read_list
+from claudebench.domains.tasks.model import TaskCreateRequest, TaskRequest
+from claudebench.domains.tasks.store import TaskStore
+from claudebench.domains.tasks.stored_task import task_to_create
+from claudebench.errors import LimitReached, NotFound
+
+if TYPE_CHECKING:
+    from claudebench.domains.tasks.markdown_list import ListItem
+
+IMPORT = LuaScript(__package__, "import")
+SCRIPTS = (IMPORT,)
+TEXT_MAX = 500
+
+
+class TaskImportRequest(TaskRequest):
+    markdown: Annotated[str, Meta(max_length=500_000, description="A list; `(after: 3)` in an item is a dependency")]
+
+
+class ImportedItem(msgspec.Struct):
+    """The task of an item. `state` is `new` or `waiting` for a new task, else its status or `gone`."""
+
+    line: int
+    id: str
+    state: str
+
+
+class ImportedList(msgspec.Struct):
+    """The open items of a list, and the lines of items that were `skipped` because only the others have a checkbox."""
+
+    items: list[ImportedItem]
+    skipped: list[int]
+
+
+@handler("task.import", consistency=Consistency.LINEARIZABLE)
+async def import_(request: TaskImportRequest, context: Context, tasks: TaskStore) -> ImportedList:
+    """Create a task for each open item of a Markdown list, all or none. No text is ever imported twice."""
+    items, skipped = await asyncio.to_thread(read_list, request.markdown)
+    places = {item: place for place, item in enumerate(items, 1)}
+    rows = msgspec.msgpack.encode([_to_row(item, places) for item in items])
+    try:
+        arguments = rows, tasks.queue_max, tasks.priority_aging
+        position, *found = await tasks.connection.change(IMPORT, context.origin(), *arguments)
+    except NotFound as error:
+        problem = f"it waits for {error.data['id']}, which does not exist; remove the dependency"
+        raise line_error(items[int(error.data["item"]) - 1], problem) from None
+    imported = [
+        ImportedItem(item.line, f"t-{n}", state.decode()) for item, (n, state) in zip(items, found, strict=True)
+    ]
+    return context.record_change(Change(position.decode(), ImportedList(imported, skipped)))
+
+
+def _to_row(item: ListItem, places: dict[ListItem, int]) -> tuple[object, ...]:
+    text, description = item.text, item.description
+    if len(text) > TEXT_MAX:
+        text, description = f"{text[: TEXT_MAX - 1]}…", f"{text}\n\n{description}".strip()
+    after = [each[2:] if isinstance(each, str) else places[each] for each in item.after]
+    key = sha256(comparable(item.text).encode()).hexdigest()[:20]
+    return key, task_to_create(TaskCreateRequest(text=text, description=description)), after
+
+
+COMMANDS = (import_,)
+_ITEMS = [{"line": 1, "id": "t-1", "state": "new"}, {"line": 2, "id": "t-2", "state": "waiting"}]
+_LIST = {"markdown": "1. Write the tests\n2. Publish (after: 1)"}
+EXAMPLES = {
+    "task.import": CommandDocs((Example("two tasks", _LIST, {"items": _ITEMS, "skipped": []}),), errors=(LimitReached,))
+}
