@@ -46,14 +46,20 @@ class Git:
     locks: tuple[int, ...] = ()
 
     async def run(
-        self, *arguments: str, stdin: bytes = b"", env: Mapping[str, str] | None = None, codes: Collection[int] = (0,)
+        self,
+        *arguments: str,
+        stdin: bytes = b"",
+        env: Mapping[str, str] | None = None,
+        codes: Collection[int] = (0,),
+        bytes_max: int = 0,
     ) -> str:
-        """Return the output without its last line break. `env` adds variables.
+        """Return the output without its last line break. `env` adds variables. `bytes_max` cuts the output.
 
         Raises:
-            GitError: the exit code is not in `codes`.
+            GitError: the exit code is not in `codes`. With `bytes_max`, a failure only ends the output.
         """
         process = await asyncio.create_subprocess_exec(
+            *(("/bin/sh", "-c", f'"$@" | head -c {bytes_max}', "sh") if bytes_max else ()),
             *("git", "-C", str(self.directory), *(part for each in SETTINGS for part in ("-c", each))),
             *(*self.options, *arguments),
             stdin=PIPE,
@@ -69,8 +75,8 @@ class Git:
             process.terminate()  # git then removes its lock files
             raise
         if process.returncode not in codes:
-            lines = errors.decode(errors="replace").strip().splitlines()
-            raise GitError(f"git {arguments[0]} failed: {lines[-1] if lines else 'it printed nothing'}")
+            lines = [each.strip() for each in errors.decode(errors="replace").splitlines() if each[:5] != "hint:"]
+            raise GitError(f"git {arguments[0]} failed: {' '.join(filter(None, lines))[-500:] or 'it printed nothing'}")
         return os.fsdecode(output).removesuffix("\n")
 
     async def resolve(self, name: str) -> str:
