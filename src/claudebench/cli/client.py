@@ -39,6 +39,7 @@ T = TypeVar("T")
 SESSION_VARIABLE = "CLAUDE_CODE_SESSION_ID"
 PIDS_MAX = 8
 AGENTS_MAX = 500
+START_WITHIN_S = 60.0  # of the own server; unlike a hook, a command has no agent that gives up
 
 
 def connect(
@@ -90,7 +91,7 @@ def start_own_server(url: str) -> None:
         from claudebench.agents.programs.server_start import ABSENT, ServerStarter
         from claudebench.settings import load
 
-        if (problem := ServerStarter(load().data_dir).ensure_running()) not in {"", ABSENT}:
+        if (problem := ServerStarter(load().data_dir).ensure_running(within_s=START_WITHIN_S)) not in {"", ABSENT}:
             print_note(f"the server {problem}")
 
 

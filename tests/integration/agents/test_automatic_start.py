@@ -7,6 +7,7 @@ import json
 import os
 import signal
 import socket
+import sys
 from asyncio.subprocess import PIPE
 from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Any
@@ -29,6 +30,14 @@ if TYPE_CHECKING:
     from tests.integration.command_line import CommandResult
 
 PROMPT = {"hook_event_name": "UserPromptSubmit", "session_id": "s-1", "prompt": "go"}
+HOOK_WITH_LIMITS = f"""
+import sys
+sys.path.append({server_start.__file__.rpartition("/claudebench/")[0]!r})
+from claudebench.agents.programs import hook_command, light_http, server_start
+hook_command.TIMEOUT_S = light_http.PING_WITHIN_S = 240
+server_start.START_WITHIN_S = float(sys.argv[1])
+sys.exit(hook_command.main(sys.argv[2:]))
+"""
 
 
 class Machine:
@@ -37,6 +46,7 @@ class Machine:
     def __init__(self, home: Path) -> None:
         self.home, self.data = home, home / "data"
         self.starter = ServerStarter(self.data)
+        self.start_within_s = 240.0  # a loaded machine needs more than the 8 s that a real hook waits
 
     @property
     def link(self) -> ServerLink:
@@ -69,8 +79,16 @@ class Machine:
 
     async def hook(self, event: dict[str, Any], agent: str = "claude-code", **variables: str) -> str:
         """Return all that the hook program prints."""
+        command = self.link.hook_command(agent)
+        program = (sys.executable, "-I", "-S", "-c", HOOK_WITH_LIMITS, str(self.start_within_s))
         process = await asyncio.create_subprocess_exec(
-            *self.link.hook_command(agent), stdin=PIPE, stdout=PIPE, stderr=PIPE, env=variables, cwd=self.home
+            *program,
+            *command[command.index("--agent") :],
+            stdin=PIPE,
+            stdout=PIPE,
+            stderr=PIPE,
+            env=variables,
+            cwd=self.home,
         )
         return b"".join(await process.communicate(json.dumps(event).encode())).decode()
 
@@ -98,7 +116,7 @@ async def machine(tmp_path: Path) -> AsyncIterator[Machine]:
 
 def has_waiting_start(data: Path) -> bool:
     commands = (each.info["cmdline"] or [] for each in psutil.process_iter(["cmdline"]))
-    return any(words[-2:] == [server_start.__name__, str(data)] for words in commands)
+    return any(words[-3::2] == [server_start.__name__, str(data)] for words in commands)
 
 
 def call(tool: str) -> dict[str, Any]:
@@ -114,8 +132,8 @@ async def test_ten_prompts_start_one_server_as_the_user_left_it(machine: Machine
 
     replies = await asyncio.gather(*(machine.hook(PROMPT, CLAUDEBENCH_LIMITS="off", OF_AGENT="1") for _ in range(10)))
 
+    assert not any("ClaudeBench" in reply for reply in replies), "\n".join(replies)
     server = psutil.Process(machine.pid)
-    assert not any("ClaudeBench" in reply for reply in replies)
     assert machine.starter.read(STATE)["attempts"] == 1
     assert f"--app={tmp_path}/mine.py" in server.cmdline()
     assert server.environ()["CLAUDEBENCH_RETAIN_DAYS"] == "9"
@@ -125,6 +143,16 @@ async def test_ten_prompts_start_one_server_as_the_user_left_it(machine: Machine
     await machine.run("stop")
     await machine.run("up", "--detach", "--app", "", "--limits", "off")
     assert machine.starter.read(REMEMBERED)["options"] == {"limits": "off"}
+
+
+async def test_a_hook_does_not_wait_for_a_slow_start(machine: Machine) -> None:
+    """The call is denied before the agent would give up and run it, and the start goes on without the hook."""
+    machine.remember(0)
+    machine.start_within_s = 0.01
+    with machine.starter.lock():
+        assert "ClaudeBench is still starting, so agents can only read" in await machine.hook(call("Bash"))
+
+    await eventually(lambda: machine.pid)
 
 
 async def test_a_session_repairs_a_crash_but_not_a_stop(machine: Machine) -> None:

@@ -1,6 +1,6 @@
 """Starts the user's own server in the background, for a person or automatically.
 
-    python -I -m claudebench.agents.programs.server_start DATA_DIR
+    python -I -m claudebench.agents.programs.server_start SECONDS DATA_DIR
 
 Files in the data directory:
 
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 REMEMBERED, STATE, LOG_FILE = "start.json", "start.state", "server.log"
 ATTEMPTS_MAX = 3
 STABLE_AFTER_S = 30.0  # a server that ends sooner counts as a failed start
-START_WITHIN_S = 8.0  # how long a caller waits; the start itself goes on
+START_WITHIN_S = 8.0  # how long a hook waits, which must reply before its agent gives up; the start itself goes on
 RECHECK_S = 2.0
 POLL_S = 0.02
 REASON_CHARS_MAX = 300
@@ -109,18 +109,19 @@ class ServerStarter:
         own = self.read(REMEMBERED).get("url", "")
         return url == own or (is_local(url) and _port(url) == _port(own))
 
-    def ensure_running(self, url: str = "") -> str:
+    def ensure_running(self, url: str = "", within_s: float = 0) -> str:
         """Start the server unless it runs. Return '' if it is ready, else why not, such as `was stopped`.
 
-        With a `url`, no server with another address is started.
+        With a `url`, no server with another address is started. Without `within_s`, it waits as long as a hook may.
         """
         if (obstacle := self.find_obstacle(url)) or self._is_ready():
             return obstacle
         import subprocess
 
+        within_s = within_s or START_WITHIN_S
         try:
             return subprocess.Popen(  # noqa: S603 - this module, by its name: an update may have moved the file
-                (sys.executable, "-I", "-m", __name__, self.path),
+                (sys.executable, "-I", "-m", __name__, str(within_s), self.path),
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.STDOUT,
@@ -128,7 +129,7 @@ class ServerStarter:
                 env=self.read(REMEMBERED).get("environment", {}),
                 start_new_session=True,
                 text=True,
-            ).communicate(timeout=START_WITHIN_S)[0][-2 * REASON_CHARS_MAX :]
+            ).communicate(timeout=within_s)[0][-2 * REASON_CHARS_MAX :]
         except subprocess.TimeoutExpired:
             return "is still starting"
         except OSError as error:
@@ -146,14 +147,14 @@ class ServerStarter:
                 sleep(RECHECK_S)  # only a person can end this, and no lock shows when
             self._is_locked(wait=True)
 
-    def start_automatically(self) -> str:
+    def start_automatically(self, within_s: float) -> str:
         """Do the work of `ensure_running`, in the process that runs this file."""
         began = time()
         with self.lock():
             while self._is_locked():  # a server in the foreground, or one that has just been started
                 if self.read("lock").get("url"):
                     return ""
-                if time() > began + START_WITHIN_S:
+                if time() > began + within_s:
                     return "is still starting"
                 sleep(POLL_S)
             state = self._state()
@@ -253,6 +254,6 @@ def default_data_dir() -> str:
 
 if __name__ == "__main__":
     try:
-        sys.stdout.write(ServerStarter(sys.argv[1]).start_automatically())
+        sys.stdout.write(ServerStarter(sys.argv[2]).start_automatically(float(sys.argv[1])))
     except OSError as error:  # such as a full disk, or the sandbox of an agent
         sys.stdout.write(f"could not start ({error})")
