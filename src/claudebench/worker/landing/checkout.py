@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shlex
+import shutil
 from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import unquote
@@ -14,6 +15,11 @@ from claudebench.worker.landing.git import Git, GitError, environment
 
 GIT_VERSION_MIN = (2, 38)  # for `merge-tree --write-tree`
 INCLUDE_FILE = ".worktreeinclude"
+BYTECODE = re.compile(r"(^|/)__pycache__(/|$)|\.py[co]$")
+CACHES = re.compile(
+    r"(?<![^/])(?:node_modules|[^/]*\.(?:egg-info|tsbuildinfo)|\.(?:pytest|mypy|ruff)_cache|\.coverage|\.DS_Store"
+    r"|\.(?:venv|tox|nox|eggs|hypothesis|gradle|next|turbo|eslintcache|parcel-cache))(?![^/])"
+)
 OWN_PLACES = re.compile(r"CLAUDEBENCH_\w+|(\w+_)?(HOME|CONFIG_DIR|TMPDIR)")
 """Variables that name the settings and logins of programs, which a worktree does not have."""
 
@@ -27,7 +33,7 @@ class Checkout(NamedTuple):
         branch: the branch that is checked out, or ''.
         changes: the number of files with uncommitted changes.
         filters: options with which git runs the user's filters here, and so never a script of a worktree.
-        tracks_packages: whether a `node_modules` is committed, so that it is no cache.
+        no_caches: names such as `node_modules` that the repository has committed.
     """
 
     top: Path
@@ -38,7 +44,11 @@ class Checkout(NamedTuple):
     branch: str
     changes: int
     filters: tuple[str, ...]
-    tracks_packages: bool
+    no_caches: frozenset[str]
+
+    def is_cache(self, name: str) -> bool:
+        """Return whether a path has the name of a cache, or lies in one."""
+        return bool(BYTECODE.search(name) or set(CACHES.findall(name)) - self.no_caches)
 
     async def included_files(self) -> list[str]:
         """Return the ignored files that `.worktreeinclude` names."""
@@ -69,8 +79,8 @@ class Checkout(NamedTuple):
 
 
 def _editable_sources(search_path: str) -> list[str]:
-    python = next((Path(each) for each in search_path.split(":") if Path(each, "python3").exists()), None)
-    records = python.parent.glob("lib/python*/site-packages/*.dist-info/direct_url.json") if python else ()
+    python = shutil.which("python3", path=search_path)
+    records = Path(python).parent.parent.glob("lib/python*/site-packages/*.dist-info/direct_url.json") if python else ()
     texts = [text for each in records if re.search(r'"editable": ?true', text := each.read_text())]
     projects = [Path(unquote(url)) for text in texts for url in re.findall(r'"file://([^"]+)"', text)]
     return [str(each / "src" if (each / "src").is_dir() else each) for each in projects]
@@ -115,5 +125,5 @@ async def open_checkout(directory: Path) -> Checkout:
             if command and not command.startswith("git-lfs ")  # which looks at the file in the working directory
             for option in ("-c", f"{key}=cd {shlex.quote(top).replace('%', '%%')} && {command}")
         ),
-        tracks_packages=bool(await git.run("ls-files", ":(glob)**/node_modules/**")),
+        no_caches=frozenset(CACHES.findall((await git.run("ls-files", "-z")).replace("\0", "/"))),
     )

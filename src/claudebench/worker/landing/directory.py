@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 
 from claudebench.worker.landing.check import SetupFailed, run_shell
+from claudebench.worker.landing.checkout import BYTECODE
 from claudebench.worker.landing.git import Git
 
 if TYPE_CHECKING:
@@ -34,11 +35,6 @@ if TYPE_CHECKING:
 RECORDS = "claudebench-tasks"  # not "claudebench": git would take .git/claudebench/t-17 for a broken branch
 SUBMODULE = "160000"
 DIGEST_BYTES_MAX = 4_000_000
-BYTECODE = r"__pycache__|[^/]*\.py[co]"
-CACHES = (
-    rf"{BYTECODE}|[^/]*\.(egg-info|tsbuildinfo)|\.(pytest|mypy|ruff)_cache|\.coverage|\.DS_Store"
-    r"|\.(venv|tox|nox|eggs|hypothesis|gradle|next|turbo|eslintcache|parcel-cache)"
-)
 CACHE_MARKERS = ("CACHEDIR.TAG", "pyvenv.cfg")
 MANIFESTS = re.compile(
     r"(^|/)(pyproject\.toml|setup\.(py|cfg)|[^/]*(requirements|constraints)[^/]*(/[^/]*)?\.(txt|in)|Pipfile|Gemfile"
@@ -90,7 +86,6 @@ class WorktreeDirectory:
         settings = ("-c", "core.sparseCheckout=false", "-c", "core.ignoreStat=false", *checkout.filters)
         self.git = Git(path, (f"--git-dir={self.git_dir}", f"--work-tree={path}", *settings), (lock,))
         self.environment = {**checkout.environment_for(path), "PORT": str(record.port)}
-        self.caches = re.compile(rf"(^|/)({CACHES}{'' if checkout.tracks_packages else '|node_modules'})(/|$)")
 
     def save(self, **fields: Any) -> None:
         """Change the record in one step."""
@@ -159,7 +154,7 @@ class WorktreeDirectory:
 
     def is_cache(self, name: str) -> bool:
         """Return whether tools can make this file or directory again."""
-        return bool(self.caches.search(name)) or any(os.path.lexists(self.path / name / each) for each in CACHE_MARKERS)
+        return self.checkout.is_cache(name) or any(os.path.lexists(self.path / name / each) for each in CACHE_MARKERS)
 
     def is_made(self, name: str) -> bool:
         """Return whether a file is as the set-up left it."""
@@ -173,7 +168,7 @@ class WorktreeDirectory:
     async def describe_setup(self, command: str, commit: str, included: list[str]) -> str:
         """Return a digest of the command, the included files, and the manifests and named files of a commit."""
         words = {each.removeprefix("./") for each in re.findall(r"[^\s'\";&|<>()=]+", command)}
-        lines = (await self.checkout.git.run("ls-tree", "-rz", commit)).split("\0") if command else ()
+        lines = (await self.checkout.git.run("ls-tree", "-r", "-z", commit)).split("\0") if command else ()
         files = [
             line
             for line in lines
@@ -190,7 +185,7 @@ class WorktreeDirectory:
         Raises:
             SetupFailed: the command failed.
         """
-        secrets = {*self.record.included, *(each for each in included if not self.caches.search(each))}
+        secrets = {*self.record.included, *(each for each in included if not self.checkout.is_cache(each))}
         self.save(setup="", own=own, included=sorted(secrets))
         await asyncio.to_thread(self._copy, included)
         result = None
@@ -210,11 +205,11 @@ class WorktreeDirectory:
                 with suppress(FileExistsError, NotADirectoryError):  # the commit has a file in place of the directory
                     copy.parent.mkdir(parents=True, exist_ok=True)
                     erase(copy)
-                    shutil.copy2(source, copy, follow_symlinks=source.is_file() and not self.caches.search(name))
+                    shutil.copy2(source, copy, follow_symlinks=source.is_file() and not self.checkout.is_cache(name))
 
     def _describe(self, names: list[str], own: set[str]) -> dict[str, str]:
         found = [each for name in names for each in self.walk(name) if each not in own]
-        kept = [each for each in found if not re.fullmatch(BYTECODE, each.rpartition("/")[2])]
+        kept = [each for each in found if not BYTECODE.search(each)]
         return {each: f"{_stamp(self.path / each)} {_digest(self.path / each)}" for each in kept}
 
     async def delete(self) -> None:

@@ -146,7 +146,7 @@ class Worktree:
             return
         own = files.record.own
         if own is None and (files.record.setup or not self.is_new):
-            changed = await self._git.run("diff-tree", "-rz", "--name-only", base, work)
+            changed = await self._git.run("diff-tree", "-r", "-z", "--name-only", base, work)
             own = changed.split("\0") + self._own_files(await files.list_uncommitted())
         try:
             await files.set_up(self._project, setup, included, own or [], self._on_output)
@@ -207,7 +207,7 @@ class Worktree:
             for each in sorted(listed, key=lambda each: each.tag == "?")
             if not each.path.endswith("/") and (each.tag not in "Ss" or (self.path / each.path).exists())
         ]
-        foreign = self._foreign([each.path for each in listed])
+        foreign = self._foreign([each.path for each in listed if each.tag == "?"])
         linked = {each.path for each in listed if self._files.is_behind_link(each.path)}
         entries = [f"{each.entry}\t{each.path}" for each in listed if each.tag in "Ssh"]  # this clears their flags
         await self._update_index("--index-info", entries + [f"0 {'0' * len(base)}\t{each}" for each in linked])
@@ -229,7 +229,7 @@ class Worktree:
         return {
             each
             for each in names
-            if each in included or each.startswith(marked) or files.caches.search(each) or files.is_made(each)
+            if each in included or each.startswith(marked) or files.checkout.is_cache(each) or files.is_made(each)
         }
 
     async def _update_index(self, option: str, lines: list[str]) -> None:
