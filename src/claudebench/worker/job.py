@@ -53,6 +53,22 @@ class Paused(ReleaseTask):
         self.reason = reason
 
 
+class AskPerson(Exception):
+    """Releases the task until a person answers. It uses no attempt. With `no change`, the person can also accept."""
+
+    def __init__(self, question: str, kind: Literal["question", "no change"] = "question") -> None:
+        super().__init__(question)
+        self.question, self.kind = question, kind
+
+
+class SplitTask(Exception):
+    """Releases the task until its new parts are completed. A part has `text`, and can have `after`, such as ["#1"]."""
+
+    def __init__(self, parts: list[dict[str, Any]]) -> None:
+        super().__init__()
+        self.parts = parts
+
+
 class Job:
     """One attempt at a task.
 

@@ -7,14 +7,30 @@ import logging
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from claudebench.worker.job import FailTask, Job, Paused, ReleaseTask, encode_result, last_line, to_utf8
+from claudebench.worker.job import (
+    AskPerson,
+    FailTask,
+    Job,
+    Paused,
+    ReleaseTask,
+    SplitTask,
+    encode_result,
+    last_line,
+    to_utf8,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-ERROR_CHARACTERS_MAX = 2_000
+ERROR_CHARACTERS_MAX, QUESTION_CHARACTERS_MAX = 2_000, 4_000
 MINUTE_S = 60
-ENDINGS = {"task.complete": "completed", "task.fail": "failed", "task.release": "released"}
+ENDINGS = {
+    "task.complete": "completed",
+    "task.fail": "failed",
+    "task.release": "released",
+    "task.ask": "left a question",
+    "task.split": "was split",
+}
 
 log = logging.getLogger("claudebench.worker")
 
@@ -39,11 +55,8 @@ def find_outcome(job: Job, execution: asyncio.Future[Any]) -> Outcome | None:
         return None
     if job.cancel_reason == "timeout":
         return failed(job, f"the time limit of {job.task['timeoutMs'] / 1000:g} s was exceeded", retryable=True)
-    if isinstance(error, ReleaseTask) or (error and job.cancel_reason == "stopped"):
-        delay_s = error.delay_s if isinstance(error, ReleaseTask) else 0.0
-        return _outcome(
-            job, "task.release", {"delayMs": round(delay_s * 1000), "counted": not isinstance(error, Paused)}
-        )
+    if error and (outcome := _released(job, error)):
+        return outcome
     try:
         return _outcome(job, "task.complete", {"result": encode_result(execution.result())})
     except FailTask as failure:
@@ -51,6 +64,18 @@ def find_outcome(job: Job, execution: asyncio.Future[Any]) -> Outcome | None:
     except BaseException as failure:  # noqa: BLE001 - stored with the task
         log_exception(job, failure)
         return failed(job, last_line(failure), retryable=True)
+
+
+def _released(job: Job, error: BaseException) -> Outcome | None:
+    if isinstance(error, AskPerson):
+        question = to_utf8(error.question.strip()[-QUESTION_CHARACTERS_MAX:]) or "(no message)"
+        return _outcome(job, "task.ask", {"question": question, "kind": error.kind})
+    if isinstance(error, SplitTask):
+        return _outcome(job, "task.split", {"parts": error.parts})
+    if not isinstance(error, ReleaseTask) and job.cancel_reason != "stopped":
+        return None
+    delay_s = error.delay_s if isinstance(error, ReleaseTask) else 0.0
+    return _outcome(job, "task.release", {"delayMs": round(delay_s * 1000), "counted": not isinstance(error, Paused)})
 
 
 def failed(job: Job, error: str, *, retryable: bool = False) -> Outcome:

@@ -390,7 +390,7 @@ class TaskLoop:
         if not self._outcomes.pop((job.id, job.epoch), None) or not isinstance(reply, ClaudeBenchError):
             return
         log.warning("%s: the server refused the outcome: %s", job.id, reply)
-        if isinstance(reply, InvalidParams) and outcome.method != "task.fail":  # this worker still holds the task
+        if isinstance(reply, InvalidParams | LimitReached) and outcome.method != "task.fail":  # it still holds the task
             self._outcomes[job.id, job.epoch] = failed(job, f"the server does not accept the result: {reply}")
 
     def _split(self, outcomes: list[Outcome], error: ClaudeBenchError) -> None:

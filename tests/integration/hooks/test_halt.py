@@ -330,7 +330,7 @@ async def test_an_agent_that_starts_during_a_halt_has_not_done_its_task(
         await operator.call("agent.halt", reason=REASON)
         await client.call("hook.session_start", {"instanceId": "claude-1"}, workerTask=task["id"])
 
-        assert (await client.call("agent.was_halted", taskId=task["id"], withinMs=60_000))["halted"]
+        assert (await client.call("agent.get_report", taskId=task["id"], withinMs=60_000))["halted"]
 
 
 async def test_an_agent_that_goes_on_after_a_halt_does_its_task(
@@ -342,7 +342,7 @@ async def test_an_agent_that_goes_on_after_a_halt_does_its_task(
 
         async def is_stopped() -> bool:
             await client.call("hook.pre_tool", tool="Read", params={"file_path": "/srv/a"}, workerTask=task["id"])
-            return bool((await client.call("agent.was_halted", taskId=task["id"], withinMs=60_000))["halted"])
+            return bool((await client.call("agent.get_report", taskId=task["id"], withinMs=60_000))["halted"])
 
         before = await is_stopped()
         await operator.call("agent.halt", reason=REASON)

@@ -262,6 +262,11 @@ CHANGES: list[tuple[str, dict[str, Any], str]] = [
     ("task.delete", {"id": "t-2"}, "task.deleted"),
     ("task.create", {"text": "c"}, "task.created"),
     ("task.cancel", {"id": "t-3"}, "task.cancelled"),
+    ("task.create", {"text": "d"}, "task.created"),
+    ("task.claim", {"instanceId": "w"}, "task.claimed"),
+    ("task.split", {"id": "t-4", "instanceId": "w", "parts": [{"text": "e"}, {"text": "f"}]}, "task.released"),
+    ("task.claim", {"instanceId": "w"}, "task.claimed"),
+    ("task.ask", {"id": "t-5", "instanceId": "w", "question": "q"}, "task.asked"),
     ("task.import", {"markdown": "- d"}, "task.created"),
     ("system.quorum.vote", {"decision": "d", "value": "yes", "instanceId": "w"}, "vote.decided"),
     ("state.sync", {"key": "k", "data": 1, "expectedVersion": 0}, "state.changed"),
@@ -314,7 +319,7 @@ async def test_every_changing_command_is_tested(client: RawClient) -> None:
     }
     of_sessions |= {"approval.request", "approval.wait", "approval.close"}
 
-    assert declared - {method for method, _, _ in CHANGES} == {"task.renew"} | of_sessions
+    assert declared - {method for method, _, _ in CHANGES} == {"task.renew", "agent.set_report"} | of_sessions
 
 
 async def test_queries_and_empty_claims_have_no_position(client: RawClient) -> None:

@@ -119,6 +119,8 @@ def _task_row(task: dict[str, Any]) -> tuple[Any, ...]:
 
 def _status(task: dict[str, Any]) -> str:
     """Return the status, with the dependencies that a task waits for, or at least their number."""
+    if "question" in task:
+        return "pending, asks you"
     if "runAt" in task:
         return f"pending until {task['runAt']}"
     if task["status"] != "pending" or "waitsFor" not in task:
@@ -197,8 +199,16 @@ def print_taken(answer: dict[str, Any]) -> None:
 
 
 def print_finished(answer: dict[str, Any]) -> None:
+    if answer.get("isReported"):
+        output.print_text(f"{answer['id']} is reported as {answer['outcome']}. Exit now; the worker then acts on it.")
+        return
     output.print_text(f"{answer['id']} is {answer['outcome'].replace('_', ' ')}.")
     output.print_note("To take another task: claudebench task next")
+
+
+def print_answered(task: dict[str, Any]) -> None:
+    state = "is completed" if task["status"] == "completed" else "goes on with your answer as soon as a worker is free"
+    output.print_text(f"{task['id']} {state}.")
 
 
 def print_hint(answer: dict[str, Any]) -> None:
@@ -286,6 +296,17 @@ add_commands(
         defaults=lambda: {"by": person_name()},
     ),
     RequestCommand(
+        name="answer",
+        command="task.answer",
+        request_type=f"{MODEL}:TaskAnswerRequest",
+        help="Answer the question of a task, so that its work goes on.",
+        example='claudebench task answer t-7 "as an option"',
+        arguments=("id", "text"),
+        joins_words=True,
+        defaults=lambda: {"by": person_name()},
+        show=print_answered,
+    ),
+    RequestCommand(
         name="update",
         command="task.update",
         request_type=f"{MODEL}:TaskUpdateRequest",
@@ -354,11 +375,13 @@ add_commands(
         name="finish",
         command="session.finish_task",
         request_type=f"{TOOLS}:FinishTaskRequest",
-        help="End the task that you took: completed, failed or given_back.",
+        help="End the task that you took: completed, failed or given_back. For a worker also: question or split.",
         example='claudebench task finish completed "The login works again"',
         arguments=("outcome", "summary"),
         joins_words=True,
+        descriptions={"parts": 'A part of a split, such as {"text": "Test it", "after": ["#1"]}; repeat the option'},
         show=print_finished,
+        for_worker="agent.set_report",
         in_session=True,
     ),
     section="Do a task yourself",

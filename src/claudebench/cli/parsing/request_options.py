@@ -6,6 +6,7 @@ The request type is imported only when the options are needed, since importing t
 from __future__ import annotations
 
 import dataclasses
+import os
 import re
 import sys
 from dataclasses import dataclass
@@ -57,7 +58,8 @@ class RequestCommand:
     Fields in `hidden` have no option. `descriptions` replaces the help of fields that was written for models.
     `defaults` returns values for fields that were not given. With `in_session`, the command is called for the agent
     session whose shell runs it. The reply of `extra_query` is added to that of a list without filters. The field
-    `names_agent` has the name of an agent, whose workspace is the default.
+    `names_agent` has the name of an agent, whose workspace is the default. The program of a worker calls `for_worker`
+    instead, with the id and the epoch of its task.
 
     `show` prints the reply. On a terminal, a change is followed by its workspace, or replaced by the line that
     `summary` makes from reply and workspace. `is_failure` marks replies that must exit with 1.
@@ -77,6 +79,7 @@ class RequestCommand:
     show: Callable[[Any], None] = output.print_fields
     is_failure: Callable[[Any], bool] = lambda _: False
     in_session: bool = False
+    for_worker: str = ""
     names_agent: str = ""
     defaults: Callable[[], dict[str, Any]] = dict
     extra_query: str = ""
@@ -113,6 +116,7 @@ class RequestField:
     is_argument: bool
     default: Any
     joins_words: bool = False
+    is_optional: bool = False
 
     @property
     def name(self) -> str:
@@ -139,7 +143,8 @@ class RequestField:
         """Return a parameter that takes any text: the server checks the value."""
         if self.is_argument:
             metavar, nargs = (f"{self.cli_name}...", -1) if self.joins_words else (self.cli_name, 1)
-            return click.Argument([self.name], required=True, metavar=metavar, nargs=nargs, help=self._help_text())
+            metavar, required = f"[{metavar}]" if self.is_optional else metavar, not self.is_optional
+            return click.Argument([self.name], required=required, metavar=metavar, nargs=nargs, help=self._help_text())
         if self.json_type == "boolean":
             return click.Option([self.cli_name, self.name], is_flag=True, help=self._help_text())
         choices = self.schema.get("enum", ())
@@ -156,6 +161,8 @@ class RequestField:
             return self._parse_duration(value)
         if self.joins_words:
             return " ".join(value)
+        if "$ref" in self.schema.get("items", ()):
+            return [parse_value(each) for each in value]
         if self.json_type == "array":
             return [item for each in value for item in each.split(",") if item]
         if self.json_type == "object":
@@ -219,15 +226,15 @@ def _walk_fields(type_: Any, command: RequestCommand, parents: tuple[str, ...] =
         details = schemas[0] | {name: schema[name] for name in ("description",) if name in schema}
         name = ".".join(path)
         joins_words = command.joins_words and name == command.arguments[-1]
-        yield RequestField(path, details, name in command.arguments, default, joins_words)
+        yield RequestField(
+            path, details, name in command.arguments, default, joins_words, joins_words and each.default is None
+        )
 
 
 # -- running a command
 
 
 def _run_command(command: RequestCommand, fields: list[RequestField], /, **values: Any) -> int:
-    from claudebench.cli.client import call_in_session
-
     params = command.defaults()
     for field in fields:
         if (value := values[field.name]) not in (None, False, ()):
@@ -238,10 +245,8 @@ def _run_command(command: RequestCommand, fields: list[RequestField], /, **value
         if command.pagination:
             limit = _item_limit(fields, params, fetch_all=values["all_"])
             result = _fetch_list(client, command.command, command.pagination, params, limit, values["workspace"])
-        elif command.in_session:
-            result = call_in_session(client, command.command, metadata, params)
         else:
-            result = client.call(command.command, metadata, **params)
+            result = _call(client, command, metadata, params)
         if command.extra_query and not params and not values.get("all_"):
             result |= client.call(command.extra_query)
     except ClaudeBenchError as error:
@@ -255,6 +260,17 @@ def _run_command(command: RequestCommand, fields: list[RequestField], /, **value
         if command.changes and client.workspace and sys.stdout.isatty():
             output.print_fields({"workspace": client.workspace})
     return int(command.is_failure(result))
+
+
+def _call(client: TerminalClient, command: RequestCommand, metadata: dict[str, Any], params: dict[str, Any]) -> Any:
+    from claudebench.cli.client import call_in_session
+
+    if command.for_worker and (task := os.environ.get("CLAUDEBENCH_TASK")) and params.get("id", task) == task:
+        epoch = parse_value(os.environ.get("CLAUDEBENCH_EPOCH") or "null")
+        return client.call(command.for_worker, metadata, **params | {"id": task, "epoch": epoch})
+    if command.in_session:
+        return call_in_session(client, command.command, metadata, params)
+    return client.call(command.command, metadata, **params)
 
 
 def _connect(command: RequestCommand, params: dict[str, Any], values: dict[str, Any]) -> TerminalClient:

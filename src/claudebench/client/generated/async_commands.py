@@ -13,12 +13,12 @@ from claudebench.client.generated.types import (
     AddedTasks, Answer, AnswerList, AnsweredCallList, AnsweredQuestion, AuditAcceptResult, AuditPage,
     AuditVerifyResult, Batch, BatchList, CircuitInfo, CircuitPage, CommandLimits, Commands, CommentedTask,
     ComponentStatuses, ConfigDecision, ConsumerGroupDropResult, ConsumerGroupLags, DeadLetterListResult,
-    DeadLetterResult, DeliveredMessage, DenialFound, DeniedCalls, Document, EmitResult, EndedSession, EventListResult,
+    DeadLetterResult, DeliveredMessage, DeniedCalls, Document, EmitResult, EndedSession, EventListResult,
     EventSearchResult, EventWaitResult, FinishedTask, FoundWorkspace, GossipAccepted, GossipView, HaltList, HaltResult,
     Health, HeartbeatResult, HookDecision, HookProcessed, ImportedList, InstanceHealth, Instances, LeaderResult,
     LeaseAnswer, LeaseList, LimitPage, LockList, LockState, Metrics, NewTask, PatternShares, PauseResult,
     PermissionAnswer, Problems, QuestionList, RecentActivity, RecordStatus, RecordStep, RecordedToolUse,
-    RegisterResult, ReleasedLeases, ReportedView, ResolveGapsResult, ResumeResult, RevokedAnswer, Schedule,
+    RegisterResult, ReleasedLeases, ReportedView, ResolveGapsResult, ResumeResult, RevokedAnswer, RunReport, Schedule,
     ScheduleDeleteResult, ScheduleDetails, SchedulePage, ScheduleTriggerResult, SessionContext, SessionDetails,
     SessionList, SessionTimeline, StateDeletion, StateEntry, StateKeys, StateWritten, SwitchSteps, SwitchoverResult,
     TakenTask, Task, TaskAssignResult, TaskBacklog, TaskClaimResult, TaskComment, TaskCounts, TaskDeleteResult,
@@ -37,6 +37,10 @@ if TYPE_CHECKING:
 class AsyncAgentCommands(AsyncCommandGroup):
     """The commands `agent.*`."""
 
+    async def get_report(self, task_id: str, within_ms: int, **options: Unpack[CallOptions]) -> RunReport:
+        """Return what happened while a worker ran a program for a task. The worker calls this after each run."""
+        return await self._run("agent.get_report", RunReport, options, taskId=task_id, withinMs=within_ms)
+
     async def halt(
         self, *, reason: str | None = None, workspace: str | None = None, **options: Unpack[CallOptions],
     ) -> HaltResult:
@@ -51,10 +55,15 @@ class AsyncAgentCommands(AsyncCommandGroup):
         """End the halt of a workspace, or every halt. The agents continue when their users ask them to."""
         return await self._run("agent.resume", HaltResult, options, workspace=workspace)
 
-    async def was_halted(self, task_id: str, within_ms: int, **options: Unpack[CallOptions]) -> DenialFound:
-        """Return whether a halt denied the last tool call of the agent that works on a task for `claudebench worker`.
-        """
-        return await self._run("agent.was_halted", DenialFound, options, taskId=task_id, withinMs=within_ms)
+    async def set_report(
+        self, outcome: Literal["completed", "failed", "given_back", "question", "split"], summary: str, id: str, *,
+        parts: Sequence[NewTask] | None = None, epoch: int | None = None, **options: Unpack[CallOptions],
+    ) -> FinishedTask:
+        """Report to a worker how the task of its program ends. For its agents, `session.finish_task` does this."""
+        return await self._run(
+            "agent.set_report", FinishedTask, options, outcome=outcome, summary=summary, id=id, parts=parts,
+            epoch=epoch,
+        )
 
 
 class AsyncApprovalCommands(AsyncCommandGroup):
@@ -685,11 +694,13 @@ class AsyncSessionCommands(AsyncCommandGroup):
         )
 
     async def finish_task(
-        self, outcome: Literal["completed", "failed", "given_back"], summary: str, *, id: str | None = None,
-        **options: Unpack[CallOptions],
+        self, outcome: Literal["completed", "failed", "given_back", "question", "split"], summary: str, *,
+        id: str | None = None, parts: Sequence[NewTask] | None = None, **options: Unpack[CallOptions],
     ) -> FinishedTask:
         """Mark your task completed, report that it failed, or give it back to the other agents."""
-        return await self._run("session.finish_task", FinishedTask, options, outcome=outcome, summary=summary, id=id)
+        return await self._run(
+            "session.finish_task", FinishedTask, options, outcome=outcome, summary=summary, id=id, parts=parts,
+        )
 
     async def get(self, id: str, **options: Unpack[CallOptions]) -> SessionDetails:
         """Return one agent session with its subagents, and the files, denied calls and texts that it remembers."""
@@ -828,6 +839,22 @@ class AsyncSystemCommands(AsyncCommandGroup):
 class AsyncTaskCommands(AsyncCommandGroup):
     """The commands `task.*`."""
 
+    async def answer(
+        self, id: str, *, text: str | None = None, accept: bool | None = None, by: str | None = None,
+        epoch: int | None = None, **options: Unpack[CallOptions],
+    ) -> Task:
+        """Answer the question of a task, which can then be claimed again. Question and answer are comments on it."""
+        return await self._run("task.answer", Task, options, id=id, text=text, accept=accept, by=by, epoch=epoch)
+
+    async def ask(
+        self, id: str, question: str, *, instance_id: str | None = None, epoch: int | None = None,
+        kind: Literal["no change", "question"] | None = None, **options: Unpack[CallOptions],
+    ) -> Task:
+        """Release a task until a person answers a question. This uses no attempt, and nobody can claim it meanwhile."""
+        return await self._run(
+            "task.ask", Task, options, id=id, question=question, instanceId=instance_id, epoch=epoch, kind=kind,
+        )
+
     async def assign(self, task_id: str, instance_id: str, **options: Unpack[CallOptions]) -> TaskAssignResult:
         """Reserve a pending task for an instance. Only this instance can claim it."""
         return await self._run("task.assign", TaskAssignResult, options, taskId=task_id, instanceId=instance_id)
@@ -921,7 +948,7 @@ class AsyncTaskCommands(AsyncCommandGroup):
 
     async def list(
         self, *,
-        status: Literal["blocked", "cancelled", "completed", "failed", "in_progress", "pending", "reserved"] | None = None,  # noqa: E501
+        status: Literal["asking", "blocked", "cancelled", "completed", "failed", "in_progress", "pending", "reserved"] | None = None,  # noqa: E501
         assigned_to: str | None = None, priority: int | None = None, priority_min: int | None = None,
         text_prefix: str | None = None, text: str | None = None, label: str | None = None, type: str | None = None,
         parent_id: str | None = None, order_by: Literal["createdAt", "priority", "updatedAt"] | None = None,
@@ -978,6 +1005,13 @@ class AsyncTaskCommands(AsyncCommandGroup):
     async def retry(self, id: str, *, epoch: int | None = None, **options: Unpack[CallOptions]) -> Task:
         """Reset a finished task to pending, and its attempts to 0. A dead letter needs the operator token."""
         return await self._run("task.retry", Task, options, id=id, epoch=epoch)
+
+    async def split(
+        self, id: str, parts: Sequence[NewTask], *, instance_id: str | None = None, epoch: int | None = None,
+        **options: Unpack[CallOptions],
+    ) -> Task:
+        """Create 2 to 20 parts of a task, and release it until they are completed. This uses no attempt."""
+        return await self._run("task.split", Task, options, id=id, parts=parts, instanceId=instance_id, epoch=epoch)
 
     async def unassign(self, id: str, *, instance_id: str | None = None, **options: Unpack[CallOptions]) -> Task:
         """Take a task from its holder. If the operator does this, the holder cannot claim it again for 30 seconds."""

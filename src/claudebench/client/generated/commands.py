@@ -13,12 +13,12 @@ from claudebench.client.generated.types import (
     AddedTasks, Answer, AnswerList, AnsweredCallList, AnsweredQuestion, AuditAcceptResult, AuditPage,
     AuditVerifyResult, Batch, BatchList, CircuitInfo, CircuitPage, CommandLimits, Commands, CommentedTask,
     ComponentStatuses, ConfigDecision, ConsumerGroupDropResult, ConsumerGroupLags, DeadLetterListResult,
-    DeadLetterResult, DeliveredMessage, DenialFound, DeniedCalls, Document, EmitResult, EndedSession, EventListResult,
+    DeadLetterResult, DeliveredMessage, DeniedCalls, Document, EmitResult, EndedSession, EventListResult,
     EventSearchResult, EventWaitResult, FinishedTask, FoundWorkspace, GossipAccepted, GossipView, HaltList, HaltResult,
     Health, HeartbeatResult, HookDecision, HookProcessed, ImportedList, InstanceHealth, Instances, LeaderResult,
     LeaseAnswer, LeaseList, LimitPage, LockList, LockState, Metrics, NewTask, PatternShares, PauseResult,
     PermissionAnswer, Problems, QuestionList, RecentActivity, RecordStatus, RecordStep, RecordedToolUse,
-    RegisterResult, ReleasedLeases, ReportedView, ResolveGapsResult, ResumeResult, RevokedAnswer, Schedule,
+    RegisterResult, ReleasedLeases, ReportedView, ResolveGapsResult, ResumeResult, RevokedAnswer, RunReport, Schedule,
     ScheduleDeleteResult, ScheduleDetails, SchedulePage, ScheduleTriggerResult, SessionContext, SessionDetails,
     SessionList, SessionTimeline, StateDeletion, StateEntry, StateKeys, StateWritten, SwitchSteps, SwitchoverResult,
     TakenTask, Task, TaskAssignResult, TaskBacklog, TaskClaimResult, TaskComment, TaskCounts, TaskDeleteResult,
@@ -37,6 +37,10 @@ if TYPE_CHECKING:
 class AgentCommands(CommandGroup):
     """The commands `agent.*`."""
 
+    def get_report(self, task_id: str, within_ms: int, **options: Unpack[CallOptions]) -> RunReport:
+        """Return what happened while a worker ran a program for a task. The worker calls this after each run."""
+        return self._run("agent.get_report", RunReport, options, taskId=task_id, withinMs=within_ms)
+
     def halt(
         self, *, reason: str | None = None, workspace: str | None = None, **options: Unpack[CallOptions],
     ) -> HaltResult:
@@ -51,10 +55,15 @@ class AgentCommands(CommandGroup):
         """End the halt of a workspace, or every halt. The agents continue when their users ask them to."""
         return self._run("agent.resume", HaltResult, options, workspace=workspace)
 
-    def was_halted(self, task_id: str, within_ms: int, **options: Unpack[CallOptions]) -> DenialFound:
-        """Return whether a halt denied the last tool call of the agent that works on a task for `claudebench worker`.
-        """
-        return self._run("agent.was_halted", DenialFound, options, taskId=task_id, withinMs=within_ms)
+    def set_report(
+        self, outcome: Literal["completed", "failed", "given_back", "question", "split"], summary: str, id: str, *,
+        parts: Sequence[NewTask] | None = None, epoch: int | None = None, **options: Unpack[CallOptions],
+    ) -> FinishedTask:
+        """Report to a worker how the task of its program ends. For its agents, `session.finish_task` does this."""
+        return self._run(
+            "agent.set_report", FinishedTask, options, outcome=outcome, summary=summary, id=id, parts=parts,
+            epoch=epoch,
+        )
 
 
 class ApprovalCommands(CommandGroup):
@@ -669,11 +678,13 @@ class SessionCommands(CommandGroup):
         return self._run("session.comment_task", CommentedTask, options, text=text, id=id, to=to, handOver=hand_over)
 
     def finish_task(
-        self, outcome: Literal["completed", "failed", "given_back"], summary: str, *, id: str | None = None,
-        **options: Unpack[CallOptions],
+        self, outcome: Literal["completed", "failed", "given_back", "question", "split"], summary: str, *,
+        id: str | None = None, parts: Sequence[NewTask] | None = None, **options: Unpack[CallOptions],
     ) -> FinishedTask:
         """Mark your task completed, report that it failed, or give it back to the other agents."""
-        return self._run("session.finish_task", FinishedTask, options, outcome=outcome, summary=summary, id=id)
+        return self._run(
+            "session.finish_task", FinishedTask, options, outcome=outcome, summary=summary, id=id, parts=parts,
+        )
 
     def get(self, id: str, **options: Unpack[CallOptions]) -> SessionDetails:
         """Return one agent session with its subagents, and the files, denied calls and texts that it remembers."""
@@ -808,6 +819,22 @@ class SystemCommands(CommandGroup):
 class TaskCommands(CommandGroup):
     """The commands `task.*`."""
 
+    def answer(
+        self, id: str, *, text: str | None = None, accept: bool | None = None, by: str | None = None,
+        epoch: int | None = None, **options: Unpack[CallOptions],
+    ) -> Task:
+        """Answer the question of a task, which can then be claimed again. Question and answer are comments on it."""
+        return self._run("task.answer", Task, options, id=id, text=text, accept=accept, by=by, epoch=epoch)
+
+    def ask(
+        self, id: str, question: str, *, instance_id: str | None = None, epoch: int | None = None,
+        kind: Literal["no change", "question"] | None = None, **options: Unpack[CallOptions],
+    ) -> Task:
+        """Release a task until a person answers a question. This uses no attempt, and nobody can claim it meanwhile."""
+        return self._run(
+            "task.ask", Task, options, id=id, question=question, instanceId=instance_id, epoch=epoch, kind=kind,
+        )
+
     def assign(self, task_id: str, instance_id: str, **options: Unpack[CallOptions]) -> TaskAssignResult:
         """Reserve a pending task for an instance. Only this instance can claim it."""
         return self._run("task.assign", TaskAssignResult, options, taskId=task_id, instanceId=instance_id)
@@ -897,7 +924,7 @@ class TaskCommands(CommandGroup):
 
     def list(
         self, *,
-        status: Literal["blocked", "cancelled", "completed", "failed", "in_progress", "pending", "reserved"] | None = None,  # noqa: E501
+        status: Literal["asking", "blocked", "cancelled", "completed", "failed", "in_progress", "pending", "reserved"] | None = None,  # noqa: E501
         assigned_to: str | None = None, priority: int | None = None, priority_min: int | None = None,
         text_prefix: str | None = None, text: str | None = None, label: str | None = None, type: str | None = None,
         parent_id: str | None = None, order_by: Literal["createdAt", "priority", "updatedAt"] | None = None,
@@ -952,6 +979,13 @@ class TaskCommands(CommandGroup):
     def retry(self, id: str, *, epoch: int | None = None, **options: Unpack[CallOptions]) -> Task:
         """Reset a finished task to pending, and its attempts to 0. A dead letter needs the operator token."""
         return self._run("task.retry", Task, options, id=id, epoch=epoch)
+
+    def split(
+        self, id: str, parts: Sequence[NewTask], *, instance_id: str | None = None, epoch: int | None = None,
+        **options: Unpack[CallOptions],
+    ) -> Task:
+        """Create 2 to 20 parts of a task, and release it until they are completed. This uses no attempt."""
+        return self._run("task.split", Task, options, id=id, parts=parts, instanceId=instance_id, epoch=epoch)
 
     def unassign(self, id: str, *, instance_id: str | None = None, **options: Unpack[CallOptions]) -> Task:
         """Take a task from its holder. If the operator does this, the holder cannot claim it again for 30 seconds."""

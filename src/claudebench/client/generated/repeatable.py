@@ -5,14 +5,14 @@ Generated from the commands by `python scripts/reference.py`. Do not edit.
 
 # fmt: off
 REPEATABLE = frozenset({
-    "agent.list_halts", "agent.was_halted", "approval.list", "approval.list_answered", "approval.list_remembered",
-    "audit.tail", "audit.verify", "batch.get", "batch.list", "circuit.list", "command.list", "event.activity",
-    "event.dead.list", "event.lag", "event.list", "event.search", "event.wait", "fleet.get", "fleet.get_leader",
-    "fleet.report", "hook.config_change", "hook.pre_tool", "hook.session_start", "instance.check_health",
-    "instance.list", "lease.list", "lease.report_turn", "lease.take", "limit.list", "limit.set", "lock.acquire",
-    "lock.list", "pattern.get", "pattern.history", "pattern.shares", "problem.list", "record.list_workspaces",
-    "record.rebuild", "record.status", "record.verify", "rpc.discover", "schedule.get", "schedule.list",
-    "session.finish_task", "session.get", "session.list", "session.list_denied", "session.list_tasks",
+    "agent.get_report", "agent.list_halts", "agent.set_report", "approval.list", "approval.list_answered",
+    "approval.list_remembered", "audit.tail", "audit.verify", "batch.get", "batch.list", "circuit.list",
+    "command.list", "event.activity", "event.dead.list", "event.lag", "event.list", "event.search", "event.wait",
+    "fleet.get", "fleet.get_leader", "fleet.report", "hook.config_change", "hook.pre_tool", "hook.session_start",
+    "instance.check_health", "instance.list", "lease.list", "lease.report_turn", "lease.take", "limit.list",
+    "limit.set", "lock.acquire", "lock.list", "pattern.get", "pattern.history", "pattern.shares", "problem.list",
+    "record.list_workspaces", "record.rebuild", "record.status", "record.verify", "rpc.discover", "schedule.get",
+    "schedule.list", "session.finish_task", "session.get", "session.list", "session.list_denied", "session.list_tasks",
     "session.next_task", "session.timeline", "state.get", "state.list", "system.batch.process", "system.get_state",
     "system.health", "system.heartbeat", "system.metrics", "system.quorum.vote", "system.register", "task.backlog",
     "task.count", "task.get", "task.history", "task.list", "task.output", "task.renew", "task.wait", "task.why",

@@ -412,12 +412,6 @@ class DeliveredMessage(ApiType, kw_only=True):
     hint: str
 
 
-class DenialFound(ApiType, kw_only=True):
-    """The result of a command."""
-
-    halted: bool
-
-
 class DeniedCall(ApiType, kw_only=True):
     """A denied command or tool call, with secrets masked. `ago_ms` is the time since then."""
 
@@ -549,12 +543,13 @@ class FailedTask(ApiType, kw_only=True):
 
 
 class FinishedTask(ApiType, kw_only=True):
-    """The task that you finished."""
+    """The task that you finished. With `is_reported`, your worker ends it."""
 
     id: str
     outcome: str
     hint: str
     """The next step"""
+    is_reported: bool = False
 
 
 class FleetMember(ApiType, kw_only=True):
@@ -1193,6 +1188,22 @@ class RevokedAnswer(ApiType, kw_only=True):
     covers: str
 
 
+class RunReport(ApiType, kw_only=True):
+    """What the server knows about one run of a program."""
+
+    halted: bool
+    """Whether a halt denied the last tool call of its agent"""
+    guarded: bool
+    """Whether a hook of its agent has reached the server"""
+    outcome: str | None = None
+    summary: str | None = None
+    parts: list[NewTask] | None = None
+    waited_for: str | None = None
+    """A call that did not run for lack of an approval"""
+    instance_id: str | None = None
+    """The session of its agent"""
+
+
 class Schedule(ApiType, kw_only=True):
     """A schedule. `next_run` is a time with the offset of its time zone; absent while it is paused."""
 
@@ -1533,6 +1544,9 @@ class Task(ApiType, kw_only=True):
     """Whether a dependency failed, or was cancelled or deleted"""
     assigned_to: str | None = None
     """Id of the instance that holds or finished the task"""
+    question: TaskQuestion | None = None
+    is_split: bool | None = None
+    """Whether its parts do its work; unknown in the SQL record"""
     result: Any = None
     error: Any = None
     started_at: str | None = None
@@ -1566,7 +1580,8 @@ class TaskAssignResult(ApiType, kw_only=True):
 class TaskBacklog(ApiType, kw_only=True):
     """The unfinished work of a workspace. `waiting_ms` is the time since the oldest ready task became ready.
 
-    `blocked` counts the tasks that wait for a failed or cancelled task; it considers the 200 newest of each.
+    `blocked` counts the tasks that wait for a failed or cancelled task; it considers the 200 newest of each. `asking`
+    counts the pending tasks that wait for the answer of a person.
     """
 
     pending: int
@@ -1579,6 +1594,7 @@ class TaskBacklog(ApiType, kw_only=True):
     offline_instances: int
     blocked: int
     waiting_ms: int
+    asking: int
     unserved: list[UnservedTasks]
 
 
@@ -1737,6 +1753,16 @@ class TaskProgress(ApiType, kw_only=True):
     at: str
     share: float | None = None
     message: str | None = None
+
+
+class TaskQuestion(ApiType, kw_only=True):
+    """What a task waits for a person to answer."""
+
+    text: str
+    by: str
+    at: str
+    kind: str
+    """`no change`: the agent has changed nothing, and the text is its last message"""
 
 
 class TaskReportResult(ApiType, kw_only=True):

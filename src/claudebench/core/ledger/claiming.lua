@@ -78,6 +78,7 @@ end
 local function may_begin(t, i)
   local limits = i ~= '' and capabilities(i)
   if t.status ~= 'pending' then return refuse(CONFLICT, 'the task is ' .. t.status, 'status', t.status) end
+  if t.options.is_asking then return refuse_asking(t) end
   if t.waiting > 0 then return refuse(CONFLICT, 'the task waits for other tasks', 'waitsFor', t.waiting) end
   if t.options.run_at_ms then return refuse(CONFLICT, 'the task is delayed', 'runAtMs', t.options.run_at_ms) end
   if is_taken(t, i) then return refuse(CONFLICT, 'the task is reserved for ' .. t.owner, 'assignedTo', t.owner) end

@@ -51,3 +51,29 @@ local function new_task(new, aging_setting)
   add_ready(t)
   return emit('task.created', 't-' .. t.n, '{' .. task_members(t) .. members .. '}'), t.n, row
 end
+
+-- Creates several tasks.
+-- Defines new_tasks(tasks, places, aging) -> position, number of the first task. `places` has for each task the places
+-- in this list of those that it waits for, which must be before its own. refuse_split(t) -> error or nil.
+local SPLIT_DEPTH_MAX = 2
+local function new_tasks(tasks, places, aging_setting)
+  local first, position = redis.call('HGET', k_meta, 'seq') or 0, nil
+  for at, new in ipairs(tasks) do
+    local names = {}
+    for place in string.gmatch(places[at], '%d+') do
+      local n = string.format('%d', first + place)
+      new.depends_on = new.depends_on .. ' ' .. n
+      new.open[#new.open + 1] = {n, 'pending'}
+    end
+    for n in string.gmatch(new.depends_on, '%d+') do names[#names + 1] = '"t-' .. n .. '"' end
+    if names[1] then new.doc = string.sub(new.doc, 1, -2) .. ',"dependsOn":[' .. table.concat(names, ',') .. ']}' end
+    position = new_task(new, aging_setting)
+  end
+  return position, first + 1
+end
+
+local function refuse_split(t)
+  if not t.options.split_epoch and (t.options.depth or 0) < SPLIT_DEPTH_MAX then return nil end
+  return refuse(LIMIT, 'this work was split often enough; do the task, or end it with a question or as failed',
+    'reason', 'split', 'limit', SPLIT_DEPTH_MAX)
+end

@@ -1,11 +1,11 @@
 -- ownership: the owner of a task and its lease, from the reservation to the end.
 -- uses  task queue dependencies clock
--- KEYS  held own reserved lease dead done finished waits stuck inst
+-- KEYS  held own reserved lease dead done finished waits stuck inst asking task
 
 -- Changes the owner of a task. Every change increments the epoch.
 -- Defines own_task(t, i); remove_hold(t), which ends the reservation and the lease; free_task(t), which makes the task
--- claimable again; withdraw(t, i), which does so if the scheduler reserved it for another instance than i; and
--- finish(t, status, field, value).
+-- claimable again; withdraw(t, i), which does so if the scheduler reserved it for another instance than i;
+-- drop_question(t); and finish(t, status, field, value). A task that waits for a person has its question as `result`.
 local function own_task(t, i)
   t.owner, t.epoch = i, t.epoch + 1
   redis.call('ZADD', k_held(i), rank(t), t.n)
@@ -39,8 +39,15 @@ local function withdraw(t, i)
   free_task(t)
 end
 
+local function drop_question(t)
+  t.options.is_asking = nil
+  redis.call('ZREM', k_asking, t.n)
+  redis.call('HDEL', k_task(t.n), 'result')
+end
+
 local function finish(t, status, field, value)
   remove_ready(t)
+  if t.options.is_asking then drop_question(t) end
   t.options.run_at_ms, t.options.is_fixed = nil, nil
   remove_hold(t)
   discount_kind(t)

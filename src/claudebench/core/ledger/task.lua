@@ -29,8 +29,9 @@ end
 
 -- Reads and writes the mutable fields of a task.
 -- Defines load_task(n) -> t or nil, store_task(t, field, value, ...) -> packed row, list_task(t), unlist(t, status),
--- finished(t), is_free(t), is_ready(t) and stored(n) -> all fields. `was` is the status in the store, false for a
--- new task. `ready_ms` is the time at which the task became ready, or its attempt began. `options` has the fields that
+-- finished(t), is_free(t), is_ready(t), refuse_asking(t) -> error, and stored(n) -> all fields. `was` is the status in
+-- the store, false for a new task.
+-- `ready_ms` is the time at which the task became ready, or its attempt began. `options` has the fields that
 -- most tasks do not need, see `OptionalTaskState`; the row of a task without any is shorter.
 local function load_task(n)
   local row = redis.call('HGET', k_task(n), 'row')
@@ -45,7 +46,13 @@ end
 local function blocks(status) return status == 'failed' or status == 'cancelled' end
 local function finished(t) return t.status == 'completed' or blocks(t.status) end
 local function is_free(t) return t.status == 'pending' and t.owner == '' end
-local function is_ready(t) return is_free(t) and t.waiting == 0 and not t.options.run_at_ms end
+local function is_ready(t)
+  return is_free(t) and t.waiting == 0 and not t.options.run_at_ms and not t.options.is_asking
+end
+
+local function refuse_asking(t)
+  return refuse(CONFLICT, 'the task waits until the user answers its question with: claudebench task answer t-' .. t.n)
+end
 
 local function list_task(t)
   redis.call('ZADD', k_ls(t.status, 'created'), t.n, t.n)

@@ -65,8 +65,10 @@ KEYS: dict[str, Key] = {
             "doc (JSON, `text` first), row (state, MessagePack); result, error, description, arguments (JSON); "
             "worker, since: last session; former: the one before it and when it had the task (MessagePack); agent: "
             "epoch and session that a worker has started; progress, outputBytes, outputAfter: reports; halted: ms at "
-            "which a halt denied its agent a tool call; offered: ms of its last offer to a session",
+            "which a halt denied its agent a tool call; offered: ms of its last offer to a session; run: what its "
+            "program has reported (MessagePack). The `result` of a pending task is its question",
         ),
+        Key("asking", "asking", "zset", "n -> n: the tasks that wait for the answer of a person"),
         Key("comments", "comments:{n}", "list", "comments on the task, newest first (JSON); at most 100"),
         Key("ready", "ready:{sig}", "zset", "n -> rank: tasks that can be claimed and need the roles sig"),
         Key("sigs", "sigs", "hash", "sig -> size of ready:sig"),
@@ -92,7 +94,7 @@ KEYS: dict[str, Key] = {
             "doc, roles, capacity, deadAfterMs, beatingMs, incarnation, bootId, offline; plan: its todos in short; "
             "released: the tasks that it lost when it went offline; slow: see place.lua",
         ),
-        Key("work", "work:{i}", "hash", "of a session: task, givenBack (numbers), offered, keepGoing; kept for 7 days"),
+        Key("work", "work:{i}", "hash", "of a session: task, givenBack, startedFor, offered, keepGoing; kept 7 days"),
         Key("memory", "memory:{i}", "list", "what a session did, newest first (JSON); at most 100, kept for 7 days"),
         Key("unread", "unread:{i}", "list", "messages for a session, oldest first (JSON); at most 20, kept for 7 days"),
         Key("todos", "todos:{i}", "hash", "id -> todo of instance i (MessagePack); at most 1,000, kept for 7 days"),

@@ -17,7 +17,6 @@ from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context
 from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.core.store.workspaces import Workspaces
-from claudebench.domains.tasks.model import TaskId, task_number
 from claudebench.errors import Conflict, LimitReached, NotFound
 
 NO_REASON = "the user wants to look at something first"
@@ -69,17 +68,6 @@ class HaltResult(msgspec.Struct):
     unconfirmed: list[str]
 
 
-class FindDenial(EmptyRequest, kw_only=True):
-    """agent.was_halted."""
-
-    task_id: TaskId
-    within_ms: Annotated[int, Meta(ge=0, description="Only denials of the last `withinMs` milliseconds count")]
-
-
-class DenialFound(msgspec.Struct):
-    halted: bool
-
-
 class AgentsHalted(EventPayload):
     """`workspace` is '' if all agents were halted."""
 
@@ -128,13 +116,7 @@ async def list_halts(request: EmptyRequest, halts: Halts) -> HaltList:  # noqa: 
     return HaltList(_describe(halts))
 
 
-@handler("agent.was_halted", consistency=Consistency.LINEARIZABLE, changes=False, policy=UNLIMITED)
-async def was_halted(request: FindDenial, context: Context, halts: Halts) -> DenialFound:
-    """Return whether a halt denied the last tool call of the agent that works on a task for `claudebench worker`."""
-    return DenialFound(await halts.was_denied(context.workspace, task_number(request.task_id), request.within_ms))
-
-
-COMMANDS = (halt, resume, list_halts, was_halted)
+COMMANDS = (halt, resume, list_halts)
 
 
 def _describe(halts: Halts) -> list[HaltInfo]:
@@ -162,16 +144,6 @@ EXAMPLES = {
     ),
     "agent.resume": CommandDocs(
         (Example("end all halts", {}, {"halts": [], "unconfirmed": []}, given=(_HALTED,)),), errors=(NotFound, Conflict)
-    ),
-    "agent.was_halted": CommandDocs(
-        (
-            Example(
-                "no call was denied",
-                {"taskId": "t-1", "withinMs": 60_000},
-                {"halted": False},
-                given=(("task.create", {"text": "Fix the login"}),),
-            ),
-        )
     ),
     "agent.list_halts": CommandDocs((Example("all agents are halted", {}, {"halts": [_HALT]}, given=(_HALTED,)),)),
 }

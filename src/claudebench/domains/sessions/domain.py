@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from claudebench.core.checkouts import CheckoutFinder
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
-from claudebench.domains.sessions import sessions, store, task_store, todos, tools, turns, waking
+from claudebench.domains.sessions import reports, sessions, store, task_store, todos, tools, turns, waking
 from claudebench.domains.sessions.directory import SessionDirectory
 from claudebench.domains.sessions.processes import host_id
 from claudebench.domains.sessions.store import SessionStore
@@ -25,6 +25,7 @@ def _services(server: Services) -> Iterable[object]:
         checkouts,
         SessionDirectory(session_store, server.settings.workspace, checkouts),
         task_store.SessionTaskStore(server.connection, server.settings.priority_aging),
+        reports.RunReports(server.connection),
         todos.TodoStore(server.connection),
         waking.WakeStore(server.connection),
     )
@@ -33,7 +34,7 @@ def _services(server: Services) -> Iterable[object]:
 DOMAIN = Domain(
     name="sessions",
     pattern=Pattern.CENTRALIZED,
-    modules=(sessions, turns, waking, tools, todos, store, task_store),
+    modules=(sessions, turns, waking, tools, reports, todos, store, task_store),
     services=_services,
     background=lambda server: {"sessions": server[SessionDirectory].run},
 )

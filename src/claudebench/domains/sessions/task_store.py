@@ -9,15 +9,15 @@ import msgspec
 
 from claudebench.core.rpc.context import Change
 from claudebench.core.store.script import LuaScript
-from claudebench.domains.tasks.model import QUEUE_MAX, Task, TaskCreateRequest
-from claudebench.domains.tasks.stored_task import StoredTask, read_task, task_to_create
+from claudebench.domains.tasks.model import QUEUE_MAX, NewTask, Task
+from claudebench.domains.tasks.stored_task import StoredTask, pack_tasks, read_task
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterable, Iterator, Sequence
 
     from claudebench.core.store.connection import Connection
     from claudebench.core.store.origin import Origin
-    from claudebench.domains.sessions.tool_model import NewTask, Outcome
+    from claudebench.domains.sessions.tool_model import Outcome
 
 NEXT = LuaScript(__package__, "next")
 ADD = LuaScript(__package__, "add")
@@ -31,7 +31,6 @@ SCRIPTS = (NEXT, ADD, FINISH, COMMENT, SEND, OVERVIEW, RECALL, OFFER)
 PACKET_CHARACTERS = 6_000
 LABELS = {"file": "touched ", "denied": "was not allowed: "}
 _encode = msgspec.json.Encoder().encode
-_pack = msgspec.msgpack.Encoder().encode
 
 
 class _SessionDirectory(msgspec.Struct):
@@ -120,17 +119,9 @@ class SessionTaskStore:
         )
         return Change(position.decode(), handover)
 
-    async def add(self, origin: Origin, tasks: Iterable[NewTask]) -> Change[int]:
+    async def add(self, origin: Origin, tasks: Sequence[NewTask]) -> Change[int]:
         """Create all tasks or none, and return the number of the first one."""
-        new_tasks, places = [], []
-        for each in tasks:
-            task = task_to_create(TaskCreateRequest(text=each.text))
-            task.depends_on, waits_for = _split_references(each.after)
-            new_tasks.append(task)
-            places.append(waits_for)
-        position, first = await self.connection.change(
-            ADD, origin, _pack(new_tasks), _pack(places), QUEUE_MAX, self.priority_aging
-        )
+        position, first = await self.connection.change(ADD, origin, *pack_tasks(tasks), QUEUE_MAX, self.priority_aging)
         return Change(position.decode(), first)
 
     async def finish(self, origin: Origin, n: int | None, outcome: Outcome, summary: str) -> Change[int]:
@@ -181,13 +172,6 @@ def _is_same_tree(one: str, other: str) -> bool:
 def _numbered(reply: list[Any]) -> Change[int]:
     position, number = reply
     return Change(position.decode(), number)
-
-
-def _split_references(references: Iterable[str]) -> tuple[str, str]:
-    """Return the numbers of existing tasks, and the places of tasks of the same call."""
-    unique = dict.fromkeys(references)
-    existing = " ".join(each[2:] for each in unique if each.startswith("t-"))
-    return existing, " ".join(each[1:] for each in unique if each.startswith("#"))
 
 
 class MemoryEntry(msgspec.Struct):

@@ -8,13 +8,12 @@ import msgspec
 from msgspec import Meta
 
 from claudebench.core.rpc.envelope import InstanceId
-from claudebench.domains.tasks.model import Status, TaskId, Text
+from claudebench.domains.tasks.model import NewTask, Status, TaskId
 
 COMMENT_MAX = 1_000  # characters
 TASKS_MAX = 50
 STATES = {"pending": "free", "in_progress": "taken"}
-Outcome = Literal["completed", "failed", "given_back"]
-Reference = Annotated[str, Meta(pattern=r"^(t-|#)[1-9][0-9]{0,13}$(?!\n)", extra={"form": "t-7, or #1"})]
+Outcome = Literal["completed", "failed", "given_back", "question", "split"]
 Recipient = Annotated[str, Meta(min_length=1, max_length=4096, extra={"form": "claude-1, or a path"})]
 Hint = Annotated[str, Meta(description="The next step")]
 
@@ -34,16 +33,6 @@ class NextTaskRequest(AgentRequest):
     ] = None
 
 
-class NewTask(msgspec.Struct, forbid_unknown_fields=True):
-    text: Annotated[Text, Meta(description="What to do, so that another agent understands it without this chat")]
-    after: Annotated[
-        list[Reference],
-        Meta(
-            max_length=32, description="Tasks that must be completed first: t-7, or #1 for the first task of this call"
-        ),
-    ] = []
-
-
 class AddTasksRequest(AgentRequest):
     tasks: Annotated[list[NewTask], Meta(min_length=1, max_length=TASKS_MAX, description="The new tasks, in order")]
 
@@ -53,7 +42,7 @@ class FinishTaskRequest(AgentRequest):
         Outcome,
         Meta(
             description="completed: finished and checked. failed: nobody can do it. "
-            "given_back: another agent should go on"
+            "given_back: another agent should go on. question: only the user can decide. split: too large, see parts"
         ),
     ]
     summary: Annotated[
@@ -62,10 +51,11 @@ class FinishTaskRequest(AgentRequest):
             min_length=1,
             max_length=COMMENT_MAX,
             description="What you did, in one to three sentences. If you give the task back: why, what is left, and "
-            "where your changes are",
+            "where your changes are. Or the question",
         ),
     ]
     id: Annotated[TaskId | None, Meta(description="Needed only if you work on several tasks")] = None
+    parts: Annotated[list[NewTask], Meta(description="Only for split")] = []
 
 
 class CommentTaskRequest(AgentRequest):
@@ -119,15 +109,17 @@ class AddedTasks(msgspec.Struct):
         return f"Added {', '.join(self.ids)}. {self.hint}"
 
 
-class FinishedTask(msgspec.Struct):
-    """The task that you finished."""
+class FinishedTask(msgspec.Struct, rename="camel", omit_defaults=True):
+    """The task that you finished. With `isReported`, your worker ends it."""
 
     id: str
     outcome: Outcome
     hint: Hint
+    is_reported: bool = False
 
     def __str__(self) -> str:
-        return f"{self.id} is {self.outcome.replace('_', ' ')}. {self.hint}"
+        verb = "is reported as" if self.is_reported else "is"
+        return f"{self.id} {verb} {self.outcome.replace('_', ' ')}. {self.hint}"
 
 
 class CommentedTask(msgspec.Struct, omit_defaults=True, kw_only=True):

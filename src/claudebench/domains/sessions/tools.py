@@ -21,8 +21,9 @@ from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context
 from claudebench.core.rpc.loop_detection import LoopDetector
 from claudebench.domains.sessions import tool_model
+from claudebench.domains.sessions.reports import RunReports
 from claudebench.domains.sessions.task_store import NoFreeTask, SessionTaskStore, earlier_work
-from claudebench.domains.tasks.model import task_number
+from claudebench.domains.tasks.model import check_order, task_number
 from claudebench.errors import Conflict, InvalidParams, LimitReached, NotFound, Stale
 from claudebench.guard.secrets.redaction import masked
 
@@ -57,6 +58,10 @@ READS_WHEN = {
     "working": "reads the message after its next tool call",
     "idle": "reads the message when its user writes to it",
     "": "has sent no hook yet. If it is a person, write to your user instead",
+}
+ATTENDED = {
+    "question": "your user is here, so ask them in your reply; you keep the task",
+    "split": "only an agent that a worker has started can split its task; call add_tasks, and keep your task",
 }
 NEXT_HINTS: dict[tool_model.Outcome, str] = {
     "completed": "If the user wants more done, call next_task. Otherwise answer the user.",
@@ -128,10 +133,7 @@ async def add_tasks(
     Use it for the steps of a plan that several agents can work on, a bug that you noticed, or a follow-up. Either all
     tasks are added or none.
     """
-    for place, task in enumerate(request.tasks, 1):
-        if later := [each for each in task.after if each[0] == "#" and int(each[1:]) >= place]:
-            message = f"task #{place} can only wait for tasks before it in this call, not for {later[0]}"
-            raise InvalidParams(message, errors=[{"path": f"tasks[{place - 1}].after", "message": message}])
+    check_order(request.tasks, "tasks")
     added = [msgspec.structs.replace(each, text=masked(each.text)) for each in request.tasks]
     session = _session(context)
     with loops.watch(context.caller, added):
@@ -144,12 +146,16 @@ async def add_tasks(
 
 @handler("session.finish_task", transports=TRANSPORTS, title="Finish a task", idempotent=True, policy=UNLIMITED)
 async def finish_task(
-    request: tool_model.FinishTaskRequest, context: Context, tasks: SessionTaskStore
+    request: tool_model.FinishTaskRequest, context: Context, tasks: SessionTaskStore, reports: RunReports
 ) -> tool_model.FinishedTask:
     """Mark your task completed, report that it failed, or give it back to the other agents.
 
     Call this as soon as the work is done and checked, before you answer the user. Repeating the call is safe.
     """
+    if reported := await reports.set(context, request, _session(context).actor):
+        return reported
+    if request.outcome in ATTENDED:
+        raise Conflict(ATTENDED[request.outcome])
     n = task_number(request.id) if request.id else None
     change = await tasks.finish(_session(context), n, request.outcome, masked(request.summary))
     return tool_model.FinishedTask(f"t-{context.record_change(change)}", request.outcome, NEXT_HINTS[request.outcome])

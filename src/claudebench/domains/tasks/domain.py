@@ -25,6 +25,7 @@ from claudebench.domains.tasks import (
     schedulers,
     stalled_queues,
     store,
+    suspensions,
     tasks,
 )
 from claudebench.domains.tasks.projection import TaskProjection
@@ -65,6 +66,7 @@ DOMAIN = Domain(
         history,
         comments,
         importing,
+        suspensions,
         explanation,
         events,
         examples,

@@ -102,6 +102,12 @@ class TaskReleased(TaskChanged):
     error: Raw | UnsetType = UNSET
 
 
+class TaskAsked(TaskChanged):
+    """The question is the `result` of the attempt: `text`, `kind`, `by`, and `at` in milliseconds."""
+
+    result: Raw
+
+
 class TaskUpdated(TaskChanged):
     """The names of the changed fields (`changed`) and their new values (`patch`)."""
 
@@ -131,6 +137,8 @@ EVENTS = (
     EventType("task.failed", "a task failed and will not be retried automatically", TaskFailure),
     EventType("task.cancelled", "an unfinished task was cancelled", TaskCancelled),
     EventType("task.released", "a task lost its holder and can be claimed again", TaskReleased),
+    EventType("task.asked", "a task lost its holder and waits for the answer of a person", TaskAsked),
+    EventType("task.answered", "a person answered the question of a task, which can be claimed again", TaskChanged),
     EventType("task.updated", "the text, description, priority, labels or metadata of a task changed", TaskUpdated),
     EventType("task.reopened", "a completed, failed or cancelled task was reset to pending", TaskChanged),
     EventType("task.unblocked", "the last dependency of a task was completed", TaskDependencyChanged),

@@ -19,7 +19,7 @@ COMPLETE = ("task.complete", {**HOLDER, "result": {"file": "NOTES.md"}})
 CLAIMED = (REGISTER, CREATE, CLAIM)
 
 
-def _task(**changes: Any) -> dict[str, Any]:
+def example_task(**changes: Any) -> dict[str, Any]:
     """Return a task with some changed fields; `at` is its `updatedAt`."""
     return {
         "id": "t-1",
@@ -40,7 +40,7 @@ def _task(**changes: Any) -> dict[str, Any]:
 
 
 STARTED = {"epoch": 1, "attempts": 1, "assignedTo": "worker-1", "at": LATER}
-CLAIMED_TASK = _task(status="in_progress", startedAt=LATER, **STARTED)
+CLAIMED_TASK = example_task(status="in_progress", startedAt=LATER, **STARTED)
 
 EXAMPLES = {
     "task.create": CommandDocs(
@@ -53,30 +53,30 @@ EXAMPLES = {
                     "requires": ["python"],
                     "metadata": {"branch": "main"},
                 },
-                _task(priority=80, requires=["python"], metadata={"branch": "main"}),
+                example_task(priority=80, requires=["python"], metadata={"branch": "main"}),
             ),
             Example(
                 "a task that depends on another one",
                 {"text": "Publish the release notes", "dependsOn": ["t-1"]},
-                _task(id="t-2", text="Publish the release notes", dependsOn=["t-1"], waitsFor=1),
+                example_task(id="t-2", text="Publish the release notes", dependsOn=["t-1"], waitsFor=1),
                 given=(CREATE,),
             ),
             Example(
                 "a task for the instances that registered the type image.resize, in five minutes",
                 {"text": "Resize the logo", "type": "image.resize", "delayMs": 300_000},
-                _task(text="Resize the logo", type="image.resize", runAt="2026-03-01T09:05:00.000Z"),
+                example_task(text="Resize the logo", type="image.resize", runAt="2026-03-01T09:05:00.000Z"),
             ),
         ),
         errors=(NotFound,),
     ),
-    "task.get": CommandDocs((Example("a task", {"id": "t-1"}, _task(), given=(CREATE,)),), errors=(NotFound,)),
+    "task.get": CommandDocs((Example("a task", {"id": "t-1"}, example_task(), given=(CREATE,)),), errors=(NotFound,)),
     "task.list": CommandDocs(
         (
             Example(
                 "the most urgent pending task",
                 {"status": "pending", "orderBy": "priority", "limit": 1},
                 {
-                    "tasks": [_task()],
+                    "tasks": [example_task()],
                     "totalCount": 2,
                     "hasMore": True,
                     "totalCountExact": True,
@@ -112,6 +112,7 @@ EXAMPLES = {
                     "offlineInstances": 0,
                     "blocked": 0,
                     "waitingMs": 0,
+                    "asking": 0,
                     "unserved": [{"requires": [], "tasks": 1, "waitingMs": 0}],
                 },
                 given=(CREATE,),
@@ -130,7 +131,7 @@ EXAMPLES = {
         errors=(NotFound,),
     ),
     "task.unassign": CommandDocs(
-        (Example("release a task from its holder", {"id": "t-1"}, _task(epoch=2, at=LATER), given=CLAIMED),),
+        (Example("release a task from its holder", {"id": "t-1"}, example_task(epoch=2, at=LATER), given=CLAIMED),),
         errors=(NotFound,),
     ),
     "task.claim": CommandDocs(
@@ -152,7 +153,7 @@ EXAMPLES = {
             Example(
                 "a task that is not completed within a second",
                 {"id": "t-1", "timeoutMs": 1000},
-                _task(),
+                example_task(),
                 given=(CREATE,),
             ),
         ),
@@ -192,7 +193,7 @@ EXAMPLES = {
         errors=(NotFound, Stale),
     ),
     "task.release": CommandDocs(
-        (Example("release a task", HOLDER, _task(epoch=2, releases=1, at=LATER), given=CLAIMED),),
+        (Example("release a task", HOLDER, example_task(epoch=2, releases=1, at=LATER), given=CLAIMED),),
         errors=(NotFound, Stale),
     ),
     "task.update": CommandDocs(
@@ -200,14 +201,18 @@ EXAMPLES = {
             Example(
                 "raise the priority and add metadata",
                 {"id": "t-1", "updates": {"priority": 90, "metadata": {"reviewer": "ada"}}},
-                _task(priority=90, metadata={"reviewer": "ada"}, at=LATER),
+                example_task(priority=90, metadata={"reviewer": "ada"}, at=LATER),
                 given=(CREATE,),
             ),
         ),
         errors=(NotFound, Stale),
     ),
     "task.retry": CommandDocs(
-        (Example("retry a completed task", {"id": "t-1"}, _task(epoch=2, at=LATER), given=(*CLAIMED, COMPLETE)),),
+        (
+            Example(
+                "retry a completed task", {"id": "t-1"}, example_task(epoch=2, at=LATER), given=(*CLAIMED, COMPLETE)
+            ),
+        ),
         errors=(NotFound,),
     ),
     "task.cancel": CommandDocs(
@@ -215,7 +220,7 @@ EXAMPLES = {
             Example(
                 "cancel a task that a worker has claimed",
                 {"id": "t-1", "reason": "the release is postponed"},
-                _task(status="cancelled", error="the release is postponed", completedAt=LATER, **STARTED),
+                example_task(status="cancelled", error="the release is postponed", completedAt=LATER, **STARTED),
                 given=CLAIMED,
             ),
         ),

@@ -18,6 +18,7 @@ from claudebench.core.store.script import LuaScript
 from claudebench.core.telemetry.timestamps import iso
 from claudebench.domains.tasks.examples import CREATE
 from claudebench.domains.tasks.model import Status, TaskIdRequest, task_number
+from claudebench.domains.tasks.stored_task import read_question
 from claudebench.errors import NotFound, join_names
 
 if TYPE_CHECKING:
@@ -42,6 +43,7 @@ Reason = Literal[
     "dependencies",
     "blocked",
     "delayed",
+    "asking",
     "no_worker",
     "type",
     "roles",
@@ -90,6 +92,7 @@ class TaskReason(msgspec.Struct, kw_only=True):
     roles: list[str] = []
     before: int = 0
     is_placed: bool = False
+    question: str = ""
 
 
 class Explanation(NamedTuple):
@@ -166,6 +169,14 @@ def _explain_dependencies(task_id: str, found: TaskReason) -> Explanation:
         )
     next_step = f"claudebench task retry t-{n}" if status in order else f"claudebench task why t-{n}"
     return Explanation(f"It waits for {_join(names)}.", next_step)
+
+
+def _explain_question(task_id: str, found: TaskReason) -> Explanation:
+    question = read_question(found.question.encode())
+    if question.kind == "question":
+        return Explanation(f"{question.by} asks: {question.text}", f"claudebench task answer {task_id} TEXT")
+    text = f"{question.by} has changed nothing. Accept that, or answer with a text. It wrote: {question.text}"
+    return Explanation(text, f"claudebench task answer {task_id} --accept")
 
 
 def _explain_delay(_: str, found: TaskReason) -> Explanation:
@@ -250,6 +261,7 @@ EXPLAIN_REASON: dict[Reason, Callable[[str, TaskReason], Explanation]] = {
     "reserved": _explain_holder,
     "dependencies": _explain_dependencies,
     "blocked": _explain_dependencies,
+    "asking": _explain_question,
     "delayed": _explain_delay,
     "leader": _explain_leader,
     "type": _explain_type,

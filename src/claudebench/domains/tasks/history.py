@@ -22,7 +22,7 @@ from claudebench.core.rpc.context import Context
 from claudebench.core.telemetry.timestamps import iso
 from claudebench.domains.tasks.examples import CREATE, CREATED
 from claudebench.domains.tasks.model import TaskHistoryRequest, TaskPage, task_number
-from claudebench.domains.tasks.stored_task import OptionalTaskState, TaskState, decode_spec, make_task
+from claudebench.domains.tasks.stored_task import OptionalTaskState, TaskState, decode_spec, make_task, set_result
 from claudebench.domains.tasks.tables import HISTORY, TASKS
 from claudebench.errors import NotFound
 
@@ -39,6 +39,7 @@ SCORES = {
     "priority": 101 - TASKS.c.priority,  # at least 1, because a cursor must not contain 0
 }
 PENDING_KINDS = {
+    "asking": [TASKS.c.status == "pending", TASKS.c.result.is_not(None)],
     "reserved": [TASKS.c.status == "pending", TASKS.c.assigned_to != ""],
     "blocked": [TASKS.c.status == "pending", TASKS.c.assigned_to == "", TASKS.c.waits_for > 0],
 }
@@ -159,9 +160,10 @@ def _task(row: Any) -> Task:
     task.text = row["text"]
     if row["metadata"]:
         task.metadata = Raw(row["metadata"].encode())
-    for name in ("result", "error"):
-        if row[name] is not None:
-            setattr(task, name, Raw(row[name].encode()))
+    if row["result"] is not None:
+        set_result(task, row["result"].encode())
+    if row["error"] is not None:
+        task.error = Raw(row["error"].encode())
     return task
 
 

@@ -17,9 +17,16 @@ from claudebench.errors import InvalidParams
 Status = Literal["pending", "in_progress", "completed", "failed", "cancelled"]
 SettableStatus = Literal["pending", "in_progress", "completed", "failed"]
 FINISHED = ("completed", "failed", "cancelled")
-ListedStatus = Literal["pending", "in_progress", "completed", "failed", "cancelled", "blocked", "reserved"]
+ListedStatus = Literal["pending", "in_progress", "completed", "failed", "cancelled", "blocked", "reserved", "asking"]
 TaskId = Annotated[str, Meta(pattern=r"^t-[1-9][0-9]{0,13}$(?!\n)", extra={"prefix": "t-", "form": "t-<number>"})]
 Text = Annotated[str, Meta(min_length=1, max_length=500)]
+MESSAGE_MAX = 4_000  # characters
+Message = Annotated[str, Meta(min_length=1, max_length=MESSAGE_MAX)]
+QuestionKind = Annotated[
+    Literal["question", "no change"],
+    Meta(description="`no change`: the agent has changed nothing, and the text is its last message"),
+]
+Reference = Annotated[str, Meta(pattern=r"^(t-|#)[1-9][0-9]{0,13}$(?!\n)", extra={"form": "t-7, or #1"})]
 Description = Annotated[str, Meta(max_length=65_536, description="Details of the work")]
 Label = Annotated[
     str,
@@ -55,6 +62,7 @@ RESULT_MAX = METADATA_MAX = ARGUMENTS_MAX = 65_536  # bytes of JSON
 DEFAULT_PRIORITY = 50
 QUEUE_MAX = 100_000  # pending tasks in a workspace
 DEFAULT_ATTEMPTS = 3
+PARTS_MIN, PARTS_MAX = 2, 20
 DELAY_MAX_MS = 366 * 86_400_000
 RETRY_DELAY_MAX_MS = 3_600_000
 TYPED_RETRY_DELAY_MS = 1_000  # a function often has one worker, which gets a failed task without a delay after 30 s
@@ -115,6 +123,47 @@ class TaskCreateRequest(TaskRequest):
     def __post_init__(self) -> None:
         if self.delay_ms and self.run_at:
             raise ValueError("Send either `delayMs` or `runAt`")
+
+
+class NewTask(msgspec.Struct, forbid_unknown_fields=True):
+    text: Annotated[Text, Meta(description="What to do, so that another agent understands it without this chat")]
+    after: Annotated[
+        list[Reference],
+        Meta(
+            max_length=32, description="Tasks that must be completed first: t-7, or #1 for the first task of this call"
+        ),
+    ] = []
+
+
+def check_order(tasks: list[NewTask], field: str) -> None:
+    """Raise InvalidParams if a task waits for itself or for a later one."""
+    for place, task in enumerate(tasks, 1):
+        if later := [each for each in task.after if each[0] == "#" and int(each[1:]) >= place]:
+            message = f"task #{place} can only wait for tasks before it in this call, not for {later[0]}"
+            raise InvalidParams(message, errors=[{"path": f"{field}[{place - 1}].after", "message": message}])
+
+
+def check_parts(parts: list[NewTask]) -> list[NewTask]:
+    """Return the parts of a task, or raise InvalidParams. They wait for no other task, which could wait for theirs."""
+    check_order(parts, "parts")
+    if not PARTS_MIN <= len(parts) <= PARTS_MAX or any(each[0] != "#" for part in parts for each in part.after):
+        message = f"send {PARTS_MIN} to {PARTS_MAX} `parts`, whose `after` names only other parts, such as #1"
+        raise InvalidParams(message, errors=[{"path": "parts", "message": message}])
+    return parts
+
+
+class TaskAnswerRequest(TaskRequest):
+    id: Id
+    text: Annotated[Message | None, Meta(description="The answer, which the next agent reads")] = None
+    accept: Annotated[bool, Meta(description="Complete a task whose agent has changed nothing")] = False
+    by: Annotated[InstanceId, Meta(description="Your name")] = "anonymous"
+    epoch: Annotated[
+        Annotated[int, Meta(ge=0)] | None, Meta(description="Epoch of the task; rejected if it has asked again since")
+    ] = None
+
+    def __post_init__(self) -> None:
+        if not self.text and not self.accept:
+            raise ValueError("Send `text` or `accept`")
 
 
 class TaskUpdates(TaskRequest):
@@ -186,8 +235,8 @@ class TaskListRequest(TaskRequest):
     status: Annotated[
         ListedStatus | None,
         Meta(
-            description="Only tasks with this status. Pending tasks are `blocked` while they wait for others, and "
-            "`reserved` if they are for an instance that has not claimed them yet"
+            description="Only tasks with this status. Pending tasks are `blocked` while they wait for others, "
+            "`asking` while they wait for a person, and `reserved` until their instance claims them"
         ),
     ] = None
     assigned_to: Annotated[InstanceId | None, Meta(description="Only tasks assigned to this instance")] = None
@@ -338,6 +387,12 @@ class TaskComment(msgspec.Struct):
     at: str
 
 
+class TaskQuestion(TaskComment):
+    """What a task waits for a person to answer."""
+
+    kind: QuestionKind
+
+
 class Task(msgspec.Struct, rename="camel", kw_only=True):
     """A task. Fields without a value are absent."""
 
@@ -383,6 +438,10 @@ class Task(msgspec.Struct, rename="camel", kw_only=True):
     assigned_to: Annotated[str, Meta(description="Id of the instance that holds or finished the task")] | UnsetType = (
         UNSET
     )
+    question: TaskQuestion | UnsetType = UNSET
+    is_split: (
+        Annotated[bool, Meta(description="Whether its parts do its work; unknown in the SQL record")] | UnsetType
+    ) = UNSET
     result: Raw | UnsetType = UNSET
     error: Raw | UnsetType = UNSET
     started_at: (
@@ -491,6 +550,7 @@ class TaskBacklog(msgspec.Struct, rename="camel"):
     """The unfinished work of a workspace. `waitingMs` is the time since the oldest ready task became ready.
 
     `blocked` counts the tasks that wait for a failed or cancelled task; it considers the 200 newest of each.
+    `asking` counts the pending tasks that wait for the answer of a person.
     """
 
     pending: int
@@ -503,6 +563,7 @@ class TaskBacklog(msgspec.Struct, rename="camel"):
     offline_instances: int
     blocked: int
     waiting_ms: int
+    asking: int
     unserved: list[UnservedTasks]
 
 

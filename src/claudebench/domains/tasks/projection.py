@@ -149,7 +149,7 @@ class _TaskChange:
 _OUTCOME_EVENTS = frozenset(  # they set or clear the result and the error
     f"task.{name}"
     for name in ("created", "assigned", "claimed", "completed", "failed", "cancelled", "released", "reopened")
-)
+) | {"task.asked", "task.answered"}
 _decode_event = msgspec.json.Decoder(_TaskEvent).decode
 _decode_doc = msgspec.json.Decoder(_TaskDoc).decode
 _decode_string = msgspec.json.Decoder(str).decode

@@ -90,6 +90,7 @@ class TaskListQuery(msgspec.Struct, omit_defaults=True):
     cursor_score: str | None = None
     cursor_n: str | None = None
     status: str | None = None
+    asking: bool = False
     owner: str | None = None
     label: str | None = None
     parent: str | None = None
@@ -184,7 +185,7 @@ class TaskStore:
         return Change(position.decode(), model.TaskAssignResult(f"t-{n}", instance, iso(assigned_ms), epoch))
 
     async def renew(self, origin: Origin, n: int, fence: tuple[str, str], lease_ms: int) -> Change[model.Task]:
-        return _task_change(await self.connection.change(RENEW, origin, n, *fence, lease_ms))
+        return task_change(await self.connection.change(RENEW, origin, n, *fence, lease_ms))
 
     async def complete(
         self, origin: Origin, n: int, fence: tuple[str, str], result: bytes
@@ -202,23 +203,23 @@ class TaskStore:
     async def release(
         self, origin: Origin, n: int, fence: tuple[str, str], delay_ms: int = 0, *, counted: bool = True
     ) -> Change[model.Task]:
-        return _task_change(await self.connection.change(RELEASE, origin, n, *fence, delay_ms, int(counted)))
+        return task_change(await self.connection.change(RELEASE, origin, n, *fence, delay_ms, int(counted)))
 
     async def cancel(self, origin: Origin, n: int, reason: str) -> Change[model.Task]:
-        return _task_change(await self.connection.change(CANCEL, origin, n, _encode(reason)))
+        return task_change(await self.connection.change(CANCEL, origin, n, _encode(reason)))
 
     async def unassign(self, origin: Origin, n: int, holder: str = "", *, denied: bool) -> Change[model.Task]:
         """Release a task from its holder, or only from `holder`. `denied` keeps that one from claiming it at once."""
-        return _task_change(await self.connection.change(UNASSIGN, origin, n, holder, int(denied)))
+        return task_change(await self.connection.change(UNASSIGN, origin, n, holder, int(denied)))
 
     async def update(
         self, origin: Origin, n: int, updates: model.TaskUpdates, fence: tuple[str, str], *, operator: bool
     ) -> Change[model.Task]:
         changes = _pack(_changes(updates, is_operator=operator))
-        return _task_change(await self.connection.change(UPDATE, origin, n, *fence, changes))
+        return task_change(await self.connection.change(UPDATE, origin, n, *fence, changes))
 
     async def retry(self, origin: Origin, n: int, epoch: int | None = None, *, operator: bool) -> Change[model.Task]:
-        return _task_change(
+        return task_change(
             await self.connection.change(RETRY, origin, n, "" if epoch is None else epoch, int(operator))
         )
 
@@ -272,9 +273,9 @@ class TaskStore:
         numbers = await self.connection.run(BACKLOG, workspace, given_ms)
         queues = [
             TaskQueue(sig.decode(), tasks, waiting_ms, bool(is_served))
-            for sig, tasks, waiting_ms, is_served in zip(*(numbers[10 + at :: 4] for at in range(4)), strict=True)
+            for sig, tasks, waiting_ms, is_served in zip(*(numbers[11 + at :: 4] for at in range(4)), strict=True)
         ]
-        fields = dict(zip(model.TaskBacklog.__struct_fields__, numbers[:10], strict=False))
+        fields = dict(zip(model.TaskBacklog.__struct_fields__, numbers[:11], strict=False))
         return model.TaskBacklog(**fields, unserved=[_unserved(each) for each in queues if not each.is_served]), queues
 
 
@@ -290,13 +291,14 @@ def _query(request: model.TaskListRequest) -> TaskListQuery:
     is_part_of_pending = status in {"blocked", "reserved"}  # without an index of its own
     has_index = order == "created" and (request.assigned_to or request.label or request.parent_id)
     query = TaskListQuery(
-        statuses="pending" if is_part_of_pending else status or STATUSES,
+        statuses="pending" if is_part_of_pending or status == "asking" else status or STATUSES,
         order=order,
         descending=request.is_descending,
         limit=request.limit,
         low="-inf",
         high="+inf",
-        status=status if has_index or is_part_of_pending else None,
+        status=status if (has_index or is_part_of_pending) and status != "asking" else None,
+        asking=status == "asking",
         owner=request.assigned_to or None,
         label=request.label or None,
         parent=str(model.task_number(request.parent_id)) if request.parent_id else None,
@@ -342,7 +344,7 @@ def _unserved(queue: TaskQueue) -> model.UnservedTasks:
     return model.UnservedTasks(names[len(types) :], queue.tasks, queue.waiting_ms, types[0] if types else UNSET)
 
 
-def _task_change(reply: list[Any]) -> Change[model.Task]:
+def task_change(reply: list[Any]) -> Change[model.Task]:
     position, n, *stored = reply
     return Change(position.decode(), read_task(n, StoredTask(*stored)))
 

@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 from msgspec import UNSET, Raw, UnsetType
@@ -18,11 +18,14 @@ from claudebench.domains.tasks.model import (
     METADATA_MAX,
     RETRY_DELAY_MAX_MS,
     TYPED_RETRY_DELAY_MS,
+    NewTask,
+    QuestionKind,
     Status,
     Task,
     TaskComment,
     TaskCreateRequest,
     TaskProgress,
+    TaskQuestion,
     task_number,
 )
 
@@ -35,7 +38,8 @@ class OptionalTaskState(msgspec.Struct, frozen=True, omit_defaults=True):
 
     A task is delayed until `run_at_ms`. If `is_fixed` is set, a clock that is set back does not change this time. At
     `limit_ms` the attempt in progress fails. `parent` is a task number. `is_counted`: see `core/ledger/task.lua`.
-    At `placed_ms` the scheduler reserved the task for a worker that has not started it.
+    At `placed_ms` the scheduler reserved the task for a worker that has not started it. Its holder split it in
+    `split_epoch`. Only scripts read `depth`, the number of splits that made it, and `is_asking`.
     """
 
     run_at_ms: int = 0
@@ -48,6 +52,7 @@ class OptionalTaskState(msgspec.Struct, frozen=True, omit_defaults=True):
     labels: list[str] = []
     is_counted: bool = False
     placed_ms: int = 0
+    split_epoch: int = 0
 
 
 NO_OPTIONS = OptionalTaskState()
@@ -103,6 +108,7 @@ class StoredComment(msgspec.Struct):
     at: int
     by: str
     text: str
+    kind: QuestionKind = "question"  # of a question
 
 
 decode_state = msgspec.msgpack.Decoder(TaskState).decode
@@ -144,7 +150,7 @@ def read_task(n: int, stored: StoredTask) -> Task:
     if stored.metadata:
         task.metadata = merge_metadata(spec.metadata, stored.metadata)
     if stored.result:
-        task.result = Raw(stored.result)
+        set_result(task, stored.result)
     if stored.error:
         task.error = Raw(stored.error)
     if stored.waits_for:
@@ -193,7 +199,21 @@ def make_task(n: int, spec: TaskSpec, state: TaskState) -> Task:
         retry_delay_max_ms=spec.retry_delay_max_ms if spec.retry_delay_ms else UNSET,
         run_at=iso(state.options.run_at_ms) if state.options.run_at_ms else UNSET,
         labels=state.options.labels or UNSET,
+        is_split=state.options.split_epoch > 0 or UNSET,
     )
+
+
+def set_result(task: Task, stored: bytes) -> None:
+    """Add the stored result to a task. That of a pending task is its question."""
+    if task.status == "pending":
+        task.question = read_question(stored)
+    else:
+        task.result = Raw(stored)
+
+
+def read_question(stored: bytes) -> TaskQuestion:
+    question = _decode_comment(stored)
+    return TaskQuestion(question.text, question.by, iso(question.at), question.kind)
 
 
 def _read_comments(newest_first: Sequence[bytes]) -> list[TaskComment]:
@@ -284,6 +304,17 @@ def task_to_create(request: TaskCreateRequest, correlation_id: str = "", tracepa
         details=_details(request),
         traceparent=traceparent,
     )
+
+
+def pack_tasks(tasks: Sequence[NewTask], **fields: Any) -> tuple[bytes, bytes]:
+    """Return the arguments of `new_tasks` (core/ledger/new_task.lua). All tasks get `fields` of TaskCreateRequest."""
+    created, places = [], []
+    for each in tasks:
+        task, references = task_to_create(TaskCreateRequest(text=each.text, **fields)), dict.fromkeys(each.after)
+        task.depends_on = " ".join(name[2:] for name in references if name.startswith("t-"))
+        created.append(task)
+        places.append(" ".join(name[1:] for name in references if name.startswith("#")))
+    return msgspec.msgpack.encode(created), msgspec.msgpack.encode(places)
 
 
 def _details(request: TaskCreateRequest) -> dict[str, str]:

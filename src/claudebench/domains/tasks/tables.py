@@ -38,7 +38,7 @@ TASKS = Table(
     Column("text", Text, nullable=False),
     Column("doc", Text, nullable=False),  # JSON, as the task was created
     Column("metadata", Text),  # JSON, null while it is the same as in `doc`
-    Column("result", Text),  # JSON
+    Column("result", Text),  # JSON; of a pending task, its question
     Column("error", Text),  # JSON
     Column("deleted", Boolean, nullable=False),
     Column("ms", BigInteger, nullable=False),  # the position of the last applied event is ms-seq

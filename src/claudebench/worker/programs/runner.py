@@ -177,7 +177,7 @@ class ProgramRunner:
         """Return whether `claudebench halt` stopped the agent, whose exit code then says nothing about the task."""
         while True:
             try:
-                found = await self.client.call("agent.was_halted", taskId=job.id, withinMs=round(seconds * 1000))
+                found = await self.client.call("agent.get_report", taskId=job.id, withinMs=round(seconds * 1000))
             except (RateLimited, TimedOut, Unavailable):  # the outcome could not be reported now, either
                 await asyncio.sleep(ASK_AGAIN_S)
             except ClaudeBenchError:  # the task was deleted
@@ -188,7 +188,11 @@ class ProgramRunner:
 
 def _task_variables(job: Job) -> dict[str, str]:
     """Return the variables by which the program and the agents that it starts know their task and its trace."""
-    return {"CLAUDEBENCH_TASK": job.id, **({trace_context.VARIABLE: job.traceparent} if job.traceparent else {})}
+    return {
+        "CLAUDEBENCH_TASK": job.id,
+        "CLAUDEBENCH_EPOCH": str(job.epoch),
+        **({trace_context.VARIABLE: job.traceparent} if job.traceparent else {}),
+    }
 
 
 def _release_delay_s(job: Job) -> float:

@@ -33,7 +33,7 @@ def monitor(**measured: WorkspaceBacklog) -> BacklogMonitor:
 
 def backlog(waiting_ms: int, *queues: TaskQueue) -> WorkspaceBacklog:
     """Return a workspace with two tasks that need a GPU."""
-    tasks = TaskBacklog(2, 0, 0, 0, 0, 0, 1, 0, 0, waiting_ms, [UnservedTasks(["gpu"], 2, waiting_ms)])
+    tasks = TaskBacklog(2, 0, 0, 0, 0, 0, 1, 0, 0, waiting_ms, 0, [UnservedTasks(["gpu"], 2, waiting_ms)])
     return WorkspaceBacklog(tasks, list(queues), NO_SESSIONS, [])
 
 

@@ -1,6 +1,6 @@
 -- request: returns the answer that covers a tool call of `actor`, or its question. A new question joins the queue.
 --
--- uses  numbers refuse event questions
+-- uses  numbers refuse event questions runs
 -- KEYS  meta questions question asked answers remembered
 -- ARGV  given_ms actor meta call call_hash session_hash always_hash salt number
 -- `call` is a JSON object. The hashes are of this call, and of all that an answer for its session and for always
@@ -15,7 +15,9 @@ local session = session_of(actor)
 
 local remembered = session ~= '' and redis.call('HGET', k_answers(session), session_hash)
   or redis.call('HGET', k_answers(''), always_hash)
+local task = running_task(started_for(session)) -- its worker must know of calls that never ran
 if remembered then
+  if task then set_fact(task, call_hash, nil) end
   local answer = cjson.decode(redis.call('HGET', k_remembered, remembered))
   return {'', remembered, answer.state, answer.reason, 0}
 end
@@ -44,4 +46,5 @@ redis.call('HSET', k_question(id), 'call', call, 'actor', actor, 'session', sess
 redis.call('HSET', k_asked(session), call_hash, id)
 redis.call('PEXPIRE', k_asked(session), ASKED_KEPT_MS)
 redis.call('ZADD', k_questions, now_ms, id)
+if task then set_fact(task, call_hash, id) end
 return {emit('approval.requested', id, '{"instanceId":"' .. actor .. '","question":' .. call .. '}'), id, 'open', '', 0}

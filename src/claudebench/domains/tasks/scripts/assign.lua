@@ -14,6 +14,7 @@ if is_taken(t, '') then
   return refuse(CONFLICT, 'the task is already assigned to ' .. t.owner, 'assignedTo', t.owner)
 end
 if t.status ~= 'pending' then return refuse(CONFLICT, 'the task is ' .. t.status, 'status', t.status) end
+if t.options.is_asking then return refuse_asking(t) end
 if t.waiting > 0 then return refuse(CONFLICT, 'the task waits for other tasks', 'waitsFor', t.waiting) end
 if t.options.run_at_ms then return refuse(CONFLICT, 'the task is delayed', 'runAtMs', t.options.run_at_ms) end
 local refusal = not_covered(limits, t.sig)

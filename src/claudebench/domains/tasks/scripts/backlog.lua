@@ -1,11 +1,12 @@
 -- backlog: counts the unfinished work of a workspace, and the ready tasks of each queue.
 --
 -- uses  clock task queue
--- KEYS  ls dead sigs ready alive offline stuck placed
+-- KEYS  ls dead sigs ready alive offline stuck placed asking
 -- ARGV  given_ms
 -- Returns {pending, in progress, completed, failed, cancelled, dead letters, live instances, offline instances, blocked
--- tasks, age of the oldest ready task in ms, roles, tasks, age in ms, 1 if a live instance has the roles, ...}. The
--- rest describes the queues. Ages are those of the first task of QUEUES_CHECKED queues and of the OLDEST_CHECKED oldest
+-- tasks, age of the oldest ready task in ms, tasks with a question, roles, tasks, age in ms, 1 if a live instance has
+-- the roles, ...}. The rest describes the queues.
+-- Ages are those of the first task of QUEUES_CHECKED queues and of the OLDEST_CHECKED oldest
 -- pending tasks. The oldest reservation by the scheduler counts as ready. Blocked tasks are those that wait for one of
 -- the FAILED_CHECKED newest failed or cancelled tasks. With more than INSTANCES_CHECKED live instances, and after
 -- CHECKS_MAX comparisons, a queue counts as served.
@@ -50,7 +51,8 @@ local function is_served(sig)
   end
   return live > INSTANCES_CHECKED or checks > CHECKS_MAX
 end
-for _, value in ipairs({redis.call('ZCARD', k_dead), live, redis.call('ZCARD', k_offline), blocked, oldest_ms}) do
+for _, value in ipairs({redis.call('ZCARD', k_dead), live, redis.call('ZCARD', k_offline), blocked, oldest_ms,
+    redis.call('ZCARD', k_asking)}) do
   reply[#reply + 1] = value
 end
 for at = 1, #queues, 2 do

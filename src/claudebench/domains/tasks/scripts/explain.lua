@@ -39,6 +39,7 @@ if finished(t) then
     since_ms = t.finished_ms}
 elseif t.status == 'in_progress' then found = describe_owner('in_progress')
 elseif t.owner ~= '' then found = describe_owner('reserved')
+elseif t.options.is_asking then found = {reason = 'asking', question = redis.call('HGET', k_task(n), 'result')}
 elseif t.waiting > 0 then found = describe_dependencies()
 elseif t.options.run_at_ms then found = {reason = 'delayed', until_ms = t.options.run_at_ms}
 else found = explain_ready(t) end

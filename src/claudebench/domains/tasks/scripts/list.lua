@@ -1,7 +1,7 @@
 -- list: returns a page of tasks.
 --
 -- uses  position wait_reasons
--- KEYS  task ls own labelled children
+-- KEYS  task ls own labelled children asking
 -- ARGV  query
 -- `query` is a `TaskListQuery` (MessagePack).
 -- Returns {total, exact, more, score, n, doc, row, result, error, text, metadata, progress, open dependencies, ...}:
@@ -69,6 +69,7 @@ end
 local READS_MAX, PAGE_BYTES = 500, 1048576
 local q, indexes = cmsgpack.unpack(query), {}
 if q.parent then indexes[1] = k_children(q.parent) end
+if q.asking then indexes[#indexes + 1] = k_asking end
 if q.label then indexes[#indexes + 1] = k_labelled(q.label) end
 if q.owner then indexes[#indexes + 1] = k_own(q.owner) end
 local source = q.order == 'created' and table.remove(indexes, 1)

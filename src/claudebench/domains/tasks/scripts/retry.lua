@@ -6,6 +6,7 @@
 -- Returns {position, n, doc, row, result, error, text, metadata}.
 local t = load_task(n)
 if not t then return refuse(NOT_FOUND, 'there is no such task') end
+if t.options.is_asking then return refuse_asking(t) end
 if not finished(t) then
   return refuse(CONFLICT, 'the task is ' .. t.status .. ', so it cannot be retried', 'status', t.status)
 end

@@ -1,6 +1,6 @@
 -- transitions: checks the holder of a task, and reopens and deletes tasks.
 -- uses  task queue refuse dependencies
--- KEYS  task own dead done finished comments waits stuck ls labelled children
+-- KEYS  task own dead done finished comments waits stuck ls labelled children asking
 
 -- Checks whether the caller holds a task and can complete, fail, release, renew or update it.
 -- Defines not_holder(t, instance, epoch) -> error or nil, is_repeat(t, instance, epoch, status), is_stale(t, epoch),
@@ -25,6 +25,7 @@ local function not_holder(t, instance, epoch)
     return refuse(CONFLICT, 'the task was cancelled; stop working on it', 'status', t.status, 'reason', 'cancelled')
   end
   if finished(t) then return refuse(CONFLICT, 'the task is already ' .. t.status, 'status', t.status) end
+  if t.options.is_asking then return refuse_asking(t) end
   if t.owner == '' and t.status == 'in_progress' then return nil end
   if t.owner == '' and named and t.was_released then return stale(t, 'the task was released; claim it again') end
   if t.owner == '' then return refuse(CONFLICT, 'the task has no holder; claim it first', 'status', t.status) end
@@ -40,7 +41,7 @@ local function may_end(t, instance, epoch, status)
   if is_taken(t, instance) and unproven then
     return refuse(CONFLICT, 'the task is reserved for ' .. t.owner, 'assignedTo', t.owner)
   end
-  if is_taken(t, '') or instance ~= '' then return not_holder(t, instance, epoch) end
+  if is_taken(t, '') or instance ~= '' or t.options.is_asking then return not_holder(t, instance, epoch) end
   if status == 'completed' and t.waiting > 0 then
     return refuse(CONFLICT, 'the task waits for other tasks', 'waitsFor', t.waiting)
   end
@@ -56,7 +57,7 @@ local function reopen(t, ...)
   redis.call('HDEL', k_task(t.n), 'result', 'error', 'outputBytes')
   t.status, t.owner, t.epoch, t.attempts, t.finished_ms = 'pending', '', t.epoch + 1, 0, 0
   t.dead, t.was_released, t.ready_ms, t.deny = false, true, now_ms, {}
-  t.lost, t.releases, t.queued_ms = 0, 0, now_ms
+  t.lost, t.releases, t.queued_ms, t.options.split_epoch = 0, 0, now_ms, nil
   count_kind(t)
   add_ready(t)
   local row = store_task(t, ...)
@@ -84,6 +85,7 @@ local function forget(tasks)
   for at, t in ipairs(tasks) do
     for _, order in ipairs({'created', 'priority', 'updated'}) do drop(gone, k_ls(t.status, order), t.n) end
     if finished(t) then drop(gone, k_finished, t.n) else discount_kind(t) end
+    if t.options.is_asking then drop(gone, k_asking, t.n) end
     if t.dead then drop(gone, k_dead, t.n) end
     for _, label in ipairs(t.options.labels or {}) do drop(gone, k_labelled(label), t.n) end
     if t.options.parent then drop(gone, k_children(t.options.parent), t.n) end

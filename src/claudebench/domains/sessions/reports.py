@@ -1,0 +1,119 @@
+"""What a program reports to the worker that runs it for a task.
+
+The worker holds the task and decides when the program has ended. Until then a report changes nothing, and the last one
+counts. It belongs to one attempt, by the epoch, and to one run within it (scripts/get_report.lua).
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Annotated
+
+import msgspec
+from msgspec import UNSET, Meta, UnsetType
+
+from claudebench.core.cluster.halts import Halts
+from claudebench.core.patterns.label import Consistency
+from claudebench.core.resilience.policy import UNLIMITED
+from claudebench.core.rpc.command import handler
+from claudebench.core.rpc.command_docs import CommandDocs, Example
+from claudebench.core.rpc.context import Context
+from claudebench.core.store.script import LuaScript
+from claudebench.domains.sessions.tool_model import AgentRequest, FinishedTask, FinishTaskRequest, Outcome
+from claudebench.domains.tasks.model import Epoch, Id, NewTask, check_parts, task_number
+from claudebench.errors import LimitReached, Stale
+from claudebench.guard.secrets.redaction import mask_json
+
+if TYPE_CHECKING:
+    from claudebench.core.store.connection import Connection
+
+GET, SET = SCRIPTS = LuaScript(__package__, "get_report"), LuaScript(__package__, "set_report")
+WHAT_FOLLOWS: dict[Outcome, str] = {
+    "completed": "your worker takes over the result. If it needs more from you, it starts you again",
+    "failed": "the task is marked as failed, and the user reads your summary",
+    "given_back": "the task returns to the list, with your summary for the next agent",
+    "question": "the task waits for the user, and goes on with the answer",
+    "split": "other agents get the parts. Files that you have changed do not belong to any part",
+}
+
+
+class GetReport(AgentRequest):
+    task_id: Id
+    within_ms: Annotated[int, Meta(ge=0, description="Time since the program was started, in milliseconds")]
+
+
+class SetReport(FinishTaskRequest, kw_only=True):
+    id: Id
+    epoch: Epoch = None
+
+
+class RunReport(msgspec.Struct, rename="camel"):
+    """What the server knows about one run of a program."""
+
+    halted: Annotated[bool, Meta(description="Whether a halt denied the last tool call of its agent")]
+    guarded: Annotated[bool, Meta(description="Whether a hook of its agent has reached the server")]
+    outcome: Outcome | UnsetType = UNSET
+    summary: str | UnsetType = UNSET
+    parts: list[NewTask] | UnsetType = UNSET
+    waited_for: Annotated[str, Meta(description="A call that did not run for lack of an approval")] | UnsetType = UNSET
+    instance_id: Annotated[str, Meta(description="The session of its agent")] | UnsetType = UNSET
+
+
+@dataclass(frozen=True, slots=True)
+class RunReports:
+    connection: Connection
+
+    async def set(
+        self, context: Context, request: FinishTaskRequest, session: str = "", epoch: int | None = None
+    ) -> FinishedTask | None:
+        """Store a report. Return None if it is of a `session` that no worker has started."""
+        report = {"outcome": request.outcome, "summary": request.summary}
+        parts = {"parts": msgspec.to_builtins(check_parts(request.parts))} if request.outcome == "split" else {}
+        task = task_number(request.id) if request.id else "", "" if epoch is None else epoch
+        arguments = session, *task, request.outcome, msgspec.json.encode(mask_json(report | parts))
+        n = await self.connection.run(SET, context.workspace, context.given_ms, *arguments)
+        return FinishedTask(f"t-{n}", request.outcome, _hint(request.outcome), is_reported=True) if n else None
+
+
+def _hint(outcome: Outcome) -> str:
+    return f"End your turn now, and take no other task. Then {WHAT_FOLLOWS[outcome]}."
+
+
+@handler("agent.set_report", consistency=Consistency.LINEARIZABLE, idempotent=True, policy=UNLIMITED)
+async def set_report(request: SetReport, context: Context, reports: RunReports) -> FinishedTask:
+    """Report to a worker how the task of its program ends. For its agents, `session.finish_task` does this."""
+    finished = await reports.set(context, request, epoch=request.epoch)
+    assert finished
+    return finished
+
+
+@handler("agent.get_report", consistency=Consistency.LINEARIZABLE, changes=False, policy=UNLIMITED)
+async def get_report(request: GetReport, context: Context, reports: RunReports, halts: Halts) -> RunReport:
+    """Return what happened while a worker ran a program for a task. The worker calls this after each run."""
+    n, within_ms = task_number(request.task_id), request.within_ms
+    session, reported, asked = await reports.connection.run(GET, context.workspace, context.given_ms, n, within_ms)
+    found = {"halted": await halts.was_denied(context.workspace, n, within_ms), "guarded": bool(session)}
+    report = msgspec.convert(found | msgspec.json.decode(reported or b"{}"), RunReport)
+    report.instance_id = session.decode() or UNSET
+    report.waited_for = msgspec.json.decode(asked)["call"] if asked else UNSET
+    return report
+
+
+COMMANDS = (set_report, get_report)
+_CLAIMED = (
+    ("system.register", {"instanceId": "worker-1", "roles": []}),
+    ("task.create", {"text": "Fix the login"}),
+    ("task.claim", {"instanceId": "worker-1"}),
+)
+_REPORT = {"outcome": "question", "summary": "Which login?"}
+_SET = {"id": "t-1", "epoch": 1, **_REPORT}
+_REPLY = {"id": "t-1", "outcome": "question", "hint": _hint("question"), "isReported": True}
+_GET, _FOUND = {"taskId": "t-1", "withinMs": 60_000}, {"halted": False, "guarded": False, **_REPORT}
+EXAMPLES = {
+    "agent.set_report": CommandDocs(
+        (Example("a question", _SET, _REPLY, given=_CLAIMED),), errors=(Stale, LimitReached)
+    ),
+    "agent.get_report": CommandDocs(
+        (Example("a program has a question", _GET, _FOUND, given=(*_CLAIMED, ("agent.set_report", _SET))),)
+    ),
+}

@@ -1,0 +1,19 @@
+-- set_report: stores how the program of a worker wants its task to end. The task does not change.
+--
+-- flags  allow-oom
+-- uses  runs new_task refuse
+-- ARGV  given_ms session n epoch outcome report
+-- With `session`, it is the task for which a worker has started this session, and `n` is '' or the same. Without it,
+-- `epoch` can be ''. `report` is JSON. Returns the number of the task, 0 if no worker has started the session.
+if session ~= '' then
+  local own, own_epoch = started_for(session)
+  if not own then return 0 end
+  if n ~= '' and n ~= own then return refuse(CONFLICT, 'your only task is t-' .. own .. '; leave out `id`') end
+  n, epoch = own, own_epoch
+end
+local t = running_task(n, epoch)
+if not t then return refuse(STALE, 'the task t-' .. n .. ' has ended or was taken from your worker; stop now') end
+local refusal = outcome == 'split' and refuse_split(t)
+if refusal then return refusal end
+set_fact(t, 'report', report)
+return t.n

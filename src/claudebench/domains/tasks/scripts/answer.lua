@@ -1,0 +1,29 @@
+-- answer: ends the question of a task, which becomes ready, or completed if a person accepts that nothing changed.
+--
+-- uses  presence sweep transitions ownership refuse event
+-- KEYS  task
+-- ARGV  given_ms actor meta n epoch by text accept
+-- `text` is a JSON string, or ''. Returns {position, n, doc, row, result, error, text, metadata}.
+local t = load_task(n)
+if not t then return refuse(NOT_FOUND, 'there is no such task') end
+if not t.options.is_asking then
+  return refuse(CONFLICT, 'the task has no open question; to write to its agent: claudebench task comment t-' .. n)
+end
+if is_stale(t, epoch) then return stale(t, 'the task has another question now; read it first') end
+local question = cjson.decode(redis.call('HGET', k_task(n), 'result'))
+if accept == '1' and question.kind ~= 'no change' then
+  return refuse(CONFLICT, 'the work on this task is not finished; answer its question, or cancel the task')
+end
+
+if text ~= '' then add_comment(n, by, text) end
+if accept == '1' then
+  local result = cjson.encode({summary = question.text, acceptedBy = by})
+  finish(t, 'completed', 'result', result)
+  local payload = '{' .. task_members(t) .. ',"fenced":' .. tostring(epoch ~= '') .. ',"result":' .. result .. '}'
+  return {emit('task.completed', 't-' .. t.n, payload), t.n, unpack(stored(n))}
+end
+drop_question(t)
+t.ready_ms, t.deny = now_ms, {}
+add_ready(t)
+store_task(t)
+return {emit('task.answered', 't-' .. t.n, '{' .. task_members(t) .. '}'), t.n, unpack(stored(n))}

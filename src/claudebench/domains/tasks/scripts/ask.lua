@@ -1,0 +1,23 @@
+-- ask: releases a task for its holder until a person answers. It uses no attempt. A repeated call changes nothing.
+--
+-- flags  allow-oom
+-- uses  presence sweep transitions ownership agent_sessions refuse event
+-- KEYS  task asking
+-- ARGV  given_ms actor meta n instance epoch text kind
+-- `text` is a JSON string. Returns {position, n, doc, row, result, error, text, metadata}.
+local t = load_task(n)
+if not t then return refuse(NOT_FOUND, 'there is no such task') end
+if t.options.is_asking and tonumber(epoch) == t.epoch - 1 then return {last_position(), t.n, unpack(stored(n))} end
+local refusal = not_holder(t, instance, epoch)
+if refusal then return refusal end
+
+local by = t.status == 'in_progress' and reader_of(t) or t.owner
+local question = string.format('{"at":%d,"kind":"%s","by":"%s","text":', now_ms, kind, by) .. text .. '}'
+if t.status == 'in_progress' then t.attempts = t.attempts - 1 end
+t.options.is_asking = true
+free_task(t)
+redis.call('HSET', k_task(n), 'result', question)
+redis.call('ZADD', k_asking, t.n, t.n)
+add_comment(n, by, text)
+return {emit('task.asked', 't-' .. t.n, '{' .. task_members(t) .. ',"result":' .. question .. '}'), t.n,
+  unpack(stored(n))}
