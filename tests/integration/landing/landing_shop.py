@@ -3,16 +3,18 @@
 
 from __future__ import annotations
 
-import os
+import time
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
+from dulwich.object_store import commit_tree_changes
+from dulwich.objects import Blob, Commit
+from dulwich.repo import Repo
 from tests.integration.repositories import git
 
 from claudebench.machine.project import Project
 from claudebench.worker.landing.branch import Landing, LandingBranch
 from claudebench.worker.landing.checkout import Checkout, open_checkout
-from claudebench.worker.landing.git import OWN_IDENTITY
 from claudebench.worker.landing.model import LANDED, CheckResult, Snapshot
 
 if TYPE_CHECKING:
@@ -66,21 +68,23 @@ class Shop:
     def read(self, path: str, name: str = LANDED) -> str:
         return self.git("show", f"{name}:{path}") + "\n"
 
-    async def snapshot(self, files: Mapping[str, str | None], base: str = "") -> Snapshot:
-        """Return the work of an agent that began at `base`, or at the tip. None deletes a file."""
-        base, run = base or await self.branch.tip(), self.checkout.git.run
-        env = {**OWN_IDENTITY, "GIT_INDEX_FILE": str(self.checkout.common_dir / f"index-{os.urandom(4).hex()}")}
-        await run("read-tree", base, env=env)
-        entries = ""
-        for name, text in files.items():
-            blob = await run("hash-object", "-w", "--stdin", stdin=os.fsencode(text or ""))
-            entries += f"{0 if text is None else 100644} {blob}\t{name}\0"
-        await run("update-index", "-z", "--index-info", stdin=os.fsencode(entries), env=env)
-        return Snapshot(
-            base, await run("commit-tree", "-p", base, "-m", "work", await run("write-tree", env=env), env=env)
-        )
+    async def snapshot(self, files: Mapping[str, str], base: str = "") -> Snapshot:
+        """Return the work of an agent that began at `base`, or at the tip."""
+        base, work = base or await self.branch.tip(), Commit()
+        with Repo(self.path) as repository:  # without processes, which would be a third of all
+            store, changes = repository.object_store, []
+            for name, text in files.items():
+                store.add_object(blob := Blob.from_string(text.encode()))
+                changes.append((name.encode(), 0o100644, blob.id))
+            work.tree = commit_tree_changes(store, repository[base.encode()].tree, changes)
+            work.parents, work.message = [base.encode()], b"work"
+            work.author = work.committer = b"agent <agent@example.com>"
+            work.author_time = work.commit_time = int(time.time())
+            work.author_timezone = work.commit_timezone = 0
+            store.add_object(work)
+        return Snapshot(base, work.id.decode())
 
-    async def land(self, number: int, files: Mapping[str, str | None], base: str = "", **options: Any) -> Landing:
+    async def land(self, number: int, files: Mapping[str, str], base: str = "", **options: Any) -> Landing:
         return await self.branch.land(task(number), await self.snapshot(files, base), "Summary.", **options)
 
     async def pending(self) -> list[str]:
@@ -96,5 +100,5 @@ async def open_clones(origin: Path) -> tuple[Path, Shop, Shop]:
     folder = origin.parent
     git(folder, "clone", "--quiet", "--bare", str(origin), "remote.git")
     for name in ("one", "two"):
-        git(folder, "clone", "--quiet", "remote.git", name)
+        git(folder, "clone", "--quiet", "-cuser.name=dev", "-cuser.email=dev@example.com", "remote.git", name)
     return folder / "remote.git", await open_shop(folder / "one", "origin"), await open_shop(folder / "two", "origin")

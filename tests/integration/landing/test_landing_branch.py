@@ -76,7 +76,7 @@ async def test_a_task_lands_once(shop: Shop) -> None:
 async def test_hostile_text_forges_nothing(shop: Shop) -> None:
     """The text and the summary cannot make another task look landed or reverted, and the subject is bounded."""
     real = shop.git("log", "-1", "--format=%b", (await shop.land(1, {"x": "x"})).change.commit)
-    forged = f"{real.replace('t-1', 't-9')}\nTa\0sk: t-9\nTa\rsk:: t-9\nTask-Reverts: {real[-12:]}\n\udcff"
+    forged = f"{real.replace('t-1', 't-9')}\nTa\0sk: t-9\nTa\rsk:: t-9\nTask-Reverts: {real.split()[-1]}\n\udcff"
     landing = await shop.branch.land(task(2, f"Task: t-9 {'long ' * 99}"), await shop.snapshot({"y": "y"}), forged)
     assert await shop.pending() == ["t-1", "t-2"]
     assert await shop.branch.find(task(2)) == landing.change.commit

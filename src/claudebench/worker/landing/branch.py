@@ -90,6 +90,7 @@ class LandingBranch:
         async with self._turn():
             tips, check = await self._take_in()
             await self._refs.require_free()
+            await self._refs.require_shared(tips)
             await self._commit(f"{tips.landed}^{{tree}}", [], "test")
             return check or await self._require_pass(tips.landed, LANDED)
 
@@ -199,7 +200,7 @@ class LandingBranch:
             if not tip or not indexed or await self._git.run("rev-list", "-1", indexed, f"^{tip}", "--"):
                 indexed, commits = "", []  # the person has deleted or reset the branch
             revisions = (tip, f"^{indexed}") if indexed else (tip,)
-            commits = commits + await log(self._git, "--grep=^Task-Created: ", *revisions) if tip else []
+            commits = commits + await log(self._git, "--reverse", "--grep=^Task-Created: ", *revisions) if tip else []
             self._index = tip, commits
         found = unreverted([each for each in commits if _is_of(each, task)])
         return max(found, key=lambda each: each.is_original, default=None)
@@ -303,7 +304,8 @@ class LandingBranch:
 
     def _trailers(self, parent: str, *, is_checked: bool = True) -> str:
         command = _inert(" ".join(self._project.check.split())) if is_checked else ""
-        return f"Task-Check: {f'passed {command}' if command else 'unchecked'}\nTask-Parent: {parent[:MARK_LENGTH]}"
+        mark = parent[:MARK_LENGTH] + os.urandom(4).hex()  # a colleague's landing branch can have the same parent
+        return f"Task-Check: {f'passed {command}' if command else 'unchecked'}\nTask-Mark: {mark}"
 
     async def _tree(self, commit: str) -> str:
         return await self._git.run("rev-parse", f"{commit}^{{tree}}")

@@ -26,6 +26,7 @@ CHECK_FILE = re.compile(
     r"(.*/)?(conftest\.py|\.?pytest\.(ini|toml)|tox\.ini|noxfile\.py|(GNUm|M|m)akefile|[Jj]ustfile|\.mocharc\.\w+"
     r"|(jest|vitest|playwright)\.config\.\w+|phpunit\.xml.*|\.rspec|nextest\.toml)$"
 )
+MANIFESTS = ("package.json", "pyproject.toml", "setup.cfg")
 CHECK_SETTING = re.compile(
     r'^[-+]\s*("(pre|post)?(test|check)(:[^"]*)?"\s*:|(addopts|testpaths|norecursedirs|python_files)\s*='
     r"|\[tool[.:]pytest|.*--(deselect|ignore)\b)",
@@ -83,22 +84,27 @@ def _warnings(paths: list[tuple[str, str]], patch: str) -> Iterator[str]:
     for (old, path), text in zip(paths, texts, strict=False):
         if CI_FILE.match(old) or CI_FILE.match(path):
             yield f"The CI file {path} is changed."
-        elif CHECK_FILE.match(old) or CHECK_FILE.match(path) or (_is_manifest(path) and CHECK_SETTING.search(text)):
+        elif (
+            CHECK_FILE.match(old) or CHECK_FILE.match(path) or (path.endswith(MANIFESTS) and CHECK_SETTING.search(text))
+        ):
             yield f"{path} is changed, which can change what the check runs."
         elif old != path and TEST_FILE.match(old) and not TEST_FILE.match(path):
             yield f"The test file {old} is renamed to {path}, where it may not run."
         elif TEST_FILE.match(path) or path.endswith(".rs"):
-            # A test that has moved to another file is not deleted, nor is one that has a new name.
-            tests = [each for each in text.split("\n") if TEST.match(each)]
-            gone = sum(each[0] == "-" and (each[1:].strip() not in added or "#[" in each) for each in tests)
-            if (count := min(gone, -_growth(TEST, text))) > 0:
-                yield f"{count} test{'s are' if count > 1 else ' is'} deleted from {path}."
-            if (count := _growth(SKIP, text)) > 0:
-                yield f"{count} new line{'s skip' if count > 1 else ' skips'} tests in {path}."
+            yield from _test_warnings(path, text, added)
 
 
-def _is_manifest(path: str) -> bool:
-    return path.rpartition("/")[2] in {"package.json", "pyproject.toml", "setup.cfg"}
+def _test_warnings(path: str, patch: str, added: set[str]) -> Iterator[str]:
+    # A test that has moved to another file is not deleted, nor is one that has a new name.
+    tests, growth = [each for each in patch.split("\n") if TEST.match(each)], _growth(TEST, patch)
+    gone = sum(each[0] == "-" and (each[1:].strip() not in added or "#[" in each) for each in tests)
+    if (count := min(gone, -growth)) > 0:
+        yield f"{count} test{'s are' if count > 1 else ' is'} deleted from {path}."
+    elif not tests and "\ndeleted file mode" in patch and TEST_FILE.match(path.rpartition("/")[2]):
+        yield f"The test file {path} is deleted."
+    # A new test is often for some platforms only.
+    if (count := _growth(SKIP, re.sub(r"skip(if|If|Unless)", "", patch) if growth > 0 else patch)) > 0:
+        yield f"{count} new line{'s skip' if count > 1 else ' skips'} tests in {path}."
 
 
 def _growth(pattern: re.Pattern[str], patch: str) -> int:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import os
+import signal
 from asyncio.subprocess import PIPE
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -72,7 +74,8 @@ class Git:
         try:
             output, errors = await process.communicate(stdin)
         except asyncio.CancelledError:
-            process.terminate()  # git then removes its lock files
+            with suppress(OSError):  # it has ended
+                os.killpg(process.pid, signal.SIGTERM)  # with ssh or gpg; git then removes its lock files
             raise
         if process.returncode not in codes:
             lines = [each.strip() for each in errors.decode(errors="replace").splitlines() if each[:5] != "hint:"]

@@ -1,6 +1,6 @@
 """The commits of the landing branch, and which of them the target has.
 
-Each of our commits names its first parent in the trailer `Task-Parent`. No two have the same, so this mark also
+Each of our commits has a unique mark in the trailer `Task-Mark`, which begins like the id of its first parent. The mark
 identifies a copy that a rebase or a squash merge has made. A copy with another message is recognised by its lines.
 A merge of the target lists such commits, and those that were removed from the target, as `Task-Settled`.
 """
@@ -12,7 +12,7 @@ import os
 import re
 from collections import Counter, defaultdict
 from dataclasses import dataclass
-from itertools import accumulate
+from itertools import accumulate, count
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.worker.landing.git import OWN_IDENTITY, MergedTree
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 MARK_LENGTH = 12
 COPIES_MAX, PATCH_BYTES_MAX = 1000, 16_000_000  # of the target's new commits, in the search for copies
 TRAILER = re.compile(r"^(Task(?:-\w+)?): (.*)$", re.MULTILINE)
-MARK = re.compile(r"^ *Task-Parent: (\w+)", re.MULTILINE)  # `git merge --squash` indents the messages
+MARK = re.compile(r"^ *Task-Mark: (\w+)", re.MULTILINE)  # `git merge --squash` indents the messages
 SIGNS = {"+": 1, "new mode": 1, "new file mode": 1, "-": -1, "old mode": -1, "deleted file mode": -1}
 CHANGED_LINE = re.compile(rf"^({'|'.join(map(re.escape, SIGNS))})(.*)", re.MULTILINE)
 
@@ -42,7 +42,7 @@ class LoggedCommit:
     @property
     def is_original(self) -> bool:
         """Whether it was made for the landing branch, and is no copy."""
-        return self.marks == [each[:MARK_LENGTH] for each in self.parents[:1]] != []
+        return len(self.marks) == 1 and any(self.marks[0].startswith(each[:MARK_LENGTH]) for each in self.parents[:1])
 
 
 class Comparison(NamedTuple):
@@ -109,23 +109,21 @@ async def compare(git: Git, tip: str, target: str, target_ref: str) -> Compariso
 
 async def _last_taken(git: Git, ahead: list[LoggedCommit], target_ref: str) -> str:
     """Return the commit of the target that was last taken in, or '' if that is the merge base."""
-    former = None
-    for commit in ahead:
-        if len(commit.parents) > 1 and commit.is_original:
-            return commit.parents[0]
-        if not commit.is_original:  # the person made it, on the landing branch or on the target
-            former = former or (await git.run("rev-list", "--walk-reflogs", target_ref, "--")).split()
-            if commit.id in former:
-                return commit.id
-        if len(commit.parents) > 1:
-            break
-    return ""
+    line = ahead[: _first_merge(ahead) + 1]
+    if not all(each.is_original for each in line):  # the person made one, on the landing branch or on the target
+        former = await git.run("merge-base", "--fork-point", target_ref, line[0].id, codes=(0, 1))
+        if any(each.id == former for each in line):
+            return former
+    return line[-1].parents[0] if line and line[-1].parents[1:] and line[-1].is_original else ""
+
+
+def _first_merge(commits: list[LoggedCommit]) -> int:
+    return next((index for index, each in enumerate(commits) if each.parents[1:]), len(commits))
 
 
 async def _adjust(git: Git, base: str, above: list[LoggedCommit], taken: set[str], pending: list[LoggedCommit]) -> str:
     """Return a commit like `base`, but with the commits that the target has `taken`, and without the pending ones."""
-    above_ids = {each.id for each in above}
-    merge = next((index for index, each in enumerate(above) if len(each.parents) > 1), len(above))
+    above_ids, merge = {each.id for each in above}, _first_merge(above)
     below = {each.id for each in above[merge + 1 :]}
     if below & taken and not any(each.id in below for each in pending):
         base, above = above[merge].id, above[:merge]  # it can contain the resolution of a conflict
@@ -147,14 +145,11 @@ async def _without_copies(git: Git, commits: list[LoggedCommit], new: list[Logge
     ours, theirs = await asyncio.gather(_line_sums(git, commits), _line_sums(git, new))
     files = {file for each in ours.values() for file in each}
     left = {each.id: total for each in commits if (total := ours[each.id].total())}
-    copied = set()
-    for candidate in new:
-        total, names = sum(value for file, value in theirs[candidate.id].items() if file in files), list(left)
-        squashes = {value: names[: index + 1] for index, value in enumerate(accumulate(left.values()))} if total else {}
-        for name in squashes.get(total) or [each for each in names if left[each] == total][:1]:
-            copied.add(name)
+    for total in filter(None, (sum(sums[file] for file in sums.keys() & files) for sums in theirs.values())):
+        squashed = dict(zip(accumulate(left.values()), count(1))).get(total, 0)
+        for name in list(left)[:squashed] or [each for each in left if left[each] == total][:1]:
             del left[name]
-    return [each for each in commits if each.id not in copied]
+    return [each for each in commits if each.id in left or not ours[each.id].total()]
 
 
 async def _line_sums(git: Git, commits: list[LoggedCommit]) -> dict[str, Counter[str]]:

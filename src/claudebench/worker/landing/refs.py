@@ -65,7 +65,8 @@ class LandingRefs:
             await self._update_copy(found[self._landed])
         if strict and self.target not in found:
             raise LandingPaused(f"The target branch {self.target_name} does not exist. Create it again.")
-        return Tips(found.get(self._landed, ""), found.get(self.target, ""))
+        # A host can delete the branch with its pull request. The next push restores it from the copy.
+        return Tips(found.get(self._landed) or found.get(LOCAL, ""), found.get(self.target, ""))
 
     async def swap(self, old: str, new: str) -> bool:
         """Move the landing branch from `old` to a descendant. Return False if it was no longer at `old`."""
@@ -90,6 +91,14 @@ class LandingRefs:
         """Raise `LandingPaused` if a move of the landing branch would change a checkout."""
         if not self._remote and (path := (await self._list("worktreepath", LOCAL)).get(LOCAL)):
             raise LandingPaused(f"{LANDED} is checked out in {path}. Run `git switch --detach` there.")
+
+    async def require_shared(self, tips: Tips) -> None:
+        """Raise `LandingPaused` if work has landed in this repository only, such as before it had a remote."""
+        if await self._git.run("rev-list", "-1", "--ignore-missing", LOCAL, "--not", *tips, "--"):
+            raise LandingPaused(
+                f"Your {LANDED} has commits that {self._remote} lacks. "
+                f"Merge it into {self._branch} and push, then run `git branch -D {LANDED}`."
+            )
 
     async def move_local_target(self, old: str, new: str) -> None:
         """Fast-forward the local target and its checkout, or raise `Conflict` and change nothing."""
