@@ -9,9 +9,14 @@ import pytest
 from claudebench.errors import Conflict, InvalidParams, LimitReached, Stale
 
 if TYPE_CHECKING:
-    from claudebench.testing import RawClient
+    from claudebench.testing import RawClient, Server
 
 PARTS = [{"text": "Write it"}, {"text": "Test it", "after": ["#1"]}]
+
+
+@pytest.fixture(autouse=True)
+def _as_operator(asking: RawClient, shared: Server) -> None:
+    asking.token = shared.operator_token
 
 
 async def claim(client: RawClient, *roles: str) -> dict[str, Any]:
