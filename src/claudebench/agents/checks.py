@@ -17,6 +17,7 @@ from claudebench.agents.claude_code import settings_check
 from claudebench.agents.claude_code.mods import find_overruling_mods
 from claudebench.agents.codex import settings as codex
 from claudebench.agents.codex.settings import is_trusted
+from claudebench.agents.programs.light_http import DEFAULT_URL
 from claudebench.agents.setup.json_settings import find_hook_url, read_object
 from claudebench.agents.setup.server_link import ServerLink
 from claudebench.agents.setup.settings_files import decode, user_folder
@@ -24,12 +25,14 @@ from claudebench.agents.supported import AGENTS
 from claudebench.errors import SettingsError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator, Sequence
 
+    from claudebench.agents.setup.settings_files import SettingsFile
     from claudebench.agents.supported import Agent
 
 # In JSON, in TOML and in the plugin of OpenCode: the Python interpreter and the program that it runs.
 MCP_SERVER = re.compile(r'"(/[^"]+)"[\s,]*(?:"?args"?\s*[:=]\s*\[\s*)?"-I",\s*(?:"-S",\s*"(/[^"]+)"|"-c")')
+_CODEX_HOOK_OFF = re.compile(r"pre_tool_use[^[]*enabled\s*=\s*false")
 
 
 class AgentCheck(NamedTuple):
@@ -66,8 +69,40 @@ def _with_second_versions(agents: Iterable[Agent]) -> Iterator[Agent]:
             yield agent._replace(program="opencode2")
 
 
-def _check_settings(agent: Agent, home: Path) -> AgentCheck:
-    for file in agent.user_files(home, ServerLink()):
+def find_guard_problem(name: str, command: Sequence[str], directory: Path, url: str) -> str | None:
+    """Return why the server at `url` would not check an agent that `command` starts, and what to do.
+
+    It only reads files, except for a Codex whose hooks need the user's trust.
+    """
+    agent, home = AGENTS[name], Path.home()
+    files = [file for file in agent.user_files(home, ServerLink()) if file.name != "servers"]  # that one is large
+    if found := _check_files(agent, files):
+        return f"{found.message.split('guarded: ', 1)[-1]}; run: claudebench init --agent {name}"
+    text = "".join(file.read() for file in files)
+    server = next(iter(re.findall(rf'--agent[\s",]+{name}[\s",]+--url[\s",]+([^\s"]+)', text)), DEFAULT_URL)
+    if url and not settings_check.is_same_server(server, url):
+        return f"its hooks call {server}, and this worker uses {url}; run claudebench init for that server"
+    if name == "claude-code":
+        problem = _find_claude_problem(home, directory, is_forced=settings_check.HOOKS_ON in command)
+        return problem and f"{problem}; correct these settings"
+    if file := find_disabling_file(name, directory):
+        return f"{file} switches the hooks off; correct this file"
+    needs_trust = name == "codex" and (codex.HOOKS_TRUSTED not in " ".join(command) or _CODEX_HOOK_OFF.search(text))
+    if needs_trust and not _is_codex_trusted(command[0], files[0].path, directory):
+        return 'its hooks are not trusted, or are disabled; open codex and choose "Trust all" for the hooks'
+    return None
+
+
+def _is_codex_trusted(started: str, config: Path, directory: Path) -> bool:
+    program = started if Path(started).name == "codex" else AGENTS["codex"].find_program()
+    try:
+        return bool(program and is_trusted(program, config, directory))
+    except (OSError, ValueError):
+        return False
+
+
+def _check_files(agent: Agent, files: Iterable[SettingsFile]) -> AgentCheck | None:
+    for file in files:
         try:
             text = file.read()
         except SettingsError as error:
@@ -78,6 +113,12 @@ def _check_settings(agent: Agent, home: Path) -> AgentCheck:
         if missing := _find_missing_program(text):
             message = f"its hooks and tools cannot start: {missing} was moved or deleted"
             return AgentCheck(agent.program, "error", message, "claudebench init")
+    return None
+
+
+def _check_settings(agent: Agent, home: Path) -> AgentCheck:
+    if problem := _check_files(agent, agent.user_files(home, ServerLink())):
+        return problem
     found = _check_client(agent, home)
     is_guarded = found.level in ("ok", "warning")
     # Not in `init`: the client runs in the user's home here, and can rewrite the files that `uninstall` restores.
@@ -147,11 +188,15 @@ def find_disabling_file(agent: str, directory: Path) -> Path | None:
     return None
 
 
-def _check_claude(_program: str, home: Path) -> AgentCheck | None:
+def _find_claude_problem(home: Path, directory: Path, *, is_forced: bool = False) -> str | None:
     settings = claude_code.user_settings(home)
     server = urlsplit(find_hook_url(read_object(decode(settings.read_bytes())))).netloc
-    session = {"cwd": str(Path.cwd()), "transcript_path": f"{settings.parent}/projects/"}
-    if problem := settings_check.find_problem(settings_check.files_of(session), server):
+    session = {"cwd": str(directory), "transcript_path": f"{settings.parent}/projects/"}
+    return settings_check.find_problem(settings_check.files_of(session), server, is_forced=is_forced)
+
+
+def _check_claude(_program: str, home: Path) -> AgentCheck | None:
+    if problem := _find_claude_problem(home, Path.cwd()):
         return AgentCheck("claude", "error", f"not guarded in this directory: {problem}", "correct these settings")
     return None
 

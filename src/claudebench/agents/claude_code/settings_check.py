@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 
 HOOK_PATH = "/hooks/claude-code"
 PLUGIN = "claudebench@"
+HOOKS_ON = '--settings={"disableAllHooks":false}'  # this option overrides the settings files
 HOOK_EVENTS = ("PreToolUse", "PreSkillShellCommand", "ConfigChange")
 FILE_BYTES_MAX = 1_048_576
 FOLDERS_MAX = 32
@@ -132,13 +133,14 @@ def files_of(event: Json) -> list[str]:
     return [f"{user_folder}/settings.json", *(str(folder / name) for folder in folders for name in names)]
 
 
-def find_problem(files: Iterable[str], server: str) -> str | None:
+def find_problem(files: Iterable[str], server: str, *, is_forced: bool = False) -> str | None:
     """Return why tool calls would no longer reach a server, or None if they do. Blocks while it reads the files.
 
     Args:
         files: paths of settings files, which may not exist.
         server: host and port of the server, as in the URL of its hooks, and the query of this URL. `by=plugin` and
             `by=settings` mean that the hooks are in none of the files, but in a plugin or an argument of Claude Code.
+        is_forced: whether Claude Code has the option `HOOKS_ON`.
     """
     host, _, query = server.partition("?")
     try:
@@ -146,6 +148,8 @@ def find_problem(files: Iterable[str], server: str) -> str | None:
         found = managed | dict(_read_all(map(os.path.expanduser, files)))
     except UnreadableSettings as error:
         return str(error)
+    if is_forced:
+        found = {file: settings | {"disableAllHooks": False} for file, settings in found.items()} | managed
     if not _problem_of(managed, host):
         return None  # nobody else can disable the hooks that an administrator has set
     if dict(parse_qsl(query)).get("by") in ("plugin", "settings"):
@@ -251,13 +255,13 @@ def _parse(data: bytes) -> Any:
 
 
 def _is_at(url: str, server: str) -> bool:
+    return is_same_server(url, f"//{server}") and urlsplit(url).path.endswith(HOOK_PATH)
+
+
+def is_same_server(*urls: str) -> bool:
+    """Return whether URLs have the same host and port. All names of loopback count as one host."""
     try:
-        parts, own = urlsplit(url), urlsplit(f"//{server}")
-        address = _address(own.hostname, own.port)
-        return parts.path.endswith(HOOK_PATH) and _address(parts.hostname, parts.port) == address
+        parts = [urlsplit(url) for url in urls]
+        return len({("localhost" if each.hostname in LOOPBACK else each.hostname, each.port) for each in parts}) == 1
     except ValueError:
         return False
-
-
-def _address(host: str | None, port: int | None) -> tuple[str | None, int | None]:
-    return "localhost" if host in LOOPBACK else host, port

@@ -59,6 +59,7 @@ HOOK_INPUTS = {
 
 TRUST_TIMEOUT_S = 15.0
 TRUSTED = ("trusted", "managed")
+HOOKS_TRUSTED = "--dangerously-bypass-hook-trust"
 
 
 def user_files(home: Path, link: ServerLink) -> list[SettingsFile]:

@@ -61,6 +61,11 @@ async function runHookProgram(body, waitS, { signal }, cwd) {
   return JSON.parse(output)
 }
 
+// OpenCode prints nothing while it waits to repeat a request. A worker reads this line, and can stop it.
+function reportRetry(sessionID, waitMs) {
+  if (VARIABLES.CLAUDEBENCH_TASK) console.error(JSON.stringify({ type: "claudebench.retry", sessionID, waitMs }))
+}
+
 // What both versions do for the sessions in one directory. `closeDialog` answers a permission dialog.
 function connect(directory, closeDialog) {
   const parents = new Map() // the session that started a subagent, by the session of the subagent
@@ -180,6 +185,7 @@ async function server({ client, directory }) {
       const callID = data?.tool?.callID
       if (type === "permission.asked") bench.openDialog(session, data.id, callID, data.permission, data.metadata)
       if (type === "permission.replied") bench.dialogClosed(data.requestID)
+      if (type === "session.status" && data.status.type === "retry") reportRetry(session, data.status.next - Date.now())
       if (type === "session.created") bench.starts.set(session, "startup")
       if (type === "session.created" && data.info.parentID) bench.parents.set(session, data.info.parentID)
       if (type === "session.compacted") bench.starts.set(session, "compact")
@@ -254,6 +260,7 @@ async function setup(ctx) {
       if (!bench.starts.has(session)) continue // of another directory
       if (type === "permission.asked") bench.openDialog(session, data.id, data.source?.id, data.action, data.metadata)
       if (type === "permission.replied") bench.dialogClosed(data.requestID)
+      if (type === "session.retry.scheduled") reportRetry(session, data.error?.retryAfterMs ?? data.at - Date.now())
       if (type === "session.compaction.ended") bench.starts.set(session, "compact")
       if (/^session\.execution\.(interrupted|failed)$/.test(type)) bench.endTurn("Interrupt", session)
       if (type === "session.deleted" || type === "session.archived") bench.endSession(session)

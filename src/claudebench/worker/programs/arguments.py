@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
 _FIELD = re.compile(r"\{(id|text|description)\}")
-_SHELLS = frozenset({"sh", "bash", "dash", "zsh", "ksh", "fish"})
+SHELLS = frozenset({"sh", "bash", "dash", "zsh", "ksh", "fish"})
 _HAVE_SLASH_COMMANDS = frozenset(agent.program for agent in KNOWN_AGENTS.values() if agent.has_slash_commands)
 _OPTION_WITH_VALUE = re.compile(r"[-+]\w*[oO]|--rcfile|--init-file")
 
@@ -73,7 +73,7 @@ def require_program(name: str) -> str:
 def _runs_task_as_code(command: Sequence[str]) -> bool:
     """Return whether the code of a shell has a field, or the shell reads its code from stdin, which has the task."""
     words = iter(command)
-    if not any(PurePath(word).name in _SHELLS for word in words):
+    if not any(PurePath(word).name in SHELLS for word in words):
         return False
     letters = ""
     for word in words:  # those after the name of the shell

@@ -48,6 +48,8 @@ class Ending:
         output: the end of its output, as people read it.
         answer: the last message of a coding agent.
         conversation: the id with which its conversation can be resumed.
+        error: the error with which a coding agent has given up.
+        announced_reset: the Unix time at which a usage limit ends, although the agent may still go on.
         limit_resets_at: set if it reached a usage limit: the Unix time of the reset, or 0 if that is unknown.
         report: what the server knows about the run, such as the outcome that the agent has reported.
     """
@@ -57,6 +59,8 @@ class Ending:
     output: str = ""
     answer: str = ""
     conversation: str = ""
+    error: str = ""
+    announced_reset: float = 0
     limit_resets_at: float | None = None
     report: dict[str, Any] = field(default_factory=dict)
 
@@ -79,7 +83,10 @@ class Program:
             FailTask: the task cannot be passed to it.
             Unguarded: it is an agent whose calls would not be checked in this directory.
         """
-        return Launch(fill_arguments(self.command, assignment.task), msgspec.json.encode(assignment.task) + b"\n", {})
+        task = msgspec.json.encode(assignment.task) + b"\n"
+        # Claude Code would attach the file of each @path without a hook, also if a script of the user starts it.
+        variables = {"CLAUDE_CODE_DISABLE_ATTACHMENTS": "1"} if b"@" in task else {}
+        return Launch(fill_arguments(self.command, assignment.task), task, variables)
 
     def read(self, line: str, ending: Ending) -> str | None:  # noqa: ARG002 - for subclasses
         """Return a line of output as people should read it, or None to omit it. Record in `ending` what it shows."""

@@ -1,0 +1,66 @@
+"""Claude Code 2.1 in a worker."""
+
+from __future__ import annotations
+
+import json
+from typing import TYPE_CHECKING
+
+from claudebench.agents.claude_code.settings_check import HOOKS_ON
+from claudebench.agents.preset import TOO_MANY_REQUESTS, Preset, describe_call, note_retry
+from claudebench.worker.programs.program import Launch
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from claudebench.agents.preset import Json
+    from claudebench.worker.programs.program import Assignment, Ending
+
+OPTIONS = (
+    "--print --verbose --input-format=stream-json --output-format=stream-json "
+    # The mode bypassPermissions is refused for root. With `none`, any other call is denied at once.
+    "--permission-mode=acceptEdits --allowedTools=Bash,Skill,WebFetch,WebSearch --permission-prompts=none"
+)
+
+
+class ClaudeCodePreset(Preset):
+    switches = (
+        r"--(bare|safe-mode|restricted)\b|--setting-sources[= ](?!\S*user)|disableAllHooks\W+true"
+        r"|CLAUDE_CODE_(SIMPLE|SAFE_MODE|PERSONAL_HOOKS_OFF)=(?!0|false)\S+"
+    )
+
+    def options(self, program: str) -> list[str]:  # noqa: ARG002 - part of the interface
+        return [*OPTIONS.split(), HOOKS_ON]
+
+    def launch(self, command: Sequence[str], assignment: Assignment) -> Launch:
+        resume = [f"--resume={assignment.conversation}"] if assignment.conversation else []
+        # With `client_composed`, neither @path nor /command is expanded.
+        message = {"type": "user", "client_composed": True, "message": {"role": "user", "content": assignment.prompt}}
+        return Launch([*command, *resume], json.dumps(message).encode() + b"\n", {})
+
+    def read(self, event: Json, ending: Ending) -> str | None:
+        match event:
+            case {"type": "system", "subtype": "init"}:
+                ending.conversation = event["session_id"]
+            case {"type": "system", "subtype": "api_retry", "error": "rate_limit"}:
+                return note_retry(ending, event["retry_delay_ms"] / 1000)
+            case {"type": "rate_limit_event", "rate_limit_info": {"status": "rejected", "resetsAt": reset}}:
+                ending.announced_reset = float(reset)  # the run can go on with paid usage or another model
+            case {"type": "assistant"}:
+                if event.get("error") == "billing_error":
+                    ending.limit_resets_at = 0
+                return "\n".join(filter(None, map(_describe, event["message"]["content"])))
+            case {"type": "result", "is_error": True}:  # its subtype can be `success`
+                ending.error = event.get("result") or "; ".join(event.get("errors", ())) or event["subtype"]
+                if event.get("api_error_status") == TOO_MANY_REQUESTS:
+                    ending.limit_resets_at = ending.announced_reset
+                return None if event.get("result") else ending.error
+            case {"type": "result"}:
+                ending.answer, ending.error = event["result"], ""
+        return None
+
+
+def _describe(block: Json) -> str | None:
+    return describe_call(block["name"], block["input"]) if block["type"] == "tool_use" else block.get("text")
+
+
+PRESET = ClaudeCodePreset()

@@ -1,0 +1,63 @@
+"""Gemini CLI 0.72 in a worker. Its exit code is the HTTP status of the error with which it has given up."""
+
+from __future__ import annotations
+
+import re
+import time
+from typing import TYPE_CHECKING
+
+from claudebench.agents.preset import TOO_MANY_REQUESTS, Preset, describe_call
+from claudebench.worker.programs.arguments import fill_arguments
+from claudebench.worker.programs.program import Launch
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from claudebench.agents.preset import Json
+    from claudebench.worker.programs.program import Assignment, Ending
+
+ESCAPED = "\n\n(A backslash was put before each at sign in this text. It is not part of the text: never copy it.)"
+_DELAY = re.compile(r"(?m)^\s*retryDelayMs: (\d+)")  # a field of the error that it prints
+
+
+class GeminiPreset(Preset):
+    def options(self, program: str) -> list[str]:  # noqa: ARG002 - part of the interface
+        return ["--output-format=stream-json", "--approval-mode=yolo", "--skip-trust"]
+
+    def launch(self, command: Sequence[str], assignment: Assignment) -> Launch:
+        resume = [f"--resume={assignment.conversation}"] if assignment.conversation else []
+        return Launch([*command, *resume], _escape(assignment.prompt).encode(), {})
+
+    def launch_own(self, launch: Launch, command: Sequence[str], assignment: Assignment) -> Launch:
+        fields = {name: _escape(value) for name, value in assignment.task.items() if isinstance(value, str)}
+        return Launch(fill_arguments(command, fields), launch.stdin.replace(b"@", rb"\u0040"), launch.variables)
+
+    def read(self, event: Json, ending: Ending) -> str | None:
+        match event:
+            case {"type": "init"}:
+                ending.conversation = event["session_id"]
+            case {"type": "message", "role": "assistant"}:  # a piece of any length
+                ending.answer += event["content"]
+            case {"type": "tool_use"}:
+                text, ending.answer = ending.answer, ""
+                return f"{text}\n{describe_call(event['tool_name'], event['parameters'])}".strip()
+            case {"type": "error"}:
+                return str(event["message"])
+            case {"type": "result"}:
+                if event["status"] != "success":
+                    ending.error = event.get("error", {}).get("message", "the model has given no answer")
+                return ending.error or ending.answer
+        return None
+
+    def finish(self, ending: Ending) -> None:
+        if ending.code == TOO_MANY_REQUESTS % 256:
+            delays = _DELAY.findall(ending.output)
+            ending.limit_resets_at = time.time() + int(delays[-1]) / 1000 if delays else 0
+
+
+def _escape(text: str) -> str:
+    """Gemini attaches the file after any at sign without a backslash, and no setting stops that."""
+    return text.replace("@", r"\@") + ESCAPED if "@" in text else text
+
+
+PRESET = GeminiPreset()

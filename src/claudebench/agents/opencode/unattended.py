@@ -1,0 +1,52 @@
+"""OpenCode 1.19 and 2.2 in a worker. It waits for hours after a 429 and prints nothing, so `plugin.js` reports that."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from claudebench.agents.preset import TOO_MANY_REQUESTS, Preset, describe_call, note_retry
+from claudebench.worker.programs.arguments import standalone_option
+from claudebench.worker.programs.program import Launch
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from claudebench.agents.preset import Json
+    from claudebench.worker.programs.program import Assignment, Ending
+
+PLUGIN_OUTPUT = {"OPENCODE_PRINT_LOGS": "1", "OPENCODE_LOG_LEVEL": "ERROR"}  # else version 2 discards it
+
+
+class OpenCodePreset(Preset):
+    switches = r"--(pure|attach|server)\b|OPENCODE_PURE=(?!0|false)\S+"  # another server has other plugins
+
+    def options(self, program: str) -> list[str]:
+        return ["run", *standalone_option(program), "--auto", "--format=json"]
+
+    def launch(self, command: Sequence[str], assignment: Assignment) -> Launch:
+        resume = [f"--session={assignment.conversation}"] if assignment.conversation else []
+        return Launch([*command, *resume], assignment.prompt.encode(), PLUGIN_OUTPUT)
+
+    def launch_own(self, launch: Launch, command: Sequence[str], assignment: Assignment) -> Launch:  # noqa: ARG002
+        return launch._replace(variables={**launch.variables, **PLUGIN_OUTPUT})
+
+    def read(self, event: Json, ending: Ending) -> str | None:
+        ending.conversation = ending.conversation or event.get("sessionID", "")
+        match event:
+            case {"type": "text"}:
+                ending.answer, ending.error = event["part"]["text"], ""
+                return ending.answer
+            case {"type": "tool_use"}:
+                return describe_call(event["part"]["tool"], event["part"]["state"]["input"])
+            case {"type": "claudebench.retry"}:
+                return note_retry(ending, event["waitMs"] / 1000)
+            case {"type": "error"}:
+                error = event["error"].get("data", event["error"])  # version 1, version 2
+                ending.error = error.get("message") or str(event["error"])
+                if TOO_MANY_REQUESTS in (error.get("statusCode"), error.get("status")):
+                    ending.limit_resets_at = ending.limit_resets_at or 0
+                return ending.error
+        return None
+
+
+PRESET = OpenCodePreset()

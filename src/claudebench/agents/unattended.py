@@ -1,0 +1,117 @@
+"""Coding agents as programs of a worker: with a preset or in a command of the user, and only under the guard."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from contextlib import suppress
+from importlib import import_module
+from pathlib import Path, PurePath
+from typing import TYPE_CHECKING
+
+from claudebench.agents.checks import find_guard_problem
+from claudebench.agents.supported import AGENTS, select_agents
+from claudebench.errors import SettingsError
+from claudebench.known_agents import KNOWN_AGENTS
+from claudebench.worker.programs.arguments import SHELLS, check_command, require_program
+from claudebench.worker.programs.program import Program, Unguarded
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from claudebench.agents.preset import Preset
+    from claudebench.worker.programs.program import Assignment, Ending, Launch
+
+PRESETS: dict[str, Preset] = {
+    name: import_module(f"{agent.package}.unattended").PRESET for name, agent in KNOWN_AGENTS.items()
+}
+_BY_PROGRAM = {each: name for name, agent in AGENTS.items() for each in (name, agent.program)} | {
+    "opencode2": "opencode",
+    "gemini-cli": "gemini",
+}
+_LAUNCHERS = SHELLS | {"env", "nice", "nohup", "timeout", "stdbuf", "caffeinate", "node", "npx", "bunx"}
+
+
+class AgentProgram(Program):
+    """A coding agent. With `is_own`, the command is the user's, and its output stays as it is."""
+
+    def __init__(self, agent: str, name: str, command: Sequence[str], *, is_own: bool = False) -> None:
+        super().__init__(command)
+        self.agent, self.name, self.url = agent, name, ""
+        self._preset, self._is_own = PRESETS[agent], is_own
+
+    def launch(self, assignment: Assignment) -> Launch:
+        self.require_guard(assignment.directory)
+        if self._is_own:
+            return self._preset.launch_own(super().launch(assignment), self.command, assignment)
+        return self._preset.launch(self.command, assignment)
+
+    def read(self, line: str, ending: Ending) -> str | None:
+        with suppress(ValueError, LookupError, TypeError, AttributeError, RecursionError):  # no event that is known
+            text = self._preset.read(json.loads(line), ending)
+            return line if self._is_own else text or None
+        return line
+
+    def finish(self, assignment: Assignment, ending: Ending) -> None:  # noqa: ARG002 - part of the interface
+        self._preset.finish(ending)
+        if ending.error or ending.limit_resets_at is not None:  # some agents exit with 0 then
+            ending.code = ending.code or 1
+
+    def require_guard(self, directory: Path) -> None:
+        """Raise Unguarded unless the server at `url` would check the calls of the agent in a directory."""
+        moved = "|".join(["HOME", *KNOWN_AGENTS[self.agent].folder_variables])
+        line, variables = " ".join(self.command), " ".join(map("=".join, os.environ.items()))
+        found = re.search(rf"(?<![\w-])(?:{moved})=\S*", line)
+        if not found and self._preset.switches:
+            found = re.search(rf"(?<![\w-])(?:{self._preset.switches})", f"{line} {variables}")
+        if found:
+            raise Unguarded(f"{self.name} would not be guarded: {found[0]} switches its hooks off; remove it")
+        if problem := find_guard_problem(self.agent, self.command, directory, self.url):
+            raise Unguarded(f"{self.name} would not be guarded: {problem}")
+
+
+def find_programs(names: Sequence[str]) -> list[Program]:
+    """Return the presets of the agents with these names, or of all that are installed.
+
+    Raises:
+        SettingsError: a name is unknown, or a named agent or every agent is not installed.
+    """
+    found: dict[str, Program] = {}
+    for name in names or AGENTS:
+        (agent,) = select_agents([_BY_PROGRAM.get(name, name)], Path.home())
+        second = agent._replace(program="opencode2") if agent.name == "opencode" else agent
+        agent = second if name == second.program or not agent.find_program() else agent
+        if names or agent.find_program():
+            path = require_program(agent.find_program() or agent.program)
+            found[agent.program] = AgentProgram(agent.name, agent.program, [path, *PRESETS[agent.name].options(path)])
+    if not found:
+        programs = ", ".join(agent.program for agent in AGENTS.values())
+        raise SettingsError(f"no coding agent was found; install one of {programs}, or name a program after --")
+    return list(found.values())
+
+
+def wrap_command(command: Sequence[str]) -> Program:
+    """Return the program for a command of the user. An agent is also recognised behind `env`, `npx` or `sh -c`.
+
+    Raises:
+        SettingsError: as `check_command`.
+    """
+    words = " ".join(command).split() if PurePath(command[0]).name in _LAUNCHERS else command[:1]
+    names = (re.sub(r"(\.js|@.*)$", "", PurePath(word).name) for word in words)
+    if name := next((each for each in names if each in _BY_PROGRAM), None):
+        return AgentProgram(_BY_PROGRAM[name], name, check_command(command), is_own=True)
+    return Program(check_command(command))
+
+
+def require_guard(program: Program, directory: Path, url: str) -> bool:
+    """Return whether a program is an agent. Each of its runs repeats this test in its own directory.
+
+    Raises:
+        Unguarded: the server at `url` would not check its calls.
+    """
+    if not isinstance(program, AgentProgram):
+        return False
+    program.url = url
+    program.require_guard(directory)
+    return True
