@@ -257,7 +257,11 @@ def _expected_indexes(n: int, row: TaskState, rank: int) -> Iterator[tuple[str, 
         yield f"held:{row.owner}", rank
     if row.owner and row.status == "pending":
         yield f"reserved:{row.owner}", rank
-    if row.status == "pending" and not row.owner and not row.waiting and not row.options.run_at_ms:
+    if (
+        row.status == "pending"
+        and not row.owner
+        and not (row.waiting or row.options.run_at_ms or row.options.is_asking)
+    ):
         yield f"ready:{row.sig}", rank
         for denied in row.deny:
             yield f"denied:{row.sig}:{denied}", rank
@@ -274,6 +278,8 @@ def _option_indexes(n: int, row: TaskState) -> Iterator[tuple[str, int]]:
         yield "delayed", row.options.run_at_ms
     for label in row.options.labels:
         yield f"labelled:{label}", n
+    if row.options.is_asking:
+        yield "asking", n
     if row.options.parent:
         yield f"children:{row.options.parent}", n
     if row.options.placed_ms:

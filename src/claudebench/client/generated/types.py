@@ -827,6 +827,8 @@ class ListedTask(ApiType, kw_only=True):
     """Type of a task that only a worker program can take"""
     run_at: str = ""
     """When a delayed task can be taken"""
+    is_asking: bool = False
+    """Whether it waits for an answer of the user"""
 
 
 class LoadBalance(ApiType, kw_only=True):

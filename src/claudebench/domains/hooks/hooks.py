@@ -28,7 +28,7 @@ from claudebench.domains.hooks import model as requests
 from claudebench.domains.hooks.chain import HookChain
 from claudebench.domains.hooks.config_change import HookSettingsChecker
 from claudebench.domains.hooks.questions import AgentDialog, CallQuestions
-from claudebench.domains.leases.model import NOT_CHECKED
+from claudebench.domains.leases.model import GIVE_BACK, NOT_CHECKED, WAIT
 from claudebench.domains.tasks.model import task_number
 from claudebench.errors import ClaudeBenchError, join_names
 from claudebench.guard.engine import with_reason
@@ -211,8 +211,12 @@ async def pre_tool(  # noqa: PLR0917 - the services
     decided = await protect_other_agents(decision, call, context, is_watching=is_watching)
     decision = ALLOW if is_watching else _require_recording(decided, call, spool)
     took_us = (perf_counter_ns() - started) // 1000
-    dialog = AgentDialog(request.dialog if request.can_ask else "none", request.wait_ms)
+    dialog = AgentDialog(
+        request.dialog if request.can_ask else "none", request.wait_ms, request.worker_task is not None
+    )
     decision = with_reason(decision, call, rule_set)
+    if request.worker_task and decision.reason:  # the end of its turn is the end of its program
+        decision = msgspec.structs.replace(decision, reason=decision.reason.replace(WAIT, GIVE_BACK))
     must_ask = decision.decision == "ask" and dialog.kind != "open"  # an open dialog sends `hook.permission_request`
     if must_ask:
         answer = await halts.interrupt(context.workspace, questions.ask(decision, call, dialog, context))
@@ -240,7 +244,8 @@ async def permission_request(
     request: requests.PermissionRequest, context: Context, questions: CallQuestions, halts: Halts
 ) -> requests.PermissionAnswer:
     """Ask a person in the queue of all questions, while or before an agent asks its own user."""
-    dialog, in_script = AgentDialog(request.dialog, request.wait_ms), request.is_headless and not request.worker_task
+    dialog = AgentDialog(request.dialog, request.wait_ms, request.worker_task is not None)
+    in_script = request.is_headless and not request.worker_task
     asking = questions.answer_dialog(_tool_call(request, None), dialog, context, in_script=in_script)
     answer = await halts.interrupt(context.workspace, asking)
     if halted := await deny_halted(request, context, halts):

@@ -33,15 +33,24 @@ DIALOG_MAX_MS = 3_600_000
 AGENT_RULE = "the permission settings of the agent require it"
 DENIED = "do not try it in another way; go on with other work, or ask the user what to do instead."
 LATER = "Go on with other work. You get a message when the user has answered; then repeat exactly this call."
+UNATTENDED_WAIT_MS = 60_000  # the task can wait for a person without a worker
+UNATTENDED = (
+    "Nobody is here to approve it, so do not repeat it or try it in another way. If the task needs it, call "
+    "finish_task with question, and name the call. Otherwise go on without it."
+)
 ANSWERED_THERE, STOPPED = "it was answered in the dialog of the agent", "the call was stopped"
 _encode = msgspec.json.Encoder().encode
 
 
 class AgentDialog(NamedTuple):
-    """When an agent asks its own user, and how long it waits for the reply to its hook."""
+    """When an agent asks its own user, and how long it waits for the reply to its hook.
+
+    A worker has started an agent that `is_unattended`.
+    """
 
     kind: Dialog
     wait_ms: int
+    is_unattended: bool = False
 
 
 class DecidedCall(NamedTuple):
@@ -146,7 +155,7 @@ class CallQuestions:
         )
         if answer.state != "open":
             return answer
-        wait_ms = min(dialog.wait_ms, self._waits_ms[dialog.kind])
+        wait_ms = min(dialog.wait_ms, self._wait_max_ms(dialog))
         if dialog.kind == "open":
             self._in_dialog[asked.tool_use_id] = answer.id
         try:
@@ -163,6 +172,10 @@ class CallQuestions:
             answer = await context.call("approval.close", id=answer.id, reason=reason)
         return answer
 
+    def _wait_max_ms(self, dialog: AgentDialog) -> int:
+        wait_ms = self._waits_ms[dialog.kind]
+        return min(wait_ms, UNATTENDED_WAIT_MS) if dialog.is_unattended else wait_ms
+
     def _describe_refusal(self, answer: Any, reason: str, dialog: AgentDialog) -> str:
         if answer.state == "denied":
             return f"The user denied this call: {answer.reason or DENIED}"
@@ -171,7 +184,9 @@ class CallQuestions:
             return f"{because} The question about it was closed: {answer.reason}. Repeat the call to ask again."
         seconds = answer.age_ms // 1000
         waited = f" in {format_wait(seconds)}" if seconds else ""
-        can_wait = dialog.wait_ms and answer.age_ms < self._waits_ms["none"]
+        can_wait = dialog.wait_ms and answer.age_ms < self._wait_max_ms(dialog._replace(kind="none"))
+        if dialog.is_unattended and not can_wait:
+            return f"{because} The user has not approved this call{waited}. {UNATTENDED}"
         advice = "To go on waiting, repeat exactly this call now." if can_wait else LATER
         return (
             f"{because} The user has not approved this call{waited} (question {answer.id}). {advice} The user can "

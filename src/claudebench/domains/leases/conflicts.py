@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 from typing import TYPE_CHECKING
 
+from claudebench.domains.leases.model import WAIT
 from claudebench.domains.sessions.model import read_text_start
 from claudebench.errors import join_names
 
@@ -15,7 +16,6 @@ if TYPE_CHECKING:
 
 TITLE_MAX = 60  # characters of a task
 NAMED_MAX = 3  # files or authors
-WAIT = "If nothing else is left to do, end your turn without giving up a task. You get a message when the file is free."
 
 
 def describe_unchecked(others: Sequence[str]) -> str:

@@ -16,6 +16,8 @@ CHECKED_MAX = 1_000  # of one call
 LISTED_MAX = 1_000
 Path = Annotated[str, Meta(min_length=1, max_length=4096)]
 Paths = Annotated[list[Path], Meta(max_length=CHECKED_MAX)]
+WAIT = "If nothing else is left to do, end your turn without giving up a task. You get a message when the file is free."
+GIVE_BACK = "If nothing else is left to do, call finish_task with given_back."
 NOT_CHECKED = "ClaudeBench could not check whether another agent is changing the same files: read them again first."
 
 

@@ -135,6 +135,8 @@ class ActivityWriter:
     ) -> None:
         last = hooks[-1]
         with suppress(ClaudeBenchError, ThreadsBusy), begin_span():
+            if task := next(filter(None, (hook.params.get("workerTask") for hook in hooks if hook.begins_call)), ""):
+                await self._store.find_worker_task(session.workspace, session.instance_id, task)
             (directory,) = await self._checkouts.locate([last.params.get("cwd") or "/"], last.address)
             presence = Presence(self._running.has_any(session), directory.workplace)
             activity = describe_activity(hooks, self._running.find_latest(session))

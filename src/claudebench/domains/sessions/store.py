@@ -28,7 +28,8 @@ GET = LuaScript(__package__, "get")
 DENIED = LuaScript(__package__, "denied")
 PROCESSES = LuaScript(__package__, "processes")
 COUNT = LuaScript(__package__, "count")
-SCRIPTS = (OPEN, CLOSE, OBSERVE, LIST, GET, DENIED, PROCESSES, COUNT)
+WORKER_TASK = LuaScript(__package__, "worker_task")
+SCRIPTS = (WORKER_TASK, OPEN, CLOSE, OBSERVE, LIST, GET, DENIED, PROCESSES, COUNT)
 
 # An agent can wait for its user for hours. On this machine, a session ends with its process instead.
 SESSION_TIMEOUT_MS = 43_200_000
@@ -167,6 +168,11 @@ class SessionStore:
         return self.connection.run(
             OBSERVE, session.workspace, self.given_ms(), session.instance_id, state, text, *active, *entries
         )
+
+    async def find_worker_task(self, workspace: str, instance: str, named: str = "") -> str:
+        """Return the id of the task for which a worker has started a session, or ''. A hook has `named` it."""
+        n = await self.connection.run(WORKER_TASK, workspace, self.given_ms(), instance, named[2:])
+        return f"t-{n}" if n else ""
 
     async def read_latest(self, workspace: str, limit: int) -> Any:
         """Return the time of the store, then the latest sessions as the script `list` describes them."""

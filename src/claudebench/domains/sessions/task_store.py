@@ -144,10 +144,10 @@ class SessionTaskStore:
     async def overview(self, workspace: str, statuses: str, limit: int) -> tuple[int, list[tuple[Task, str]]]:
         """Return the number of tasks with these statuses, and the first `limit` of each with what its holder does."""
         total, *fields = await self.connection.run(OVERVIEW, workspace, statuses, limit)
-        rows = (fields[start : start + 5] for start in range(0, len(fields), 5))
+        rows = (fields[start : start + 6] for start in range(0, len(fields), 6))
         return total, [
-            (read_task(int(n), StoredTask(doc, row, text=text)), activity.decode(errors="replace"))
-            for n, doc, row, text, activity in rows
+            (read_task(int(n), StoredTask(doc, row, question, text=text)), activity.decode(errors="replace"))
+            for n, doc, row, text, question, activity in rows
         ]
 
     async def recall(self, workspace: str, instance: str, given_ms: str, worker_task: int | None = None) -> SessionWork:

@@ -13,6 +13,11 @@ from claudebench.domains.tasks.model import NewTask, Status, TaskId
 COMMENT_MAX = 1_000  # characters
 TASKS_MAX = 50
 STATES = {"pending": "free", "in_progress": "taken"}
+FOR_WORKER = (
+    "You were started for the shared task {0}, and take no other task. Nobody reads your messages while you work. At "
+    "the end, call finish_task: with completed only if the work is done, else with question (also where you would ask "
+    "or tell the user), failed, given_back or split. To record a finding for the next agent, call comment_task."
+)
 Outcome = Literal["completed", "failed", "given_back", "question", "split"]
 Recipient = Annotated[str, Meta(min_length=1, max_length=4096, extra={"form": "claude-1, or a path"})]
 Hint = Annotated[str, Meta(description="The next step")]
@@ -143,11 +148,13 @@ class ListedTask(msgspec.Struct, rename="camel", omit_defaults=True):
     waits_for: Annotated[int, Meta(description="Number of tasks that must be completed first")] = 0
     type: Annotated[str, Meta(description="Type of a task that only a worker program can take")] = ""
     run_at: Annotated[str, Meta(description="When a delayed task can be taken")] = ""
+    is_asking: Annotated[bool, Meta(description="Whether it waits for an answer of the user")] = False
 
     def __str__(self) -> str:
         state = "waits for others" if self.waits_for else STATES.get(self.status, self.status)
         if self.status == "pending" and (self.run_at or self.type):
             state = f"waits until {self.run_at}" if self.run_at else "waits for a worker program"
+        state = "waits for the user" if self.is_asking else state
         agent = f" by {self.agent}" if self.agent else ""
         activity = f" ({self.activity})" if self.activity else ""
         return f"{self.id} {state}{agent}{activity}: {self.text}"

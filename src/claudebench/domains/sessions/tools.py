@@ -22,7 +22,8 @@ from claudebench.core.rpc.context import Context
 from claudebench.core.rpc.loop_detection import LoopDetector
 from claudebench.domains.sessions import tool_model
 from claudebench.domains.sessions.reports import RunReports
-from claudebench.domains.sessions.task_store import NoFreeTask, SessionTaskStore, earlier_work
+from claudebench.domains.sessions.store import SessionStore
+from claudebench.domains.sessions.task_store import NoFreeTask, SessionTaskStore, earlier_work, join_lines
 from claudebench.domains.tasks.model import check_order, task_number
 from claudebench.errors import Conflict, InvalidParams, LimitReached, NotFound, Stale
 from claudebench.guard.secrets.redaction import masked
@@ -102,7 +103,7 @@ EVENTS = (
 
 @handler("session.next_task", transports=TRANSPORTS, title="Take the next task", idempotent=True, policy=UNLIMITED)
 async def next_task(
-    request: tool_model.NextTaskRequest, context: Context, tasks: SessionTaskStore, halts: Halts
+    request: tool_model.NextTaskRequest, context: Context, tasks: SessionTaskStore, halts: Halts, sessions: SessionStore
 ) -> tool_model.TakenTask:
     """Claim the next task from the todo list that all agents on this repository share.
 
@@ -111,6 +112,11 @@ async def next_task(
     """
     if halt := halts.find(context.workspace):
         return tool_model.TakenTask(hint=f"No task can be taken: {halt.notice}. Answer the user now.")
+    if own := await _worker_task(context, sessions):
+        task = await context.call("task.get", id=own)
+        comments = join_lines(f"{each.by}: {each.text}" for each in reversed(task.comments or ()))
+        details, hint = task.description or "", tool_model.FOR_WORKER.format(own)
+        return tool_model.TakenTask(id=own, text=task.text, description=details, earlier_work=comments, hint=hint)
     n = task_number(request.id) if request.id else None
     found = context.record_change(await tasks.take(_session(context), n, keep_going=request.keep_going))
     if isinstance(found, NoFreeTask):
@@ -126,7 +132,11 @@ async def next_task(
 
 @handler("session.add_tasks", transports=TRANSPORTS, title="Add tasks to the shared list")
 async def add_tasks(
-    request: tool_model.AddTasksRequest, context: Context, tasks: SessionTaskStore, loops: LoopDetector
+    request: tool_model.AddTasksRequest,
+    context: Context,
+    tasks: SessionTaskStore,
+    loops: LoopDetector,
+    sessions: SessionStore,
 ) -> tool_model.AddedTasks:
     """Add tasks to the shared todo list, for yourself or other agents.
 
@@ -139,6 +149,8 @@ async def add_tasks(
     with loops.watch(context.caller, added):
         first = context.record_change(await tasks.add(session, added))
     ids = [f"t-{n}" for n in range(first, first + len(request.tasks))]
+    if own := await _worker_task(context, sessions):
+        return tool_model.AddedTasks(ids, f"Other agents get them. Go on with {own}.")
     return tool_model.AddedTasks(
         ids, f"Any agent can take them now. To start one yourself, call next_task with id {ids[0]}."
     )
@@ -163,7 +175,7 @@ async def finish_task(
 
 @handler("session.comment_task", transports=TRANSPORTS, title="Comment on a task")
 async def comment_task(
-    request: tool_model.CommentTaskRequest, context: Context, tasks: SessionTaskStore
+    request: tool_model.CommentTaskRequest, context: Context, tasks: SessionTaskStore, sessions: SessionStore
 ) -> tool_model.CommentedTask:
     """Write down a decision, a finding or your progress on a task, or send a message to another agent.
 
@@ -171,7 +183,8 @@ async def comment_task(
     With `to`, another agent reads it while it works: ask for a file that it is changing, or report what you found.
     With `handOver`, you let it have one of your files.
     """
-    n = task_number(request.id) if request.id else None
+    task_id = request.id or ("" if request.to else await _worker_task(context, sessions))
+    n = task_number(task_id) if task_id else None
     session = _session(context)
     to = await _find_agent(request.to, context) if request.to else ""
     written = context.record_change(await tasks.comment(session, n, masked(request.text), to))
@@ -184,7 +197,7 @@ async def comment_task(
 
 @handler("session.list_tasks", changes=False, transports=TRANSPORTS, title="List the shared tasks")
 async def list_tasks(
-    request: tool_model.ListTasksRequest, context: Context, tasks: SessionTaskStore
+    request: tool_model.ListTasksRequest, context: Context, tasks: SessionTaskStore, sessions: SessionStore
 ) -> tool_model.TaskOverview:
     """Show the shared todo list: what other agents are doing now, which files they are changing, and free tasks.
 
@@ -193,6 +206,8 @@ async def list_tasks(
     total, found = await tasks.overview(context.workspace, request.status or "in_progress pending", SHOWN_MAX)
     leases = (await context.call("lease.list")).leases
     hint = "To take a free task, call next_task." if found else "There are none. Add work with add_tasks."
+    if own := await _worker_task(context, sessions):
+        hint = f"Your worker holds {own} for you. Go on with it, and take no other task."
     if context.metadata.instance_id:
         hint = f"You are {context.metadata.instance_id}. {hint}"
     return tool_model.TaskOverview(
@@ -212,6 +227,10 @@ def _session(context: Context) -> Origin:
     if not context.metadata.instance_id:
         raise InvalidParams(NO_SESSION, reason="session")
     return context.origin()
+
+
+async def _worker_task(context: Context, sessions: SessionStore) -> str:
+    return await sessions.find_worker_task(context.workspace, context.metadata.instance_id)
 
 
 async def _find_agent(recipient: str, context: Context) -> str:
@@ -277,6 +296,7 @@ def _in_short(task: Task, activity: str) -> tool_model.ListedTask:
         waits_for=task.waits_for or 0,
         type=task.type or "",
         run_at=task.run_at or "",
+        is_asking=bool(task.question),
     )
 
 

@@ -15,14 +15,11 @@ from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context
 from claudebench.domains.hooks.model import BackgroundTasks, HookRequest, TurnId
 from claudebench.domains.sessions.task_store import SessionTaskStore, describe_tasks, describe_work, join_lines
+from claudebench.domains.sessions.tool_model import FOR_WORKER
 from claudebench.domains.tasks.model import TaskComment, TaskId, task_number
 from claudebench.errors import ClaudeBenchError
 
 CONTINUED = ("compact", "resume", "fork")
-FOR_WORKER = (
-    "You were started for the shared task {0}. The worker that started you reports the result, so call neither "
-    "next_task nor finish_task. To record a decision or a finding for other agents, call comment_task with the id {0}."
-)
 
 
 class SessionStart(HookRequest):

@@ -39,7 +39,7 @@ class OptionalTaskState(msgspec.Struct, frozen=True, omit_defaults=True):
     A task is delayed until `run_at_ms`. If `is_fixed` is set, a clock that is set back does not change this time. At
     `limit_ms` the attempt in progress fails. `parent` is a task number. `is_counted`: see `core/ledger/task.lua`.
     At `placed_ms` the scheduler reserved the task for a worker that has not started it. Its holder split it in
-    `split_epoch`. Only scripts read `depth`, the number of splits that made it, and `is_asking`.
+    `split_epoch`. If it `is_asking`, its `result` is the question. Only scripts read `depth`, that of its splits.
     """
 
     run_at_ms: int = 0
@@ -53,6 +53,7 @@ class OptionalTaskState(msgspec.Struct, frozen=True, omit_defaults=True):
     is_counted: bool = False
     placed_ms: int = 0
     split_epoch: int = 0
+    is_asking: bool = False
 
 
 NO_OPTIONS = OptionalTaskState()

@@ -44,7 +44,8 @@ TEXT_MAX = 256
 INSTRUCTIONS = (
     "Several agents share the tasks of this repository. Before you start work of more than one step, take its task "
     "with next_task, or put it on the list with add_tasks and then take it. As soon as the work is done and checked, "
-    "end the task with finish_task; a question or a quick single change needs no task."
+    "end the task with finish_task; a question or a quick single change needs no task. If you were started for a "
+    "task, take no other."
 )
 
 

@@ -2,7 +2,7 @@
 --
 -- KEYS  task ls session
 -- ARGV  statuses limit
--- Returns {total, n, doc, row, text, activity of the holder, n, ...}; it stops after PAGE_BYTES.
+-- Returns {total, n, doc, row, text, question, activity of the holder, n, ...}; it stops after PAGE_BYTES.
 local PAGE_BYTES, OWNER = 1048576, 3 -- position in the row, see store_task
 local reply, bytes = {0}, 0
 for status in string.gmatch(statuses, '%S+') do
@@ -10,12 +10,12 @@ for status in string.gmatch(statuses, '%S+') do
   reply[1] = reply[1] + redis.call('ZCARD', k_ls(status, 'created'))
   local order, read = is_open and 'priority' or 'updated', is_open and 'ZRANGE' or 'ZREVRANGE'
   for _, n in ipairs(redis.call(read, k_ls(status, order), 0, limit - 1)) do
-    local fields = redis.call('HMGET', k_task(n), 'doc', 'row', 'text')
+    local fields = redis.call('HMGET', k_task(n), 'doc', 'row', 'text', status == 'pending' and 'result' or '')
     bytes = bytes + #fields[1]
     if bytes > PAGE_BYTES then return reply end
     local owner = status == 'in_progress' and cmsgpack.unpack(fields[2])[OWNER] or ''
     local activity = owner ~= '' and redis.call('HGET', k_session(owner), 'activity') or ''
-    for _, value in ipairs({n, fields[1], fields[2], fields[3], activity}) do reply[#reply + 1] = value end
+    for _, value in ipairs({n, fields[1], fields[2], fields[3], fields[4], activity}) do reply[#reply + 1] = value end
   end
 end
 return reply

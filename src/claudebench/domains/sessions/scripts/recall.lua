@@ -1,17 +1,12 @@
 -- recall: returns what a session works on, what it worked on last, and its memory.
 -- With `n`, a worker has started the session for this task, and the session gets the comments on it.
 --
--- uses  clock session runs
--- KEYS  sigs comments memory work task
+-- uses  clock session
+-- KEYS  sigs comments memory work
 -- ARGV  given_ms instance n
 -- Returns {free tasks, {n, doc, row, result, error, text, metadata, comments, ...}, memory}. Without a task in
 -- progress, the list has the task that the session worked on last, if it is not finished.
-local given = n ~= '' and load_task(n)
-if given then
-  redis.call('HSET', k_task(n), 'agent', given.epoch .. ' ' .. instance)
-  set_work(instance, 'startedFor', n .. ' ' .. given.epoch)
-  set_fact(given, 'session', instance)
-else redis.call('HDEL', k_work(instance), 'startedFor') end
+if n ~= '' then join_run(instance, n) else redis.call('HDEL', k_work(instance), 'startedFor') end
 local tasks, held = current_tasks(instance), {}
 if not tasks[1] then
   local last = load_task(redis.call('HGET', k_work(instance), 'task') or 0)

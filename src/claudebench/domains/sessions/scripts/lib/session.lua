@@ -1,5 +1,5 @@
 -- session: the work of an agent session.
--- uses  task refuse agent_sessions claiming clock path_leases
+-- uses  task refuse agent_sessions claiming clock path_leases runs
 -- KEYS  held work session ready inst task
 
 -- The tasks that an agent session works on.
@@ -50,6 +50,15 @@ end
 local function set_work(i, ...)
   redis.call('HSET', k_work(i), ...)
   redis.call('PEXPIRE', k_work(i), WORK_KEPT_MS)
+end
+
+-- Defines join_run(i, n), for a session that a worker has started for the task n.
+local function join_run(i, n)
+  local t = load_task(n)
+  set_work(i, 'startedFor', n .. ' ' .. (t and t.epoch or 0))
+  if not t then return end
+  redis.call('HSET', k_task(n), 'agent', t.epoch .. ' ' .. i)
+  set_fact(t, 'session', i)
 end
 
 -- Offers of tasks to a session that works through the list.

@@ -3,7 +3,7 @@
 -- KEYS  task own dead done finished comments waits stuck ls labelled children asking
 
 -- Checks whether the caller holds a task and can complete, fail, release, renew or update it.
--- Defines not_holder(t, instance, epoch) -> error or nil, is_repeat(t, instance, epoch, status), is_stale(t, epoch),
+-- Defines not_holder(t, instance, epoch, status) -> error or nil, is_repeat(...) with these too, is_stale(t, epoch),
 -- stale(t, message) -> error, and may_end(t, instance, epoch, status) -> error or nil. may_end also lets callers
 -- without an instance id end a pending task that has no owner. `instance` and `epoch` are '' if the caller did not send
 -- them. In that case a task that was ever released is rejected, because it may have another holder now. Every caller
@@ -18,7 +18,7 @@ local function is_repeat(t, instance, epoch, status)
     and (epoch == '' or tonumber(epoch) == t.epoch)
 end
 
-local function not_holder(t, instance, epoch)
+local function not_holder(t, instance, epoch, status)
   local named = instance ~= '' or epoch ~= ''
   if is_stale(t, epoch) then return stale(t, CHANGED_HANDS) end
   if t.status == 'cancelled' then
@@ -33,10 +33,13 @@ local function not_holder(t, instance, epoch)
   if not named and t.was_released then
     return stale(t, 'the task was released before, so instanceId or epoch is required')
   end
+  if not named and status == 'completed' and redis.call('HEXISTS', k_task(t.n), 'agent') == 1 then
+    return refuse(CONFLICT, t.owner .. ' completes the task when its agent has ended; the agent calls finish_task')
+  end
 end
 
 local function may_end(t, instance, epoch, status)
-  if t.status ~= 'pending' then return not_holder(t, instance, epoch) end
+  if t.status ~= 'pending' then return not_holder(t, instance, epoch, status) end
   local unproven = instance == '' and epoch == '' or instance ~= '' and not t.was_released
   if is_taken(t, instance) and unproven then
     return refuse(CONFLICT, 'the task is reserved for ' .. t.owner, 'assignedTo', t.owner)
