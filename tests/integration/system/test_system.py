@@ -287,6 +287,7 @@ CHANGES: list[tuple[str, dict[str, Any], str]] = [
     ("system.batch.process", {"batchId": "a", "items": [1]}, "batch.completed"),
     ("system.batch.process", {"batchId": "b", "items": [1], "total": 2}, "batch.created"),
     ("batch.cancel", {"batchId": "b"}, "batch.cancelled"),
+    ("instance.set_pause", {"instanceId": "w", "reason": "no quota"}, "instance.paused"),
     ("instance.unregister", {"instanceId": "w"}, "instance.unregistered"),
 ]
 

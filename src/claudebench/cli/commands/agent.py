@@ -16,6 +16,7 @@ from claudebench.cli.screen.pages import (
     describe_activity,
     describe_halt,
     halted_agents,
+    read_pauses,
     resume_command,
     short_names,
 )
@@ -127,9 +128,16 @@ def halt(client: TerminalClient, reason: tuple[str, ...], workspace: str, json: 
 @with_global_client
 @json_option
 def resume(client: TerminalClient, workspace: str, json: bool) -> None:
-    """Let the agents work again after `claudebench halt`."""
+    """Let the agents work again after `claudebench halt`, and end the pauses of workers."""
     halts = client.call("agent.list_halts")["halts"]
     answer = client.call("agent.resume", workspace=workspace)
+    pauses = [
+        each for each in read_pauses(client) if workspace in {"", each["workspace"], without_hash(each["workspace"])}
+    ]
+    for each in pauses:
+        client.select_workspace(each["workspace"])
+        client.call("instance.set_pause", instanceId=each["instanceId"])
+        output.print_note(f"{each['instanceId']} tries again; its pause was: {each['reason']}")
     if json:
         output.print_json(answer)
         return
@@ -137,7 +145,7 @@ def resume(client: TerminalClient, workspace: str, json: bool) -> None:
     ended = [each for each in halts if each["workspace"] not in left]
     if "" in left:
         output.print_text("the agents are still halted")
-    else:
+    elif ended or not pauses:
         output.print_text("the agents can work again; ask each one to continue" if ended else "no agent was halted")
     for each in ended if len(ended) > 1 else ():  # another person may have begun it
         output.print_note(f"this ended the halt of {halted_agents(each['workspace'])}: {each['reason']}")

@@ -17,7 +17,7 @@ from claudebench.cli.screen.pages import (
     HAS_QUESTION,
     NOT_GUARDED,
     ScreenPage,
-    describe_halt,
+    read_alerts,
     read_denied,
     read_files,
     read_sessions,
@@ -64,7 +64,7 @@ def run(url: str, token_file: Path | None, *, json: bool) -> None:
     else:
         page = read_sessions(client)
         output.print_table(page.columns, page.rows)
-        for hint in (*map(describe_halt, client.call("agent.list_halts")["halts"]), *page.hints):
+        for hint in (*read_alerts(client), *page.hints):
             output.print_note(hint)
 
 
@@ -102,7 +102,7 @@ def _halt(prompt: QuestionPrompt, reason: str) -> None:
 def _read_page(client: TerminalClient, key: str, prompt: QuestionPrompt) -> ScreenPage:
     try:
         prompt.refresh()
-        alerts = [describe_halt(each) for each in client.call("agent.list_halts")["halts"]]
+        alerts = read_alerts(client)
         page = PAGES[key][1](client)
         return replace(page, alerts=alerts + page.alerts)
     except (TimedOut, Unavailable) as error:

@@ -162,6 +162,17 @@ def short_names(client: TerminalClient, items: Sequence[dict[str, Any]]) -> dict
     return shorten_workspaces((*others, *(each["workspace"] for each in items)))
 
 
+def read_pauses(client: TerminalClient) -> list[dict[str, str]]:
+    """Return the paused workers of all workspaces."""
+    return list(client.call("problem.list", allWorkspaces=True, limit=1)["pauses"])
+
+
+def read_alerts(client: TerminalClient) -> list[str]:
+    """Return one line about each halt and each paused worker."""
+    pauses = (f"{each['instanceId']}: {each['reason']}; to try now: claudebench resume" for each in read_pauses(client))
+    return [*map(describe_halt, client.call("agent.list_halts")["halts"]), *pauses]
+
+
 def describe_halt(halt: dict[str, Any]) -> str:
     """Return one line about a halt and how to end it."""
     agents, since = halted_agents(halt["workspace"]), format_duration(halt["ageMs"])

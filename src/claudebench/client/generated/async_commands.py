@@ -20,12 +20,12 @@ from claudebench.client.generated.types import (
     PermissionAnswer, Problems, QuestionList, RecentActivity, RecordStatus, RecordStep, RecordedToolUse,
     RegisterResult, ReleasedLeases, ReportedView, ResolveGapsResult, ResumeResult, RevokedAnswer, RunReport, Schedule,
     ScheduleDeleteResult, ScheduleDetails, SchedulePage, ScheduleTriggerResult, SessionContext, SessionDetails,
-    SessionList, SessionTimeline, StateDeletion, StateEntry, StateKeys, StateWritten, SwitchSteps, SwitchoverResult,
-    TakenTask, Task, TaskAssignResult, TaskBacklog, TaskClaimResult, TaskComment, TaskCounts, TaskDeleteResult,
-    TaskExplanation, TaskFinishResult, TaskHistory, TaskOffer, TaskOutput, TaskOverview, TaskPage, TaskReportResult,
-    Todo, TodoChange, TodoLists, TraceList, TraceTree, TurnAdvice, UnregisterResult, UserPromptResult, Vote, VoteList,
-    VoteResult, WakeState, WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult, WebhookRotateResult,
-    WebhookTestResult, WorkspaceNames, WorkspaceState,
+    SessionList, SessionTimeline, SetPauseResult, StateDeletion, StateEntry, StateKeys, StateWritten, SwitchSteps,
+    SwitchoverResult, TakenTask, Task, TaskAssignResult, TaskBacklog, TaskClaimResult, TaskComment, TaskCounts,
+    TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory, TaskOffer, TaskOutput, TaskOverview, TaskPage,
+    TaskReportResult, Todo, TodoChange, TodoLists, TraceList, TraceTree, TurnAdvice, UnregisterResult,
+    UserPromptResult, Vote, VoteList, VoteResult, WakeState, WebhookAddResult, WebhookDetails, WebhookPage,
+    WebhookRemoveResult, WebhookRotateResult, WebhookTestResult, WorkspaceNames, WorkspaceState,
 )
 
 if TYPE_CHECKING:
@@ -469,6 +469,16 @@ class AsyncInstanceCommands(AsyncCommandGroup):
         """Return the registered instances, including those that went offline in the last 24 hours."""
         return await self._run("instance.list", Instances, options, limit=limit, metadata=metadata)
 
+    async def set_pause(
+        self, instance_id: str, *, reason: str | None = None, claims: bool | None = None,
+        metadata: Mapping[str, Any] | None = None, **options: Unpack[CallOptions],
+    ) -> SetPauseResult:
+        """Show that a worker is paused, for as long as it is alive. Without a reason, end its pause."""
+        return await self._run(
+            "instance.set_pause", SetPauseResult, options, instanceId=instance_id, reason=reason, claims=claims,
+            metadata=metadata,
+        )
+
     async def unregister(
         self, instance_id: str, *, metadata: Mapping[str, Any] | None = None, **options: Unpack[CallOptions],
     ) -> UnregisterResult:
@@ -594,7 +604,8 @@ class AsyncProblemCommands(AsyncCommandGroup):
     async def list(
         self, *, all_workspaces: bool | None = None, limit: int | None = None, **options: Unpack[CallOptions],
     ) -> Problems:
-        """List what a person has to decide about: failed tasks, open circuits, and events that were not delivered."""
+        """List what a person has to decide about: failed tasks, open circuits, undelivered events, and paused workers.
+        """
         return await self._run("problem.list", Problems, options, allWorkspaces=all_workspaces, limit=limit)
 
 

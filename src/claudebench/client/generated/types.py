@@ -661,6 +661,8 @@ class HeartbeatResult(ApiType, kw_only=True):
     alive: bool
     held: list[HeldTask]
     incarnation: int | None = None
+    paused: bool | None = None
+    """Whether the pause of instance.set_pause lasts"""
 
 
 class HeldLock(ApiType, kw_only=True):
@@ -1010,11 +1012,12 @@ class PermissionAnswer(ApiType, kw_only=True):
 
 
 class Problems(ApiType, kw_only=True):
-    """The failed tasks, the latest first, the open circuits, and the consumer groups with dead letters."""
+    """The failed tasks, the latest first, the open circuits, the consumer groups with dead letters, and pauses."""
 
     tasks: list[FailedTask]
     circuits: list[OpenCircuit]
     deliveries: list[FailedDeliveries]
+    pauses: list[WorkerPause]
 
 
 class Question(ApiType, kw_only=True):
@@ -1384,6 +1387,12 @@ class SessionTodos(ApiType, kw_only=True):
 
     instance_id: str
     todos: list[Todo]
+
+
+class SetPauseResult(ApiType, kw_only=True):
+    """The result of a command."""
+
+    paused: bool
 
 
 class SiteValue(ApiType, kw_only=True):
@@ -2051,6 +2060,14 @@ class WebhookTestResult(ApiType, kw_only=True):
     took_ms: int
     status: int | None = None
     error: str | None = None
+
+
+class WorkerPause(ApiType, kw_only=True):
+    """A live worker that is paused, or has a paused program. `instance.set_pause` ends this."""
+
+    workspace: str
+    instance_id: str
+    reason: str
 
 
 class WorkspaceNames(ApiType, kw_only=True):

@@ -92,7 +92,8 @@ KEYS: dict[str, Key] = {
             "inst:{i}",
             "hash",
             "doc, roles, capacity, deadAfterMs, beatingMs, incarnation, bootId, offline; plan: its todos in short; "
-            "released: the tasks that it lost when it went offline; slow: see place.lua",
+            "released: the tasks that it lost when it went offline; slow: see place.lua; "
+            "pause, claims: see set_pause.lua",
         ),
         Key("work", "work:{i}", "hash", "of a session: task, givenBack, startedFor, offered, keepGoing; kept 7 days"),
         Key("memory", "memory:{i}", "list", "what a session did, newest first (JSON); at most 100, kept for 7 days"),

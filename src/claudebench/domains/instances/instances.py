@@ -28,9 +28,10 @@ if TYPE_CHECKING:
 REGISTER = LuaScript(__package__, "register")
 UNREGISTER = LuaScript(__package__, "unregister")
 HEARTBEAT = LuaScript(__package__, "heartbeat")
+SET_PAUSE = LuaScript(__package__, "set_pause")
 SWEEP = LuaScript(__package__, "sweep")
 LIST = LuaScript(__package__, "list")
-SCRIPTS = (REGISTER, UNREGISTER, HEARTBEAT, SWEEP, LIST)
+SCRIPTS = (REGISTER, UNREGISTER, HEARTBEAT, SET_PAUSE, SWEEP, LIST)
 LINEARIZABLE = Consistency.LINEARIZABLE
 _encode = msgspec.json.Encoder().encode
 
@@ -64,6 +65,13 @@ class InstanceUnregistered(EventPayload):
     reason: str | UnsetType = UNSET
 
 
+class InstancePause(EventPayload):
+    """The id of the instance, and while it is paused the reason."""
+
+    instance_id: str
+    reason: str | UnsetType = UNSET
+
+
 EVENTS = (
     EventType("instance.registered", "an instance was registered", InstanceRegistered),
     EventType("instance.online", "an offline instance sent a request and is active again", InstanceOnline),
@@ -71,6 +79,8 @@ EVENTS = (
         "instance.offline", "an instance sent no heartbeat for its deadAfterMs; its tasks are released", InstanceOffline
     ),
     EventType("instance.unregistered", "an instance was unregistered; its tasks are released", InstanceUnregistered),
+    EventType("instance.paused", "a worker, or one of its programs, takes no tasks for a while", InstancePause),
+    EventType("instance.resumed", "the pause of a worker has ended", InstancePause),
 )
 
 
@@ -115,10 +125,18 @@ class InstanceStore:
 
     async def heartbeat(self, origin: Origin) -> model.HeartbeatResult:
         """Extend the deadline of the actor of `origin`, and return the tasks that it holds."""
-        incarnation, *fields = await self.connection.run(HEARTBEAT, origin.workspace, *origin.script_arguments)
+        incarnation, paused, *fields = await self.connection.run(HEARTBEAT, origin.workspace, *origin.script_arguments)
         if not incarnation:
             return model.HeartbeatResult(alive=False, held=[])
-        return model.HeartbeatResult(alive=True, held=_held_tasks(fields), incarnation=incarnation)
+        return model.HeartbeatResult(
+            alive=True, held=_held_tasks(fields), incarnation=incarnation, paused=bool(paused) or UNSET
+        )
+
+    async def set_pause(
+        self, origin: Origin, instance: str, reason: str, *, claims: bool
+    ) -> Change[model.SetPauseResult]:
+        (position,) = await self.connection.change(SET_PAUSE, origin, instance, reason, int(claims))
+        return Change(position.decode(), model.SetPauseResult(paused=bool(reason)))
 
     async def sweep(self, origin: Origin, *, may_postpone: bool = False) -> SweepResult:
         """Release the tasks of dead instances."""
@@ -189,13 +207,23 @@ async def heartbeat(
     return await instances.heartbeat(context.origin(request.instance_id))
 
 
+@handler("instance.set_pause", consistency=LINEARIZABLE, idempotent=True)
+async def set_pause(request: model.SetPauseRequest, context: Context, instances: InstanceStore) -> model.SetPauseResult:
+    """Show that a worker is paused, for as long as it is alive. Without a reason, end its pause.
+
+    The worker itself stops claiming. Its next heartbeat shows that a person has ended the pause.
+    """
+    change = await instances.set_pause(context.origin(), request.instance_id, request.reason, claims=request.claims)
+    return context.record_change(change)
+
+
 @handler("instance.list", consistency=LINEARIZABLE, changes=False)
 async def list_(request: model.ListInstances, context: Context, instances: InstanceStore) -> model.Instances:
     """Return the registered instances, including those that went offline in the last 24 hours."""
     return model.Instances(await instances.list(context.workspace, context.given_ms, request.limit))
 
 
-COMMANDS = (register, unregister, heartbeat, list_)
+COMMANDS = (register, unregister, heartbeat, set_pause, list_)
 
 _BOOT_ID = "4f0e1c9a-58d7-4b0e-9d5e-0a6f3f1b2c7d"
 _REGISTER = ("system.register", {"instanceId": "worker-1", "roles": ["python"]})
@@ -235,6 +263,9 @@ EXAMPLES = {
             ),
             Example("an unregistered instance", {"instanceId": "worker-1"}, {"alive": False, "held": []}),
         )
+    ),
+    "instance.set_pause": CommandDocs(
+        (Example("a paused worker", {"instanceId": "worker-1", "reason": "no quota"}, {"paused": True}, (_REGISTER,)),)
     ),
     "instance.list": CommandDocs(
         (

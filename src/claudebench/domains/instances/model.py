@@ -23,6 +23,7 @@ State = Literal["ACTIVE", "SUSPECT", "OFFLINE"]
 HEARTBEATS = 5  # an instance should send this many per `deadAfterMs`
 MISSED_MAX = 2  # after more missed heartbeats it is SUSPECT
 DOC_MAX = 24_576  # bytes of JSON; small, because a full store accepts registrations, too
+PAUSE_MAX = 2_000  # characters
 HEARTBEAT_TIMEOUT_MS = 5_000  # of an instance that sends heartbeats
 SILENT_TIMEOUT_MS = 600_000  # of an instance that sends none, since it may be silent while it works
 
@@ -78,6 +79,11 @@ class InstanceIdRequest(SystemRequest):
     instance_id: Annotated[InstanceId, Meta(description="Id of the instance")]
 
 
+class SetPauseRequest(InstanceIdRequest):
+    reason: Annotated[str, Meta(max_length=PAUSE_MAX, description="Why it is paused; empty to end the pause")] = ""
+    claims: Annotated[bool, Meta(description="Whether it still claims tasks, as only a part of it is paused")] = False
+
+
 class ListInstances(SystemRequest):
     limit: Annotated[int, Meta(ge=1, le=1000, description="Maximum number of instances")] = 100
 
@@ -106,6 +112,10 @@ class InstanceSpec(msgspec.Struct, rename="camel", omit_defaults=True):
 class UnregisterResult(msgspec.Struct):
     unregistered: bool
     released: list[str]
+
+
+class SetPauseResult(msgspec.Struct):
+    paused: bool
 
 
 class HeldTask(msgspec.Struct, rename="camel"):
@@ -137,6 +147,7 @@ class HeartbeatResult(msgspec.Struct):
     alive: bool
     held: list[HeldTask]
     incarnation: int | UnsetType = UNSET
+    paused: Annotated[bool, Meta(description="Whether the pause of instance.set_pause lasts")] | UnsetType = UNSET
 
 
 class Instance(msgspec.Struct, rename="camel"):

@@ -69,12 +69,21 @@ class FailedDeliveries(msgspec.Struct, rename="camel"):
     dead_letters: int
 
 
+class WorkerPause(msgspec.Struct, rename="camel"):
+    """A live worker that is paused, or has a paused program. `instance.set_pause` ends this."""
+
+    workspace: str
+    instance_id: str
+    reason: str
+
+
 class Problems(msgspec.Struct, rename="camel"):
-    """The failed tasks, the latest first, the open circuits, and the consumer groups with dead letters."""
+    """The failed tasks, the latest first, the open circuits, the consumer groups with dead letters, and pauses."""
 
     tasks: list[FailedTask]
     circuits: list[OpenCircuit]
     deliveries: list[FailedDeliveries]
+    pauses: list[WorkerPause]
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +91,7 @@ class ProblemStore:
     connection: Connection
 
     async def list(self, workspace: str, given_ms: str, limit: int) -> Problems:
-        tasks, circuits, groups = await self.connection.run(PROBLEMS, workspace, given_ms, limit)
+        tasks, circuits, groups, pauses = await self.connection.run(PROBLEMS, workspace, given_ms, limit)
         return Problems(
             [_failed_task(workspace, *task) for task in tasks],
             [
@@ -90,6 +99,7 @@ class ProblemStore:
                 for name, state, left_ms, reason in circuits
             ],
             [FailedDeliveries(workspace, group.decode(), count) for group, count in groups],
+            [WorkerPause(workspace, name.decode(), reason.decode()) for name, reason in sorted(pauses)],
         )
 
 
@@ -123,13 +133,14 @@ def _read_error(stored: bytes) -> str:
 
 @handler("problem.list", consistency=Consistency.LINEARIZABLE, changes=False)
 async def list_(request: ListProblems, context: Context, problems: ProblemStore, workspaces: Workspaces) -> Problems:
-    """List what a person has to decide about: failed tasks, open circuits, and events that were not delivered."""
+    """List what a person has to decide about: failed tasks, open circuits, undelivered events, and paused workers."""
     names = await workspaces.select(context.workspace, all_workspaces=request.all_workspaces)
     found = await asyncio.gather(*(problems.list(name, context.given_ms, request.limit) for name in names))
     return Problems(
         sorted(chain.from_iterable(each.tasks for each in found), key=lambda task: task.age_ms),
         list(chain.from_iterable(each.circuits for each in found)),
         list(chain.from_iterable(each.deliveries for each in found)),
+        list(chain.from_iterable(each.pauses for each in found)),
     )
 
 
@@ -157,6 +168,7 @@ EXAMPLES = {
                     ],
                     "circuits": [],
                     "deliveries": [],
+                    "pauses": [],
                 },
                 given=(
                     ("task.create", {"text": "Publish the release", "maxAttempts": 1}),

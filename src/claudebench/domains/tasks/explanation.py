@@ -49,6 +49,7 @@ Reason = Literal[
     "roles",
     "denied",
     "capacity",
+    "worker_paused",
     "session",
     "queue",
     "next",
@@ -56,7 +57,9 @@ Reason = Literal[
     "paused",
     "halted",
 ]
-CLAIMABLE: frozenset[Reason] = frozenset({"no_worker", "denied", "capacity", "session", "queue", "next", "leader"})
+CLAIMABLE: frozenset[Reason] = frozenset(
+    {"no_worker", "denied", "capacity", "worker_paused", "session", "queue", "next", "leader"}
+)
 """Reasons of tasks that somebody could take if no agent was halted."""
 
 
@@ -93,6 +96,7 @@ class TaskReason(msgspec.Struct, kw_only=True):
     before: int = 0
     is_placed: bool = False
     question: str = ""
+    pause: str = ""
 
 
 class Explanation(NamedTuple):
@@ -226,6 +230,8 @@ def _explain_workers(_: str, found: TaskReason) -> Explanation:
         return Explanation(
             f"The workers that can take it have reached their capacity: {names}.{before}", _start_worker(found)
         )
+    if found.reason == "worker_paused":
+        return Explanation(f"{found.instances[0]} takes no tasks: {found.pause.rstrip('.')}.", "claudebench resume")
     if found.reason == "session":
         return Explanation(f"{names} can take it, but {ASK_AGENT}.{before}", _start_worker(found))
     return Explanation(f"{names} can take it, but{before}" if before else f"{names} can take it now.")

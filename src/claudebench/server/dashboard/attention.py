@@ -94,6 +94,8 @@ class Attention:
         for circuit in self.problems.circuits:
             id_ = f"circuit-{circuit.workspace}-{circuit.circuit}"
             yield AttentionItem(circuit.workspace, id_, f"Calls of {circuit.circuit} are refused")
+        for pause in self.problems.pauses:
+            yield AttentionItem(pause.workspace, f"pause-{pause.workspace}-{pause.instance_id}", pause.reason)
         for task in self.problems.tasks:
             yield AttentionItem(task.workspace, f"task-{task.workspace}-{task.id}", f"{task.id} failed: {task.text}")
         for session in (agent.session for agent in self.silent_agents):

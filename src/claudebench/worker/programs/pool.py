@@ -10,14 +10,14 @@ Pauses follow the wall clock, because the monotonic one stands still while a lap
 from __future__ import annotations
 
 import asyncio
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 from time import localtime, strftime, time
 from typing import TYPE_CHECKING
 
-from claudebench.errors import join_names
+from claudebench.errors import ClaudeBenchError, join_names
 from claudebench.retry import doubled_s
-from claudebench.worker.job import Paused
+from claudebench.worker.job import Paused, to_utf8
 from claudebench.worker.outcome import log
 
 if TYPE_CHECKING:
@@ -28,7 +28,8 @@ if TYPE_CHECKING:
     from claudebench.worker.programs.program import Ending, Program
     from claudebench.worker.task_loop import TaskLoop
 
-TICK_S = 0.25
+TICK_S, PUBLISH_S = 0.25, 1.0
+REASON_MAX = 2_000  # characters
 AT_ONCE_S = 10.0
 FAILURES_MAX = 5
 PROBE_S = 60.0  # a probe that runs for this long has succeeded
@@ -81,7 +82,7 @@ class ProgramPool:
         """Limit the claims of a loop to what can run, and show the pauses on the server."""
         self._loop = loop
         self._throttle()
-        background = [asyncio.create_task(self._follow_clock())]
+        background = [asyncio.create_task(each) for each in (self._follow_clock(), self._publish(loop.instance_id))]
         try:
             yield
         finally:
@@ -164,7 +165,7 @@ class ProgramPool:
         now = time()
         is_known = RESET_RANGE_S[0] < resets_at - now < RESET_RANGE_S[1]
         is_ahead = is_known and resets_at > now
-        if state.is_waiting and not (is_ahead and resets_at > state.until + LIMIT_PAUSE_S[0]) and not state.delay_s:
+        if state.is_waiting and not (is_ahead and resets_at > state.until):
             return  # another run has reported the same limit
         state.pauses = 0 if is_ahead else state.pauses + 1
         state.until = resets_at if is_ahead else now + doubled_s(*LIMIT_PAUSE_S, state.pauses)
@@ -191,7 +192,7 @@ class ProgramPool:
     def _resume(self, state: ProgramState) -> None:
         if state.reason:
             state.reason, state.failures, state.pauses, state.probe_began = "", 0, 0, 0
-            self._on_event("resumed", f"{state.program.name} works again")
+            self._on_event("resumed", f"{state.program.name} goes on")
             self._throttle()
 
     def _throttle(self) -> None:
@@ -213,6 +214,26 @@ class ProgramPool:
                 if state.probe_began and time() > state.probe_began + PROBE_S:
                     self._resume(state)
             self._throttle()
+
+    async def _publish(self, instance_id: str) -> None:
+        """Keep the pauses on the server up to date, and end them if a person has ended them there."""
+        shown: tuple[str, bool] | None = ("", True)
+        while True:
+            await asyncio.sleep(PUBLISH_S)
+            claims = not self._queue_reason and not all(each.reason for each in self._states.values())
+            reason = to_utf8("\n".join(self.reasons)[:REASON_MAX])
+            with suppress(ClaudeBenchError):  # the loop reports a server that is away
+                if (reason, claims) != shown:
+                    shown = None  # the call can take effect although it fails
+                    await self._client.call("instance.set_pause", instanceId=instance_id, reason=reason, claims=claims)
+                    shown = reason, claims
+                elif reason:
+                    reply = await self._client.call("system.heartbeat", instanceId=instance_id)
+                    shown = shown if "paused" in reply else None
+                    if reply["alive"] and not shown:
+                        self._resume_queue()
+                        for state in self._states.values():
+                            self._resume(state)
 
 
 def _describe_failures(program: Program, ending: Ending) -> str:

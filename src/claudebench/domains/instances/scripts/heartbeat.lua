@@ -4,16 +4,16 @@
 -- uses  presence task
 -- KEYS  inst held alive
 -- ARGV  given_ms actor meta
--- Returns {incarnation, n, epoch, lease_ms, ...}, or {0} if the actor is not registered. The first heartbeat
--- shortens the timeout, which is longer for instances that send none.
+-- Returns {incarnation, 1 if paused, n, epoch, lease_ms, ...}, or {0, 0} if the actor is not registered. The first
+-- heartbeat shortens the timeout, which is longer for instances that send none.
 local HELD_MAX = 1000
-local record = redis.call('HMGET', k_inst(actor), 'incarnation', 'deadAfterMs', 'beatingMs')
-if not record[1] then return {0} end
+local record = redis.call('HMGET', k_inst(actor), 'incarnation', 'deadAfterMs', 'beatingMs', 'pause')
+if not record[1] then return {0, 0} end
 if record[3] and record[2] ~= record[3] then
   redis.call('HSET', k_inst(actor), 'deadAfterMs', record[3])
   redis.call('ZADD', k_alive, now_ms + record[3], actor)
 end
-local reply = {tonumber(record[1])}
+local reply = {tonumber(record[1]), record[4] and 1 or 0}
 for _, n in ipairs(redis.call('ZRANGE', k_held(actor), 0, HELD_MAX - 1)) do
   local t = load_task(n)
   for _, value in ipairs({t.n, t.epoch, t.lease_ms}) do reply[#reply + 1] = value end

@@ -1,13 +1,14 @@
--- problems: returns what a person has to decide about: failed tasks, circuits that are not closed, and dead letters.
+-- problems: returns what a person has to decide about: failed tasks, open circuits, dead letters and paused workers.
 --
 -- flags  allow-oom
 -- uses  circuit task
--- KEYS  task ls circuits groups letters
+-- KEYS  task ls circuits groups letters alive inst
 -- ARGV  given_ms limit
--- Returns {tasks, circuits, groups}. A task is {n, text, agent, error, attempts, max_attempts, ms since it failed,
--- dead, epoch}; its text and its error are JSON that is cut off. A circuit is {name, state, ms until half-open,
--- reason}, a group {name, dead letters}. Tasks that failed more than FAILED_MS ago, are left out.
-local FAILED_MS, SCANNED_MAX, TEXT_BYTES = 86400000, 200, 1000
+-- Returns {tasks, circuits, groups, pauses}. A task is {n, text, agent, error, attempts, max_attempts, ms since
+-- it failed, dead, epoch}; its text and its error are JSON that is cut off. A circuit is {name, state, ms until
+-- half-open, reason}, a group {name, dead letters}, a pause {instance, reason}. Tasks that failed more than FAILED_MS
+-- ago are left out.
+local FAILED_MS, SCANNED_MAX, TEXT_BYTES, INSTANCES_MAX = 86400000, 200, 1000, 1000
 local tasks, circuits, groups = {}, {}, {}
 local newest = redis.call('ZREVRANGEBYSCORE', k_ls('failed', 'updated'), '+inf', now_ms - FAILED_MS,
   'LIMIT', 0, SCANNED_MAX)
@@ -31,4 +32,10 @@ for _, group in ipairs(redis.call('HKEYS', k_groups)) do
   local count = redis.call('HLEN', k_letters(group))
   if count > 0 then groups[#groups + 1] = {group, count} end
 end
-return {tasks, circuits, groups}
+
+local pauses = {}
+for _, i in ipairs(redis.call('ZRANGEBYSCORE', k_alive, '(' .. now_ms, '+inf', 'LIMIT', 0, INSTANCES_MAX)) do
+  local reason = redis.call('HGET', k_inst(i), 'pause')
+  if reason then pauses[#pauses + 1] = {i, reason} end
+end
+return {tasks, circuits, groups, pauses}

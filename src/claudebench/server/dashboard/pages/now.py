@@ -99,6 +99,8 @@ def summarise(attention: Attention, *, is_past: bool = False) -> str:
         parts.append(f"{blocked} agents {'waited' if is_past else 'wait'} for each other's files")
     if circuits := len(attention.problems.circuits):
         parts.append(f"{_count(circuits, 'circuit')} {is_ if circuits == 1 else are} open")
+    if pauses := len(attention.problems.pauses):
+        parts.append(f"{_count(pauses, 'worker')} {is_ if pauses == 1 else are} paused")
     if tasks := attention.problems.tasks:
         window = "hour" if tasks[-1].age_ms <= HOUR_MS else "day"
         more = "+" if max(Counter(each.workspace for each in tasks).values()) == FAILED_MAX else ""

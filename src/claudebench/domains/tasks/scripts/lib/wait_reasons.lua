@@ -1,6 +1,6 @@
 -- wait_reasons: why a task has not started.
 -- uses  queue task
--- KEYS  waits stuck alive ready sigs session role
+-- KEYS  waits stuck alive ready sigs session role inst
 
 -- The dependencies that a task still waits for.
 -- Defines waits_for(n, row, dependencies) -> their numbers, separated by spaces, or false. `row` is packed,
@@ -41,12 +41,13 @@ local function count_before(t, i)
 end
 
 local function explain_ready(t)
-  local found, nearest = {able = {}, capacity = {}, denied = {}, session = {}}, nil
+  local found, nearest = {able = {}, capacity = {}, denied = {}, worker_paused = {}, session = {}}, nil
   local alive = redis.call('ZRANGEBYSCORE', k_alive, '(' .. now_ms, '+inf', 'LIMIT', 0, CANDIDATES_MAX)
   for _, i in ipairs(alive) do
     local limits = capabilities(i)
     if covers(limits, t.sig) then
       local state = is_denied(t, i) and 'denied' or has_room(i, limits) and 'able' or 'capacity'
+      if redis.call('HGET', k_inst(i), 'claims') == '0' then state = 'worker_paused' end
       table.insert(found[redis.call('EXISTS', k_session(i)) == 1 and 'session' or state], i)
     else
       local missing = missing_roles(limits, t.sig)
@@ -57,7 +58,7 @@ local function explain_ready(t)
       end
     end
   end
-  for _, reason in ipairs({'able', 'capacity', 'denied', 'session'}) do
+  for _, reason in ipairs({'able', 'capacity', 'denied', 'worker_paused', 'session'}) do
     local instances = found[reason]
     if instances[1] then
       local before = count_before(t, instances[1])
@@ -66,7 +67,8 @@ local function explain_ready(t)
       end
       local until_ms = reason == 'leader' and (redis.call('HGET', k_role('leader'), 'untilMs') or 0)
         or t.ready_ms + DENIED_WAIT_MS
-      return {reason = reason, instances = instances, before = before, until_ms = tonumber(until_ms)}
+      return {reason = reason, instances = instances, before = before, until_ms = tonumber(until_ms),
+        pause = redis.call('HGET', k_inst(instances[1]), 'pause') or nil}
     end
   end
   return nearest or {reason = 'no_worker'}
