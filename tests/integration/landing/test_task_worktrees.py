@@ -15,7 +15,7 @@ from tests.integration.repositories import commit_files, git, scratch_repository
 from claudebench.errors import SettingsError
 from claudebench.machine.project import Project
 from claudebench.worker.job import FailTask
-from claudebench.worker.landing.directory import WorktreeDirectory
+from claudebench.worker.landing.directory import ERASER, WorktreeDirectory
 from claudebench.worker.landing.model import LANDED
 from claudebench.worker.landing.worktrees import SetupFailed, Worktrees, open_checkout
 
@@ -83,6 +83,7 @@ async def test_a_worktree_without_work_is_removed(shop: Path) -> None:
         assert git(shop, "worktree", "prune", "--dry-run", "--verbose") == ""
         assert str(worktree.path) in git(shop, "worktree", "list")
 
+    await asyncio.wrap_future(ERASER.submit(int))
     assert not any(worktree.path.parent.iterdir())
     assert git(shop, "branch", "--format=%(refname:short)") == "main"
     assert records(shop) == []
@@ -194,6 +195,7 @@ async def test_files_of_the_setup_are_no_change(shop: Path) -> None:
         act(worktree, "echo 2 > uv.lock")
         assert await changes(worktree) == ["A uv.lock"]
         assert await worktree.remove() == []
+    await asyncio.wrap_future(ERASER.submit(int))
     assert not any(worktree.path.parent.iterdir())
 
 

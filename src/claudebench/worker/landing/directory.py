@@ -15,10 +15,12 @@ import json
 import os
 import re
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 from stat import S_ISDIR, S_ISREG
 from typing import TYPE_CHECKING, Any, NamedTuple
+from uuid import uuid4
 
 import msgspec
 
@@ -43,6 +45,8 @@ MANIFESTS = re.compile(
     r"|CMakeLists\.txt|\.(gitmodules|npmrc|python-version|tool-versions))$"
 )
 UNFINISHED = ("rebase-merge", "rebase-apply", "sequencer", "MERGE_*", "*_HEAD", "AUTO_MERGE", "BISECT_*", "refs/bisect")
+ERASER = ThreadPoolExecutor(1)
+"""Deletes files while the worker goes on. A disk that discards freed blocks can need a minute for a large worktree."""
 
 
 class WorktreeRecord(msgspec.Struct):
@@ -83,7 +87,7 @@ class WorktreeDirectory:
     def __init__(self, checkout: Checkout, path: Path, branch: str, lock: int, record: WorktreeRecord) -> None:
         self.checkout, self.path, self.branch, self.lock, self.record = checkout, path, branch, lock, record
         self.git_dir = checkout.common_dir / "worktrees" / f"claudebench-{path.name}"
-        settings = ("-c", "core.sparseCheckout=false", "-c", "core.ignoreStat=false", *checkout.filters)
+        settings = ("-c", "core.sparseCheckout=false", "-c", "checkout.workers=0", *checkout.filters)
         self.git = Git(path, (f"--git-dir={self.git_dir}", f"--work-tree={path}", *settings), (lock,))
         self.environment = {**checkout.environment_for(path), "PORT": str(record.port)}
 
@@ -214,14 +218,14 @@ class WorktreeDirectory:
 
     async def delete(self) -> None:
         """Delete the worktree. A kill leaves all of its files or none, because missing files would be a change."""
-        deleted = self.path.with_name(f".{self.path.name}.deleted")
-        await asyncio.to_thread(erase, deleted)
+        await asyncio.wrap_future(ERASER.submit(int))  # so that deleted worktrees do not pile up
         with suppress(FileNotFoundError):
-            self.path.rename(deleted)
+            self.path.rename(self.path.with_name(f".deleted-{uuid4().hex}"))
         for each in (self.git_dir / "gitdir", self.git_dir):  # git skips a worktree without the first
             erase(each)
         self.save(setup="", own=None, made={}, included=[], moving_to="")
-        await asyncio.to_thread(erase, deleted)
+        for each in self.path.parent.glob(".deleted-*"):  # also those of a killed worker
+            ERASER.submit(erase, each)
 
 
 def erase(path: Path) -> None:
