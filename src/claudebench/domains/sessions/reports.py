@@ -74,6 +74,14 @@ class RunReports:
         n = await self.connection.run(SET, context.workspace, context.given_ms, *arguments)
         return FinishedTask(f"t-{n}", request.outcome, _hint(request.outcome), is_reported=True) if n else None
 
+    async def get(self, context: Context, n: int, within_ms: int, *, halted: bool) -> RunReport:
+        session, reported, asked = await self.connection.run(GET, context.workspace, context.given_ms, n, within_ms)
+        found = {"halted": halted, "guarded": bool(session), **msgspec.json.decode(reported or b"{}")}
+        report = msgspec.convert(found, RunReport)
+        report.instance_id = session.decode() or UNSET
+        report.waited_for = msgspec.json.decode(asked)["call"] if asked else UNSET
+        return report
+
 
 def _hint(outcome: Outcome) -> str:
     return f"End your turn now, and take no other task. Then {WHAT_FOLLOWS[outcome]}."
@@ -91,12 +99,7 @@ async def set_report(request: SetReport, context: Context, reports: RunReports) 
 async def get_report(request: GetReport, context: Context, reports: RunReports, halts: Halts) -> RunReport:
     """Return what happened while a worker ran a program for a task. The worker calls this after each run."""
     n, within_ms = task_number(request.task_id), request.within_ms
-    session, reported, asked = await reports.connection.run(GET, context.workspace, context.given_ms, n, within_ms)
-    found = {"halted": await halts.was_denied(context.workspace, n, within_ms), "guarded": bool(session)}
-    report = msgspec.convert(found | msgspec.json.decode(reported or b"{}"), RunReport)
-    report.instance_id = session.decode() or UNSET
-    report.waited_for = msgspec.json.decode(asked)["call"] if asked else UNSET
-    return report
+    return await reports.get(context, n, within_ms, halted=await halts.was_denied(context.workspace, n, within_ms))
 
 
 COMMANDS = (set_report, get_report)

@@ -16,7 +16,7 @@ from claudebench.core.store.script import LuaScript
 from claudebench.core.store.workspaces import Rotation
 from claudebench.core.telemetry.timestamps import iso
 from claudebench.domains.tasks import model
-from claudebench.domains.tasks.stored_task import StoredTask, read_task
+from claudebench.domains.tasks.stored_task import StoredTask, pack_tasks, read_task
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -36,6 +36,7 @@ COMPLETE = LuaScript(__package__, "complete")
 FAIL = LuaScript(__package__, "fail")
 RELEASE = LuaScript(__package__, "release")
 UNASSIGN = LuaScript(__package__, "unassign")
+ASK, ANSWER, SPLIT = (LuaScript(__package__, name) for name in ("ask", "answer", "split"))
 CANCEL = LuaScript(__package__, "cancel")
 DELETE = LuaScript(__package__, "delete")
 GET = LuaScript(__package__, "get")
@@ -48,7 +49,7 @@ RETIRE = LuaScript(__package__, "retire")
 SET_AGING = LuaScript(__package__, "set_aging")
 SCRIPTS = (
     *(CREATE, CLAIM, ASSIGN, RENEW, COMPLETE, FAIL, RELEASE, UNASSIGN, CANCEL, UPDATE, RETRY, DELETE, GET, LIST),
-    *(COUNTS, WAITING, BACKLOG, RETIRE, SET_AGING),
+    *(COUNTS, WAITING, BACKLOG, RETIRE, SET_AGING, ASK, ANSWER, SPLIT),
 )
 FINISHED_MAX = 200_000
 DAY_MS = 86_400_000
@@ -57,6 +58,7 @@ NEEDED_BY_MAX = 100
 STATUSES = "pending in_progress completed failed cancelled"
 PRIORITY_STEP = 1 << 46  # the score of a task in a priority index is (100 - priority) * PRIORITY_STEP + n
 INDEXES = {"createdAt": "created", "updatedAt": "updated", "priority": "priority"}
+INHERITED = ("type", "requires", "priority", "max_attempts", "timeout_ms", "retry_delay_ms", "retry_delay_max_ms")
 UPDATED_FIELDS = ("text", "priority", "description", "labels", "metadata")
 _encode = msgspec.json.Encoder().encode
 _pack = msgspec.msgpack.Encoder().encode
@@ -185,7 +187,7 @@ class TaskStore:
         return Change(position.decode(), model.TaskAssignResult(f"t-{n}", instance, iso(assigned_ms), epoch))
 
     async def renew(self, origin: Origin, n: int, fence: tuple[str, str], lease_ms: int) -> Change[model.Task]:
-        return task_change(await self.connection.change(RENEW, origin, n, *fence, lease_ms))
+        return _task_change(await self.connection.change(RENEW, origin, n, *fence, lease_ms))
 
     async def complete(
         self, origin: Origin, n: int, fence: tuple[str, str], result: bytes
@@ -203,23 +205,39 @@ class TaskStore:
     async def release(
         self, origin: Origin, n: int, fence: tuple[str, str], delay_ms: int = 0, *, counted: bool = True
     ) -> Change[model.Task]:
-        return task_change(await self.connection.change(RELEASE, origin, n, *fence, delay_ms, int(counted)))
+        return _task_change(await self.connection.change(RELEASE, origin, n, *fence, delay_ms, int(counted)))
+
+    async def ask(self, origin: Origin, n: int, fence: tuple[str, str], text: str, kind: str) -> Change[model.Task]:
+        return _task_change(await self.connection.change(ASK, origin, n, *fence, _encode(text), kind))
+
+    async def answer(self, origin: Origin, request: model.TaskAnswerRequest) -> Change[model.Task]:
+        task = model.task_number(request.id), "" if request.epoch is None else request.epoch
+        answer = request.by, _encode(request.text) if request.text else "", int(request.accept)
+        return _task_change(await self.connection.change(ANSWER, origin, *task, *answer))
+
+    async def split(
+        self, origin: Origin, n: int, fence: tuple[str, str], parts: Sequence[model.NewTask]
+    ) -> Change[model.Task]:
+        parent = await self.get(origin.workspace, n)
+        inherited = {name: value for name in INHERITED if (value := getattr(parent, name)) is not UNSET}
+        new = *pack_tasks(parts, parent_id=parent.id, **inherited), self.queue_max, self.priority_aging
+        return _task_change(await self.connection.change(SPLIT, origin, n, *fence, *new))
 
     async def cancel(self, origin: Origin, n: int, reason: str) -> Change[model.Task]:
-        return task_change(await self.connection.change(CANCEL, origin, n, _encode(reason)))
+        return _task_change(await self.connection.change(CANCEL, origin, n, _encode(reason)))
 
     async def unassign(self, origin: Origin, n: int, holder: str = "", *, denied: bool) -> Change[model.Task]:
         """Release a task from its holder, or only from `holder`. `denied` keeps that one from claiming it at once."""
-        return task_change(await self.connection.change(UNASSIGN, origin, n, holder, int(denied)))
+        return _task_change(await self.connection.change(UNASSIGN, origin, n, holder, int(denied)))
 
     async def update(
         self, origin: Origin, n: int, updates: model.TaskUpdates, fence: tuple[str, str], *, operator: bool
     ) -> Change[model.Task]:
         changes = _pack(_changes(updates, is_operator=operator))
-        return task_change(await self.connection.change(UPDATE, origin, n, *fence, changes))
+        return _task_change(await self.connection.change(UPDATE, origin, n, *fence, changes))
 
     async def retry(self, origin: Origin, n: int, epoch: int | None = None, *, operator: bool) -> Change[model.Task]:
-        return task_change(
+        return _task_change(
             await self.connection.change(RETRY, origin, n, "" if epoch is None else epoch, int(operator))
         )
 
@@ -344,7 +362,7 @@ def _unserved(queue: TaskQueue) -> model.UnservedTasks:
     return model.UnservedTasks(names[len(types) :], queue.tasks, queue.waiting_ms, types[0] if types else UNSET)
 
 
-def task_change(reply: list[Any]) -> Change[model.Task]:
+def _task_change(reply: list[Any]) -> Change[model.Task]:
     position, n, *stored = reply
     return Change(position.decode(), read_task(n, StoredTask(*stored)))
 

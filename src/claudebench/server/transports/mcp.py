@@ -42,10 +42,9 @@ CACHED_MS = 60_000
 ACCEPTED = HttpResponse(202, b"", ())
 TEXT_MAX = 256
 INSTRUCTIONS = (
-    "Several agents share the tasks of this repository. Before you start work of more than one step, take its task "
-    "with next_task, or put it on the list with add_tasks and then take it. As soon as the work is done and checked, "
-    "end the task with finish_task; a question or a quick single change needs no task. If you were started for a "
-    "task, take no other."
+    "Several agents share the tasks of this repository. Unless you were started for a task, take one with next_task "
+    "before work of more than one step, or add it with add_tasks and take it. As soon as the work is done and checked, "
+    "end the task with finish_task; a question or a quick single change needs no task."
 )
 
 
