@@ -7,7 +7,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 from tests.clients.agents import AGENTS, shell, tool
+from tests.support.git import create_repository
 
+from claudebench.machine.workspace import find_workspace
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:
@@ -108,3 +110,24 @@ async def test_a_killed_agent_frees_its_task(agent: str, user: User, server: Ser
         assert not await is_free()
         session.process.kill()
         await eventually(is_free, timeout_s=5)
+
+
+@pytest.mark.parametrize("agent", AGENTS)
+async def test_an_agent_is_asked_for_the_check(agent: str, user: User, server: Server) -> None:
+    """A failed check does not count, also behind a pipe. The command in the refusal does, if it succeeds."""
+    create_repository(user.repository)
+    (user.repository / "Makefile").write_text("test:\n\t@grep -q good a.txt\n")
+    named = f"cd {user.repository} && make test && echo check passed"
+    take, done = tool(agent, "next_task"), tool(agent, "finish_task", **DONE)
+    add = tool(agent, "add_tasks", tasks=[{"text": text} for text in "abc"])
+    failing = [shell(agent, line) for line in ("echo bad > a.txt", named, "make test", "make test | tail -1")]
+    mended = (shell(agent, "echo good > a.txt"), shell(agent, named))
+    plain = (shell(agent, "echo very good > a.txt"), shell(agent, "make test"))
+
+    api = await user.run(agent, add, take, *failing, done, done, take, *mended, done, take, *plain, done, done)
+
+    async with server.client(workspace=find_workspace(user.repository)) as client:
+        results = [(await client.call("task.get", id=f"t-{n}"))["result"] for n in (1, 2, 3)]
+    assert named in api.results[6]
+    assert [each["check"] for each in results] == ["unchecked", "passed", "unchecked" if agent == "codex" else "passed"]
+    assert results[0]["files"] == ["a.txt"]

@@ -14,10 +14,14 @@ Dialog = Literal["open", "after", "none"]
 
 @dataclass(frozen=True, slots=True)
 class HookCall:
-    """The command of the server to call for a hook event."""
+    """The command of the server to call for a hook event.
+
+    `exited` has a command line that has ended, and whether its exit code was 0, if the event shows that.
+    """
 
     command: str
     params: Json
+    exited: tuple[str, bool] | None = None
 
 
 class HookSender(msgspec.Struct, frozen=True, kw_only=True):

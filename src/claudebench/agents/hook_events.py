@@ -6,6 +6,7 @@ of events and tools, and passes the events on to these functions.
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 import msgspec
@@ -14,6 +15,11 @@ from claudebench.agents.adapter import Dialog, HookCall, HookSender, Json, Sessi
 
 SESSION_SOURCES = ("startup", "resume", "clear", "compact", "fork")
 EVENT_NAME_MAX = 100  # characters
+PROOF = " && echo check passed"
+"""After a command, it shows the exit code in the output. Codex reports none."""
+_GEMINI_SUCCESS = re.compile(
+    r"(<untrusted_context>\n)?Output: (?!.*\n(Exit Code|Signal|Error|Background PIDs): )", re.DOTALL
+)
 _TODO_LISTS = {"TodoWrite": "content", "todowrite": "content", "write_todos": "description"}
 """Tools that write a whole list, and the field that holds the text of an item."""
 _TODO_STATUSES = ("pending", "in_progress", "completed")
@@ -103,7 +109,24 @@ def read_event(name: str, event: Json, agent: str) -> HookCall:
         case _:
             native_name = str(name_of(event))[:EVENT_NAME_MAX]
             command, params = "hook.event", {"event": native_name, "bytes": len(_encode(event)), **_read_turn(event)}
-    return build_call(command, event, agent, **params)
+    exited = _read_exit(event, agent) if command == "hook.post_tool" else None
+    return HookCall(command, build_call(command, event, agent, **params).params, exited)
+
+
+def _read_exit(event: Json, agent: str) -> tuple[str, bool] | None:
+    match event.get("tool_input"), agent, event.get("tool_response"):
+        case {"command": str(line)}, "claude-code", dict({"interrupted": False} as result):
+            # It also reports a success for a command that goes on, and for the exit code 1 of grep or test.
+            return line, not (result.get("backgroundTaskId") or result.get("returnCodeInterpretation"))
+        case {"command": str(line)}, "codex", str(output):
+            return (line, output.rstrip().rpartition("\n")[2] == "check passed") if line.endswith(PROOF) else None
+        case {"command": str(line)}, "gemini", {"llmContent": str(output)}:
+            return line, _GEMINI_SUCCESS.match(output) is not None
+        case {"command": str(line)}, "copilot", {"text_result_for_llm": str(output)}:
+            return line, output.endswith(" with exit code 0>")
+        case {"command": str(line)}, _, _:
+            return line, event.get("exit_code") == 0  # from our plugin for OpenCode
+    return None
 
 
 def _read_turn(event: Json) -> Json:

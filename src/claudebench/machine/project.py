@@ -53,7 +53,7 @@ class Project(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     timeout_s: Annotated[float, msgspec.Meta(gt=0)] = 1800
 
 
-class Proposal(NamedTuple):
+class ProposedCommands(NamedTuple):
     """Commands for a new worktree, and the name of the file that suggests them. All are '' if no tests were found."""
 
     setup: str = ""
@@ -71,7 +71,7 @@ def load(main_checkout: Path) -> Project | None:
     path = projects_file()
     try:
         table = tomli.loads(path.read_text(encoding="utf-8")).get(stored_path(str(main_checkout)))
-        return msgspec.convert(table, Project | None)  # type: ignore[no-any-return]
+        return msgspec.convert(table, Project | None)
     except (FileNotFoundError, NotADirectoryError):
         return None
     except (OSError, ValueError) as error:
@@ -97,7 +97,7 @@ def remember(main_checkout: Path, project: Project) -> None:
         raise SettingsError(f"{path} cannot be written: {error.strerror}. Check its permissions") from None
 
 
-def propose(top: Path) -> Proposal:
+def propose(top: Path) -> ProposedCommands:
     """Return the commands that test the code of a new worktree, judged by the files in the top directory."""
     found = _propose_python(top) or _propose_node(top) or _propose_other(top)
     if found.check and _read(top / ".gitmodules"):  # a new worktree has empty folders for them
@@ -105,16 +105,16 @@ def propose(top: Path) -> Proposal:
     return found
 
 
-def _propose_other(top: Path) -> Proposal:
+def _propose_other(top: Path) -> ProposedCommands:
     if cargo := _read(top / "Cargo.toml"):
-        return Proposal("", "cargo test --workspace" if "[workspace]" in cargo else "cargo test", "Cargo.toml")
+        return ProposedCommands("", "cargo test --workspace" if "[workspace]" in cargo else "cargo test", "Cargo.toml")
     if _read(top / "go.mod"):
-        return Proposal("", "go test ./...", "go.mod")
+        return ProposedCommands("", "go test ./...", "go.mod")
     targets = re.findall(r"(?m)^(test|check) *:(?!:?=)", _read(top / "Makefile"))
-    return Proposal("", f"make {max(targets)}", "Makefile") if targets else Proposal()
+    return ProposedCommands("", f"make {max(targets)}", "Makefile") if targets else ProposedCommands()
 
 
-def _propose_python(top: Path) -> Proposal | None:
+def _propose_python(top: Path) -> ProposedCommands | None:
     names = ("pyproject.toml", "setup.py", "setup.cfg", *REQUIREMENTS, "tox.ini", "pytest.ini")
     files = {name: text for name in names if (text := _read(top / name))}
     tests = [*top.glob("test*.py"), *top.glob("test*/test*.py"), *top.glob("test*/*/test*.py")]
@@ -135,10 +135,10 @@ def _propose_python(top: Path) -> Proposal | None:
     if (lock := top / "uv.lock").exists() and which("uv"):
         options = "".join([*groups, *(f" --extra {name}" for name in extras)]).replace(" --group dev", "")
         is_missing = command == runner and "pytest" not in pyproject.replace("tool.pytest", "")
-        return Proposal(f"uv sync{options}", f"uv run {'--with pytest ' * is_missing}{command}", lock.name)
+        return ProposedCommands(f"uv sync{options}", f"uv run {'--with pytest ' * is_missing}{command}", lock.name)
     if (top / "poetry.lock").exists() and which("poetry"):
         setup = "POETRY_VIRTUALENVS_IN_PROJECT=1 poetry install --all-extras"
-        return Proposal(setup, f"poetry run {command}", "poetry.lock")
+        return ProposedCommands(setup, f"poetry run {command}", "poetry.lock")
     # `uv sync` would leave a uv.lock in a project that has none.
     install = "uv venv -q --allow-existing && uv pip install -q -p .venv"
     if not which("uv"):
@@ -149,10 +149,10 @@ def _propose_python(top: Path) -> Proposal | None:
     if "setup.py" in files or _find(pyproject, "build-system") or _find(pyproject, "project", "name"):
         packages.insert(0, f" -e '.[{extras[0]}]'" if extras else " -e .")
     setup = install + "".join(packages) if packages else "python3 -m venv .venv"
-    return Proposal(setup, f".venv/bin/python -m {runner}", source)
+    return ProposedCommands(setup, f".venv/bin/python -m {runner}", source)
 
 
-def _propose_node(top: Path) -> Proposal | None:
+def _propose_node(top: Path) -> ProposedCommands | None:
     text = _read(top / "package.json")
     scripts = {name: str(_find(text, "scripts", name) or "") for name in ("test", "test:ci", "test:run", "test:unit")}
     name = next((name for name, script in scripts.items() if script and not NO_NODE_CHECK.search(script)), "")
@@ -162,7 +162,9 @@ def _propose_node(top: Path) -> Proposal | None:
     npm_setup = "npm ci" if (top / "package-lock.json").exists() else "npm install --no-package-lock"
     once = "CI=true " * bool(re.search(r"vitest(?! run)|react-scripts|craco", scripts[name]))  # or they watch for ever
     check = f"{tool} test" if name == "test" and tool != "bun" else f"{tool} run {name}"  # `bun test` skips the script
-    return Proposal(npm_setup if tool == "npm" else f"{tool} install --frozen-lockfile", once + check, "package.json")
+    return ProposedCommands(
+        npm_setup if tool == "npm" else f"{tool} install --frozen-lockfile", once + check, "package.json"
+    )
 
 
 def _read(path: Path) -> str:

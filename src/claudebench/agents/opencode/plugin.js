@@ -110,9 +110,9 @@ function connect(directory, closeDialog) {
   }
 
   // Returns text for the model.
-  async function afterTool(session, id, tool, input, output) {
+  async function afterTool(session, id, tool, input, output, metadata) {
     const { call, notes } = calls.get(id) ?? { call: { tool_name: tool, tool_use_id: id }, notes: [] }
-    const result = { ...call, tool_name: tool, tool_input: input, tool_response: output }
+    const result = { ...call, tool_name: tool, tool_input: input, tool_response: output, exit_code: metadata?.exit }
     notes.push((await report("PostToolUse", session, result)).context)
     if (call.tool_name === "execute" && tool !== "execute") return ""
     calls.delete(id)
@@ -170,7 +170,7 @@ async function server({ client, directory }) {
     },
 
     "tool.execute.after": async ({ tool, sessionID, callID, args }, output) => {
-      const text = await bench.afterTool(sessionID, callID, tool, args, output?.output)
+      const text = await bench.afterTool(sessionID, callID, tool, args, output?.output, output?.metadata)
       if (text && typeof output?.output === "string") output.output += `\n\n${text}`
     },
 
@@ -230,7 +230,7 @@ async function setup(ctx) {
     const { content = [] } = call.result ?? {}
     const parts = typeof content === "string" ? [{ type: "text", text: content }] : content
     const output = call.error?.message ?? parts.map((part) => part.text ?? "").join("\n")
-    const text = await bench.afterTool(call.sessionID, call.id, call.tool, call.input, output)
+    const text = await bench.afterTool(call.sessionID, call.id, call.tool, call.input, output, call.result?.metadata)
     if (text && parts.length) call.result = { ...call.result, content: [...parts, { type: "text", text }] }
     else if (text) await ctx.session.synthetic({ sessionID: call.sessionID, text, resume: false })
   })

@@ -24,6 +24,7 @@ FOLLOW_MS = 500
 MODEL = "claudebench.domains.tasks.model"
 TOOLS = "claudebench.domains.sessions.tool_model"
 NAMED_DEPENDENCIES = 3
+WORK_FIELDS = {"summary", "commit", "branch", "files", "check"}
 MANAGE = "Add and follow tasks"
 MODEL_INSTRUCTIONS = re.compile(r" (Answer the user|Go on|If it is a person)\b.*")
 
@@ -123,12 +124,20 @@ def _status(task: dict[str, Any]) -> str:
         return "pending, asks you"
     if "runAt" in task:
         return f"pending until {task['runAt']}"
+    if task["status"] == "completed" and _read_work(task).get("check") == "unchecked":
+        return "completed, unchecked"
     if task["status"] != "pending" or "waitsFor" not in task:
         return str(task["status"])
     names = task.get("openDependencies", [])[:NAMED_DEPENDENCIES]
     others = task["waitsFor"] - len(names)
     dependencies = ", ".join([*names, *([f"{others} more"] if others else [])])
     return f"{task['status']}, {'blocked by' if task.get('blocked') else 'waits for'} {dependencies}"
+
+
+def _read_work(task: dict[str, Any]) -> dict[str, Any]:
+    """Return the result if it has the fields that agents and landing write. Other results can be any JSON."""
+    result = task.get("result")
+    return result if isinstance(result, dict) and "summary" in result and result.keys() <= WORK_FIELDS else {}
 
 
 def print_claimed(answer: dict[str, Any]) -> None:
@@ -155,9 +164,16 @@ def print_task(task: dict[str, Any]) -> None:
         fields["reason"] = reason
     if "progress" in task:
         fields["progress"] = _describe_progress(task["progress"])
+    if work := _read_work(task):
+        fields |= work | {"result": None, "summary": None}
+    if isinstance(change := task["metadata"].get("change"), dict) and "diff" in change:
+        fields["metadata"] = {name: value for name, value in task["metadata"].items() if name != "change"}
+        fields["change"] = f"claudebench review {task['id']}"
     output.print_fields(fields)
     if "description" in task:
         output.print_text(f"\n{task['description']}")
+    if work:
+        output.print_text(f"\nSummary:\n{work['summary']}")
     for each in task.get("comments", ()):
         output.print_text(f"\n{each['by']}, {each['at']}:\n{each['text']}")
     if task["status"] == "pending" and sys.stdout.isatty():

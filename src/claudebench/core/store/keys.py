@@ -66,7 +66,8 @@ KEYS: dict[str, Key] = {
             "worker, since: last session; former: the one before it and when it had the task (MessagePack); agent: "
             "epoch and session that a worker has started; progress, outputBytes, outputAfter: reports; halted: ms at "
             "which a halt denied its agent a tool call; offered: ms of its last offer to a session; run: what its "
-            "program has reported (MessagePack). The `result` of a pending task is its question",
+            "program has reported (MessagePack). The `result` of a pending task is its question; inspected: epoch in "
+            "which its session was asked for the check",
         ),
         Key("asking", "asking", "zset", "n -> n: the tasks that wait for the answer of a person"),
         Key("comments", "comments:{n}", "list", "comments on the task, newest first (JSON); at most 100"),

@@ -6,6 +6,7 @@ import asyncio
 import re
 from collections import deque
 from contextlib import suppress
+from time import time
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
@@ -16,7 +17,7 @@ from claudebench.domains.hooks.model import ABORTS
 from claudebench.domains.sessions.model import ASKS
 from claudebench.domains.sessions.store import Activity, Presence
 from claudebench.errors import ClaudeBenchError
-from claudebench.guard.facts.tools import PATH_FIELDS, kind_of
+from claudebench.guard.facts.tools import PATH_FIELDS, folder_of, kind_of
 from claudebench.guard.model import ToolCall
 from claudebench.guard.secrets.call_summary import mask_start, summarise_call
 
@@ -32,6 +33,7 @@ ACTIVITY_MAX = 80  # characters
 ENTRY_MAX = 400
 SEND_AFTER_S = 0.1
 RUNNING_SESSIONS_MAX = 10_000
+ENDED_SESSIONS_MAX, ENDED_MAX, LINE_MAX = 1_000, 50, 1_000  # sessions, commands of each, characters
 UNSENT_MAX = 20  # hooks of a session in this time
 PATHS_MAX = 10  # of one call in the memory of a session
 _OWN_TOOL = re.compile(r"(?:mcp_+)?claudebench[_.]")  # each agent joins the names of server and tool in its own way
@@ -59,6 +61,7 @@ class ObservedHook(NamedTuple):
     params: Json
     result: Json
     address: str = ""
+    exited: tuple[str, bool] | None = None
 
     @property
     def call(self) -> ToolCall:
@@ -73,11 +76,25 @@ class ObservedHook(NamedTuple):
         return self.command == "hook.pre_tool" and not self.is_denied
 
 
+class EndedCommand(NamedTuple):
+    """A command line with a known exit code, the directory in which it began, and Unix times."""
+
+    line: str
+    has_passed: bool
+    folder: str
+    began_s: float
+    ended_s: float
+
+
 class RunningCalls:
-    """The tool calls of each session that have not ended. Those of a subagent count for its session."""
+    """The running tool calls of each session, and its latest commands. Those of a subagent count for its session."""
 
     def __init__(self) -> None:
-        self._calls: dict[tuple[str, str], dict[str, tuple[str, ToolCall]]] = {}
+        self._calls: dict[tuple[str, str], dict[str, tuple[str, ToolCall, float]]] = {}
+        self._ended: dict[tuple[str, str], deque[EndedCommand]] = {}
+
+    def list_ended(self, workspace: str, instance: str) -> list[EndedCommand]:
+        return [*self._ended.get((workspace, instance.partition(".")[0]), ())]
 
     def has_any(self, session: Session) -> bool:
         return (session.workspace, session.instance_id.partition(".")[0]) in self._calls
@@ -85,22 +102,32 @@ class RunningCalls:
     def find_latest(self, session: Session) -> ToolCall | None:
         """Return the running call that began last. Those of subagents do not count here."""
         running = self._calls.get((session.workspace, session.instance_id.partition(".")[0]), {})
-        return next((call for instance, call in reversed(running.values()) if instance == session.instance_id), None)
+        return next((call for owner, call, _ in reversed(running.values()) if owner == session.instance_id), None)
 
     def update(self, session: Session, hook: ObservedHook) -> None:
         """Add or remove the call that begins or ends with a hook."""
         instance, _, subagent = session.instance_id.partition(".")
         calls = self._calls.pop((session.workspace, instance), {})
         if hook.begins_call:
-            calls[str(hook.params.get("toolUseId"))] = session.instance_id, hook.call
+            calls[str(hook.params.get("toolUseId"))] = session.instance_id, hook.call, time()
         elif hook.command in _CALL_ENDS:
-            calls.pop(str(hook.params.get("toolUseId")), None)
+            if (began := calls.pop(str(hook.params.get("toolUseId")), None)) and hook.exited:
+                self._add_ended((session.workspace, instance), *hook.exited, *began[1:])
         elif not subagent and (hook.command in _BETWEEN_CALLS or hook.params.get("event") in ABORTS):
             calls.clear()  # an interrupted call has no end
         if calls:
             self._calls[session.workspace, instance] = calls
             if len(self._calls) > RUNNING_SESSIONS_MAX:
                 del self._calls[next(iter(self._calls))]
+
+    def _add_ended(self, key: tuple[str, str], line: str, has_passed: bool, call: ToolCall, began_s: float) -> None:  # noqa: FBT001
+        # Calls of Gemini and Copilot have no id, so `call` can be another one that ran at the same time.
+        is_same = isinstance(call.params, dict) and call.params.get("command") == line
+        if is_same and len(line) + len(folder := folder_of(call) or "") <= LINE_MAX:
+            self._ended[key] = ended = self._ended.pop(key, None) or deque(maxlen=ENDED_MAX)
+            ended.append(EndedCommand(line, has_passed, folder, began_s, time()))
+            if len(self._ended) > ENDED_SESSIONS_MAX:
+                del self._ended[next(iter(self._ended))]
 
 
 class ActivityWriter:
@@ -112,13 +139,13 @@ class ActivityWriter:
         self._checkouts = checkouts
         self._on_gone = on_gone
         self._unsent: dict[Session, deque[ObservedHook]] = {}
-        self._running = RunningCalls()
+        self.running = RunningCalls()
         self._writing: set[asyncio.Task[None]] = set()
 
     def add(self, session: Session, hook: ObservedHook) -> None:
         if hook.command in _OF_OTHERS:
             return
-        self._running.update(session, hook)
+        self.running.update(session, hook)
         if session not in self._unsent:
             self._unsent[session] = deque(maxlen=UNSENT_MAX)
             begin_span = defer_span("background", "store activity")
@@ -138,8 +165,8 @@ class ActivityWriter:
             if task := next(filter(None, (hook.params.get("workerTask") for hook in hooks if hook.begins_call)), ""):
                 await self._store.find_worker_task(session.workspace, session.instance_id, task)
             (directory,) = await self._checkouts.locate([last.params.get("cwd") or "/"], last.address)
-            presence = Presence(self._running.has_any(session), directory.workplace)
-            activity = describe_activity(hooks, self._running.find_latest(session))
+            presence = Presence(self.running.has_any(session), directory.workplace)
+            activity = describe_activity(hooks, self.running.find_latest(session))
             if not await self._store.observe(session, activity, presence):
                 self._on_gone(session)
 

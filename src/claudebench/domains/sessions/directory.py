@@ -226,6 +226,7 @@ class SessionDirectory:
         self._liveness = SessionLiveness(store, self._known)
         self._registration = SessionRegistration(store, self._known, self._liveness, server_workspace)
         self._activity = ActivityWriter(store, checkouts, on_gone=self._known.set_ended)
+        self.calls = self._activity.running
 
     async def run(self) -> None:
         """End sessions when their process ends."""
@@ -292,7 +293,7 @@ class SessionDirectory:
     def observe(self, session: Session, call: HookCall, result: Json, address: str) -> None:
         """Store what a session does, according to a hook and its result. The hook does not wait for it."""
         if session.instance_id:
-            self._activity.add(session, ObservedHook(call.command, call.params, result, address))
+            self._activity.add(session, ObservedHook(call.command, call.params, result, address, call.exited))
 
     async def end(self, origin: Origin, instance: str, reason: str) -> Change[list[str]]:
         """End a session with its subagents, or one subagent, and return the tasks that were released.

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from claudebench.core.checkouts import CheckoutFinder
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
-from claudebench.domains.sessions import reports, sessions, store, task_store, todos, tools, turns, waking
+from claudebench.domains.sessions import checked_work, reports, sessions, store, task_store, todos, tools, turns, waking
 from claudebench.domains.sessions.directory import SessionDirectory
 from claudebench.domains.sessions.processes import host_id
 from claudebench.domains.sessions.store import SessionStore
@@ -20,10 +20,12 @@ if TYPE_CHECKING:
 
 def _services(server: Services) -> Iterable[object]:
     session_store, checkouts = SessionStore(server.connection, server.given_ms), CheckoutFinder(host_id())
+    directory = SessionDirectory(session_store, server.settings.workspace, checkouts)
     return (
         session_store,
         checkouts,
-        SessionDirectory(session_store, server.settings.workspace, checkouts),
+        directory,
+        checked_work.WorkInspector(server.connection, checkouts, directory.calls),
         task_store.SessionTaskStore(server.connection, server.settings.priority_aging),
         reports.RunReports(server.connection),
         todos.TodoStore(server.connection),
@@ -34,7 +36,7 @@ def _services(server: Services) -> Iterable[object]:
 DOMAIN = Domain(
     name="sessions",
     pattern=Pattern.CENTRALIZED,
-    modules=(sessions, turns, waking, tools, reports, todos, store, task_store),
+    modules=(sessions, turns, waking, tools, reports, todos, store, task_store, checked_work),
     services=_services,
     background=lambda server: {"sessions": server[SessionDirectory].run},
 )

@@ -124,9 +124,10 @@ class SessionTaskStore:
         position, first = await self.connection.change(ADD, origin, *pack_tasks(tasks), QUEUE_MAX, self.priority_aging)
         return Change(position.decode(), first)
 
-    async def finish(self, origin: Origin, n: int | None, outcome: Outcome, summary: str) -> Change[int]:
-        """End the task `n`, or the only one that the session works on, and return its number."""
-        reply = await self.connection.change(FINISH, origin, "" if n is None else n, outcome, _encode(summary))
+    async def finish(self, origin: Origin, n: int | None, outcome: Outcome, summary: str, **facts: Any) -> Change[int]:
+        """End the task `n`, or the only one that the session works on, and return its number. `facts` are results."""
+        texts = _encode(summary), _encode({"summary": summary, **facts})
+        reply = await self.connection.change(FINISH, origin, "" if n is None else n, outcome, *texts)
         return _numbered(reply)
 
     async def comment(self, origin: Origin, n: int | None, text: str, to: str = "") -> Change[WrittenText]:

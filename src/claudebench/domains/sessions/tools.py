@@ -21,6 +21,7 @@ from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context
 from claudebench.core.rpc.loop_detection import LoopDetector
 from claudebench.domains.sessions import tool_model
+from claudebench.domains.sessions.checked_work import WorkInspector
 from claudebench.domains.sessions.reports import RunReports
 from claudebench.domains.sessions.store import SessionStore
 from claudebench.domains.sessions.task_store import NoFreeTask, SessionTaskStore, earlier_work, join_lines
@@ -158,7 +159,11 @@ async def add_tasks(
 
 @handler("session.finish_task", transports=TRANSPORTS, title="Finish a task", idempotent=True, policy=UNLIMITED)
 async def finish_task(
-    request: tool_model.FinishTaskRequest, context: Context, tasks: SessionTaskStore, reports: RunReports
+    request: tool_model.FinishTaskRequest,
+    context: Context,
+    tasks: SessionTaskStore,
+    reports: RunReports,
+    work: WorkInspector,
 ) -> tool_model.FinishedTask:
     """Mark your task completed, report that it failed, or give it back to the other agents.
 
@@ -169,7 +174,8 @@ async def finish_task(
     if request.outcome in ATTENDED:
         raise Conflict(ATTENDED[request.outcome])
     n = task_number(request.id) if request.id else None
-    change = await tasks.finish(_session(context), n, request.outcome, masked(request.summary))
+    facts = await work.describe(_session(context), n) if request.outcome == "completed" else {}
+    change = await tasks.finish(_session(context), n, request.outcome, masked(request.summary), **facts)
     return tool_model.FinishedTask(f"t-{context.record_change(change)}", request.outcome, NEXT_HINTS[request.outcome])
 
 

@@ -58,7 +58,7 @@ async def import_(request: TaskImportRequest, context: Context, tasks: TaskStore
         position, *found = await tasks.connection.change(IMPORT, context.origin(), *arguments)
     except NotFound as error:
         problem = f"it waits for {error.data['id']}, which does not exist; remove the dependency"
-        raise line_error(items[int(error.data["item"]) - 1], problem) from None
+        raise line_error(items[int(str(error.data["item"])) - 1], problem) from None
     imported = [
         ImportedItem(item.line, f"t-{n}", state.decode()) for item, (n, state) in zip(items, found, strict=True)
     ]

@@ -12,7 +12,7 @@ from claudebench.errors import InvalidParams
 
 ITEMS_MAX, DEPENDENCIES_MAX, DESCRIPTION_MAX = 1_000, 32, 60_000
 _ITEM = re.compile(r"( *)(?:[-*+]|(\d{1,9})[.)]) +(\[[ xX-]?\](?!\())?(.*)")
-_AFTER = re.compile(r"\(after:((?:[^()]|\([^()]*\))*+)\)", re.IGNORECASE)
+_AFTER = re.compile(r"\(after:((?:[^()]|\([^()]*\))*)\)", re.IGNORECASE)
 _FENCE = re.compile(r" *(```++(?!.*`)|~~~+|<!--(?!.*-->))")
 _HEADING = re.compile(r"(#{1,6}) (.{0,200})")
 _FINISHED_HEADING = re.compile(r"\W*(done|completed|finished)\W*", re.IGNORECASE)

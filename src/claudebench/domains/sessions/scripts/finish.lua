@@ -3,8 +3,8 @@
 -- flags  allow-oom
 -- uses  presence sweep session task attempts queue path_leases refuse event
 -- KEYS  work
--- ARGV  given_ms actor meta n outcome summary
--- `outcome` is `completed`, `failed` or `given_back`, `summary` a JSON string. Returns {position, n}.
+-- ARGV  given_ms actor meta n outcome summary result
+-- `outcome` is `completed`, `failed` or `given_back`, `summary` a JSON string, `result` JSON. Returns {position, n}.
 local session = acting_for(actor, n)
 -- A subagent that repeats its call means the task that it ended, not the one that its session has begun since.
 if session ~= actor and n == '' then n = redis.call('HGET', k_work(actor), 'ended') or '' end
@@ -38,7 +38,6 @@ end
 if not current_tasks(session)[2] then release_all_paths(session, 'task ended') end
 if outcome == 'given_back' then return {give_back(t, 'released'), t.n} end
 if outcome == 'completed' then
-  local result = '{"summary":' .. summary .. '}'
   finish(t, 'completed', 'result', result)
   return {emit('task.completed', id, '{' .. task_members(t) .. ',"fenced":true,"result":' .. result .. '}'), t.n}
 end

@@ -1,0 +1,41 @@
+"""Recognises the check of a repository in a command line whose exit code is known. A doubtful line is not the check."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+
+_REDIRECTION = re.compile(r" +(2>&1|[12&]?>>? *[\w./-]+)")
+_TOKEN = re.compile(r"""(?:"(?:\\.|[^"\\])*"|'[^']*'|\\.|[^;&|\n"'\\])+|&&|\|\||.""", re.DOTALL)
+_WRAPPER = re.compile(
+    r"^((CI|NO_COLOR|FORCE_COLOR)=\w+ |time |timeout \d+\w? |(uv|poetry) run( --with pytest| --frozen| --locked| -q)* "
+    r"|(\./)?\.?venv/bin/|python[\d.]* -m )+"
+)
+_PYTEST_OUTPUT = re.compile(r" (-[qvxs]+|-r\w+|--tb[= ]\w+|--no-header|--color=\w+|-p no:cacheprovider)(?= |$)")
+_UNCLEAR = re.compile(r"^[#({]|\b(cd|pushd|popd|exit|exec|PYTEST_ADDOPTS)\b| #")
+
+
+def is_check(line: str, folder: str, check: str, top: str) -> bool:
+    """Return whether a line that began in `folder` can only succeed if the whole check has passed in `top`. Blocks."""
+    steps, wanted = _split(line), _split(check)
+    at = next((at for at in range(len(steps)) if steps[at : at + len(wanted)] == wanted), None)
+    if at is None or (at and steps[at - 1] not in ("&&", ";", "\n")):
+        return False
+    for step in steps[:at]:
+        if re.fullmatch(r"""cd ("[^"$]*"|'[^']*'|[^\s"'$\\]+)""", step):
+            folder = os.path.join(folder, os.path.expanduser(shlex.split(step)[1]))  # noqa: PTH111, PTH118
+        elif _UNCLEAR.search(step):
+            return False
+    has_pipefail = any(re.fullmatch(r"set -\w*o pipefail", step) for step in steps[:at])
+    after = set(steps[at + len(wanted) :]) & {"||", ";", "\n", "&", "'", '"', *["|"] * (not has_pipefail)}
+    return not after and os.path.realpath(folder) == top
+
+
+def _split(line: str) -> list[str]:
+    """Return the operators and the commands, in one spelling for the usual ways to start the same program."""
+    steps = []
+    for token in _TOKEN.findall(_REDIRECTION.sub("", line.strip())):
+        step = _WRAPPER.sub("", " ".join(token.split())).replace("npm run test", "npm test")
+        steps.append(_PYTEST_OUTPUT.sub("", step) if step.startswith("pytest ") else step or token)
+    return steps

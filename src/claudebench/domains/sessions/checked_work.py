@@ -1,0 +1,113 @@
+"""What a session has changed for its task, and whether the check has passed since.
+
+The leases name the files, the disk has the time of their last change, and the memory of this server has the latest
+commands. All is compared when the task is finished, so hooks do no work for it. Whatever is unknown, such as the
+disk of another machine or the commands before a restart, makes the task unchecked.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shlex
+from contextlib import suppress
+from pathlib import Path
+from time import time
+from typing import TYPE_CHECKING, Any
+
+from claudebench.agents.hook_events import PROOF
+from claudebench.core.checkouts import CheckoutFinder, FileLocation
+from claudebench.core.store.script import LuaScript
+from claudebench.core.threads import ThreadedFunction, ThreadsBusy
+from claudebench.domains.sessions.check_lines import is_check
+from claudebench.errors import Conflict, SettingsError
+from claudebench.machine import project
+from claudebench.machine.repository import find_repository
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from claudebench.core.store.connection import Connection
+    from claudebench.core.store.origin import Origin
+    from claudebench.domains.sessions.activity import EndedCommand, RunningCalls
+
+CHANGED_FILES = LuaScript(__package__, "changed_files")
+SCRIPTS = (CHANGED_FILES,)
+FILES_MAX, PATH_MAX = 100, 150
+WITHIN_S = 10
+CLOCK_ERROR_S = 2  # a commit has its time in whole seconds
+RUN_CHECK = (
+    "t-{} is not completed yet: the check of this repository was not seen to pass after your last change. Run exactly "
+    "this, without a pipe, and fix what fails: `{}`. Then call finish_task again. If it cannot pass, explain that in "
+    "the summary; a completed task is then recorded as unchecked"
+)
+
+
+class WorkInspector:
+    def __init__(self, connection: Connection, checkouts: CheckoutFinder, calls: RunningCalls) -> None:
+        self._connection, self._checkouts, self._calls = connection, checkouts, calls
+        self._inspect = ThreadedFunction(_inspect, "finish").call
+
+    async def describe(self, origin: Origin, n: int | None) -> dict[str, Any]:
+        """Return `files`, `commit` and `check` for the result of a task, or nothing if the session changed no file.
+
+        Raises:
+            Conflict: the check has to run. This happens once in an attempt.
+        """
+        n, is_first, *leases = await self._connection.run(
+            CHANGED_FILES, origin.workspace, origin.given_ms, origin.actor, n or ""
+        )
+        by_checkout: dict[FileLocation, dict[str, float]] = {}
+        for key, age_ms in leases:
+            file = FileLocation.from_key(key)
+            by_checkout.setdefault(file._replace(path=""), {})[file.path] = time() - age_ms / 1000 - CLOCK_ERROR_S
+        commands = self._calls.list_ended(origin.workspace, origin.actor)
+        result: dict[str, Any] = {}
+        for checkout, files in by_checkout.items():
+            found, check = {"files": [*files], "check": "unchecked"}, ""
+            if self._checkouts.is_local(checkout):
+                top = checkout.checkout.partition(":")[2]  # '' for files outside of repositories
+                with suppress(OSError, ValueError, ThreadsBusy):  # also a timeout, and a null character in a path
+                    async with asyncio.timeout(WITHIN_S):
+                        found, check = await self._inspect(top, files, commands) if top else ({}, "")
+            if check and is_first:
+                raise Conflict(RUN_CHECK.format(n, check), reason="check")
+            if found and result.get("check") != "unchecked":  # of several checkouts, an unchecked one counts
+                result = found | {"files": [path[-PATH_MAX:] for path in sorted(found["files"])[:FILES_MAX]]}
+        return result
+
+
+def _inspect(top: str, leased: dict[str, float], commands: Sequence[EndedCommand]) -> tuple[dict[str, Any], str]:
+    """Return the result for a checkout, and the command line that is still to run. `leased` has Unix times."""
+    result: dict[str, Any] = {"files": [*leased], "check": "unchecked"}
+    check = ""
+    with suppress(Exception):  # the repository can be damaged in any way
+        from claudebench.machine.commits import CommittedFiles  # noqa: PLC0415 - it would delay the start
+
+        with (commits := CommittedFiles(top)).repository:
+            files = [path for path in leased if not Path(top, path).is_dir()]
+            uncommitted = {path for path in files if commits.differs(path)}
+            # A call that has leased a file can still be denied, and a file can be a temporary one.
+            result["files"] = [
+                path for path in files if path in uncommitted or commits.was_committed_since(path, leased[path])
+            ]
+            result |= {} if uncommitted else {"commit": commits.repository.head().decode()}
+    if not result["files"]:
+        return {}, ""
+    with suppress(SettingsError):
+        main = Path(repository.path if (repository := find_repository(top)) else top)
+        check = (project.load(main) or project.propose(main)).check
+    if not check:
+        return result, ""
+    run = next((each for each in reversed(commands) if is_check(each.line, each.folder, check, top)), None)
+    if run and run.has_passed and not any(_has_changed(Path(top, path), run) for path in result["files"]):
+        return result | {"check": "passed"}, ""
+    if not Path(top, ".venv").exists():  # the set-up makes it, but only in the worktrees of workers
+        check = check.replace(".venv/bin/python ", "python3 ")
+    return result, f"cd {shlex.quote(top)} && {check}{PROOF}"
+
+
+def _has_changed(file: Path, run: EndedCommand) -> bool:
+    # A deleted file has only the time of its directory, in which the check itself can write.
+    path = next(each for each in (file, *file.parents) if os.path.lexists(each))
+    return path.lstat().st_ctime > (run.began_s if path == file else run.ended_s)

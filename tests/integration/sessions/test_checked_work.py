@@ -1,0 +1,238 @@
+"""A task of an agent that a person runs has passed the check after its last change, or is unchecked."""
+
+from __future__ import annotations
+
+from time import time
+from typing import TYPE_CHECKING, Any
+from uuid import uuid4
+
+import pytest
+from tests.integration.command_line import run_command
+from tests.support.colleagues import Colleague
+from tests.support.git import create_repository, git
+from tests.support.tables import for_each_row
+
+from claudebench.agents.hook_events import read_event
+from claudebench.domains.sessions.check_lines import is_check
+from claudebench.errors import Conflict
+from claudebench.testing import eventually, serve
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from claudebench.testing import RawClient, Server
+
+PYTEST = "uv run pytest -q"
+
+
+@pytest.fixture
+def shop(tmp_path: Path) -> Path:
+    """A repository whose check is `make test`."""
+    repository = create_repository(tmp_path / "shop")
+    (repository / "Makefile").write_text("test:\n\ttrue\n")
+    (repository / "old.py").write_text("old")
+    git(repository, "add", ".")
+    git(repository, "commit", "--message=files", "--date=2020-01-01T00:00:00")
+    return repository
+
+
+async def begin(client: RawClient, checkout: Path) -> Colleague:
+    agent = await Colleague(client, checkout).join()
+    await agent.use("add_tasks", tasks=[{"text": "Fix the login"}])
+    await agent.use("next_task")
+    return agent
+
+
+async def write(agent: Colleague, name: str, subagent: str = "") -> None:
+    assert (await agent.edit(name, subagent)).decision == "allow"
+    (agent.checkout / name).write_text(uuid4().hex)
+
+
+async def run(agent: Colleague, line: str = "make test", *, passes: bool = True) -> None:
+    call: dict[str, Any] = {"tool_name": "Bash", "tool_input": {"command": line}, "tool_use_id": uuid4().hex}
+    await agent.hook("PreToolUse", **call)
+    await agent.hook(
+        "PostToolUse" if passes else "PostToolUseFailure",
+        **call,
+        tool_response={"interrupted": False} if passes else None,
+    )
+    ended_s, probe = time(), agent.checkout.parent / "probe"
+
+    async def has_disk_time_passed() -> bool:  # the clock of the disk moves in steps
+        probe.touch()
+        return probe.stat().st_ctime > ended_s
+
+    await eventually(has_disk_time_passed)
+
+
+async def finish(agent: Colleague) -> Any:
+    task = await agent.use("finish_task", outcome="completed", summary="fixed")
+    return (await agent.client.call("task.get", id=task["id"]))["result"]
+
+
+async def test_the_check_is_asked_for_once(asking: RawClient, shop: Path) -> None:
+    """The first call names the command and leaves the task in progress; the second completes it as unchecked."""
+    agent = await begin(asking, shop)
+    await write(agent, "new.py")
+    await run(agent)
+    await run(agent, passes=False)
+
+    with pytest.raises(Conflict, match=f"cd {shop} && make test && echo check passed"):
+        await finish(agent)
+
+    assert (await asking.call("task.get", id="t-1"))["status"] == "in_progress"
+    assert await finish(agent) == await finish(agent) == {"summary": "fixed", "files": ["new.py"], "check": "unchecked"}
+
+
+async def test_a_checked_task_records_its_files_and_commit(asking: RawClient, shop: Path) -> None:
+    """A file that was handed over counts, one that was never written does not, and a commit is no further change."""
+    agent = await begin(asking, shop)
+    await write(agent, "new.py")
+    await agent.use("comment_task", text="yours", handOver="new.py")
+    await write(agent, "old.py")
+    await agent.edit("refused.py")
+    await run(agent)
+    await agent.shell("git add new.py old.py")
+    git(shop, "add", ".")
+    git(shop, "commit", "--message=fix")
+
+    commit = git(shop, "rev-parse", "HEAD")
+    assert await finish(agent) == {
+        "summary": "fixed",
+        "files": ["new.py", "old.py"],
+        "commit": commit,
+        "check": "passed",
+    }
+
+
+@pytest.mark.parametrize("change", ["subagent", "script", "deletion"])
+async def test_a_change_after_the_check_needs_another_one(asking: RawClient, shop: Path, change: str) -> None:
+    """That holds for a subagent, for a script whose effect the hooks do not see, and for a deleted file."""
+    agent = await begin(asking, shop)
+    await write(agent, "old.py")
+    await run(agent)
+    if change == "subagent":
+        await write(agent, "new.py", "helper")
+    elif change == "script":
+        (shop / "old.py").write_text("formatted")
+    else:
+        (shop / "old.py").unlink()
+
+    with pytest.raises(Conflict, match="after your last change"):
+        await finish(agent)
+    await run(agent)
+
+    assert (await finish(agent))["check"] == "passed"
+
+
+async def test_nothing_is_asked_without_a_change_or_a_check(asking: RawClient, shop: Path) -> None:
+    """A file outside of the repository is no change, and a change without a check is unchecked at once."""
+    agent = await begin(asking, shop)
+    await write(agent, "../scratch.txt")
+    assert await finish(agent) == {"summary": "fixed"}
+
+    (shop / "Makefile").unlink()
+    other = await begin(asking, shop)
+    await write(other, "new.py")
+    assert (await finish(other))["check"] == "unchecked"
+
+
+async def test_the_remembered_check_applies_in_a_worktree(shop: Path, tmp_path: Path) -> None:
+    """The choice of the user for the main checkout replaces the proposal, and must pass where the files are."""
+    (tmp_path / "config/claudebench").mkdir(parents=True)
+    (tmp_path / "config/claudebench/projects.toml").write_text(f'["{shop}"]\ntarget = "main"\ncheck = "./ci"')
+    git(shop, "worktree", "add", "../tree")
+    async with (
+        serve(tmp_path / "data", env={"XDG_CONFIG_HOME": str(tmp_path / "config")}) as server,
+        server.client(workspace="shop") as client,
+    ):
+        agent = await begin(client, tmp_path / "tree")
+        await write(agent, "new.py")
+        await run(agent, "make test")
+        await run(agent, "cd ../shop && ./ci")
+
+        with pytest.raises(Conflict, match=r"tree && \./ci &&"):
+            await finish(agent)
+
+
+async def test_the_command_line_shows_unchecked_work(shared: Server, tmp_path: Path) -> None:
+    """The list marks the task, and `task get` prints the result as fields and leaves the diff to the review."""
+    options = ("--url", shared.url, "--workspace", "unchecked-work")
+    async with shared.client(workspace="unchecked-work") as client:
+        await client.call("task.create", text="Fix the login", metadata={"change": {"diff": "+secret"}})
+        result = {"summary": "One\nTwo", "commit": "abc", "files": ["a.py", "b.py"], "check": "unchecked"}
+        await client.call("system.register", instanceId="w", roles=[])
+        await client.call("task.claim", instanceId="w")
+        await client.call("task.complete", id="t-1", instanceId="w", result=result)
+
+    listed, shown = [
+        (await run_command(tmp_path, "task", *words, *options)).out for words in (["list"], ["get", "t-1"])
+    ]
+
+    assert "completed, unchecked" in listed
+    assert (
+        "commit\tabc\nfiles\ta.py, b.py\ncheck\tunchecked\nchange\tclaudebench review t-1\n\nSummary:\nOne\nTwo"
+        in shown
+    )
+    assert "+secret" not in shown
+
+
+@for_each_row(
+    ("line", "check", "counts"),
+    [
+        ("python -m pytest", PYTEST, True),
+        ("cd /srv/shop && timeout 900 .venv/bin/python -m pytest -x --tb=short 2>&1", PYTEST, True),
+        ('cd "/srv/shop/src" && cd .. && source .venv/bin/activate 2>/dev/null; pytest', PYTEST, True),
+        ("ruff check | tail -3 && uv run python -m pytest -q > /tmp/log && git commit -m 'a; b'", PYTEST, True),
+        ("set -euo pipefail; pytest -q 2>&1 | tail -5", PYTEST, True),
+        ("npm run test", "CI=true npm test", True),
+        ("cd /srv/shop && make lint; make test && echo check passed", "make lint; make test", True),
+        ("cd web && npm test", "cd web && npm test", True),
+        ("cd /srv/shop && uv run pytest -q 2>&1 | tail -5", PYTEST, False),
+        ("pytest | tail && echo check passed", PYTEST, False),
+        ("pytest tests/test_a.py", PYTEST, False),
+        ("pytest -k login", PYTEST, False),
+        ("pytest --collect-only", PYTEST, False),
+        ("export PYTEST_ADDOPTS=--co; pytest", PYTEST, False),
+        ("pytest; echo $?", PYTEST, False),
+        ("pytest || true", PYTEST, False),
+        ("true || pytest", PYTEST, False),
+        ("pytest &", PYTEST, False),
+        ("cd tests && pytest", PYTEST, False),
+        ("cd $OTHER && pytest", PYTEST, False),
+        ("echo 'a && pytest && b'", PYTEST, False),
+        ("true # && pytest", PYTEST, False),
+        ("cat <<END\npytest\nEND", PYTEST, False),
+        ("make test -q", "make test", False),
+        ("pytest", "ruff check && pytest", False),
+    ],
+)
+def test_the_check_is_recognised_as_agents_type_it(line: str, check: str, *, counts: bool) -> None:
+    """A line counts only if it runs the whole check in the top directory, and fails whenever the check fails."""
+    assert is_check(line, "/srv/shop", check, "/srv/shop") == counts
+
+
+@for_each_row(
+    ("agent", "fields", "has_passed"),
+    [
+        ("claude-code", {"tool_response": {"interrupted": False}}, True),
+        ("claude-code", {"tool_response": {"interrupted": True}}, False),
+        ("claude-code", {"tool_response": {"interrupted": False, "backgroundTaskId": "b1"}}, False),
+        ("claude-code", {"tool_response": {"interrupted": False, "returnCodeInterpretation": "no match"}}, False),
+        ("codex", {"tool_response": "ok\ncheck passed\n"}, True),
+        ("codex", {"tool_response": "the first check passed\n"}, False),
+        ("gemini", {"tool_response": {"llmContent": "Output: ok"}}, True),
+        ("gemini", {"tool_response": {"llmContent": "Output: no\nExit Code: 1"}}, False),
+        ("gemini", {"tool_response": {"llmContent": "It was cancelled"}}, False),
+        ("copilot", {"tool_response": {"text_result_for_llm": "<0 completed with exit code 0>"}}, True),
+        ("copilot", {"tool_response": {"text_result_for_llm": "<0 completed with exit code 10>"}}, False),
+        ("opencode", {"tool_response": "", "exit_code": 0}, True),
+        ("opencode", {"tool_response": ""}, False),
+    ],
+)
+def test_only_a_certain_success_counts(agent: str, fields: dict[str, Any], *, has_passed: bool) -> None:
+    """Each agent shows the exit code in its own way."""
+    line = "make test && echo check passed"
+    event = {"tool_name": "Bash", "tool_input": {"command": line}, **fields}
+
+    assert read_event("PostToolUse", event, agent).exited == (line, has_passed)
