@@ -19,7 +19,7 @@ async def read_open_tasks(client: AsyncClient) -> list[dict[str, Any]]:
     """Return the tasks that are pending or in progress."""
     tasks: dict[str, dict[str, Any]] = {}
     for status in ("in_progress", "pending", "in_progress"):  # a task can move either way between two calls
-        cursor: dict[str, str] | None = {}
+        cursor: dict[str, Any] | None = {}
         while cursor is not None:
             page = await client.call("task.list", status=status, limit=PAGE, **cursor)
             tasks |= {task["id"]: task for task in page["tasks"]}
