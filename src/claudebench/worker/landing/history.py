@@ -128,7 +128,10 @@ async def _adjust(git: Git, base: str, above: list[LoggedCommit], taken: set[str
     if below & taken and not any(each.id in below for each in pending):
         base, above = above[merge].id, above[:merge]  # it can contain the resolution of a conflict
     steps = [(each.id, each.parents[0]) for each in reversed(pending) if each.id not in above_ids]
+    starts: dict[str, str] = {}  # a run of commits is applied at once
     for old, new in steps + [(each.parents[0], each.id) for each in reversed(above) if each.id in taken]:
+        starts[new] = starts.pop(old, old)
+    for new, old in starts.items():
         if base == old:
             base = new
         elif not (merged := await git.merge(old, base, new)).conflicts:
