@@ -188,5 +188,5 @@ async def test_pushes(shop: Shop) -> None:
         await two.land(2, {"y": "y"})
     remote.rename(remote.with_name("gone"))
     assert await two.pending() == ["t-1"]
-    with pytest.raises(LandingPaused, match="git fetch origin"):
+    with pytest.raises(LandingPaused, match="git can fetch main"):
         await two.branch.tip()

@@ -28,18 +28,18 @@ CHECK_FILE = re.compile(
 )
 MANIFESTS = ("package.json", "pyproject.toml", "setup.cfg")
 CHECK_SETTING = re.compile(
-    r'^[-+]\s*("(pre|post)?(test|check)(:[^"]*)?"\s*:|(addopts|testpaths|norecursedirs|python_files)\s*='
+    r'^[-+][ \t]*("(pre|post)?(test|check)(:[^"]*)?"\s*:|(addopts|testpaths|norecursedirs|python_files)\s*='
     r"|\[tool[.:]pytest|.*--(deselect|ignore)\b)",
     re.MULTILINE,
 )
 TEST_FILE = re.compile(r"(.*/)?((tests?|specs?|__tests__)/|test_[^/]*$)|.*([._](test|spec)|Tests?)\.\w+$")
 TEST = re.compile(
-    r"^([-+])\s*(?:(?:async )?def test|func Test|(?:[xf]?it|x?test)(?:\.\w+)*[( ]\s*['\"`]"
+    r"^([-+])[ \t]*(?:(?:async )?def test|func Test|(?:[xf]?it|x?test)(?:\.\w+)*[( ]\s*['\"`]"
     r"|#\[(?:\w+::)?test\b|@Test\b)",
     re.MULTILINE,
 )
 SKIP = re.compile(
-    r"^([-+])(?!\s*(?:# |//)).*?(?:\bmark\.(?:skip|xfail)|\b(?:pytest|unittest)\.(?:skip|xfail|expectedFailure)"
+    r"^([-+])(?![ \t]*(?:# |//)).*?(?:\bmark\.(?:skip|xfail)|\b(?:pytest|unittest)\.(?:skip|xfail|expectedFailure)"
     r"|@skip|\.skipTest\(|\b(?:it|test|describe|this)\.(?:skip|only|todo)\b|\bx(?:it|test|describe)[( ]\s*['\"`]"
     r"|\bt\.Skip|#\[ignore|@(?:Disabled|Ignore)\b)",
     re.MULTILINE,

@@ -5,14 +5,15 @@ from __future__ import annotations
 import asyncio
 import fcntl
 import os
+import re
 import time
 from contextlib import asynccontextmanager, suppress
-from pathlib import Path, PurePath
+from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.errors import Conflict
 from claudebench.worker.landing.git import Git, GitError
-from claudebench.worker.landing.model import LANDED, fit
+from claudebench.worker.landing.model import LANDED
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -109,27 +110,14 @@ class LandingRefs:
         path = (await self._list("worktreepath", ref)).get(ref)
         try:
             if path:
-                await self._require_room(Path(path), old, new)
-                await Git(Path(path)).run("merge", "--ff-only", "--no-autostash", "--no-overwrite-ignore", "-q", new)
+                options = ("--quiet", "--ff-only", "--no-autostash", "--no-overwrite-ignore")
+                await Git(Path(path)).run("merge", *options, new, env={"LC_ALL": "C"})
             else:
                 await self._git.run(*FETCH, ".", f"{new}:{ref}")  # unlike update-ref, it refuses during a rebase
         except GitError as error:
+            if files := ", ".join(re.findall(r"(?:by merge|in them): (.*?) (?:Please |Aborting)", str(error))):
+                raise Conflict(f"Uncommitted work in {path} is in the way: {files}. Commit or move it.") from None
             raise Conflict(f"{self._branch} cannot be moved ({error}). Run `git status`, then merge again.") from None
-
-    async def _require_room(self, top: Path, old: str, new: str) -> None:
-        options = ("--porcelain", "-z", "--no-renames", "--untracked-files=all", "--ignored=matching")
-        entries = (await Git(top).run("status", *options, "--ignore-submodules")).split("\0")[:-1]
-        own = {PurePath(each[3:]) for each in entries}
-        names = await self._git.run("diff-tree", "-r", "-z", "--name-only", old, new)
-        changed = set(map(PurePath, names.split("\0")[:-1]))
-        folders = {folder for each in changed for folder in each.parents}
-        found = {
-            each for each in own if changed & {each, *each.parents} or (each in folders and (top / each).is_file())
-        }
-        found |= {each for each in changed if own & {*each.parents} and (top / each).exists()}
-        if found:
-            files = fit(", ".join(sorted(map(str, found))), 1000)
-            raise Conflict(f"Uncommitted work in {top} is in the way: {files}. Commit or move it, then merge again.")
 
     async def _update_copy(self, tip: str) -> None:
         async with self._writing():  # git refuses if the person has checked it out, or has committed to it
@@ -146,7 +134,7 @@ class LandingRefs:
         except (GitError, TimeoutError) as error:
             raise LandingPaused(
                 f"The remote {self._remote} is not usable ({str(error) or 'no reply'}). "
-                f"Make sure that `git {arguments[0]} {self._remote} {LANDED}` works without a prompt."
+                f"Make sure that git can fetch {self._branch} and push {LANDED} there without a prompt."
             ) from None
 
     @asynccontextmanager
