@@ -76,8 +76,10 @@ class Shop:
             for name, text in files.items():
                 store.add_object(blob := Blob.from_string(text.encode()))
                 changes.append((name.encode(), 0o100644, blob.id))
-            work.tree = commit_tree_changes(store, repository[base.encode()].tree, changes)
-            work.parents, work.message = [base.encode()], b"work"
+            parent = repository[base.encode()]
+            assert isinstance(parent, Commit)
+            work.tree = commit_tree_changes(store, parent.tree, changes)
+            work.parents, work.message = [parent.id], b"work"
             work.author = work.committer = b"agent <agent@example.com>"
             work.author_time = work.commit_time = int(time.time())
             work.author_timezone = work.commit_timezone = 0
