@@ -54,9 +54,12 @@ async def test_ordinary_commits(shop: Shop) -> None:
     assert (len(shop.checked), shop.checked[-1]) == (4, tip)
 
 
-@pytest.mark.parametrize(
-    "how", ["fast-forward", "merge", "squash", "squash, own message", "pick", "pick, own messages"]
-)
+RARER_WAYS = [
+    pytest.param(how, marks=pytest.mark.soak) for how in ("fast-forward", "merge", "squash", "pick, own messages")
+]
+
+
+@pytest.mark.parametrize("how", ["squash, own message", "pick", *RARER_WAYS])
 async def test_the_target_takes_some_commits(shop: Shop, how: str) -> None:
     """Taken commits are no longer pending and reach the target once, though their lines have changed again."""
     commits = await land_three(shop)
@@ -188,6 +191,7 @@ async def test_merge_into_a_target_that_is_elsewhere(shop: Shop, tmp_path: Path)
     assert not (shop.path / "x").exists()
 
 
+@pytest.mark.soak
 async def test_the_target_of_a_remote(shop: Shop) -> None:
     """Only pushed commits count, a conflict is resolved for all clones, and `merge` pushes nothing."""
     remote, one, two = await open_clones(shop.path)
@@ -203,6 +207,7 @@ async def test_the_target_of_a_remote(shop: Shop) -> None:
     assert await one.pending() == []
 
 
+@pytest.mark.soak
 async def test_a_landing_branch_that_the_remote_has_deleted(shop: Shop) -> None:
     """Work that landed after a pull request was opened survives the deletion of its branch."""
     remote, one, _ = await open_clones(shop.path)
@@ -215,6 +220,7 @@ async def test_a_landing_branch_that_the_remote_has_deleted(shop: Shop) -> None:
     assert git(remote, "ls-tree", "--name-only", LANDED).split() == ["a.txt", "b.txt", "x", "y", "z"]
 
 
+@pytest.mark.soak
 async def test_work_that_has_landed_without_the_remote(shop: Shop) -> None:
     """A colleague's commit on the same parent is no copy of ours, and a later `--remote` strands no local work."""
     _, one, two = await open_clones(shop.path)
@@ -229,6 +235,7 @@ async def test_work_that_has_landed_without_the_remote(shop: Shop) -> None:
         await one.branch.verify()
 
 
+@pytest.mark.soak
 async def test_a_forced_push_to_the_target(shop: Shop) -> None:
     """A commit that was removed from the remote's target leaves the landing branch."""
     commit_files(shop.path, {"key": "secret"})
