@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import shutil
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
 import pytest_asyncio
 from tests.browser.sample_team import SampleTeam, sample_team
+from tests.support.sample_changes import add_backlog
+
+from claudebench.testing import serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -49,6 +52,16 @@ async def browser() -> AsyncIterator[Browser]:
 async def team(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[SampleTeam]:
     """Agents in three repositories. Tests that change them use a team of their own."""
     async with sample_team(tmp_path_factory.mktemp("team")) as running:
+        yield running
+
+
+@pytest_asyncio.fixture(loop_scope="session", scope="session")
+async def backlog(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[SampleTeam]:
+    """A server without agents, on which the work of a night waits for review in the workspace `slug`."""
+    folder = tmp_path_factory.mktemp("backlog")
+    async with AsyncExitStack() as closing:
+        running = SampleTeam(await closing.enter_async_context(serve(folder / "data")), folder, closing, None)
+        await add_backlog(await running.connect("slug"))
         yield running
 
 

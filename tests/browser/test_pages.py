@@ -37,6 +37,7 @@ PAGES = (
     "/w/shop/tasks",
     "/missing",
 )
+BACKLOG_PAGES = ("/w/slug/review", "/tasks/slug/t-1")
 NARROW, WIDE = 320, 1440
 CONTROL = re.compile(r'- (button|link|checkbox|textbox|searchbox|combobox|radio|switch) "((?:[^"\\]|\\.)*)"')
 THEMES: tuple[tuple[Literal["light", "dark"], dict[str, list[str]]], ...] = (
@@ -56,12 +57,12 @@ REMOVE_REPEATED_ROWS = """() => {
 TABBABLE = "a[href], button, input, select, textarea, summary, [tabindex='0']"
 
 
-@pytest_asyncio.fixture(params=PAGES, loop_scope="session", scope="module")
+@pytest_asyncio.fixture(params=PAGES + BACKLOG_PAGES, loop_scope="session", scope="module")
 async def view(
-    request: pytest.FixtureRequest, browser: Browser, team: SampleTeam, signed_in: StorageState
+    request: pytest.FixtureRequest, browser: Browser, team: SampleTeam, backlog: SampleTeam, signed_in: StorageState
 ) -> AsyncIterator[Page]:
     """Each page once. It does not change during the tests, because its updates are paused."""
-    async with open_page(browser, team, signed_in) as opened:
+    async with open_page(browser, backlog if request.param in BACKLOG_PAGES else team, signed_in) as opened:
         await opened.goto(request.param)
         await opened.locator("[data-do=pause]").click()
         await expect(opened.locator(".conn")).to_have_attribute("data-state", "paused")

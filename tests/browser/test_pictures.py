@@ -14,23 +14,27 @@ from playwright.async_api import expect
 
 if TYPE_CHECKING:
     from playwright.async_api import Page
+    from tests.browser.sample_team import SampleTeam
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 FOLDER = Path(__file__).parents[2] / "docs" / "images"
 PICTURES = {
     "dashboard-now": ("/", 1280, 800),
     "dashboard-task": ("/tasks/payments/t-1", 1280, 800),
+    "dashboard-review": ("/w/slug/review", 1280, 900),
     "dashboard-phone": ("/", 390, 700),
 }
 SIZE_MAX = 200_000
 
 
 @pytest.mark.parametrize("name", PICTURES)
-async def test_the_picture_shows_the_page(page: Page, name: str, request: pytest.FixtureRequest) -> None:
+async def test_the_picture_shows_the_page(
+    page: Page, backlog: SampleTeam, name: str, request: pytest.FixtureRequest
+) -> None:
     """Each picture in the documentation shows a page of today, and is small."""
     path, width, height = PICTURES[name]
     await page.set_viewport_size({"width": width, "height": height})
-    await page.goto(path)
+    await page.goto(backlog.server.url + path if name == "dashboard-review" else path)
     await expect(page.locator(".conn")).to_have_attribute("data-state", "live")
     picture = await page.screenshot()
 

@@ -121,6 +121,7 @@ app.listed = FIRST_HELP
 app.add_section(
     "Daily work",
     lazy("task", "commands.task", "Create tasks, follow them, and do them."),
+    lazy("review", "commands.review", "Read the work of agents, then merge or reject it."),
     lazy("agent", "commands.agent", "Show what the agents do, and write to one."),
     lazy("approval", "commands.approval", "Answer the questions of agents. Needs the operator token."),
     lazy("open", "commands.monitoring", "Open the dashboard in a web browser."),

@@ -34,6 +34,8 @@ WITHOUT_SERVER = (
     "config show",
     "open",
     "guard rules sign",
+    "review merge",
+    "review reject",
 )
 """Commands for the operator that call none of the `OPERATOR_COMMANDS`."""
 WITH_ARGUMENTS = {"guard mode": "standard", "guard packs": "disable aws", "guard learn": "--apply"}

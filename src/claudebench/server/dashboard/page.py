@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 SECTIONS = (
     ("now", "Now", "/"),
     ("tasks", "Tasks", "/tasks"),
+    ("review", "Review", "/review"),
     ("agents", "Agents", "/agents"),
     ("events", "Events", "/events"),
     ("patterns", "Patterns", "/patterns"),

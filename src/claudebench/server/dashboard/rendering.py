@@ -23,6 +23,7 @@ from claudebench.server.dashboard.charts import bars, lane, legend, sparkline
 from claudebench.server.dashboard.formats import begin_sentence
 from claudebench.server.dashboard.page import SECTIONS, PageContent
 from claudebench.server.transports.http import HttpResponse
+from claudebench.worker.landing.review import split_diff
 
 if TYPE_CHECKING:
     from claudebench.server.dashboard.attention import Attention
@@ -109,7 +110,13 @@ def _environment() -> Environment:
         lstrip_blocks=True,
     )
     environment.globals |= {"asset": asset_url, "icon": icon, "since": since, "clock": clock}
-    environment.globals |= {"bars": bars, "lane": lane, "legend": legend, "sparkline": sparkline}
+    environment.globals |= {
+        "bars": bars,
+        "lane": lane,
+        "legend": legend,
+        "sparkline": sparkline,
+        "split_diff": split_diff,
+    }
     environment.filters |= {"duration": format_duration, "latency": format_latency, "sentence": begin_sentence}
     environment.filters |= {"command": format_command, "repository": lambda name: _short_names.get().get(name, name)}
     return environment
@@ -122,7 +129,7 @@ def finalize(value: object) -> object:
 
 def show_controls(text: str) -> str:
     """Return a text with visible control characters. Those of bidirectional text make it look like another one."""
-    if text.isprintable():
+    if text.isprintable() or text.replace("\n", "").replace("\t", "").isprintable():
         return text
     return "".join(each if each.isprintable() or each in UNSEEN_BUT_HARMLESS else repr(each)[1:-1] for each in text)
 

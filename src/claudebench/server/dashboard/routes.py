@@ -13,6 +13,7 @@ from claudebench.server.dashboard.pages.go_to import read_go_to
 from claudebench.server.dashboard.pages.health import read_health
 from claudebench.server.dashboard.pages.now import read_now
 from claudebench.server.dashboard.pages.patterns import read_patterns
+from claudebench.server.dashboard.pages.review import read_review
 from claudebench.server.dashboard.pages.tasks import read_tasks
 from claudebench.server.dashboard.pages.traces import read_traces
 from claudebench.server.dashboard.rendering import error_page, render
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
 PAGES: dict[str, Callable[[PageRequest], Awaitable[PageContent]]] = {
     "/": read_now,
     "/tasks": read_tasks,
+    "/review": read_review,
     "/agents": read_agents,
     "/events": read_events,
     "/patterns": read_patterns,

@@ -73,6 +73,7 @@ class LandingBranch:
         self._worktrees, self._shared_turn = worktrees, turn or nullcontext
         self._git = replace(checkout.git, options=(*checkout.git.options, *OPTIONS))
         self._refs = LandingRefs(self._git, checkout.common_dir, self._project)
+        self._commands = self._project.setup, self._project.check
         self._current: Tips | None = None  # known to contain its target
         self._index: tuple[str, list[LoggedCommit]] = ("", [])
 
@@ -164,6 +165,20 @@ class LandingBranch:
             LandedTask(each.trailers["Task"], each.trailers["Task-Created"], each.id, each.message.partition("\n")[0])
             for each in unreverted(commits)
         ]
+
+    async def list_landed(self) -> set[tuple[str, str]]:
+        """Return id and `createdAt` of each task that has landed and was not reverted, also of merged ones."""
+        tips = await self._refs.read(strict=False)  # without a target nothing is pending, but nothing is merged either
+        commits = await log(self._git, "--grep=^Task-Created: ", tips.landed) if all(tips) else []
+        return {(each.trailers["Task"], each.trailers["Task-Created"]) for each in unreverted(commits)}
+
+    async def is_checked(self) -> bool:
+        """Return whether the check is known to pass on the tip. Of another machine, only the trailer is known."""
+        if not (tip := (await self._refs.read(strict=False)).landed):
+            return False
+        (commit,) = await log(self._git, "-1", tip)
+        is_claimed = commit.is_original and commit.trailers.get("Task-Check", "").startswith("passed")
+        return self._has_passed(commit.tree) or (is_claimed and bool(self._project.remote))
 
     async def merge(self) -> int:
         """Give the local target the files of the checked tip, and return the number of tasks that this adds.
@@ -313,12 +328,12 @@ class LandingBranch:
     async def _check(self, commit: str, tree: str) -> CheckResult:
         result = await self._worktrees.run_check(commit)
         if result.state == "passed":
-            (self._refs.folder / "passed").write_bytes(msgspec.json.encode((tree, self._project)))
+            (self._refs.folder / "passed").write_bytes(msgspec.json.encode((tree, self._commands)))
         return result
 
     def _has_passed(self, tree: str) -> bool:
         file = self._refs.folder / "passed"
-        return file.exists() and file.read_bytes() == msgspec.json.encode((tree, self._project))
+        return file.exists() and file.read_bytes() == msgspec.json.encode((tree, self._commands))
 
     async def _require_pass(self, commit: str, name: str) -> CheckResult:
         (self._refs.folder / "passed").unlink(missing_ok=True)

@@ -1,8 +1,9 @@
-"""The page of one task: its attempts, its path through the states, and a line for each event."""
+"""The page of one task: its change, its attempts, its path through the states, and a line for each event."""
 
 from __future__ import annotations
 
 import asyncio
+import json
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
@@ -13,6 +14,8 @@ from claudebench.errors import ClaudeBenchError, NotFound, Unavailable
 from claudebench.machine.workspace import is_workspace
 from claudebench.server.dashboard.formats import describe_json, describe_value
 from claudebench.server.dashboard.page import PageContent, read_record
+from claudebench.server.transports.http import encode_json
+from claudebench.worker.landing.review import read_item
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -232,6 +235,7 @@ async def read_task(page: PageRequest) -> PageContent:
     values = {
         "row": TaskRow(workspace, task),
         "task": task,
+        "item": read_item(json.loads(encode_json(task))),
         "created_ms": unix_ms(task.created_at),
         "why": await page.read("task.why", workspace, id=id_) if is_open else None,
         "holder": holder.session if holder else None,

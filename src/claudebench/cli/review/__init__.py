@@ -1,0 +1,1 @@
+"""What `claudebench review` does and prints. Its help does not need these imports."""

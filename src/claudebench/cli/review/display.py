@@ -1,0 +1,111 @@
+"""Prints the tasks under review. Their texts and diffs are hostile, so `_print` makes control characters visible."""
+
+from __future__ import annotations
+
+import os
+import sys
+from typing import TYPE_CHECKING, Any
+
+import click
+import msgspec
+
+from claudebench.cli import output
+from claudebench.cli.caller import default_workspace
+from claudebench.worker.landing.model import LANDED, CodeChange
+from claudebench.worker.landing.review import GROUPS, ReviewItem, count_groups, split_diff
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+
+Line = tuple[str, str]  # its kind, which selects the colour, and its text
+LINE_MAX, OUTPUT_LINES = 400, 20
+COLOURS = {"title": "1;7", "file": "1", "header": "2", "hunk": "36", "added": "32", "deleted": "31", "warning": "33"}
+
+
+def print_json(items: list[ReviewItem], state: dict[str, Any]) -> None:
+    output.print_json({**state, "tasks": msgspec.to_builtins(items)})
+
+
+def print_summary(items: list[ReviewItem], state: dict[str, Any], workspace: str) -> None:
+    _print([*_summarise(items, state), *_suggest(items, workspace)])
+
+
+def print_changes(items: list[ReviewItem]) -> None:
+    _print([line for each in items for line in _describe(each)] or [("same", "No change waits for review.")], page=True)
+
+
+def _summarise(items: list[ReviewItem], state: dict[str, Any]) -> Iterator[Line]:
+    titles = count_groups(items)
+    if "landed" in titles:
+        titles["landed"] += ", check passes" if state["check"] == "passed" else ", unchecked"
+    yield "file", " · ".join(titles.values()) or "Nothing waits for review."
+    yield from (("warning", f"paused: {_indent(each).lstrip()}") for each in state["pauses"])
+    for item in (each for each in items if each.group != "open" or each.worktree):
+        yield "same", _title(item)
+        change = item.change or CodeChange()
+        yield from (("warning", f"       ! {_shorten(each)}") for each in change.warnings)
+        last = change.check.output.strip().rpartition("\n")[2] if item.group == "check failed" else ""
+        texts = item.detail, last, item.worktree and f"work is kept in {item.worktree}"
+        yield from (("same", f"       {_shorten(each)}") for each in texts if each)
+
+
+def _suggest(items: list[ReviewItem], workspace: str) -> Iterator[Line]:
+    """Yield the next commands, each with the first task that it fits."""
+    firsts = {each.group.removeprefix("check "): each for each in reversed(items)}
+    commands = [command for each in reversed(firsts.values()) for command in each.commands]
+    commands = ["review --diff", *sorted(commands), "review merge"] if "landed" in firsts else sorted(commands)
+    option = "" if workspace in {"", default_workspace()} else f" --workspace {workspace}"
+    if commands:
+        yield "same", "\nNext:" + "".join(f"\n  claudebench {each}{option}" for each in commands)
+
+
+def _describe(item: ReviewItem) -> Iterator[Line]:
+    change = item.change or CodeChange()
+    yield "title", f"\n{_title(item)}"
+    yield from (("warning", f"! {output.format_cell(each)}") for each in change.warnings)
+    texts = (item.detail, change.summary, item.worktree and f"Work is kept in {item.worktree}")
+    yield from (("same", f"\n{_indent(each)}") for each in dict.fromkeys(texts) if each)
+    if (check := change.check).state != "unchecked":
+        yield "hunk", f"\nThe check {check.state}: {output.format_cell(check.command)}"
+        yield "header", _indent(check.output)
+    for kind, lines in split_diff(change.diff) if change.diff else (("same", each.path) for each in change.files):
+        yield kind, f"\n{lines}" if kind == "file" else lines
+    if change.is_diff_cut:
+        yield "warning", "! This is only the start of the diff. Git has all of it, in the repository of the worker."
+
+
+def _title(item: ReviewItem) -> str:
+    is_unchecked = item.change and item.change.check.state == "unchecked" and item.group in {"landed", "session"}
+    label = GROUPS[item.group][0].partition(f" on {LANDED}")[0] if item.group else "merged" if item.commit else ""
+    return (
+        f"{item.id:<5}  {label:<15}  {_shorten(item.text)}  {item.size}{'  unchecked' if is_unchecked else ''}".rstrip()
+    )
+
+
+def _shorten(text: str) -> str:
+    line = " ".join(text.split())
+    return line if len(line) <= LINE_MAX else f"{line[:LINE_MAX]}..."
+
+
+def _indent(text: str) -> str:
+    return "\n".join(f"    {each}" for each in text.strip("\n").split("\n"))  # so that no line can pose as ours
+
+
+def indent_end(text: str) -> str:
+    """Return the last lines of the output of a check."""
+    return _indent("\n".join(text.strip().split("\n")[-OUTPUT_LINES:]))
+
+
+def _print(lines: Iterable[Line], *, page: bool = False) -> None:
+    is_coloured = sys.stdout.isatty() and not os.environ.get("NO_COLOR")
+    text = "\n".join(
+        f"\x1b[{COLOURS[kind]}m{line}\x1b[0m" if is_coloured and kind in COLOURS and line else line
+        for kind, part in lines
+        for line in map(output.escape_controls, part.split("\n"))
+    ).lstrip("\n")
+    if page and sys.stdout.isatty():
+        os.environ.setdefault("LESS", "FRX")  # as in git: colours, and no pager for one screen
+        click.echo_via_pager(text, color=is_coloured)
+    else:
+        click.echo(text, color=is_coloured)

@@ -1,0 +1,146 @@
+"""The page Review, and the change on the page of a task, over HTTP."""
+
+from __future__ import annotations
+
+import re
+from html import unescape
+from typing import TYPE_CHECKING
+from uuid import uuid4
+
+import pytest
+import pytest_asyncio
+from tests.support.pages import read_page
+from tests.support.sample_changes import add_backlog, add_landed, begin_task, pause_worker, sample_change
+
+from claudebench.worker.landing.model import LANDED
+from claudebench.worker.landing.review import read_item, split_diff
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator
+
+    from claudebench.testing import RawClient, Server
+
+pytestmark = pytest.mark.asyncio(loop_scope="session")
+CARD = re.compile(r'id="review-\w+-(t-\d+)"')
+
+
+class Reviewer:
+    """Reads the pages of a new workspace."""
+
+    def __init__(self, client: RawClient, browser: RawClient, workspace: str) -> None:
+        """Keep a client of the workspace, and one without a workspace."""
+        self.client, self.browser, self.workspace = client, browser, workspace
+
+    async def review(self, query: str = "") -> str:
+        """Return the HTML of the page Review."""
+        return await read_page(self.browser, f"/w/{self.workspace}/review{query}")
+
+    async def task(self, id_: str) -> str:
+        """Return the text of the page of a task."""
+        return text_of(await read_page(self.browser, f"/tasks/{self.workspace}/{id_}"))
+
+
+def text_of(html: str) -> str:
+    """Return the text of the main part of a page."""
+    return " ".join(unescape(re.sub(r"<[^>]*>", "", html.partition("<main")[2].partition("</main>")[0])).split())
+
+
+@pytest_asyncio.fixture(loop_scope="session")
+async def reviewer(shared: Server) -> AsyncIterator[Reviewer]:
+    """A person who looks at a new workspace."""
+    workspace = uuid4().hex
+    async with shared.client(workspace=workspace) as client, shared.client() as browser:
+        yield Reviewer(client, browser, workspace)
+
+
+async def test_the_page_groups_the_tasks_and_shows_what_a_decision_needs(reviewer: Reviewer) -> None:
+    """Each task is in one group, with its warning, summary, diff, question or error, and the next command."""
+    await add_backlog(reviewer.client)
+    await pause_worker(reviewer.client)
+    html = await reviewer.review()
+    text = text_of(html)
+
+    assert "2 landed on claudebench/landed · 1 asks you · 1 still fails · 1 changed nothing · 1 blocked" in text
+    assert CARD.findall(html) == [f"t-{n}" for n in range(1, 8)]
+    parts = (
+        "main conflicts", "claudebench review merge", "1 test is deleted", "Added is_slug", "48 passed", "+def is_slug",
+        "claudebench review reject t-1", "by default, or as an option?", "claudebench task answer t-3",
+        "still fails after 3 rounds", "1 failed, 48 passed", "slug.worktrees/t-4", "Waits for t-4", "unchecked",
+        "Fixed two broken links",
+    )  # fmt: skip
+    assert sorted(parts, key=text.index) == list(parts)
+
+
+async def test_only_the_merged_commit_leaves_the_page(reviewer: Reviewer) -> None:
+    """A task that lands again after it was merged and rejected waits for review again."""
+    client = reviewer.client
+    commit = await add_landed(client, "Add is_slug", sample_change())
+    await client.call("task.update", id="t-1", updates={"metadata": {"merged": commit}})
+    assert "Nothing waits for review" in await reviewer.review()
+    assert f"{commit[:8]} is merged" in await reviewer.task("t-1")
+
+    await client.call("task.retry", id="t-1")
+    await client.call("task.claim", instanceId="worker-1")
+    await client.call("task.complete", id="t-1", instanceId="worker-1", result={"commit": "b" * 40, "branch": LANDED})
+
+    assert CARD.findall(await reviewer.review()) == ["t-1"]
+
+
+async def test_the_page_of_a_task_begins_with_its_change(reviewer: Reviewer) -> None:
+    """The warning, the summary and the diff come before the states, and no JSON is shown."""
+    await add_backlog(reviewer.client)
+    text = await reviewer.task("t-1")
+
+    parts = ["1 test is deleted", "Added is_slug", "+def is_slug", "State", "History"]
+    assert sorted(parts, key=text.index) == parts
+    assert "fileCount" not in text
+    assert "Change has not landed" in await reviewer.task("t-4")
+
+
+async def test_malformed_metadata_breaks_no_page(reviewer: Reviewer) -> None:
+    """A task is shown without a change that has an unexpected form."""
+    changes = ["text", [], None, {"files": [1]}, {"check": {"state": "green"}}, {"diff": 5}, {"fileCount": -1}]
+    for number, change in enumerate(changes):
+        await add_landed(reviewer.client, f"Task {number}", change)
+    held = await begin_task(reviewer.client, "Odd", worktree=[1], merged={}, change={"added": 10**30, "fileCount": 1})
+    await reviewer.client.call("task.fail", **held, error=[{}])
+
+    ids = CARD.findall(await reviewer.review())
+    assert len(ids) == len(changes) + 1
+    for each in ids:
+        await reviewer.task(each)
+
+
+async def test_a_page_has_at_most_twenty_diffs(reviewer: Reviewer) -> None:
+    """The first line counts all tasks, and further pages have the rest."""
+    for number in range(22):
+        await add_landed(reviewer.client, f"Task {number}", sample_change())
+    first = await reviewer.review("?page=x")
+
+    assert "22 landed" in first
+    assert len(CARD.findall(first)) == 20
+    assert CARD.findall(await reviewer.review("?page=2")) == ["t-21", "t-22"]
+
+
+async def test_the_content_of_a_file_cannot_pose_as_a_header() -> None:
+    """Lines that look like those which are left out stay visible, and only a line break ends a line."""
+    diff = "diff --git a/x b/x\nindex 1..2\n--- a/x\n+++ b/x\n@@ -1 +1 @@\n--- a\n+++ b\n+\fdiff --git a/y b/y\n"
+
+    assert list(split_diff(diff)) == [
+        ("file", "x"), ("hunk", "@@ -1 +1 @@"), ("deleted", "--- a"), ("added", "+++ b\n+\fdiff --git a/y b/y"),
+    ]  # fmt: skip
+
+
+async def test_the_work_of_a_session_is_shown_for_a_day() -> None:
+    """No merge ends its review, so it leaves by age."""
+    task = {
+        "id": "t-1",
+        "text": "x",
+        "status": "completed",
+        "createdAt": "",
+        "metadata": {},
+        "result": {"files": ["a"]},
+    }
+    groups = [read_item(task | {"completedAt": f"{year}-01-01T00:00:00Z"}).group for year in (2020, 2999)]
+
+    assert groups == ["", "session"]

@@ -1,0 +1,105 @@
+"""Tasks as a worker leaves them for review, without any repository."""
+
+from __future__ import annotations
+
+from hashlib import sha256
+from typing import TYPE_CHECKING, Any
+
+from claudebench.worker.landing.model import LANDED
+
+if TYPE_CHECKING:
+    from claudebench.testing import RawClient
+
+WORKER = "worker-1"
+PASSED = {"state": "passed", "command": "pytest -q", "seconds": 4.2, "output": "." * 48 + "\n48 passed in 3.91s"}
+FAILED = {
+    "state": "failed",
+    "command": "pytest -q",
+    "seconds": 5.1,
+    "output": "FAILED tests/test_slug.py::test_max_length - assert 'one-two-' == 'one-two'\n1 failed, 48 passed",
+}
+SLUG_DIFF = '''\
+diff --git a/src/slug.py b/src/slug.py
+index 1111111..2222222 100644
+--- a/src/slug.py
++++ b/src/slug.py
+@@ -21,2 +21,7 @@ def slugify(text: str) -> str:
+     words = WORD.findall(text.lower())
+     return "-".join(words)
++
++
++def is_slug(text: str) -> bool:
++    """Return whether slugify would leave a text as it is."""
++    return bool(text) and slugify(text) == text
+diff --git a/tests/test_slug.py b/tests/test_slug.py
+index 3333333..4444444 100644
+--- a/tests/test_slug.py
++++ b/tests/test_slug.py
+@@ -8,3 +8,4 @@
+-def test_empty_text():
+-    assert slugify("") == ""
++def test_is_slug():
++    assert is_slug("one-two")
++    assert not is_slug("One two")
+'''
+SEPARATOR_DIFF = """\
+diff --git a/src/slug.py b/src/slug.py
+@@ -20,3 +20,3 @@
+-def slugify(text: str) -> str:
++def slugify(text: str, separator: str = "-") -> str:
+     words = WORD.findall(text.lower())
+-    return "-".join(words)
++    return separator.join(words)
+"""
+
+
+def sample_change(**fields: Any) -> dict[str, Any]:
+    """Return a value for `metadata.change`."""
+    files = [
+        {"path": "src/slug.py", "added": 5, "deleted": 0},
+        {"path": "tests/test_slug.py", "added": 3, "deleted": 2},
+    ]
+    size = {"files": files, "fileCount": 2, "added": 8, "deleted": 2}
+    return {**size, "diff": SLUG_DIFF, "check": PASSED, "agent": "claude", **fields}
+
+
+async def begin_task(client: RawClient, text: str, **metadata: Any) -> dict[str, Any]:
+    """Create a task and claim it. Return the parameters with which its holder ends it."""
+    await client.call("system.register", instanceId=WORKER, roles=[], deadAfterMs=3_600_000)
+    await client.call("task.create", text=text, metadata=metadata, priority=100)
+    task = (await client.call("task.claim", instanceId=WORKER))["task"]
+    return {"id": task["id"], "instanceId": WORKER, "epoch": task["epoch"]}
+
+
+async def add_landed(client: RawClient, text: str, change: Any) -> str:
+    """Add a task that has landed, and return its commit."""
+    commit = sha256(text.encode()).hexdigest()[:40]
+    held = await begin_task(client, text, change=change)
+    await client.call("task.complete", **held, result={"commit": commit, "branch": LANDED, "check": "passed"})
+    return commit
+
+
+async def pause_worker(client: RawClient) -> None:
+    """Report that the queue is paused."""
+    await client.call("instance.set_pause", instanceId=WORKER, reason="main conflicts with claudebench/landed")
+
+
+async def add_backlog(client: RawClient) -> None:
+    """Add t-1 to t-7: two that have landed, and one of each other kind that the server knows."""
+    summary = "Added is_slug, which compares a text with its own slug. An empty text is no slug."
+    warnings = ["1 test is deleted from tests/test_slug.py."]
+    await add_landed(client, "Add is_slug", sample_change(summary=summary, warnings=warnings))
+    summary = "The new option replaces the hyphen. The default is unchanged."
+    files = [{"path": "src/slug.py", "added": 2, "deleted": 2}]
+    change = sample_change(summary=summary, agent="codex", diff=SEPARATOR_DIFF, files=files, fileCount=1, added=2)
+    await add_landed(client, "Let callers choose the separator", change)
+    held = await begin_task(client, "Transliterate German umlauts")
+    await client.call("task.ask", **held, question='Should "ä" become "ae" by default, or as an option?')
+    kept = {"path": "/home/ada/slug.worktrees/t-4", "branch": "claudebench/t-4"}
+    held = await begin_task(client, "Cut slugs at a word", change=sample_change(check=FAILED), worktree=kept)
+    await client.call("task.fail", **held, error={"message": "the check still fails after 3 rounds"})
+    held = await begin_task(client, "Make slugify reversible")
+    await client.call("task.ask", **held, question="This cannot be done: a slug has lost its case.", kind="no change")
+    await client.call("task.create", text="Describe max_length in the README", dependsOn=["t-4"])
+    result = {"summary": "Fixed two broken links.", "files": ["README.md"], "check": "unchecked"}
+    await client.call("task.complete", **await begin_task(client, "Mend the links of the README"), result=result)
