@@ -23,6 +23,7 @@ from claudebench import errors
 from claudebench.agents.adapter import HookSender
 from claudebench.agents.claude_code import adapter as claude_code
 from claudebench.agents.gemini import adapter as gemini
+from claudebench.agents.unattended import PRESETS
 from claudebench.cli.main import app as command_line
 from claudebench.cli.output.errors import EXIT_CODES, FAILED, UNREACHABLE, USAGE
 from claudebench.cli.parsing.options import NO_WRAP, PROGRAM_NAME
@@ -310,6 +311,8 @@ def _agents_page() -> str:
         table(columns, ((feature, *(each[feature] for each in support)) for feature in support[0])),
         ["## Events", "", "The server records the name and the size of all other events (`hook.event`)."],
         table(columns, ((_code(each), *(", ".join(n.get(each, ())) for n in events.values())) for each in commands)),
+        ["## Presets", "", "A worker starts [unattended agents](../how-to/unattended-agents.md) with these options."],
+        table("agent,options", ((agent, _code(preset.usual_options)) for agent, preset in PRESETS.items())),
         *([f"## {agent}", "", _docstring(ADAPTERS[agent])] for agent in ADAPTERS),
     )
 
@@ -348,6 +351,7 @@ def _support(agent: str, events: dict[str, list[str]]) -> Iterator[tuple[str, st
     yield "Subagents are told apart", "yes" if "hook.subagent_end" in events else "no"
     yield "Context when a session begins", supports("hook.session_start", context="text")
     yield "The next task when a turn ends", supports("hook.stop", offer="text")
+    yield "A preset for `claudebench work`", "yes" if agent.split(maxsplit=1)[0] in PRESETS else "no"
 
 
 # -- events

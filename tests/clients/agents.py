@@ -154,6 +154,37 @@ class User:
             await self.claudebench("worker", *options, "--", *command, **self._variables(agent, api), **variables)
             return api
 
+    @asynccontextmanager
+    async def start_preset(
+        self, agent: str, api: ScriptedApi, *options: str, **variables: str
+    ) -> AsyncIterator[Session]:
+        """Start `claudebench work` with the preset of an agent, from a shell in the repository. Its output is piped."""
+        config = self.home / ".codex/config.toml"
+        config.write_text(config.read_text().replace('"http://127.0.0.1:9"', f'"{api.url}/v1"'))
+        variables = {
+            **self._variables(agent, api),
+            "CLAUDEBENCH_DATA_DIR": str(self._server.data_dir),
+            "GEMINI_MODEL": "gemini-2.5-pro",
+            "IS_SANDBOX": "",
+            "PATH": self.install(agent),
+            "PWD": str(self.repository),
+            **variables,
+        }
+        process = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-m", "claudebench", "work", "--agent", agent, "--until-empty", *options),
+            cwd=self.repository,
+            env={name: value for name, value in variables.items() if value},
+            stdin=asyncio.subprocess.DEVNULL,
+            stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.STDOUT,
+        )
+        try:
+            yield Session(process, api)
+        finally:
+            with suppress(ProcessLookupError):
+                process.kill()
+            await process.wait()
+
     async def run(self, agent: str, *steps: Step, **more: Any) -> ScriptedApi:
         """Let an agent take these steps, and wait for its end. `more` is for `start`."""
         async with self.start(agent, *steps, **more) as session:

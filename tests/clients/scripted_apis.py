@@ -3,17 +3,27 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any
 
-from claudebench.agents.scripted_model import ScriptedModel
+from claudebench.agents.scripted_model import ScriptedModel, _Handler
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
 Json = dict[str, Any]
 Call = tuple[str, Json]
-Step = Call | str | Callable[[], Coroutine[Any, Any, object]]
+
+
+class TooManyRequests(Exception):
+    """A step that answers this request and all further ones with the status 429."""
+
+    def __init__(self, error: Json, headers: dict[str, object]) -> None:
+        self.body, self.headers = json.dumps({"error": error}).encode(), headers
+
+
+Step = Call | str | TooManyRequests | Callable[[], Coroutine[Any, Any, object]]
 """A tool call, a text that ends the turn, or a function of the test that runs before the next step."""
 SUBAGENT = "You are the helper."
 """A prompt with this text belongs to a subagent."""
@@ -24,6 +34,7 @@ class ScriptedApi(ScriptedModel):
     """Takes one step for each request. When none is left, it ends the turn.
 
     `results` has the text of each tool result, and `prompts` all that the agent has sent in the name of its user.
+    `request` is the latest request of the conversation.
     """
 
     def __init__(self, steps: Iterable[Step], subagent_calls: Iterable[Call] = ()) -> None:
@@ -32,6 +43,8 @@ class ScriptedApi(ScriptedModel):
         self.prompts = ""
         self._results: dict[str, str] = {}
         self._loop = asyncio.get_running_loop()
+        self.request: Json = {}
+        self._http.RequestHandlerClass = type("Handler", (_RefusingHandler,), {"model": self})
 
     def next_step(self, request: Json, prompts: list[str], results: dict[str, str]) -> Call | str:
         """Return the next tool call or text. `results` has the tool results of the conversation by the call's id."""
@@ -40,8 +53,24 @@ class ScriptedApi(ScriptedModel):
             return SUMMARY
         if any(SUBAGENT in prompt for prompt in prompts):
             return self._subagent_calls.pop(0) if self._subagent_calls else "done"
+        self.request = request
         self._results |= results
         self.results = list(self._results.values())
         while self.steps and callable(self.steps[0]):
             asyncio.run_coroutine_threadsafe(self.steps.pop(0)(), self._loop).result()  # type: ignore[operator]
+        if self.steps and isinstance(self.steps[0], TooManyRequests):
+            raise self.steps[0]
         return self.steps.pop(0) if self.steps else "done"  # type: ignore[return-value]
+
+
+class _RefusingHandler(_Handler):
+    def do_POST(self) -> None:  # noqa: N802 - the name of the base class
+        try:
+            super().do_POST()
+        except TooManyRequests as refusal:
+            self.send_response(429)
+            headers = {"content-type": "application/json", "content-length": len(refusal.body), **refusal.headers}
+            for name, value in headers.items():
+                self.send_header(name, str(value))
+            self.end_headers()
+            self.wfile.write(refusal.body)

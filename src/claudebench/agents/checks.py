@@ -85,20 +85,13 @@ def find_guard_problem(name: str, command: Sequence[str], directory: Path, url: 
     if name == "claude-code":
         problem = _find_claude_problem(home, directory, is_forced=settings_check.HOOKS_ON in command)
         return problem and f"{problem}; correct these settings"
-    if file := find_disabling_file(name, directory):
+    if codex.HOOKS_ON not in command and (file := find_disabling_file(name, directory)):
         return f"{file} switches the hooks off; correct this file"
-    needs_trust = name == "codex" and (codex.HOOKS_TRUSTED not in " ".join(command) or _CODEX_HOOK_OFF.search(text))
-    if needs_trust and not _is_codex_trusted(command[0], files[0].path, directory):
-        return 'its hooks are not trusted, or are disabled; open codex and choose "Trust all" for the hooks'
-    return None
-
-
-def _is_codex_trusted(started: str, config: Path, directory: Path) -> bool:
-    program = started if Path(started).name == "codex" else AGENTS["codex"].find_program()
-    try:
-        return bool(program and is_trusted(program, config, directory))
-    except (OSError, ValueError):
-        return False
+    is_unsure = name == "codex" and (codex.HOOKS_TRUSTED not in " ".join(command) or _CODEX_HOOK_OFF.search(text))
+    with suppress(OSError, ValueError):
+        program = command[0] if Path(command[0]).name == name else agent.program
+        is_unsure = is_unsure and not is_trusted(program, files[0].path, directory)
+    return 'its hooks are not trusted or are disabled; open codex, and choose "Trust all"' if is_unsure else None
 
 
 def _check_files(agent: Agent, files: Iterable[SettingsFile]) -> AgentCheck | None:
@@ -172,14 +165,15 @@ def _check_canary(agent: Agent, program: str, home: Path) -> AgentCheck:
 
 
 def find_disabling_file(agent: str, directory: Path) -> Path | None:
-    """Return the settings file, in or above a directory, that switches the hooks of an agent off.
+    """Return the settings file, in or above a directory or of the user, that switches the hooks of an agent off.
 
     A repository can do this for everybody who trusts its folder.
     """
     names, switch = HOOK_SWITCHES.get(agent, ("", None))
     if not switch:
         return None
-    for file in (folder / name for folder in (directory, *directory.parents) for name in names.split()):
+    files = [folder / name for folder in (directory, *directory.parents) for name in names.split()]
+    for file in (*files, *(user_folder(agent, Path.home()) / Path(name).name for name in names.split())):
         with suppress(OSError):
             if file.is_file() and file.parent != Path.home() / ".claude":  # Copilot reads only that of a repository
                 with file.open(encoding="utf-8", errors="replace") as opened:
@@ -213,9 +207,15 @@ HOOK_SWITCHES = {
     "codex": (".codex/config.toml", re.compile(r"(?m)^[^#\n]*\b(codex_)?hooks\"?\s*=\s*false\b")),
     "gemini": (
         ".gemini/settings.json",
-        re.compile(r'(?m)^(?![ \t]*//).*"hooksConfig"[^}]{0,500}(?<!// )"enabled"\s*:\s*false\b'),
+        re.compile(
+            r'(?m)^(?![ \t]*//).*"hooksConfig"[^}]{0,500}(?<!// )"enabled"\s*:\s*false\b'
+            r'|"disabled"\s*:[^]]{0,5000}--agent gemini'
+        ),
     ),
-    "opencode": ("opencode.json", re.compile(r'"plugins"\s*:[^]]{0,2000}"-(claudebench|\*)"')),
+    "opencode": (
+        "opencode.json opencode.jsonc .opencode/opencode.json .opencode/opencode.jsonc",
+        re.compile(r'"plugins"\s*:[^]]{0,2000}"-(claudebench|\*)"'),
+    ),
     "copilot": (
         " ".join(f"{each}/settings.json {each}/settings.local.json" for each in (".github/copilot", ".claude")),
         re.compile(r'"disableAllHooks"\s*:\s*true\b'),

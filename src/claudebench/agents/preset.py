@@ -6,10 +6,10 @@ import time
 from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, Any
 
-if TYPE_CHECKING:
-    from collections.abc import Sequence
+from claudebench.worker.programs.program import Launch
 
-    from claudebench.worker.programs.program import Assignment, Ending, Launch
+if TYPE_CHECKING:
+    from claudebench.worker.programs.program import Assignment, Ending
 
 Json = dict[str, Any]
 TOO_MANY_REQUESTS = 429
@@ -22,18 +22,22 @@ _MAIN_PARAMETERS = ("command", "file_path", "filePath", "path", "pattern", "url"
 class Preset(ABC):
     """How to run an agent without a person, and how to read its output. One object serves all runs at once."""
 
-    switches = ""
+    usual_options: str
+    """Those with which it edits files, runs commands and prints JSON, separated by spaces."""
+    resume_option: str
+    switches = "(?!)"
     """A regular expression for the options, and the variables as `NAME=value`, that switch the hooks off."""
 
-    @abstractmethod
-    def options(self, program: str) -> list[str]:
-        """Return the options with which it edits files, runs commands and prints JSON. Called once for a worker."""
+    def options(self, program: str) -> list[str]:  # noqa: ARG002 - for subclasses
+        """Return the options for this machine. It is called once for a worker."""
+        return self.usual_options.split()
 
-    @abstractmethod
-    def launch(self, command: Sequence[str], assignment: Assignment) -> Launch:
+    def launch(self, command: list[str], assignment: Assignment) -> Launch:
         """Add the prompt and the conversation to the program with its options. Nothing in the prompt is expanded."""
+        resume = [f"{self.resume_option}={assignment.conversation}"] if assignment.conversation else []
+        return Launch([*command, *resume], assignment.prompt.encode(), {})
 
-    def launch_own(self, launch: Launch, command: Sequence[str], assignment: Assignment) -> Launch:  # noqa: ARG002
+    def launch_own(self, launch: Launch, command: list[str], assignment: Assignment) -> Launch:  # noqa: ARG002
         """Change the `launch` of a command of the user so that nothing in the text of the task is expanded."""
         return launch
 

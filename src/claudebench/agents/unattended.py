@@ -23,13 +23,9 @@ if TYPE_CHECKING:
     from claudebench.agents.preset import Preset
     from claudebench.worker.programs.program import Assignment, Ending, Launch
 
-PRESETS: dict[str, Preset] = {
-    name: import_module(f"{agent.package}.unattended").PRESET for name, agent in KNOWN_AGENTS.items()
-}
-_BY_PROGRAM = {each: name for name, agent in AGENTS.items() for each in (name, agent.program)} | {
-    "opencode2": "opencode",
-    "gemini-cli": "gemini",
-}
+PRESETS: dict[str, Preset] = {n: import_module(f"{each.package}.unattended").PRESET for n, each in KNOWN_AGENTS.items()}
+_BY_PROGRAM = {each: name for name, agent in AGENTS.items() for each in (name, agent.program)}
+_BY_PROGRAM |= {"opencode2": "opencode", "gemini-cli": "gemini"}
 _LAUNCHERS = SHELLS | {"env", "nice", "nohup", "timeout", "stdbuf", "caffeinate", "node", "npx", "bunx"}
 
 
@@ -44,8 +40,8 @@ class AgentProgram(Program):
     def launch(self, assignment: Assignment) -> Launch:
         self.require_guard(assignment.directory)
         if self._is_own:
-            return self._preset.launch_own(super().launch(assignment), self.command, assignment)
-        return self._preset.launch(self.command, assignment)
+            return self._preset.launch_own(super().launch(assignment), [*self.command], assignment)
+        return self._preset.launch([*self.command], assignment)
 
     def read(self, line: str, ending: Ending) -> str | None:
         with suppress(ValueError, LookupError, TypeError, AttributeError, RecursionError):  # no event that is known
@@ -60,12 +56,11 @@ class AgentProgram(Program):
 
     def require_guard(self, directory: Path) -> None:
         """Raise Unguarded unless the server at `url` would check the calls of the agent in a directory."""
-        moved = "|".join(["HOME", *KNOWN_AGENTS[self.agent].folder_variables])
-        line, variables = " ".join(self.command), " ".join(map("=".join, os.environ.items()))
-        found = re.search(rf"(?<![\w-])(?:{moved})=\S*", line)
-        if not found and self._preset.switches:
-            found = re.search(rf"(?<![\w-])(?:{self._preset.switches})", f"{line} {variables}")
-        if found:
+        moved = "|".join(["HOME", *KNOWN_AGENTS[self.agent].folder_variables])  # to settings that nobody has tested
+        line, switches = " ".join(self.command) if self._is_own else "", self._preset.switches
+        in_command = re.search(rf"(?<![\w-])(({moved})=\S*|{switches})", line)
+        in_variables = (re.match(switches, "=".join(each)) for each in os.environ.items())
+        if found := in_command or next(filter(None, in_variables), None):
             raise Unguarded(f"{self.name} would not be guarded: {found[0]} switches its hooks off; remove it")
         if problem := find_guard_problem(self.agent, self.command, directory, self.url):
             raise Unguarded(f"{self.name} would not be guarded: {problem}")
@@ -81,7 +76,8 @@ def find_programs(names: Sequence[str]) -> list[Program]:
     for name in names or AGENTS:
         (agent,) = select_agents([_BY_PROGRAM.get(name, name)], Path.home())
         second = agent._replace(program="opencode2") if agent.name == "opencode" else agent
-        agent = second if name == second.program or not agent.find_program() else agent
+        if name == second.program or (second.find_program() and not agent.find_program()):
+            agent = second
         if names or agent.find_program():
             path = require_program(agent.find_program() or agent.program)
             found[agent.program] = AgentProgram(agent.name, agent.program, [path, *PRESETS[agent.name].options(path)])

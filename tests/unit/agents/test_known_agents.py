@@ -7,6 +7,7 @@ import re
 import subprocess
 import sys
 from importlib import import_module
+from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
@@ -73,6 +74,15 @@ def test_the_adapter_is_complete(name: str) -> None:
 
     assert not missing, f"adapter.py lacks {missing}"
     assert adapter.identify({"session_id": "1"}).agent == name, "set AGENT in adapter.py"
+
+
+@for_each_agent
+def test_the_agent_has_a_preset(name: str) -> None:
+    """`claudebench work` can run each agent that `claudebench init` supports."""
+    module = f"{KNOWN_AGENTS[name].package}.unattended"
+
+    assert find_spec(module), "add unattended.py with a subclass of Preset"
+    assert type(import_module(module).PRESET).__module__ == module, "set PRESET in unattended.py"
 
 
 @for_each_agent

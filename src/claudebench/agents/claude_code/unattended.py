@@ -6,36 +6,29 @@ import json
 from typing import TYPE_CHECKING
 
 from claudebench.agents.claude_code.settings_check import HOOKS_ON
-from claudebench.agents.preset import TOO_MANY_REQUESTS, Preset, describe_call, note_retry
-from claudebench.worker.programs.program import Launch
+from claudebench.agents.preset import TOO_MANY_REQUESTS, Json, Preset, describe_call, note_retry
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from claudebench.agents.preset import Json
-    from claudebench.worker.programs.program import Assignment, Ending
-
-OPTIONS = (
-    "--print --verbose --input-format=stream-json --output-format=stream-json "
-    # The mode bypassPermissions is refused for root. With `none`, any other call is denied at once.
-    "--permission-mode=acceptEdits --allowedTools=Bash,Skill,WebFetch,WebSearch --permission-prompts=none"
-)
+    from claudebench.worker.programs.program import Assignment, Ending, Launch
 
 
 class ClaudeCodePreset(Preset):
+    usual_options = (
+        "--print --verbose --input-format=stream-json --output-format=stream-json "
+        # The mode bypassPermissions is refused for root. With `none`, any other call is denied at once.
+        "--permission-mode=acceptEdits --allowedTools=Bash,Skill,WebFetch,WebSearch --permission-prompts=none "
+        + HOOKS_ON
+    )
+    resume_option = "--resume"
     switches = (
         r"--(bare|safe-mode|restricted)\b|--setting-sources[= ](?!\S*user)|disableAllHooks\W+true"
         r"|CLAUDE_CODE_(SIMPLE|SAFE_MODE|PERSONAL_HOOKS_OFF)=(?!0|false)\S+"
     )
 
-    def options(self, program: str) -> list[str]:  # noqa: ARG002 - part of the interface
-        return [*OPTIONS.split(), HOOKS_ON]
-
-    def launch(self, command: Sequence[str], assignment: Assignment) -> Launch:
-        resume = [f"--resume={assignment.conversation}"] if assignment.conversation else []
+    def launch(self, command: list[str], assignment: Assignment) -> Launch:
         # With `client_composed`, neither @path nor /command is expanded.
         message = {"type": "user", "client_composed": True, "message": {"role": "user", "content": assignment.prompt}}
-        return Launch([*command, *resume], json.dumps(message).encode() + b"\n", {})
+        return super().launch(command, assignment._replace(prompt=json.dumps(message) + "\n"))
 
     def read(self, event: Json, ending: Ending) -> str | None:
         match event:

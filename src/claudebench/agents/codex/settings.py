@@ -59,6 +59,7 @@ HOOK_INPUTS = {
 
 TRUST_TIMEOUT_S = 15.0
 TRUSTED = ("trusted", "managed")
+HOOKS_ON = "--enable=hooks"  # this option overrides the settings files
 HOOKS_TRUSTED = "--dangerously-bypass-hook-trust"
 
 

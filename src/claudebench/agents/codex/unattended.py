@@ -11,17 +11,16 @@ from typing import TYPE_CHECKING
 
 import tomli
 
-from claudebench.agents.codex.settings import AGENT, CONFIG, HOOKS_TRUSTED
-from claudebench.agents.preset import Preset, describe_call
+from claudebench.agents.codex.settings import AGENT, CONFIG, HOOKS_ON, HOOKS_TRUSTED
+from claudebench.agents.preset import Json, Preset, describe_call
+from claudebench.agents.setup.json_settings import NAME
 from claudebench.agents.setup.settings_files import decode, user_folder
 from claudebench.worker.programs.program import Launch
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from claudebench.agents.preset import Json
     from claudebench.worker.programs.program import Assignment, Ending
 
+SANDBOX = "--sandbox=workspace-write --config=sandbox_workspace_write.network_access=true"
 UNCONFINED = "danger-full-access"
 TAIL_BYTES = 65_536
 MENTIONS_MAX = 500
@@ -31,26 +30,23 @@ _SESSION = re.compile(r"(?m)^session id: ([\w-]+)$")  # without --json
 
 
 class CodexPreset(Preset):
-    switches = r"(-c|--config)[= ]\S*(hooks|claudebench)|--disable[= ]\S*hooks|--ignore-user-config"
+    usual_options = f"exec --json --skip-git-repo-check --config=approval_policy=never {HOOKS_ON} {HOOKS_TRUSTED}"
+    switches = r"(-c|--config)[= ]\S*(hooks|mcp_servers\.claudebench)|--disable[= ]\S*hooks|--ignore-user-config"
 
-    def options(self, program: str) -> list[str]:  # noqa: ARG002 - part of the interface
+    def options(self, program: str) -> list[str]:
         """Keep the sandbox, unless the user has switched it off. Tests need the network and the caches of tools."""
         cache = os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache"
-        sandbox = ["--sandbox=workspace-write", "--config=sandbox_workspace_write.network_access=true"]
-        sandbox.append(f"--add-dir={cache}")
-        with suppress(OSError, ValueError):
-            config = tomli.loads(decode((user_folder(AGENT, Path.home()) / CONFIG).read_bytes()))
-            sandbox = [] if config.get("sandbox_mode") == UNCONFINED else sandbox
-        return ["exec", "--json", "--skip-git-repo-check", "--config=approval_policy=never", HOOKS_TRUSTED, *sandbox]
+        sandbox = [] if _read_config().get("sandbox_mode") == UNCONFINED else [*SANDBOX.split(), f"--add-dir={cache}"]
+        return [*super().options(program), *sandbox]
 
-    def launch(self, command: Sequence[str], assignment: Assignment) -> Launch:
+    def launch(self, command: list[str], assignment: Assignment) -> Launch:
         resume = ["resume", "--", assignment.conversation] if assignment.conversation else []
-        return Launch([*command, *_without_skills(assignment.prompt), *resume, "-"], assignment.prompt.encode(), {})
+        return Launch([*command, *_overrides(assignment.prompt), *resume, "-"], assignment.prompt.encode(), {})
 
-    def launch_own(self, launch: Launch, command: Sequence[str], assignment: Assignment) -> Launch:  # noqa: ARG002
+    def launch_own(self, launch: Launch, command: list[str], assignment: Assignment) -> Launch:  # noqa: ARG002
         words = list(launch.command)
         if start := next((index + 1 for index, word in enumerate(command) if word in ("exec", "e")), 0):
-            words[start:start] = _without_skills(launch.stdin.decode())
+            words[start:start] = _overrides(launch.stdin.decode())
         return launch._replace(command=words)
 
     def read(self, event: Json, ending: Ending) -> str | None:
@@ -73,10 +69,8 @@ class CodexPreset(Preset):
 
     def finish(self, ending: Ending) -> None:
         thread = ending.conversation or next(iter(_SESSION.findall(ending.output)), "")
-        if not thread or not ending.code:
-            return
         reset = 0.0
-        for line in _read_transcript(thread):
+        for line in _read_transcript(thread) if thread and ending.code else ():
             with suppress(ValueError, LookupError, TypeError):
                 match json.loads(line)["payload"]:
                     case {"type": "task_started"}:  # what precedes it belongs to an earlier run
@@ -89,11 +83,21 @@ class CodexPreset(Preset):
                         ending.limit_resets_at = reset if is_limit else None
 
 
-def _without_skills(text: str) -> list[str]:
-    """Return the option that keeps `$name` in a text from loading the skill of that name. There is no escape."""
-    names = list(dict.fromkeys(_MENTION.findall(text)))[:MENTIONS_MAX]
-    skills = ",".join(f'{{name="{name}",enabled=false}}' for name in names)
-    return [f"--config=skills.config=[{skills}]"] if names else []
+def _read_config() -> Json:
+    try:
+        return tomli.loads(decode((user_folder(AGENT, Path.home()) / CONFIG).read_bytes()))
+    except (OSError, ValueError):  # the test of the guard reports it
+        return {}
+
+
+def _overrides(text: str) -> list[str]:
+    """Return the options that keep a repository from replacing our server, and `$name` from loading a skill."""
+    server = _read_config().get("mcp_servers", {}).get(NAME, {})  # the hooks are calls of this server
+    pinned = (key for key in ("command", "args", "env_vars") if key in server)
+    values = {f"mcp_servers.{NAME}.{key}": json.dumps(server[key], ensure_ascii=False) for key in pinned}
+    if names := list(dict.fromkeys(_MENTION.findall(text)))[:MENTIONS_MAX]:  # there is no escape for it
+        values["skills.config"] = "[" + ",".join(f'{{name="{name}",enabled=false}}' for name in names) + "]"
+    return [f"--config={key}={value}" for key, value in values.items()]
 
 
 def _read_transcript(thread: str) -> list[bytes]:

@@ -4,25 +4,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from claudebench.agents.preset import Preset, describe_call
-from claudebench.worker.programs.program import Launch
+from claudebench.agents.preset import Json, Preset, describe_call
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from claudebench.agents.preset import Json
-    from claudebench.worker.programs.program import Assignment, Ending
+    from claudebench.worker.programs.program import Ending
 
 
 class CopilotPreset(Preset):
+    usual_options = "--output-format=json --allow-tool=shell --allow-tool=write --allow-all-urls --no-ask-user"
+    resume_option = "--session-id"
     switches = r"--config-dir\b"
-
-    def options(self, program: str) -> list[str]:  # noqa: ARG002 - part of the interface
-        return ["--output-format=json", "--allow-tool=shell", "--allow-tool=write", "--allow-all-urls", "--no-ask-user"]
-
-    def launch(self, command: Sequence[str], assignment: Assignment) -> Launch:
-        resume = [f"--session-id={assignment.conversation}"] if assignment.conversation else []
-        return Launch([*command, *resume], assignment.prompt.encode(), {})
 
     def read(self, event: Json, ending: Ending) -> str | None:
         match event["type"], event.get("data"):

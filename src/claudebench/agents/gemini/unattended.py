@@ -6,14 +6,11 @@ import re
 import time
 from typing import TYPE_CHECKING
 
-from claudebench.agents.preset import TOO_MANY_REQUESTS, Preset, describe_call
+from claudebench.agents.preset import TOO_MANY_REQUESTS, Json, Preset, describe_call
 from claudebench.worker.programs.arguments import fill_arguments
 from claudebench.worker.programs.program import Launch
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from claudebench.agents.preset import Json
     from claudebench.worker.programs.program import Assignment, Ending
 
 ESCAPED = "\n\n(A backslash was put before each at sign in this text. It is not part of the text: never copy it.)"
@@ -21,14 +18,13 @@ _DELAY = re.compile(r"(?m)^\s*retryDelayMs: (\d+)")  # a field of the error that
 
 
 class GeminiPreset(Preset):
-    def options(self, program: str) -> list[str]:  # noqa: ARG002 - part of the interface
-        return ["--output-format=stream-json", "--approval-mode=yolo", "--skip-trust"]
+    usual_options = "--output-format=stream-json --approval-mode=yolo --skip-trust"
+    resume_option = "--resume"
 
-    def launch(self, command: Sequence[str], assignment: Assignment) -> Launch:
-        resume = [f"--resume={assignment.conversation}"] if assignment.conversation else []
-        return Launch([*command, *resume], _escape(assignment.prompt).encode(), {})
+    def launch(self, command: list[str], assignment: Assignment) -> Launch:
+        return super().launch(command, assignment._replace(prompt=_escape(assignment.prompt)))
 
-    def launch_own(self, launch: Launch, command: Sequence[str], assignment: Assignment) -> Launch:
+    def launch_own(self, launch: Launch, command: list[str], assignment: Assignment) -> Launch:
         fields = {name: _escape(value) for name, value in assignment.task.items() if isinstance(value, str)}
         return Launch(fill_arguments(command, fields), launch.stdin.replace(b"@", rb"\u0040"), launch.variables)
 

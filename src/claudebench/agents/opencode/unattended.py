@@ -4,30 +4,27 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from claudebench.agents.preset import TOO_MANY_REQUESTS, Preset, describe_call, note_retry
+from claudebench.agents.preset import TOO_MANY_REQUESTS, Json, Preset, describe_call, note_retry
 from claudebench.worker.programs.arguments import standalone_option
-from claudebench.worker.programs.program import Launch
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from claudebench.agents.preset import Json
-    from claudebench.worker.programs.program import Assignment, Ending
+    from claudebench.worker.programs.program import Assignment, Ending, Launch
 
 PLUGIN_OUTPUT = {"OPENCODE_PRINT_LOGS": "1", "OPENCODE_LOG_LEVEL": "ERROR"}  # else version 2 discards it
 
 
 class OpenCodePreset(Preset):
+    usual_options = "run --auto --format=json"
+    resume_option = "--session"
     switches = r"--(pure|attach|server)\b|OPENCODE_PURE=(?!0|false)\S+"  # another server has other plugins
 
     def options(self, program: str) -> list[str]:
-        return ["run", *standalone_option(program), "--auto", "--format=json"]
+        return [*super().options(program), *standalone_option(program)]
 
-    def launch(self, command: Sequence[str], assignment: Assignment) -> Launch:
-        resume = [f"--session={assignment.conversation}"] if assignment.conversation else []
-        return Launch([*command, *resume], assignment.prompt.encode(), PLUGIN_OUTPUT)
+    def launch(self, command: list[str], assignment: Assignment) -> Launch:
+        return super().launch(command, assignment)._replace(variables=PLUGIN_OUTPUT)
 
-    def launch_own(self, launch: Launch, command: Sequence[str], assignment: Assignment) -> Launch:  # noqa: ARG002
+    def launch_own(self, launch: Launch, command: list[str], assignment: Assignment) -> Launch:  # noqa: ARG002
         return launch._replace(variables={**launch.variables, **PLUGIN_OUTPUT})
 
     def read(self, event: Json, ending: Ending) -> str | None:
