@@ -324,6 +324,7 @@ class Worktrees:
                             if not (files.record.base or files.record.memory):
                                 erase(file)
                                 erase(lock_file)
+                            fcntl.flock(lock, fcntl.LOCK_UN)  # git can leave a daemon that has inherited the file
                     return
             await asyncio.sleep(LOCK_CHECK_S)
 
