@@ -406,12 +406,13 @@ async def test_the_environment_leads_into_the_worktree(shop: Path, monkeypatch: 
 
 async def test_no_file_of_an_agent_makes_git_run_a_command(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The worker runs no hook, monitor or driver of a worktree, and the user's own filter goes on working."""
-    canary, attributes = shop.parent / "canary", "* filter=own merge=own diff=own\n"
+    canary, attributes = shop.parent / "canary", "a filter=own merge=own diff=own\nevil filter=large\n"
     commit_files(shop, {"upper.sh": "tr a-z A-Z", "driver.sh": "exit 1", ".gitattributes": "a merge=own\n"})
     settings = {
         "core.hooksPath": ".husky", "core.fsmonitor": "./evil", "extensions.worktreeConfig": "true",
         "filter.own.clean": "sh upper.sh", "filter.own.smudge": "cat", "merge.own.driver": "sh driver.sh",
         "diff.own.textconv": "sh driver.sh", "include.path": "../more", "submodule.recurse": "true",
+        "filter.large.clean": "git-lfs clean -- %f",
     }  # fmt: skip
     git(shop, *ADD_SUBMODULE, str(shop), "lib")
     git(shop, "commit", "-qm", "lib")
@@ -428,13 +429,13 @@ async def test_no_file_of_an_agent_makes_git_run_a_command(shop: Path, monkeypat
 
     async with check_out(worktrees) as worktree:
         act(worktree, "git clone -q ../../shop/lib lib; git clone -q ../../shop nested; git add nested 2> /dev/null")
-        write_files(worktree.path, dict.fromkeys(("evil", "cat", "upper.sh", "driver.sh", *hooks), evil))
+        write_files(worktree.path, dict.fromkeys(("evil", "git-lfs", "upper.sh", "driver.sh", *hooks), evil))
         write_files(worktree.path, {f"{each}/.gitattributes": "* filter=evil\n" for each in ("web", "lib", "nested")})
         write_files(worktree.path, dict.fromkeys(("more", "lib/.git/config", "nested/.git/config"), config))
         write_files(worktree.path, {"a": "mine\n", "web/b": "c\n", "lib/a": "b\n", "nested/a": "b\n"})
-        write_files(worktree.path, {".gitattributes": attributes.replace("*", "a"), ".git": "gitdir: nested/.git\n"})
+        write_files(worktree.path, {".gitattributes": attributes, ".git": "gitdir: nested/.git\n"})
         write_files(shop / ".git/worktrees/claudebench-t-17", {"config.worktree": config})
-        act(worktree, "chmod +x evil cat .husky/*")
+        act(worktree, "chmod +x evil git-lfs .husky/*")
 
         commit = (await worktree.snapshot()).commit
         assert (await worktrees.run_check(commit)).state == "passed"
