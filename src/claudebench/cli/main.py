@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 INTERRUPTED = 128 + signal.SIGINT
 FIRST_HELP = frozenset({
     "task", "agent", "approval", "open", "halt", "resume", "lease", "guard", "init", "demo", "up", "status", "stop",
-    "doctor", "uninstall", "worker", "schedule", "restart",
+    "doctor", "uninstall", "work", "review", "restart",
 })  # fmt: skip
 WITHOUT_UPDATE_NOTE = frozenset({"init", "restart", "stop", "uninstall", "help", "completion"})
 
@@ -121,6 +121,7 @@ app.listed = FIRST_HELP
 app.add_section(
     "Daily work",
     lazy("task", "commands.task", "Create tasks, follow them, and do them."),
+    lazy("work", "commands.worker", "Let agents do the tasks, and collect their checked changes."),
     lazy("review", "commands.review", "Read the work of agents, then merge or reject it."),
     lazy("agent", "commands.agent", "Show what the agents do, and write to one."),
     lazy("approval", "commands.approval", "Answer the questions of agents. Needs the operator token."),
@@ -149,7 +150,7 @@ app.add_section(
 )
 app.add_section(
     "Automate",
-    lazy("worker", "commands.worker", "Run a program for each task, such as a coding agent."),
+    lazy("worker", "commands.worker", "Run a program for each task."),
     lazy("schedule", "commands.schedule", "Create tasks at given times."),
     lazy("batch", "commands.batch", "Run a command once for each line of a file."),
     lazy("event", "commands.event", "Read and follow the event log."),

@@ -115,9 +115,9 @@ class LeasedLock:
         self._client, self._lease_ms = client, int(lease_s * 1000)
         self._holder = f"{socket.gethostname()[:64]}-{os.getpid()}-{secrets.token_hex(3)}"
 
-    async def acquire(self, wait_s: float) -> None:
+    async def acquire(self, wait_s: float, *, is_quiet: bool = False) -> None:
         """Wait for the lock for up to `wait_s` seconds, then raise Conflict."""
-        end_s, has_reported = monotonic() + wait_s, False
+        end_s, has_reported = monotonic() + wait_s, is_quiet
         while not (state := await self._renew())["held"]:
             holder = state.get("holder", "another program")  # a lock that was just released belongs to the next in line
             left_s = end_s - monotonic()

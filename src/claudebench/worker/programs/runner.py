@@ -1,4 +1,4 @@
-"""Does each task by running a program, in a worktree of its own if wanted."""
+"""Runs a program for a task, and decides what its end means."""
 
 from __future__ import annotations
 
@@ -6,43 +6,42 @@ import asyncio
 import errno
 import os
 from codecs import getincrementaldecoder
-from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from time import monotonic
-from typing import TYPE_CHECKING
-
-import msgspec
+from typing import TYPE_CHECKING, Any
 
 from claudebench import trace_context
-from claudebench.errors import ClaudeBenchError, RateLimited, TimedOut, Unavailable
+from claudebench.errors import Conflict, NotFound, RateLimited, Stale, TimedOut, Unavailable
 from claudebench.retry import doubled_s
-from claudebench.worker.job import OUTPUT_MAX, FailTask, Job, ReleaseTask
-from claudebench.worker.programs.arguments import fill_arguments, find_program
+from claudebench.worker.job import OUTPUT_MAX, AskPerson, FailTask, Job, ReleaseTask, SplitTask, to_utf8
+from claudebench.worker.programs.arguments import find_program
+from claudebench.worker.programs.pool import TRY_LATER
 from claudebench.worker.programs.process import run_program
-from claudebench.worker.programs.worktrees import GitError, environment
+from claudebench.worker.programs.program import Assignment, Ending, Unguarded
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
     from claudebench.client.async_client import AsyncClient
-    from claudebench.worker.programs.worktrees import Worktree, Worktrees
+    from claudebench.worker.programs.pool import ProgramPool
+    from claudebench.worker.programs.program import Program
 
 END_CHARACTERS_MAX = 8_000  # up to 48,000 bytes of JSON, and a result can have 65,536
-LINE_CHARACTERS_MAX = 16_000
+LINE_CHARACTERS_MAX = 1_048_576  # an agent prints each event as one line
 CUT = "[ClaudeBench: the output is longer than 1 MiB; the rest is not stored]"
-
-RELEASED = 75
-"""The exit code that returns the task to the queue for a while: EX_TEMPFAIL of sysexits.h."""
 ASK_AGAIN_S = 1.0
 RELEASED_FIRST_S, RELEASED_MAX_S = 10.0, 3600.0
+GIVEN_BACK_MAX = 3
 
 
 class ProgramOutput:
-    """The output of one program. `on_line` receives the last line of each new piece."""
+    """The output of one program. `read` translates or omits each line, and `on_line` receives the latest one."""
 
-    def __init__(self, job: Job, on_line: Callable[[Job, str], None]) -> None:
-        self._job, self._on_line = job, on_line
+    def __init__(
+        self, job: Job, on_line: Callable[[Job, str], None], read: Callable[[str], str | None] = lambda line: line
+    ) -> None:
+        self._job, self._on_line, self._read = job, on_line, read
         self._decode = getincrementaldecoder("utf-8")(errors="replace").decode
         self._incomplete_line = ""
         self._left = OUTPUT_MAX - len(CUT) - 1  # bytes
@@ -50,26 +49,27 @@ class ProgramOutput:
 
     def add(self, output: bytes) -> None:
         """Add a piece, which can end within a line or a character."""
-        text = self._decode(output).replace("\0", "\ufffd")  # the server accepts no null character
-        self._end = (self._end + text)[-END_CHARACTERS_MAX:]
-        lines, _, self._incomplete_line = (self._incomplete_line + text).rpartition("\n")
-        if lines:
-            self._store(lines)
+        *lines, self._incomplete_line = (self._incomplete_line + self._decode(output)).split("\n")
+        self._store(lines)
         if len(self._incomplete_line) > LINE_CHARACTERS_MAX:
             self.finish()
 
     def finish(self) -> None:
         """Store the last line although no line break follows."""
         if self._incomplete_line:
-            self._store(self._incomplete_line)
+            self._store([self._incomplete_line])
             self._incomplete_line = ""
 
-    def _store(self, lines: str) -> None:
-        if line := last_line(lines):
+    def _store(self, lines: list[str]) -> None:
+        if not (shown := [each for each in map(self._read, lines) if each is not None]):
+            return
+        text = to_utf8("\n".join(shown))
+        self._end = f"{self._end}{text}\n"[-END_CHARACTERS_MAX:]
+        if line := last_line(self._end):
             self._on_line(self._job, line)
         if self._left >= 0:
-            self._left -= len(lines.encode()) + 1
-            self._job.log(lines if self._left >= 0 else CUT)
+            self._left -= len(text.encode()) + 1
+            self._job.log(text if self._left >= 0 else CUT)
 
     def __str__(self) -> str:
         """Return the end of the output, at most `END_CHARACTERS_MAX` characters."""
@@ -90,100 +90,144 @@ class ProgramNotStarted(ReleaseTask):
         self.reason = reason
 
 
-class ProgramHalted(ReleaseTask):
-    """A halt stopped the agent. No worker can claim the task before the halt ends."""
+class TaskInterrupted(ReleaseTask):
+    """The work on a task has ended early, such as by a halt. `reason` is for the person."""
+
+    def __init__(self, reason: str, delay_s: float = 0) -> None:
+        super().__init__(delay_s)
+        self.reason = reason
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProgramRunner:
-    """Runs a program for each task. The program can read the task from stdin, as JSON.
+    """Runs a program of the pool for each task.
 
     Args:
-        command: the program and its arguments, with fields as in `fill_arguments`.
-        client: stores the place of a worktree in the metadata of its task.
-        variables: environment variables of the program, besides CLAUDEBENCH_TASK with the id of the task and
-            TRACEPARENT with its trace.
-        timeout_s: the time limit of a program. That of the task is valid, too.
-        worktrees: creates the worktree of a task.
+        variables: environment variables of the program, besides those about its task.
+        timeout_s: the time limit of one run. That of the task is valid, too.
         on_line: receives the latest line of output.
     """
 
-    command: Sequence[str]
+    pool: ProgramPool
     client: AsyncClient
     variables: Mapping[str, str] = field(default_factory=dict)
     timeout_s: float | None = None
-    worktrees: Worktrees | None = None
     on_line: Callable[[Job, str], None] = lambda _job, _line: None
 
-    async def run(self, job: Job) -> dict[str, str]:
-        """Run the program and return the result of the task: the end of its output.
+    async def run(self, job: Job) -> dict[str, Any]:
+        """Do a task in the working directory. Exit code 0 completes it, with the end of the output as its result.
 
         Raises:
-            ReleaseTask: the program exited with 75.
-            ProgramHalted: `claudebench halt` stopped the agent.
-            ProgramNotStarted: the program is missing, its worktree cannot be created, or the disk is full.
-            FailTask: it failed, exceeded its time limit, or cannot have these arguments.
+            Exception: as `run_once` and `require_success`, or `SplitTask`.
         """
-        command = fill_arguments(self.command, job.task)
-        if not self.worktrees:
-            return await self._run(job, command)
-        worktree: Worktree | None = None
-        try:
-            async with self.worktrees.check_out(job.task) as worktree:
-                await self._save_place(job, {"path": str(worktree.path), "branch": worktree.branch})
-                return await self._run(job, command, worktree)
-        except (GitError, OSError, TimedOut, Unavailable) as error:
-            raise ProgramNotStarted(job, str(error)) from None
-        finally:
-            if worktree and not worktree.path.exists():
-                with suppress(ClaudeBenchError):  # the task can have another worker
-                    await self._save_place(job, None)
+        if job.task.get("isSplit"):
+            return {"summary": "Its parts are completed."}
+        while True:
+            with self.pool.use() as program:
+                try:
+                    ending = await self.run_once(job, program, Assignment(job.task, Path.cwd()), os.environ)
+                except Unguarded as error:
+                    self.pool.pause(program, str(error))
+                    continue
+                if not self.pool.record(program, job, ending):
+                    break
+        await self.require_success(job, program, ending)
+        if parts := ending.report.get("parts"):
+            raise SplitTask(parts)
+        return {"output": ending.output} | ({"summary": summary} if (summary := ending.report.get("summary")) else {})
 
-    async def _save_place(self, job: Job, place: dict[str, str] | None) -> None:
-        await self.client.call("task.update", id=job.id, epoch=job.epoch, updates={"metadata": {"worktree": place}})
+    async def run_once(
+        self,
+        job: Job,
+        program: Program,
+        assignment: Assignment,
+        environment: Mapping[str, str],
+        kept_open: Sequence[int] = (),
+    ) -> Ending:
+        """Run a program until it ends or reaches a usage limit.
 
-    async def _run(self, job: Job, command: Sequence[str], worktree: Worktree | None = None) -> dict[str, str]:
-        output, began_s = ProgramOutput(job, self.on_line), monotonic()
+        Raises:
+            TaskInterrupted: `claudebench halt` stopped the agent, whose exit code then means nothing.
+            ProgramNotStarted: the program is missing, or the disk is full.
+            FailTask: it exceeded its time limit, or cannot have these arguments.
+            Unguarded: the guard would not check its calls.
+        """
+        (command, stdin, variables), ending, began_s = program.launch(assignment), Ending(), monotonic()
         if not find_program(command[0]):
             raise ProgramNotStarted(job, f"the program {command[0]!r} was not found")
+        limit = asyncio.timeout(self.timeout_s)
+
+        def read(line: str) -> str | None:
+            text = program.read(line, ending)
+            if ending.limit_resets_at is not None and is_running and not limit.expired():
+                limit.reschedule(0)  # some agents would wait for the reset, and keep the task
+            return text
+
+        output, is_running = ProgramOutput(job, self.on_line, read), True
+        env = {**environment, **self.variables, **variables, **_task_variables(job)}
         try:
-            async with asyncio.timeout(self.timeout_s):
-                code = await run_program(
-                    command,
-                    stdin=msgspec.json.encode(job.task) + b"\n",
-                    on_output=output.add,
-                    cwd=worktree.directory if worktree else None,
-                    env={**(environment() if worktree else os.environ), **self.variables, **_task_variables(job)},
-                    kept_open=[worktree.lock] if worktree else (),
+            async with limit:
+                ending.code = await run_program(
+                    command, stdin=stdin, on_output=output.add, cwd=assignment.directory, env=env, kept_open=kept_open
                 )
         except TimeoutError:
-            raise FailTask(f"the time limit of {self.timeout_s:g} s was exceeded", retryable=True) from None
+            if ending.limit_resets_at is None:
+                raise FailTask(f"the time limit of {self.timeout_s:g} s was exceeded", retryable=True) from None
         except OSError as error:
             if error.errno == errno.E2BIG:
                 raise FailTask("the text is too long for an argument; let the program read it from stdin") from None
             raise ProgramNotStarted(job, f"{command[0]} cannot be started: {error.strerror}") from None
         finally:
+            is_running = False
             output.finish()
-        if await self._was_halted(job, monotonic() - began_s):
-            raise ProgramHalted
-        if code == RELEASED:
-            raise ReleaseTask(_release_delay_s(job))
-        if code:
-            reason = last_line(str(output))
-            raise FailTask(f"{Path(command[0]).name} exited with {code}{reason and f': {reason}'}", retryable=True)
-        return {"output": str(output)}
+        ending.output, ending.seconds = str(output), monotonic() - began_s
+        program.finish(assignment, ending)
+        ending.report = await self.call("agent.get_report", taskId=job.id, withinMs=round(ending.seconds * 1000))
+        if ending.report["halted"]:
+            raise TaskInterrupted("the agents are halted")
+        return ending
 
-    async def _was_halted(self, job: Job, seconds: float) -> bool:
-        """Return whether `claudebench halt` stopped the agent, whose exit code then says nothing about the task."""
+    async def require_success(self, job: Job, program: Program, ending: Ending) -> None:
+        """Return if the program has done or split the task. What it has reported counts before its exit code.
+
+        Raises:
+            FailTask: it has failed.
+            AskPerson: it has a question, or was left without an approval.
+            ReleaseTask: it gave the task back, or exited with 75.
+        """
+        outcome, summary = ending.report.get("outcome"), ending.report.get("summary", "")
+        if outcome == "failed":
+            raise FailTask(summary)
+        if outcome == "question":
+            raise AskPerson(summary)
+        if outcome == "given_back":
+            if job.task.get("releases", 0) + 1 >= GIVEN_BACK_MAX:
+                raise AskPerson(f"This task is given back again and again. What should the agent do? {summary}")
+            await self.call("task.comment", id=job.id, text=summary, by=ending.report.get("instanceId", "worker"))
+            raise TaskInterrupted(f"given back: {summary}", _release_delay_s(job))
+        if outcome:
+            return
+        if call := ending.report.get("waitedFor"):
+            raise AskPerson(f"Nobody approved this call: {call}. Answer when you can approve it, or name another way.")
+        if ending.code == TRY_LATER:
+            raise ReleaseTask(_release_delay_s(job))
+        if ending.code:
+            reason = last_line(ending.error or ending.output)
+            raise FailTask(f"{program.name} exited with {ending.code}{reason and f': {reason}'}", retryable=True)
+
+    async def call(self, method: str, **params: Any) -> Any:
+        """Call a command about a task. This outlasts an outage, in which no outcome could be reported either.
+
+        Raises:
+            TaskInterrupted: the task was deleted, or has another holder.
+        """
         while True:
             try:
-                found = await self.client.call("agent.get_report", taskId=job.id, withinMs=round(seconds * 1000))
-            except (RateLimited, TimedOut, Unavailable):  # the outcome could not be reported now, either
+                return await self.client.call(method, **params)
+            except (RateLimited, TimedOut, Unavailable):
                 await asyncio.sleep(ASK_AGAIN_S)
-            except ClaudeBenchError:  # the task was deleted
-                return False
-            else:
-                return bool(found["halted"])
+            except (Conflict, NotFound, Stale) as error:
+                raise TaskInterrupted(error.message) from None
 
 
 def _task_variables(job: Job) -> dict[str, str]:
