@@ -54,7 +54,7 @@ MACHINE_CHECKS: tuple[tuple[str, Callable[[], Finding], str], ...] = (
 
 
 @dataclass(frozen=True, slots=True)
-class CheckResult:
+class DoctorCheck:
     """`why` states why the check matters; `fix` is the command that solves the problem."""
 
     level: Level
@@ -86,7 +86,7 @@ def doctor(url: str, token_file: Path | None, json: bool) -> int:
     return 1 if failed else 0
 
 
-def _print_results(results: list[CheckResult]) -> None:
+def _print_results(results: list[DoctorCheck]) -> None:
     if not sys.stdout.isatty():
         rows = ((each.level, each.name, each.message, each.why, each.fix) for each in results)
         output.print_table(("level", "check", "message", "why it matters", "fix"), rows)
@@ -99,26 +99,26 @@ def _print_results(results: list[CheckResult]) -> None:
     output.print_table(("check", "result"), passed, fold=2)
 
 
-def run_checks(url: str, token_file: Path | None) -> list[CheckResult]:
+def run_checks(url: str, token_file: Path | None) -> list[DoctorCheck]:
     """Run all checks, or only those that need no settings if the settings are invalid."""
     of_machine = [_run_check(name, check, why) for name, check, why in MACHINE_CHECKS]
     try:
         installation = Installation(url, token_file)
     except SettingsError as error:
         why = "no server starts with invalid settings, and most checks need them"
-        return [CheckResult("error", "settings", error.message, why, "correct or remove this setting"), *of_machine]
+        return [DoctorCheck("error", "settings", error.message, why, "correct or remove this setting"), *of_machine]
     agents = [
-        CheckResult(each.level, each.agent, each.message, "it shows what the guard enforces in this agent", each.fix)
+        DoctorCheck(each.level, each.agent, each.message, "it shows what the guard enforces in this agent", each.fix)
         for each in check_installed(Path.home())
     ]
     of_installation = [_run_check(name, partial(check, installation), why) for name, check, why in INSTALLATION_CHECKS]
     return [*of_installation, *agents, *of_machine]
 
 
-def _run_check(name: str, check: Callable[[], Finding], why: str) -> CheckResult:
+def _run_check(name: str, check: Callable[[], Finding], why: str) -> DoctorCheck:
     try:
         finding = check()
     except (ClaudeBenchError, OSError, ValueError, KeyError) as error:
         message = error.message if isinstance(error, ClaudeBenchError) else str(error)
-        return CheckResult("error", name, message, "the check could not be completed")
-    return CheckResult(finding.level, name, finding.message, finding.why or why, finding.fix)
+        return DoctorCheck("error", name, message, "the check could not be completed")
+    return DoctorCheck(finding.level, name, finding.message, finding.why or why, finding.fix)

@@ -14,7 +14,6 @@ from msgspec.structs import replace
 from claudebench.shell.languages.powershell.expression_parser import ExpressionParser, join_parts, read_variable
 from claudebench.shell.languages.powershell.syntax import (
     Array,
-    Assignment,
     Command,
     Compound,
     Expression,
@@ -29,6 +28,7 @@ from claudebench.shell.languages.powershell.syntax import (
     Statements,
     Text,
     Variable,
+    VariableAssignment,
 )
 from claudebench.shell.languages.powershell.text_reader import (
     BLANK,
@@ -253,7 +253,7 @@ class _Parser(ExpressionParser):
         first = self.pipeline_element()
         if not isinstance(first, Command) and (operator := self.take(_ASSIGN)):
             self.skip(SPACE)
-            return Assignment(first, operator[0], self.statement_value())
+            return VariableAssignment(first, operator[0], self.statement_value())
         elements = [first]
         while self.take(_NEXT_LINE_PIPE):
             self.skip(SPACE)

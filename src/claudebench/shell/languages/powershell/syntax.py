@@ -92,7 +92,7 @@ class Pipeline(msgspec.Struct, frozen=True):
     elements: tuple[Command | Expression, ...]
 
 
-class Assignment(msgspec.Struct, frozen=True):
+class VariableAssignment(msgspec.Struct, frozen=True):
     target: Expression
     operator: str
     value: Statement
@@ -119,4 +119,4 @@ class Function(msgspec.Struct, frozen=True):
 Expression = (
     Text | Variable | Array | Hashtable | ScriptBlock | Statements | TypeName | Cast | MemberAccess | Index | Operation
 )
-Statement = Pipeline | Assignment | Compound | Foreach | Function
+Statement = Pipeline | VariableAssignment | Compound | Foreach | Function

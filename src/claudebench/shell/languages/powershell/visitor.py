@@ -16,7 +16,6 @@ from claudebench.shell.languages.powershell.cmdlets import ALIASES, CMDLETS, VER
 from claudebench.shell.languages.powershell.expressions import evaluate
 from claudebench.shell.languages.powershell.parser import parse_powershell
 from claudebench.shell.languages.powershell.syntax import (
-    Assignment,
     Command,
     Compound,
     Expression,
@@ -27,6 +26,7 @@ from claudebench.shell.languages.powershell.syntax import (
     ScriptBlock,
     Statement,
     Variable,
+    VariableAssignment,
 )
 from claudebench.shell.languages.powershell.text_reader import PowerShellSyntaxError
 from claudebench.shell.languages.powershell.values import (
@@ -125,7 +125,9 @@ class PowerShellVisitor:
 
     def statements(self, statements: Sequence[Statement]) -> Value:
         values = [(statement, self.statement(statement)) for statement in statements]
-        printed = [value for statement, value in values if value != NOTHING and not isinstance(statement, Assignment)]
+        printed = [
+            value for statement, value in values if value != NOTHING and not isinstance(statement, VariableAssignment)
+        ]
         return union(printed or [NOTHING])
 
     def statement(self, statement: Statement) -> Value:
@@ -164,7 +166,7 @@ class PowerShellVisitor:
             if name in before and before[name] != value:
                 self.variables[name] = union((before[name], value))
 
-    def assign(self, statement: Assignment) -> Value:
+    def assign(self, statement: VariableAssignment) -> Value:
         """Return the new value, for `$a = $b = 1` and `($a = 1)`. A statement of its own prints nothing."""
         value = self.statement(statement.value)
         target = statement.target
@@ -333,7 +335,7 @@ class PowerShellVisitor:
 
 _STATEMENTS: dict[type, Callable[..., Value]] = {
     Pipeline: PowerShellVisitor.pipeline,
-    Assignment: PowerShellVisitor.assign,
+    VariableAssignment: PowerShellVisitor.assign,
     Compound: PowerShellVisitor.compound,
     Foreach: PowerShellVisitor.foreach,
     Function: PowerShellVisitor.define,
