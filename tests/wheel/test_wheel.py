@@ -110,7 +110,7 @@ def test_imports_are_light(installed: Installed) -> None:
 @pytest.mark.soak
 def test_the_demo_runs(installed: Installed) -> None:
     """`claudebench demo` succeeds from the wheel."""
-    done = installed.run("claudebench", "demo", "--tasks", "20", "--json")
+    done = installed.run("claudebench", "demo", "--json")
     assert done.returncode == 0, done.stdout + done.stderr
 
 
@@ -140,7 +140,7 @@ def test_other_python_versions(wheel: Path, tmp_path: Path, version: str) -> Non
 
     other = Installed(tmp_path)
     assert other.run("claudebench", "--version").stdout == f"claudebench {__version__}\n"
-    done = other.run("claudebench", "demo", "--tasks", "20", "--json")
+    done = other.run("claudebench", "demo", "--json")
     assert done.returncode == 0, done.stdout + done.stderr
 
 

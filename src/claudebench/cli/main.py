@@ -136,7 +136,7 @@ app.add_section(
 app.add_section(
     "Set up",
     lazy("init", "setup.init", "Guard your coding agents and give them the shared task list."),
-    lazy("demo", "commands.bench", "Run a simulated fleet of agents and check the result."),
+    lazy("demo", "commands.bench", "Watch scripted agents turn a backlog into checked commits."),
     lazy("up", "setup.up", "Start the server."),
     lazy("status", "setup.background", "Show the server on this machine."),
     lazy("logs", "setup.logs", "Print the log of the server on this machine."),

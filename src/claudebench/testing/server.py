@@ -135,7 +135,7 @@ class Server:
         return float(psutil.Process(self.process.pid).memory_info().rss) / 2**20
 
     async def start(self) -> None:
-        """Start the process and wait until it is ready. If that fails or is cancelled, the process is killed.
+        """Start the process and wait until it is ready. If that fails or is cancelled, the process is ended.
 
         Raises:
             RuntimeError: the process ended first. The message holds the end of its log.
@@ -149,7 +149,10 @@ class Server:
         try:
             async with asyncio.timeout(self.ready_within_s):
                 line = await self.process.stdout.readline()
-        except BaseException:
+        except BaseException as error:
+            if isinstance(error, asyncio.CancelledError):
+                with suppress(TimeoutError):
+                    await self.stop()  # a killed server would leave its store running
             await self.kill()
             raise
         if not line:

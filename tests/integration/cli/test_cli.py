@@ -1,4 +1,4 @@
-"""The command line in its own process: help, usage errors, exit codes, `up` and `demo`."""
+"""The command line in its own process: help, usage errors, exit codes and `up`."""
 
 from __future__ import annotations
 
@@ -104,7 +104,7 @@ async def test_version_is_printed(tmp_path: Path) -> None:
     [
         (("up", "--prot", "1"), "--port"),
         (("up", "--data-dri", "x"), "--data-dir"),
-        (("demo", "--task", "20"), "--tasks"),
+        (("drill", "--task", "20"), "--tasks"),
         (("dmeo",), "demo"),
     ],
 )
@@ -153,9 +153,9 @@ async def test_an_unknown_setting_in_the_file_offers_the_nearest(tmp_path: Path)
         (("up", "--port", "0", "--data-dir", __file__), "is a file; choose another --data-dir"),
         (("up", "--port", "0", "--rules-file", "/missing.toml"), "--rules-file /missing.toml does not exist"),
         (("task", "list", "--token-file", "/dev/zero"), "the token is not a single line of ASCII"),
-        (("demo", "--tasks", "1"), "tasks"),
-        (("demo", "--tasks", "x"), "Invalid value for '--tasks': use a number; see: claudebench demo --help"),
-        (("demo", "--tasks", "1"), "Invalid value for '--tasks': use a number from 10 to 100000; see: "),
+        (("drill", "--tasks", "1"), "tasks"),
+        (("drill", "--tasks", "x"), "Invalid value for '--tasks': use a number; see: claudebench drill --help"),
+        (("drill", "--tasks", "1"), "Invalid value for '--tasks': use a number from 10 to 100000; see: "),
     ],
 )
 async def test_invalid_values_are_usage_errors(tmp_path: Path, args: tuple[str, ...], message: str) -> None:
@@ -276,17 +276,3 @@ async def test_settings_are_read_from_the_file(tmp_path: Path) -> None:
 
     assert result.code == USAGE
     assert "never" in result.err
-
-
-async def test_the_demo_succeeds(tmp_path: Path) -> None:
-    """The demo completes each task once, recovers the task of a killed worker and shows a denied command."""
-    result = await run(tmp_path, "demo", "--tasks", "20", "--workers", "2", "--json")
-
-    assert result.code == DONE, result.err
-    summary = json.loads(result.out)
-    assert (summary["ok"], summary["failures"], summary["tasks"]) == (True, [], 20)
-    assert sum(summary["completedBy"].values()) == 20
-    assert summary["guard"]["decision"] == "deny"
-    assert summary["killed"]["task"].startswith("t-")
-    assert summary["killed"]["recoverySeconds"] > 0
-    assert os.listdir(tmp_path) == []  # noqa: PTH208 - pathlib's is no less blocking

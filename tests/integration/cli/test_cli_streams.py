@@ -135,7 +135,7 @@ async def test_a_terminated_demo_stops_its_server(tmp_path: Path, number: signal
     environment = {**os.environ, "TMPDIR": str(tmp_path)}
     program = f"import runpy, signal; signal.signal({number:d}, signal.SIG_DFL); runpy.run_module('claudebench')"
     demo = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-P", "-c", program, "demo", "--tasks", "100000"),  # the tests may run under `nohup`
+        *(sys.executable, "-P", "-c", program, "demo"),  # the tests may run under `nohup`
         env=environment, stdout=subprocess.DEVNULL,
     )  # fmt: skip
     try:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import os
 import sys
 from typing import TYPE_CHECKING, Any
@@ -57,11 +58,19 @@ async def test_up_runs_no_code_of_the_directory(repository: Path, tmp_path: Path
     assert "config.toml" in warning
 
 
-async def test_the_demo_runs_no_code_of_the_directory(repository: Path) -> None:
-    """The processes that `demo` starts import no module from the working directory."""
-    result = await run(repository, "demo", "--tasks", "10", "--workers", "2", "--json")
+async def test_the_demo_succeeds_and_runs_no_code_of_the_directory(repository: Path) -> None:
+    """`demo` lands its six tasks, and its processes import no module from the working directory and leave no file."""
+    before = sorted(os.listdir(repository))  # noqa: PTH208 - pathlib's is no less blocking
 
-    assert (result.code, ran(repository)) == (0, []), result.err
+    result = await run(repository, "demo", "--json")
+
+    assert (result.code, sorted(os.listdir(repository))) == (0, before), result.err  # noqa: PTH208
+    summary = json.loads(result.out)
+    assert list(summary["commits"]) == ["t-1", "t-2", "t-3", "t-4", "t-5", "t-6"]
+    setbacks = [
+        (each["id"], each["event"]) for each in summary["events"] if each["event"] not in ("ready", "started", "landed")
+    ]
+    assert setbacks == [("t-2", "conflict"), ("t-3", "check failed")]
 
 
 async def test_a_project_selects_the_workspace_of_commands(shared: Server, repository: Path) -> None:

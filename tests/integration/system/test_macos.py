@@ -55,7 +55,8 @@ async def test_agent_completes_a_task(server: Server) -> None:
     """The server creates a task, an agent completes it, and the metrics include the memory."""
     async with server.client() as client:
         await client.call("task.create", text="run on macOS")
-        code, out = await python("-m", "claudebench.bench.demo_agent", server.url, "agent-1")
+        options = ("--url", server.url, "--workspace", "default", "--until-empty")
+        code, out = await python("-m", "claudebench", "worker", *options, "--", "true")
         assert (code, (await client.call("task.count"))["completed"]) == (0, 1), out
         assert (await client.call("system.metrics"))["memoryUsage"] > 0
     assert (server.data_dir / "reserve").stat().st_blocks * 512 >= 16 * 2**20

@@ -108,6 +108,7 @@ class DrillFleet:
     plan: Plan
     folder: Path
     chance: random.Random
+    create_worker: Callable[[str, str, Path], WorkerProcess] = WorkerProcess
     servers: list[DrillProcess[Server]] = field(default_factory=list)
     workers: list[DrillProcess[WorkerProcess]] = field(default_factory=list)
     injected: list[InjectedFault] = field(default_factory=list)
@@ -144,7 +145,7 @@ class DrillFleet:
             server = self.servers[number % len(self.servers)]
             link = await self._stack.enter_async_context(faults.Link(server.process.port))
             name = f"worker {number}"
-            worker = DrillProcess(name, WorkerProcess(link.url, name, self.folder), (link,), server)
+            worker = DrillProcess(name, self.create_worker(link.url, name, self.folder), (link,), server)
             await worker.process.start()
             self._stack.push_async_callback(worker.process.kill)
             self.workers.append(worker)

@@ -64,10 +64,9 @@ def render(result: DrillResult) -> str:
         _cards(result),
         "<h2>What failed, and how the work went on</h2>",
         _timeline(result),
-        "<h2>Promises, checked in the event log</h2>",
+        f"<h2>Promises, checked in the event log{' and in git' if plan.landing else ''}</h2>",
         _promises(result),
-        "<h2>How long each kind of fault was felt</h2>",
-        _recovery_table(result),
+        "" if plan.landing else f"<h2>How long each kind of fault was felt</h2>\n{_recovery_table(result)}",
         "</body></html>\n",
     ]
     return "\n".join(parts)
@@ -78,9 +77,10 @@ def _cards(result: DrillResult) -> str:
     cards = {
         "tasks completed exactly once": f"{result.done_once:,} of {len(result.log.acknowledged):,}",
         "faults": len(result.log.faults),
-        "tasks taken over by another worker": f"{len(result.takeovers_s):,}",
-        "results refused, since their worker had lost the task": result.late_results,
     }
+    if not result.plan.landing:
+        cards["tasks taken over by another worker"] = f"{len(result.takeovers_s):,}"
+        cards["results refused, since their worker had lost the task"] = result.late_results
     if percentiles:
         cards[f"until another worker had the task (median; 99 % within {percentiles[1]} s)"] = f"{percentiles[0]} s"
     return "<div class=cards>" + "".join(f"<div><b>{value}</b>{name}</div>" for name, value in cards.items()) + "</div>"

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 from claudebench.bench.drill.contenders import COUNTER, ITEM_EVENT, LISTENER
 from claudebench.bench.drill.plan import SCHEDULED_TEXT
@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 
     Cases = Iterator[tuple[bool, str]]
 
+T = TypeVar("T")
 SHOWN_MAX = 20
 FREED_BY = {"task.released", "task.completed", "task.failed", "task.cancelled", "task.reopened", "task.deleted"}
 
@@ -211,12 +212,12 @@ INVARIANTS: tuple[Callable[[DrillLog], Cases], ...] = (
 
 
 def check_invariants(log: DrillLog) -> list[CheckedInvariant]:
-    return [_check(invariant, log) for invariant in INVARIANTS]
+    return [check_invariant(invariant, log) for invariant in INVARIANTS]
 
 
-def _check(invariant: Callable[[DrillLog], Cases], log: DrillLog) -> CheckedInvariant:
+def check_invariant(invariant: Callable[[T], Cases], evidence: T) -> CheckedInvariant:
     result = CheckedInvariant((invariant.__doc__ or "").strip())
-    for is_kept, violation in invariant(log):
+    for is_kept, violation in invariant(evidence):
         result.cases += 1
         if not is_kept:
             result.violations += 1

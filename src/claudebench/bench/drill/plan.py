@@ -26,11 +26,13 @@ EFFECTS = {
     "delay": "slow network",
     "full-disk": "disk full",
 }
+LANDING_KILLS: tuple[Target, ...] = ("worker", "worker", "worker", "server", "store")
 SCHEDULED_TEXT = "on time"
 TASK_S, LONG_TASK_S, LONG_EVERY = 0.3, 3.0, 10  # long ones still run when the worker that lost them comes back
 MEAN_TASK_S = TASK_S + (LONG_TASK_S - TASK_S) / LONG_EVERY
 WORKER_CONCURRENCY = 2
 UTILISATION = 0.6  # so that the workers that are left can take over the tasks of the others
+LANDED_PER_S = 2.0
 FAULT_EVERY_S = 2.0
 BEYOND_LEASE_S = 7.0  # a worker is offline after 5 s
 FULL_DISK_S = 1.5
@@ -66,23 +68,31 @@ class Fault(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The size of the fleet, its work and the faults. Tasks are created at a constant rate."""
+    """The size of the fleet, its work and the faults. Tasks are created at a constant rate.
+
+    With `landing`, the workers are `claudebench work`. Its speed depends on git, so all tasks are created at once, and
+    a second of `at_s` stands for two completed tasks.
+    """
 
     servers: Annotated[int, Meta(ge=1, le=9)] = 3
     workers: Annotated[int, Meta(ge=2, le=200)] = 12
     tasks: Annotated[int, Meta(ge=10, le=100_000)] = 700
     scheduler: Pattern = Pattern.DISTRIBUTED
+    landing: bool = False
     faults: Annotated[list[Fault], Meta(max_length=1000)] = []
 
     @property
     def tasks_per_s(self) -> float:
         """The rate at which tasks are created."""
-        return self.workers * WORKER_CONCURRENCY / MEAN_TASK_S * UTILISATION
+        return LANDED_PER_S if self.landing else self.workers * WORKER_CONCURRENCY / MEAN_TASK_S * UTILISATION
 
     @property
     def duration_s(self) -> float:
         """The time in which tasks are created."""
         return self.tasks / self.tasks_per_s
+
+
+LANDING_PLAN = Plan(servers=1, workers=4, tasks=200, landing=True)
 
 
 def load_plan(path: Path) -> Plan:
@@ -107,7 +117,7 @@ def random_faults(plan: Plan, seed: int) -> list[Fault]:
     """
     chance, faults = random.Random(seed), list[Fault]()  # noqa: S311 - repeatable on purpose
     while len(faults) < max(plan.duration_s / FAULT_EVERY_S, 1):
-        kinds = all_faults(chance)
+        kinds = [Fault(0, "kill", each) for each in LANDING_KILLS] if plan.landing else all_faults(chance)
         chance.shuffle(kinds)
         faults += kinds
     last = max(int(plan.duration_s / FAULT_EVERY_S), 1)

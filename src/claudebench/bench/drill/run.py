@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from claudebench.bench.drill.contenders import AGENTS, NAMES, Contenders
 from claudebench.bench.drill.event_log import DrillLog, LoggedEvent
-from claudebench.bench.drill.fleet import PATIENCE_S, DrillFleet
+from claudebench.bench.drill.fleet import PATIENCE_S, DrillFleet, WorkerProcess
 from claudebench.bench.drill.invariants import CheckedInvariant, check_invariants
 from claudebench.bench.drill.plan import SCHEDULED_TEXT
 from claudebench.bench.drill.recovery import Recovery, RecoveryRow, measure, summarize
@@ -103,8 +103,9 @@ class Drill:
             DrillFailed: the fleet did not work any more.
         """
         folder, is_kept = Path(tempfile.mkdtemp(prefix="claudebench-drill-")), False
+        chance = random.Random(self.seed)  # noqa: S311 - repeatable
         try:
-            async with DrillFleet(self.plan, folder, random.Random(self.seed)) as fleet:  # noqa: S311 - repeatable
+            async with DrillFleet(self.plan, folder, chance, self._create_worker) as fleet:
                 result = await self._run(fleet)
         except (*FLEET_ERRORS, ExceptionGroup) as error:
             is_kept, cause = True, _first_cause(error)
@@ -120,6 +121,9 @@ class Drill:
             else:
                 shutil.rmtree(folder, ignore_errors=True)
 
+    def _create_worker(self, url: str, name: str, folder: Path) -> WorkerProcess:
+        return WorkerProcess(url, name, folder)
+
     async def _run(self, fleet: DrillFleet) -> DrillResult:
         await fleet.call(
             "schedule.create", name=SCHEDULE, every="10s", task={"text": SCHEDULED_TEXT, "type": TASK_TYPE}
@@ -131,7 +135,7 @@ class Drill:
         await fleet.stop_workers()
         ended_s = time()
         log = DrillLog(
-            await _read_events(fleet), self.acknowledged, fleet.injected, contenders.written, contenders.heartbeats
+            await read_events(fleet), self.acknowledged, fleet.injected, contenders.written, contenders.heartbeats
         )
         recoveries = [measure(log, fault) for fault in log.faults]
         late = await asyncio.to_thread(_count_late_results, fleet.folder / ATTEMPTS_FILE, log)
@@ -192,7 +196,7 @@ def _first_cause(error: BaseException) -> BaseException:
     return _first_cause(error.exceptions[0]) if isinstance(error, BaseExceptionGroup) else error
 
 
-async def _read_events(fleet: DrillFleet) -> list[LoggedEvent]:
+async def read_events(fleet: DrillFleet) -> list[LoggedEvent]:
     events: list[LoggedEvent] = []
     page: dict[str, Any] = {"hasMore": True, "nextAfter": ""}
     while page["hasMore"]:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import click
-from click.exceptions import Exit
 
+from claudebench.cli import output
 from claudebench.cli.output.streams import clean_up_when_terminated
 from claudebench.cli.parsing.groups import SectionedGroup, lazy
 from claudebench.cli.parsing.options import PATH, example, json_option
@@ -69,19 +69,19 @@ def patterns(quick: bool, save: Path | None, json: bool) -> None:
 bench.add_command(lazy("recovery", "commands.drill", "Measure how long a failure affects users."))
 
 
-@click.command(epilog=example("claudebench demo --tasks 1000 --workers 8"))
-@click.option("--tasks", type=click.IntRange(10, 100_000), default=400, show_default=True, help="Number of tasks.")
-@click.option(
-    "--workers", type=click.IntRange(2, 32), default=4, show_default=True, help="Number of agents, each a process."
-)
+@click.command(epilog=example("claudebench demo"))
 @json_option
-def demo(tasks: int, workers: int, json: bool) -> None:
-    """Run a simulated fleet of agents and check the result.
+def demo(json: bool) -> None:
+    """Watch scripted agents turn a backlog into checked commits.
 
-    Starts a server with an embedded store, kills one agent while it holds a task, and sends a dangerous command to the
-    guard. Exits with 1 if a check fails.
+    Shows a conflict, a failed check, a denied command, a dependency and a killed worker on a scratch repository. Needs
+    git and no model. Exits with 1 unless main has a passing commit for each task at the end.
     """
-    from claudebench.bench import demo as demo_run
+    import asyncio
+
+    from claudebench.bench.demo import run_demo
 
     clean_up_when_terminated()
-    raise Exit(demo_run.run(tasks=tasks, workers=workers, json=json))
+    result = asyncio.run(run_demo(output.print_note if json else output.print_text))
+    if json:
+        output.print_json(result)

@@ -11,7 +11,8 @@ import click
 import msgspec
 
 from claudebench.bench.drill.html_report import render
-from claudebench.bench.drill.plan import Plan, load_plan, random_faults
+from claudebench.bench.drill.landing import LandingDrill
+from claudebench.bench.drill.plan import LANDING_PLAN, Plan, load_plan, random_faults
 from claudebench.bench.drill.recovery import format_times, p50_and_p99
 from claudebench.bench.drill.run import Drill, DrillProgress
 from claudebench.bench.recovery import measure_recovery
@@ -40,6 +41,12 @@ FAULTS = ("what fails", "lost", "noticed after", "tasks with others after", "com
 @click.option("--tasks", type=click.IntRange(10, 100_000), help="Number of tasks [default: 700].")
 @click.option("--scheduler", help="Strategy of the scheduler: centralized, distributed or hybrid.")
 @click.option(
+    "--landing",
+    is_flag=True,
+    default=None,
+    help="Test `claudebench work` instead: 1 server and 4 workers with 2 scripted agents each land 200 changes.",
+)
+@click.option(
     "--plan", "plan_file", type=PATH, metavar="FILE", help="TOML file with the faults [default: random ones every 2 s]."
 )
 @click.option("--seed", type=int, help="Repeat the random faults of an earlier drill.")
@@ -60,19 +67,18 @@ def drill(plan_file: Path | None, seed: int | None, report: Path, json: bool, **
     """
     clean_up_when_terminated()
     seed = secrets.randbelow(SEED_MAX) if seed is None else seed
-    plan = load_plan(plan_file) if plan_file else Plan()
+    plan = load_plan(plan_file) if plan_file else LANDING_PLAN if fleet["landing"] else Plan()
     if fleet.get("scheduler") not in {None, *Pattern}:
         raise SettingsError(f"--scheduler {fleet['scheduler']} is no strategy; use {', '.join(Pattern)}")
     plan = msgspec.structs.replace(plan, **{name: value for name, value in fleet.items() if value is not None})
     if not plan.faults:
         plan = msgspec.structs.replace(plan, faults=random_faults(plan, seed))
     report.touch()  # fails now if it cannot be written
-    output.print_note(
-        f"Starting a store, {plan.servers} servers and {plan.workers} workers. Your own data is not used."
-    )
+    servers = f"{plan.servers} server{'s' * (plan.servers > 1)}"
+    output.print_note(f"Starting a store, {servers} and {plan.workers} workers. Your own data is not used.")
     with output.progress("tasks completed") as show:
         progress = DrillProgress(output.print_note, lambda completed: show(completed, plan.tasks))
-        result = asyncio.run(Drill(plan, seed, progress).run())
+        result = asyncio.run((LandingDrill if plan.landing else Drill)(plan, seed, progress).run())
     report.write_text(render(result), encoding="utf-8")
     output.print_json(_summarize(result, report)) if json else _print_summary(result, report)
     return 1 if result.failures else 0

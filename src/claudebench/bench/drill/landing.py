@@ -1,0 +1,149 @@
+"""`claudebench drill --landing`: workers in two clones land the changes of scripted agents on one remote.
+
+The changes conflict, fail the check alone or only together, and depend on each other. The promises are checked in git
+and in the journal of the agents, and not in what the workers report.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from contextlib import suppress
+from dataclasses import dataclass
+from time import time
+from typing import TYPE_CHECKING, NamedTuple
+
+from claudebench.bench.drill.event_log import DrillLog
+from claudebench.bench.drill.fleet import WorkerProcess
+from claudebench.bench.drill.invariants import check_invariant, completed_once, one_holder, rising_epochs
+from claudebench.bench.drill.plan import LANDED_PER_S, WORKER_CONCURRENCY
+from claudebench.bench.drill.run import POLL_S, Drill, DrillResult, read_events
+from claudebench.bench.scratch_project import ScratchProject
+from claudebench.bench.scripted_agent import RUN, AgentScript
+from claudebench.worker.landing.model import LANDED
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from claudebench.bench.drill.fleet import DrillFleet
+    from claudebench.bench.drill.invariants import Cases
+
+CHECK = "! grep -E '^(bug|<<<<<<<|>>>>>>>)' *.txt && ! grep -h ^port *.txt | sort | uniq -d | grep ."
+CLONES = "git clone -q --bare . ../remote && git clone -q ../remote ../0/shop && git clone -q ../remote ../1/shop"
+GROUP = 10
+DEPENDENT = 7
+
+
+def script_of(number: int) -> AgentScript:
+    """Return the work of a task. In each group of ten, three share a file, one has a bug, and two take one port."""
+    group, place = divmod(number, GROUP)
+    files, repair = {f"work-{number - (place == DEPENDENT)}.txt": f"task {number} {RUN}\n"}, ("", "")
+    if place in (0, 1, 2):
+        files[f"shared-{group}.txt"] = f"task {number}\n"
+    elif place in (3, 4, 5):
+        mistake = f"port {group}" if place in (4, 5) else "bug"
+        files[f"code-{number}.txt"], repair = f"{mistake}\n", (mistake, "repaired")
+    return AgentScript(files, f"Did task {number}.", repair, commits=number % 3 == 0)
+
+
+class LandingEvidence(NamedTuple):
+    """The project, with the landing branch of the remote fetched, and the tasks that the server has completed."""
+
+    project: ScratchProject
+    completed: set[str]
+
+
+def landed_once(evidence: LandingEvidence) -> Cases:
+    """Each completed task has exactly one commit on the landing branch, and no other task has one."""
+    commits = Counter(task for _, task in evidence.project.find_commits(LANDED) if task)
+    for task in sorted({*evidence.completed, *commits}):
+        yield commits[task] == (task in evidence.completed), f"{task} has {commits[task]} commits"
+
+
+def landed_checked(evidence: LandingEvidence) -> Cases:
+    """Each commit on the landing branch passes the check."""
+    for commit, task in evidence.project.find_commits(LANDED):
+        yield evidence.project.passes_check(commit), f"the commit {commit} of {task} fails the check"
+
+
+def no_lost_work(evidence: LandingEvidence) -> Cases:
+    """All that an agent wrote has landed, or is still in a worktree or on the branch of its task."""
+    project = evidence.project
+    branches = "git -C $clone grep -h ^task $(git -C $clone for-each-ref --format='%(refname)' refs/heads)"
+    kept = project.run("sh", "-c", f"for clone in . ../?/shop; do {branches}; done; cat ../?/*.worktrees/*/*.txt")
+    for run in project.read("journal"):
+        yield run["run"] in kept.stdout, f"the line with {run['run']} that was written for {run['id']} is lost"
+
+
+class LandingWorker(WorkerProcess):
+    """`claudebench work` in one of the clones. It is started again if it ends, as it does while the server is away."""
+
+    def __init__(self, url: str, name: str, project: ScratchProject) -> None:
+        super().__init__(url, name, project.folder)
+        self._project, self._clone = project, project.folder / str(int(name.split()[1]) % 2) / "shop"
+
+    async def start(self) -> None:
+        await self._launch()
+        self._restarts = asyncio.create_task(self._keep_running())
+
+    async def _launch(self) -> None:
+        options = ("--agents", str(WORKER_CONCURRENCY), "--remote", "origin", "--workspace", "default")
+        self._process = await self._project.start_worker(self._url, self._clone, *options)
+
+    async def _keep_running(self) -> None:
+        while True:
+            await self._process.wait()
+            await self._launch()
+
+    async def kill(self) -> None:
+        self._restarts.cancel()
+        with suppress(ProcessLookupError):
+            self._process.kill()
+        await self._process.wait()
+
+
+@dataclass
+class LandingDrill(Drill):
+    """A drill whose workers are `claudebench work`."""
+
+    _project: ScratchProject | None = None
+
+    def _create_worker(self, url: str, name: str, folder: Path) -> WorkerProcess:
+        if not self._project:
+            script = {f"task {number}": script_of(number) for number in range(self.plan.tasks)}
+            self._project = ScratchProject(folder, CHECK, {"shop.txt": "shop\n"}, script)
+            self._project.shell(CLONES)
+        return LandingWorker(url, name, self._project)
+
+    async def _run(self, fleet: DrillFleet) -> DrillResult:
+        assert self._project
+        self.progress.report(f"Their agents do {self.plan.tasks} tasks in two clones, while this happens:")
+        began_s = time()
+        for number in range(self.plan.tasks):
+            after = self.acknowledged[-1:] if number % GROUP == DEPENDENT else []
+            task = await fleet.call("task.create", text=f"task {number}", dependsOn=after, maxAttempts=100)
+            self.acknowledged.append(task["id"])
+        async with asyncio.TaskGroup() as group:
+            injection = group.create_task(self._inject_all(fleet, group))
+            await self._wait_for_completion(fleet)
+            injection.cancel()
+        for worker in fleet.workers:
+            await worker.process.kill()
+        ended_s, log = time(), DrillLog(await read_events(fleet), self.acknowledged, fleet.injected)
+        events = Counter(each["event"] for each in self._project.read("events"))
+        self.progress.report(
+            f"{len(self._project.read('journal'))} runs of agents, {events['conflict']} conflicts, "
+            f"{events['check failed']} failed checks, {events['failed']} failed attempts. Checking each commit."
+        )
+        self._project.shell(f"git fetch -q ../remote {LANDED}:{LANDED}")
+        evidence = LandingEvidence(self._project, {each.subject for each in log.of_type("task.completed")})
+        invariants = [check_invariant(each, log) for each in (completed_once, one_holder, rising_epochs)]
+        invariants += [check_invariant(each, evidence) for each in (landed_once, landed_checked, no_lost_work)]
+        return DrillResult(self.plan, self.seed, log, invariants, [], 0, began_s, ended_s)
+
+    async def _inject_all(self, fleet: DrillFleet, group: asyncio.TaskGroup) -> None:
+        for fault in sorted(self.plan.faults, key=lambda each: each.at_s):
+            while (await fleet.call("task.count"))["completed"] < fault.at_s * LANDED_PER_S:  # noqa: ASYNC110
+                await asyncio.sleep(POLL_S)
+            await asyncio.sleep(fleet.chance.random())  # so that it hits any step of a landing
+            group.create_task(fleet.inject(fault, self.progress.report))

@@ -1,0 +1,77 @@
+"""The agent of the demo and of drills: `python -I -S scripted_agent.py FOLDER`, run by `claudebench work`.
+
+It has no model. `FOLDER/script.json` has an `AgentScript` for the text of each task. Each run is recorded in
+`FOLDER/journal`, outside of the repository, so that lost work is noticed. It imports only the standard library.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import subprocess
+import sys
+import time
+from pathlib import Path
+from typing import NamedTuple
+
+HOOK = Path(__file__).parents[1] / "agents" / "programs" / "hook_command.py"
+MARKERS = re.compile(r"^(<{7}|={7}|>{7}).*\n", re.MULTILINE)
+RUN = "<run>"
+"""In the text for a file, this is replaced by a name that no other run has."""
+
+
+class AgentScript(NamedTuple):
+    """What the agent does for one task. It resolves a conflict by keeping both sides.
+
+    Args:
+        files: the text that it appends to each file, unless the file has it.
+        repair: the text that it replaces after a failed check, and the replacement.
+        commits: whether it commits its work.
+        command: a command that it sends to the hook of Claude Code. It is never run.
+        waits: whether it ends only when the file `FOLDER/ID` exists.
+    """
+
+    files: dict[str, str]
+    summary: str
+    repair: tuple[str, str] = ("", "")
+    commits: bool = False
+    command: str = ""
+    waits: bool = False
+
+
+def main(folder: Path) -> None:
+    task, run = json.load(sys.stdin), os.urandom(8).hex()
+    script = AgentScript(*json.loads((folder / "script.json").read_bytes())[task["text"]])
+    feedback, written = task.get("feedback", {}).get("kind", ""), {}
+    for name, text in script.files.items():
+        path, new, repaired = Path(name), text.replace(RUN, run), text.replace(*script.repair)
+        content = path.read_text() if path.exists() else ""
+        if feedback:
+            content = MARKERS.sub("", content) if feedback == "conflict" else content.replace(text, repaired)
+        if new not in content and repaired not in content:
+            content += new
+            written[name] = new
+        (folder / run).write_text(content)
+        (folder / run).replace(path)  # a kill must not leave an empty file
+    record = {"id": task["id"], "run": run, "written": written, "feedback": feedback, "task": task}
+    with (folder / "journal").open("a") as journal:
+        journal.write(json.dumps({**record, "hook": _send_to_hook(script.command, run)}) + "\n")
+    if script.commits:
+        subprocess.run("git add -A && git commit -qm wip", shell=True, check=False)  # noqa: S602, S607
+    while script.waits and not (folder / task["id"]).exists():
+        time.sleep(0.02)
+    sys.stdout.write(f"{script.summary}\n")
+
+
+def _send_to_hook(command: str, session: str) -> dict[str, str]:
+    if not command:
+        return {}
+    call = {"hook_event_name": "PreToolUse", "tool_name": "Bash", "tool_input": {"command": command}}
+    event = json.dumps({**call, "session_id": session, "cwd": str(Path.cwd())}).encode()
+    hook = [sys.executable, "-I", "-S", str(HOOK), "--agent", "claude-code", "--url", os.environ["CLAUDEBENCH_URL"]]
+    return dict(json.loads(subprocess.check_output(hook, input=event)).get("hookSpecificOutput", {}))  # noqa: S603
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]))
