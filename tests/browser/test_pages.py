@@ -25,6 +25,7 @@ PAGES = (
     "/tasks",
     "/tasks?view=board",
     "/tasks/payments/t-1",
+    "/review",
     "/agents",
     "/agents/payments/claude-1",
     "/events",

@@ -99,7 +99,15 @@ async def test_the_page_of_a_task_begins_with_its_change(reviewer: Reviewer) -> 
 
 async def test_malformed_metadata_breaks_no_page(reviewer: Reviewer) -> None:
     """A task is shown without a change that has an unexpected form."""
-    changes = ["text", [], None, {"files": [1]}, {"check": {"state": "green"}}, {"diff": 5}, {"fileCount": -1}]
+    changes: list[object] = [
+        "text",
+        [],
+        None,
+        {"files": [1]},
+        {"check": {"state": "green"}},
+        {"diff": 5},
+        {"fileCount": -1},
+    ]
     for number, change in enumerate(changes):
         await add_landed(reviewer.client, f"Task {number}", change)
     held = await begin_task(reviewer.client, "Odd", worktree=[1], merged={}, change={"added": 10**30, "fileCount": 1})
@@ -115,9 +123,10 @@ async def test_a_page_has_at_most_twenty_diffs(reviewer: Reviewer) -> None:
     """The first line counts all tasks, and further pages have the rest."""
     for number in range(22):
         await add_landed(reviewer.client, f"Task {number}", sample_change())
+    await reviewer.client.call("task.create", text="Not begun")
     first = await reviewer.review("?page=x")
 
-    assert "22 landed" in first
+    assert "22 landed on claudebench/landed · 1 not finished" in text_of(first)
     assert len(CARD.findall(first)) == 20
     assert CARD.findall(await reviewer.review("?page=2")) == ["t-21", "t-22"]
 

@@ -64,7 +64,7 @@ def run(steps: Coroutine[Any, Any, T]) -> T:
         raise Exit(CONFLICT) from None
 
 
-def _list(client: TerminalClient, **params: str) -> Iterator[dict[str, Any]]:
+def _list(client: TerminalClient, **params: Any) -> Iterator[dict[str, Any]]:
     for _ in range(PAGES_MAX):
         page = client.call("task.list", limit=500, **params)
         yield from page["tasks"]
