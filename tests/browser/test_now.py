@@ -58,6 +58,28 @@ async def test_two_keys_allow_a_call(program: RawClient, page: Page) -> None:
     assert (await program.call("approval.wait", id=question, timeoutMs=0))["state"] == "allowed"
 
 
+async def test_a_person_answers_the_question_of_a_task(program: RawClient, page: Page) -> None:
+    """The answer becomes a comment, and a task without a change can be accepted."""
+    await program.call("system.register", instanceId="work-1", roles=[])
+    for text, question, kind in (
+        ("Replace umlauts", 'Should "ä" become "ae" by default, or as an option?', "question"),
+        ("Accept empty slugs", "They are accepted already.\nThe test test_empty shows it.", "no change"),
+    ):
+        id_ = (await program.call("task.create", text=text))["id"]
+        await program.call("task.claim", instanceId="work-1")
+        await program.call("task.ask", id=id_, instanceId="work-1", question=question, kind=kind)
+    await page.goto(root(program))
+    assert (await Axe().run(page)).response["violations"] == []
+
+    await page.get_by_label("Answer to t-1").fill("As an option")
+    await page.get_by_role("button", name="Answer t-1").press("Enter")
+    await expect(page.get_by_label("Answer to t-1")).to_be_hidden()
+    await page.get_by_role("button", name="Accept t-2").press("Enter")
+
+    assert (await program.call("task.wait", id="t-2"))["status"] == "completed"
+    assert (await program.call("task.get", id="t-1"))["comments"][-1]["text"] == "As an option"
+
+
 async def test_an_answer_for_always_can_be_taken_back(program: RawClient, page: Page) -> None:
     """It stands below the questions for an hour, with a button that revokes it."""
     await ask(program, page)

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from claudebench.domains.sessions.task_store import Handover, NoFreeTask, SessionTaskStore
-from claudebench.domains.sessions.tool_model import NewTask
+from claudebench.domains.tasks.model import NewTask
 from claudebench.errors import Conflict, LimitReached, Stale
 
 if TYPE_CHECKING:

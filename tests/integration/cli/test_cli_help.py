@@ -175,7 +175,7 @@ async def test_help_describes_the_options(tmp_path: Path) -> None:
     [
         (["ta"], "task"),
         (["task", "c"], "create comment cancel claim complete"),
-        (["task", "list", "--status", ""], "blocked cancelled completed failed in_progress pending reserved"),
+        (["task", "list", "--status", ""], "asking blocked cancelled completed failed in_progress pending reserved"),
         (["guard", "rules", "s"], "show sign"),
         (["completion", ""], "bash zsh fish"),
     ],

@@ -94,3 +94,17 @@ async def test_a_command_cannot_look_like_another_one(operator: RawClient) -> No
 
     shown = re.sub("</?span[^>]*>", "", await read_now(operator))
     assert r"echo \u202emoor\u202c\x1b[2K" + "\nrm -rf ~</code>" in shown
+
+
+async def test_the_question_of_a_task_needs_a_person(operator: RawClient) -> None:
+    """The first page has the question and a field for the answer, and offers to accept only where nothing changed."""
+    for kind in ("question", "no change"):
+        id_ = (await operator.call("task.create", text="Replace umlauts"))["id"]
+        await operator.call("task.claim", instanceId="worker-1")
+        await operator.call("task.ask", id=id_, instanceId="worker-1", question="By default?", kind=kind)
+
+    page = await read_now(operator)
+
+    assert "2 tasks have a question" in page
+    assert page.count('<form class="comment" data-call="task.answer"') == page.count("By default?") == 2
+    assert page.count('"accept": true') == 1

@@ -169,6 +169,8 @@ def print_task(task: dict[str, Any]) -> None:
     if isinstance(change := task["metadata"].get("change"), dict) and "diff" in change:
         fields["metadata"] = {name: value for name, value in task["metadata"].items() if name != "change"}
         fields["change"] = f"claudebench review {task['id']}"
+    if question := task.get("question"):  # its text is among the comments
+        fields["question"] = f"{question['kind']} of {question['by']}; claudebench task answer {task['id']} TEXT"
     output.print_fields(fields)
     if "description" in task:
         output.print_text(f"\n{task['description']}")
@@ -391,11 +393,14 @@ add_commands(
         name="finish",
         command="session.finish_task",
         request_type=f"{TOOLS}:FinishTaskRequest",
-        help="End the task that you took: completed, failed or given_back. For a worker also: question or split.",
+        help="End the task that you took: completed, failed or given_back.",
         example='claudebench task finish completed "The login works again"',
         arguments=("outcome", "summary"),
         joins_words=True,
-        descriptions={"parts": 'A part of a split, such as {"text": "Test it", "after": ["#1"]}; repeat the option'},
+        descriptions={
+            "outcome": "completed, failed or given_back; in the program of a worker also question or split",
+            "parts": 'A part of a split, such as {"text": "Test it", "after": ["#1"]}; repeat the option',
+        },
         show=print_finished,
         for_worker="agent.set_report",
         in_session=True,

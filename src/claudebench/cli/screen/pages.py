@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 from dataclasses import dataclass, field
+from textwrap import shorten
 from typing import TYPE_CHECKING, Any
 
 from claudebench.cli.caller import person_name
@@ -20,6 +21,7 @@ NOT_GUARDED = "not guarded"
 HAS_QUESTION = "has a question for you"
 WORKSPACES_READ = 10  # each takes two calls
 TASKS_READ = 50
+QUESTIONS_SHOWN, QUESTION_CHARACTERS = 3, 120
 FIRST_STEPS = (
     "No agent is running.",
     "",
@@ -112,9 +114,13 @@ def read_tasks(client: TerminalClient) -> ScreenPage:
     tasks = _read_open_tasks(client)
     names = short_names(client, tasks)
     rows = [
-        (each["id"], names[each["workspace"]], each["text"], each.get("assignedTo") or each["status"]) for each in tasks
+        (each["id"], names[each["workspace"]], each["text"], each.get("assignedTo") or _state(each)) for each in tasks
     ]
     return ScreenPage(("task", "workspace", "text", "assigned to"), rows, [] if rows else [*NO_TASKS])
+
+
+def _state(task: dict[str, Any]) -> str:
+    return "asks you" if "question" in task else str(task["status"])
 
 
 def read_files(client: TerminalClient) -> ScreenPage:
@@ -168,9 +174,15 @@ def read_pauses(client: TerminalClient) -> list[dict[str, str]]:
 
 
 def read_alerts(client: TerminalClient) -> list[str]:
-    """Return one line about each halt and each paused worker."""
-    pauses = (f"{each['instanceId']}: {each['reason']}; to try now: claudebench resume" for each in read_pauses(client))
-    return [*map(describe_halt, client.call("agent.list_halts")["halts"]), *pauses]
+    """Return one line about each halt, each paused worker and the first tasks with a question."""
+    found = client.call("problem.list", allWorkspaces=True, limit=QUESTIONS_SHOWN)
+    pauses = (f"{each['instanceId']}: {each['reason']}; to try now: claudebench resume" for each in found["pauses"])
+    questions = (
+        f"{each['id']} asks you: {shorten(each['question']['text'], QUESTION_CHARACTERS, placeholder=' …')}; "
+        f"to answer: claudebench task answer {each['id']} TEXT --workspace {each['workspace']}"
+        for each in found["asking"][:QUESTIONS_SHOWN]
+    )
+    return [*map(describe_halt, client.call("agent.list_halts")["halts"]), *pauses, *questions]
 
 
 def describe_halt(halt: dict[str, Any]) -> str:

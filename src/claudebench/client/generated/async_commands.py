@@ -604,8 +604,7 @@ class AsyncProblemCommands(AsyncCommandGroup):
     async def list(
         self, *, all_workspaces: bool | None = None, limit: int | None = None, **options: Unpack[CallOptions],
     ) -> Problems:
-        """List what a person has to decide about: failed tasks, open circuits, undelivered events, and paused workers.
-        """
+        """List what a person decides about: failed tasks, open circuits, undelivered events, pauses and questions."""
         return await self._run("problem.list", Problems, options, allWorkspaces=all_workspaces, limit=limit)
 
 

@@ -107,6 +107,16 @@ class AnsweredQuestion(ApiType, kw_only=True):
     remembered: RememberedAnswer | None = None
 
 
+class AskingTask(ApiType, kw_only=True):
+    """A task that waits for `task.answer`."""
+
+    workspace: str
+    id: str
+    epoch: int
+    text: str
+    question: TaskQuestion
+
+
 class AuditAcceptResult(ApiType, kw_only=True):
     """The new head, and the findings at and after the previous head."""
 
@@ -1012,12 +1022,13 @@ class PermissionAnswer(ApiType, kw_only=True):
 
 
 class Problems(ApiType, kw_only=True):
-    """The failed tasks, the latest first, the open circuits, the consumer groups with dead letters, and pauses."""
+    """The failed tasks, the latest first, the open circuits, groups with dead letters, pauses and questions."""
 
     tasks: list[FailedTask]
     circuits: list[OpenCircuit]
     deliveries: list[FailedDeliveries]
     pauses: list[WorkerPause]
+    asking: list[AskingTask]
 
 
 class Question(ApiType, kw_only=True):

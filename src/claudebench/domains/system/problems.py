@@ -1,4 +1,4 @@
-"""`problem.list`: what a person has to decide about, besides the questions of agents."""
+"""`problem.list`: what a person has to decide about, besides the approval of tool calls."""
 
 from __future__ import annotations
 
@@ -18,6 +18,8 @@ from claudebench.core.store.script import LuaScript
 from claudebench.core.store.workspaces import AllWorkspaces, Workspaces
 from claudebench.domains.resilience.model import CIRCUIT_CAUSES
 from claudebench.domains.sessions.model import read_text_start
+from claudebench.domains.tasks.model import TaskQuestion
+from claudebench.domains.tasks.stored_task import read_question
 
 if TYPE_CHECKING:
     from claudebench.core.store.connection import Connection
@@ -30,7 +32,7 @@ class ListProblems(msgspec.Struct, rename="camel", forbid_unknown_fields=True):
     """problem.list."""
 
     all_workspaces: AllWorkspaces = False
-    limit: Annotated[int, Meta(ge=1, le=100, description="Maximum number of failed tasks of a workspace")] = 20
+    limit: Annotated[int, Meta(ge=1, le=100, description="Maximum number of tasks of each kind and workspace")] = 20
 
 
 class FailedTask(msgspec.Struct, rename="camel"):
@@ -49,6 +51,16 @@ class FailedTask(msgspec.Struct, rename="camel"):
     age_ms: int
     dead_letter: bool
     epoch: int
+
+
+class AskingTask(msgspec.Struct):
+    """A task that waits for `task.answer`."""
+
+    workspace: str
+    id: str
+    epoch: int
+    text: str
+    question: TaskQuestion
 
 
 class OpenCircuit(msgspec.Struct, rename="camel"):
@@ -78,12 +90,13 @@ class WorkerPause(msgspec.Struct, rename="camel"):
 
 
 class Problems(msgspec.Struct, rename="camel"):
-    """The failed tasks, the latest first, the open circuits, the consumer groups with dead letters, and pauses."""
+    """The failed tasks, the latest first, the open circuits, groups with dead letters, pauses and questions."""
 
     tasks: list[FailedTask]
     circuits: list[OpenCircuit]
     deliveries: list[FailedDeliveries]
     pauses: list[WorkerPause]
+    asking: list[AskingTask]
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +104,7 @@ class ProblemStore:
     connection: Connection
 
     async def list(self, workspace: str, given_ms: str, limit: int) -> Problems:
-        tasks, circuits, groups, pauses = await self.connection.run(PROBLEMS, workspace, given_ms, limit)
+        tasks, circuits, groups, pauses, asking = await self.connection.run(PROBLEMS, workspace, given_ms, limit)
         return Problems(
             [_failed_task(workspace, *task) for task in tasks],
             [
@@ -100,6 +113,10 @@ class ProblemStore:
             ],
             [FailedDeliveries(workspace, group.decode(), count) for group, count in groups],
             [WorkerPause(workspace, name.decode(), reason.decode()) for name, reason in sorted(pauses)],
+            [
+                AskingTask(workspace, f"t-{n}", epoch, read_text_start(text), read_question(question))
+                for n, epoch, text, question in asking
+            ],
         )
 
 
@@ -133,7 +150,7 @@ def _read_error(stored: bytes) -> str:
 
 @handler("problem.list", consistency=Consistency.LINEARIZABLE, changes=False)
 async def list_(request: ListProblems, context: Context, problems: ProblemStore, workspaces: Workspaces) -> Problems:
-    """List what a person has to decide about: failed tasks, open circuits, undelivered events, and paused workers."""
+    """List what a person decides about: failed tasks, open circuits, undelivered events, pauses and questions."""
     names = await workspaces.select(context.workspace, all_workspaces=request.all_workspaces)
     found = await asyncio.gather(*(problems.list(name, context.given_ms, request.limit) for name in names))
     return Problems(
@@ -141,6 +158,7 @@ async def list_(request: ListProblems, context: Context, problems: ProblemStore,
         list(chain.from_iterable(each.circuits for each in found)),
         list(chain.from_iterable(each.deliveries for each in found)),
         list(chain.from_iterable(each.pauses for each in found)),
+        list(chain.from_iterable(each.asking for each in found)),
     )
 
 
@@ -169,6 +187,7 @@ EXAMPLES = {
                     "circuits": [],
                     "deliveries": [],
                     "pauses": [],
+                    "asking": [],
                 },
                 given=(
                     ("task.create", {"text": "Publish the release", "maxAttempts": 1}),

@@ -77,20 +77,25 @@ class Attention:
     @property
     def items(self) -> list[AttentionItem]:
         """All that needs a person, in the order of the page `/`."""
-        return list(self._describe())
+        return [*self._describe_waiting(), *self._describe_failures()]
 
-    def _describe(self) -> Iterator[AttentionItem]:
+    def _describe_waiting(self) -> Iterator[AttentionItem]:
         for halt in self.halts:
             yield AttentionItem(halt.workspace, f"halt-{halt.workspace}", f"{halted_agents(halt)} are halted")
         for question in self.questions:
             text = f"{question.instance_id or 'A program'} asks to run {question.call}"
             yield AttentionItem(question.workspace, f"question-{question.workspace}-{question.id}", text)
+        for each in self.problems.asking:
+            id_ = f"asking-{each.workspace}-{each.id}-{each.epoch}"
+            yield AttentionItem(each.workspace, id_, f"{each.id} waits for your answer: {each.text}")
         for agent in self.asking_agents:
             workspace, name = agent.session.workspace, agent.session.instance_id
             yield AttentionItem(workspace, f"asks-{workspace}-{name}", f"{name} asks: {agent.asks}")
         for session, names in self.deadlocked:
             id_ = f"deadlock-{session.workspace}-{session.instance_id}"
             yield AttentionItem(session.workspace, id_, f"{names} wait for each other's files")
+
+    def _describe_failures(self) -> Iterator[AttentionItem]:
         for circuit in self.problems.circuits:
             id_ = f"circuit-{circuit.workspace}-{circuit.circuit}"
             yield AttentionItem(circuit.workspace, id_, f"Calls of {circuit.circuit} are refused")

@@ -2,24 +2,28 @@
 --
 -- flags  allow-oom
 -- uses  circuit task
--- KEYS  task ls circuits groups letters alive inst
+-- KEYS  task ls circuits groups letters alive inst asking
 -- ARGV  given_ms limit
--- Returns {tasks, circuits, groups, pauses}. A task is {n, text, agent, error, attempts, max_attempts, ms since
--- it failed, dead, epoch}; its text and its error are JSON that is cut off. A circuit is {name, state, ms until
+-- Returns {tasks, circuits, groups, pauses, questions}. A task is {n, text, agent, error, attempts, max_attempts, ms
+-- since it failed, dead, epoch}; its text and its error are JSON that is cut off. A circuit is {name, state, ms until
 -- half-open, reason}, a group {name, dead letters}, a pause {instance, reason}. Tasks that failed more than FAILED_MS
--- ago are left out.
+-- ago are left out. A question is {n, epoch, text, question (JSON)}; those of the oldest tasks come first.
 local FAILED_MS, SCANNED_MAX, TEXT_BYTES, INSTANCES_MAX = 86400000, 200, 1000, 1000
 local tasks, circuits, groups = {}, {}, {}
+local function read_task(n, field)
+  local text, doc, value = unpack(redis.call('HMGET', k_task(n), 'text', 'doc', field))
+  return string.sub(text or string.sub(doc, #'{"text":' + 1), 1, TEXT_BYTES), value or ''
+end
+
 local newest = redis.call('ZREVRANGEBYSCORE', k_ls('failed', 'updated'), '+inf', now_ms - FAILED_MS,
   'LIMIT', 0, SCANNED_MAX)
 for _, n in ipairs(newest) do
   local t = load_task(n)
   if #tasks == tonumber(limit) then break end
   if now_ms - t.finished_ms < FAILED_MS then
-    local text, doc, err = unpack(redis.call('HMGET', k_task(n), 'text', 'doc', 'error'))
-    tasks[#tasks + 1] = {t.n, string.sub(text or string.sub(doc, #'{"text":' + 1), 1, TEXT_BYTES), t.owner,
-      string.sub(err or '', 1, TEXT_BYTES), t.attempts, t.max_attempts, math.max(now_ms - t.finished_ms, 0),
-      t.dead and 1 or 0, t.epoch}
+    local text, err = read_task(n, 'error')
+    tasks[#tasks + 1] = {t.n, text, t.owner, string.sub(err, 1, TEXT_BYTES), t.attempts, t.max_attempts,
+      math.max(now_ms - t.finished_ms, 0), t.dead and 1 or 0, t.epoch}
   end
 end
 
@@ -38,4 +42,7 @@ for _, i in ipairs(redis.call('ZRANGEBYSCORE', k_alive, '(' .. now_ms, '+inf', '
   local reason = redis.call('HGET', k_inst(i), 'pause')
   if reason then pauses[#pauses + 1] = {i, reason} end
 end
-return {tasks, circuits, groups, pauses}
+
+local questions = redis.call('ZRANGE', k_asking, 0, limit - 1)
+for at, n in ipairs(questions) do questions[at] = {tonumber(n), load_task(n).epoch, read_task(n, 'result')} end
+return {tasks, circuits, groups, pauses, questions}

@@ -95,6 +95,8 @@ def summarise(attention: Attention, *, is_past: bool = False) -> str:
     if asking:
         verb = "waited" if is_past else "waits" if asking == 1 else "wait"
         parts.append(f"{_count(asking, 'agent')} {verb} for your answer")
+    if asked := len(attention.problems.asking):
+        parts.append(f"{_count(asked, 'task')} {'had' if is_past else 'has' if asked == 1 else 'have'} a question")
     if blocked := sum(len(session.deadlock or ()) for session, _ in attention.deadlocked):
         parts.append(f"{blocked} agents {'waited' if is_past else 'wait'} for each other's files")
     if circuits := len(attention.problems.circuits):
