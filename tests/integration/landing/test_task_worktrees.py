@@ -7,6 +7,7 @@ import os
 import shutil
 import socket
 import subprocess
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -28,6 +29,8 @@ TASK = {"id": "t-17", "createdAt": "2026-03-01T09:00:00Z"}
 LATER_TASK = {"id": "t-17", "createdAt": "2026-04-01T09:00:00Z"}
 FILES = {"a": "a\n", "web/b": "b\n", ".gitignore": ".env\nreports/\n.claude/\n"}
 ADD_SUBMODULE = ("-c", "protocol.file.allow=always", "submodule", "--quiet", "add")
+
+rare = partial(pytest.param, marks=pytest.mark.soak)  # each example runs git about 80 times
 
 
 @pytest.fixture
@@ -156,15 +159,15 @@ async def test_a_repository_needs_a_commit(tmp_path: Path) -> None:
     [
         ("echo 1 > a; git commit -qam a; git checkout -qb other; rm web/b; touch 'n ew'", ["M a", "A n ew", "D web/b"]),
         ("git update-index --skip-worktree a; echo 1 > a", ["M a"]),
-        ("git update-index --assume-unchanged a; echo 1 > a", ["M a"]),
-        ("git sparse-checkout set docs; echo 1 > a", ["M a"]),
-        ("mv web www; ln -s www web; rm a; mkdir a; touch a/c", ["D a", "A a/c", "A web", "D web/b", "A www/b"]),
-        ("mkdir reports; touch reports/x reports/y; git add -f reports/x", ["A reports/x"]),
-        ("echo a >> .gitignore; git rm -q --cached a", ["M .gitignore", "D a"]),
+        rare("git update-index --assume-unchanged a; echo 1 > a", ["M a"]),
+        rare("git sparse-checkout set docs; echo 1 > a", ["M a"]),
+        rare("mv web www; ln -s www web; rm a; mkdir a; touch a/c", ["D a", "A a/c", "A web", "D web/b", "A www/b"]),
+        rare("mkdir reports; touch reports/x reports/y; git add -f reports/x", ["A reports/x"]),
+        rare("echo a >> .gitignore; git rm -q --cached a", ["M .gitignore", "D a"]),
         ("mkdir __pycache__ env; touch __pycache__/a.pyc env/pyvenv.cfg env/x; git add -A; touch .coverage", []),
         ("git init -q empty; git clone -q . lib; git add lib 2> /dev/null; git commit -qm lib", []),
-        ("git checkout -q --orphan new; echo 1 > a", ["M a"]),
-        ("rm .git; git init -q; echo 1 > a", ["M a"]),
+        rare("git checkout -q --orphan new; echo 1 > a", ["M a"]),
+        rare("rm .git; git init -q; echo 1 > a", ["M a"]),
     ],
 )  # fmt: skip
 async def test_the_change_is_what_the_agent_left(shop: Path, script: str, expected: list[str]) -> None:
@@ -188,10 +191,14 @@ async def test_a_committed_cache_is_no_cache(shop: Path) -> None:
 
 async def test_files_of_the_setup_are_no_change(shop: Path) -> None:
     """This holds if the agent runs the set-up again and commits everything, but not for a file that it edits."""
-    setup = "echo 1 > uv.lock; echo 1 > a; mkdir -p vendor reports; touch vendor/x; chmod 500 vendor"
+    setup = (
+        "echo 1 > uv.lock; echo 1 > a; mkdir -p vendor reports; test -e vendor/x || touch vendor/x; chmod 500 vendor"
+    )
     async with check_out(await open_worktrees(shop, setup)) as worktree:
         act(worktree, f"{setup}; git add -A; git commit -qm all")
         assert await changes(worktree) == []
+        await worktree.update(land(shop, {"other": ""}))
+        assert (await changes(worktree), (worktree.path / "a").read_text()) == ([], "1\n")
         act(worktree, "echo 2 > uv.lock")
         assert await changes(worktree) == ["A uv.lock"]
         assert await worktree.remove() == []
@@ -223,7 +230,7 @@ async def test_ignored_files_are_included_and_never_land(shop: Path) -> None:
         ("echo only > reports/audit.md", "reports/"),
         ("git worktree add -q .claude/helper -b helper; echo only > .claude/helper/fix.py", ".claude/"),
         ("git init -q lib; git -C lib -c user.name=a -c user.email=a@b commit -q --allow-empty -m only", "lib/"),
-        ("rm .git; git init -q", ".git/"),
+        rare("rm .git; git init -q", ".git/"),
     ],
 )
 async def test_the_only_copy_of_a_file_stays(shop: Path, script: str, kept: str) -> None:
@@ -303,12 +310,12 @@ async def test_a_reset_does_not_revert_landed_work(shop: Path) -> None:
     ("script", "unresolved"),
     [
         ('cd "$(git rev-parse --git-dir)"; touch index.lock HEAD.lock ../../refs/heads/claudebench/t-17.lock', []),
-        ("git checkout -q --detach", []),
+        rare("git checkout -q --detach", []),
         (f"git rebase {LANDED} || echo half > half", []),
-        (f"git cherry-pick {LANDED} || true", ["a"]),
-        ("git bisect start HEAD main", []),
-        ("rm -rf $PWD", []),
-        ("rm .git; git -C ../../shop worktree prune", []),
+        rare(f"git cherry-pick {LANDED} || true", ["a"]),
+        rare("git bisect start HEAD main", []),
+        rare("rm -rf $PWD", []),
+        rare("rm .git; git -C ../../shop worktree prune", []),
         ("cd ..; rm -rf t-17; ln -s ../shop t-17", []),
     ],
 )

@@ -99,12 +99,14 @@ class Worktree:
 
     async def update(self, tip: str) -> list[str]:
         """Put the work on top of `tip`, and return the files with conflicts."""
-        base, work = await self._save_work()
-        commit, conflicts = tip, list[str]()
-        if work != base:
-            tree, conflicts = await self._files.checkout.git.merge(base, work, tip)
-            commit = work if base == tip else await self._commit(tree, f"Merge {LANDED}", work, tip)
-        await self._files.move_to(commit, base=tip, conflicts=sorted({*conflicts, *await self.unresolved()}))
+        files, (base, work) = self._files, await self._save_work()
+        if base == tip:
+            return []
+        tree, conflicts = await files.checkout.git.merge(base, work, tip)
+        commit = tip if work == base else await self._commit(tree, f"Merge {LANDED}", work, tip)
+        changed = (await self._git.run("ls-files", "-z", "--modified")).split("\0")
+        setup = "" if any(map(files.is_made, changed)) else files.record.setup  # the move restores such a file
+        await files.move_to(commit, base=tip, setup=setup, conflicts=sorted({*conflicts, *await self.unresolved()}))
         await self._set_up(Snapshot(tip, commit))
         return conflicts
 
