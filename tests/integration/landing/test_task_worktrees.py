@@ -297,13 +297,14 @@ async def test_an_agent_can_take_in_landed_work_itself(shop: Path, script: str) 
 
 
 async def test_a_reset_does_not_revert_landed_work(shop: Path) -> None:
-    """The change is measured from the commit to which the agent went back."""
+    """The change is measured from the commit to which the agent went back, or the worker with an outdated tip."""
     tip = land(shop, {"other": ""})
     async with (await open_worktrees(shop)).check_out(TASK, tip) as worktree:
         act(worktree, "git reset -q --hard main; touch new")
         assert await changes(worktree) == ["A new"]
-        await worktree.update(tip)
-        assert (await changes(worktree), worktree.base) == (["A new"], tip)
+        for base in (tip, git(shop, "rev-parse", "main")):
+            await worktree.update(base)
+            assert (await changes(worktree), worktree.base) == (["A new"], base)
 
 
 @pytest.mark.parametrize(

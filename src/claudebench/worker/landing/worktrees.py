@@ -103,7 +103,11 @@ class Worktree:
         if base == tip:
             return []
         tree, conflicts = await files.checkout.git.merge(base, work, tip)
-        commit = tip if work == base else await self._commit(tree, f"Merge {LANDED}", work, tip)
+        # If the tip is older, `base` must not stay below the work: the difference between them would land as a revert
+        parents = [tip] if await self._git.run("rev-list", "-1", base, f"^{tip}", "--") else [work, tip]
+        if conflicts and work not in parents:
+            await self._keep(work)
+        commit = tip if work == base else await self._commit(tree, f"Merge {LANDED}", *parents)
         changed = (await self._git.run("ls-files", "-z", "--modified")).split("\0")
         setup = "" if any(map(files.is_made, changed)) else files.record.setup  # the move restores such a file
         await files.move_to(commit, base=tip, setup=setup, conflicts=sorted({*conflicts, *await self.unresolved()}))
@@ -148,7 +152,7 @@ class Worktree:
             return
         own = files.record.own
         if own is None and (files.record.setup or not self.is_new):
-            changed = await self._git.run("diff-tree", "-r", "-z", "--name-only", base, work)
+            changed = await self._git.run("diff-tree", "-r", "-z", "--name-only", base, work, "--")
             own = changed.split("\0") + self._own_files(await files.list_uncommitted())
         try:
             await files.set_up(self._project, setup, included, own or [], self._on_output)
@@ -184,7 +188,9 @@ class Worktree:
                     await self._keep(commit)
                 await files.move_to(work, conflicts=[])
                 return await self._save_work()
-        if former not in {"", head} and await self._git.run("rev-list", "-1", former, f"^{commit}", f"^{self.base}"):
+        if former not in {"", head} and await self._git.run(
+            "rev-list", "-1", former, f"^{commit}", f"^{self.base}", "--"
+        ):
             await self._keep(former)  # the agent has left these commits for another branch
         await files.set_head(commit)
         files.save(base=base)
