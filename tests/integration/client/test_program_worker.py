@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
 from tests.integration.command_line import run_command
-from tests.support.git import create_repository, git
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     from tests.integration.command_line import CommandResult
 
     from claudebench.testing import RawClient, Server
@@ -89,19 +89,3 @@ async def test_a_program_that_cannot_start_uses_no_attempt(tmp_path: Path, share
     assert f"{second} not started after" in done.out
     assert "agent' was not found" in done.out
     assert done.code == 1
-
-
-async def test_a_failed_task_shows_its_worktree(tmp_path: Path, shared: Server, asking: RawClient) -> None:
-    """A worktree with changes stays, and `task.get` has its path and branch. An unchanged one is removed."""
-    shop = create_repository(tmp_path / "shop")
-    changed, unchanged = await create(asking, "change"), await create(asking, "0")
-
-    done = await work(shop, shared, asking, "--worktree", *PROGRAM, "{text}")
-
-    tasks = [await asking.call("task.get", id=each) for each in (changed, unchanged)]
-    place = tasks[0]["metadata"]["worktree"]
-    assert (Path(place["path"]) / "new").exists()
-    assert git(shop, "branch", "--list", "claudebench/*", "--format=%(refname:short)") == place["branch"]
-    assert [each["status"] for each in tasks] == ["failed", "completed"]
-    assert tasks[1]["metadata"]["worktree"] is None
-    assert "without uncommitted changes" in done.err

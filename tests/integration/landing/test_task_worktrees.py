@@ -11,6 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from tests.integration.command_line import run_command
 from tests.integration.repositories import commit_files, git, scratch_repository, write_files
 
 from claudebench.errors import SettingsError
@@ -23,6 +24,7 @@ from claudebench.worker.landing.worktrees import SetupFailed, Worktrees, open_ch
 if TYPE_CHECKING:
     from pathlib import Path
 
+    from claudebench.testing import RawClient, Server
     from claudebench.worker.landing.worktrees import Worktree
 
 TASK = {"id": "t-17", "createdAt": "2026-03-01T09:00:00Z"}
@@ -452,3 +454,21 @@ async def test_no_file_of_an_agent_makes_git_run_a_command(shop: Path, monkeypat
 
     assert not canary.exists(), canary.read_text()
     assert git(shop, "cat-file", "blob", f"{commit}:a") == "MINE"
+
+
+@pytest.mark.asyncio(loop_scope="session")
+async def test_a_task_shows_the_worktree_that_stays(shop: Path, shared: Server, asking: RawClient) -> None:
+    """It stays after a failure with changes, and after a landing without the only copy of a file, which is named."""
+    for text in ("touch new; exit 1", "exit 1", "touch new", "touch other; mkdir reports; touch reports/audit.md"):
+        await asking.call("task.create", text=text, maxAttempts=1)
+    options = ("--worktree", "--until-empty", "--url", shared.url, "--workspace", asking.path.split("/")[2])
+    home = {"HOME": str(shop.parent), "XDG_CONFIG_HOME": str(shop.parent / "config")}
+
+    done = await run_command(shop, "worker", *options, "sh", "-c", 'eval "$1"', "sh", "{text}", environment=home)
+
+    tasks = [await asking.call("task.get", id=f"t-{number}") for number in range(1, 5)]
+    failed, empty, landed, kept = (each["metadata"]["worktree"] for each in tasks)
+    assert [each["status"] for each in tasks] == ["failed", "failed", "completed", "completed"]
+    assert (git(shop, "diff", "--name-only", "main", failed["branch"]), empty, landed) == ("new", None, None)
+    assert f"{kept['path']} is kept, because it has reports/" in done.out
+    assert (shop / kept["path"] / "reports" / "audit.md").exists()
