@@ -86,6 +86,6 @@ async def test_a_program_that_cannot_start_uses_no_attempt(tmp_path: Path, share
 
     tasks = [await asking.call("task.get", id=each) for each in (first, second)]
     assert [(each["status"], each["attempts"]) for each in tasks] == [("completed", 1), ("pending", 0)]
-    assert f"{second} not started after" in done.out
+    assert f"{second}   not started" in done.out
     assert "agent' was not found" in done.out
     assert done.code == 1

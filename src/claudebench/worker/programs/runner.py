@@ -64,7 +64,7 @@ class ProgramOutput:
         if not (shown := [each for each in map(self._read, lines) if each is not None]):
             return
         text = to_utf8("\n".join(shown))
-        self._end = f"{self._end}{text}\n"[-END_CHARACTERS_MAX:]
+        self._end = f"{self._end}\n{text}"[-END_CHARACTERS_MAX:]
         if line := last_line(self._end):
             self._on_line(self._job, line)
         if self._left >= 0:
