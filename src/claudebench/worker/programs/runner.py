@@ -12,7 +12,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any
 
 from claudebench import trace_context
-from claudebench.errors import Conflict, NotFound, RateLimited, Stale, TimedOut, Unavailable
+from claudebench.errors import Conflict, LimitReached, NotFound, RateLimited, Stale, TimedOut, Unavailable
 from claudebench.retry import doubled_s
 from claudebench.worker.job import OUTPUT_MAX, AskPerson, FailTask, Job, ReleaseTask, SplitTask, to_utf8
 from claudebench.worker.programs.arguments import find_program
@@ -225,6 +225,10 @@ class ProgramRunner:
             try:
                 return await self.client.call(method, **params)
             except (RateLimited, TimedOut, Unavailable):
+                await asyncio.sleep(ASK_AGAIN_S)
+            except LimitReached as error:
+                if error.data.get("reason") not in {"disk", "memory"}:  # a full store is not the fault of the task
+                    raise
                 await asyncio.sleep(ASK_AGAIN_S)
             except (Conflict, NotFound, Stale) as error:
                 raise TaskInterrupted(error.message) from None
