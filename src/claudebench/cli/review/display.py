@@ -46,7 +46,7 @@ def _summarise(items: list[ReviewItem], state: dict[str, Any]) -> Iterator[Line]
         change = item.change or CodeChange()
         yield from (("warning", f"       ! {_shorten(each)}") for each in change.warnings)
         last = change.check.output.strip().rpartition("\n")[2] if item.group == "check failed" else ""
-        texts = item.detail, last, item.worktree and f"work is kept in {item.worktree}"
+        texts = item.detail, "" if last in item.detail else last, item.worktree and f"work is kept in {item.worktree}"
         yield from (("same", f"       {_shorten(each)}") for each in texts if each)
 
 
