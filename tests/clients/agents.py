@@ -146,12 +146,12 @@ class User:
         command = (sys.executable, "-m", "claudebench", *words)
         return (await asyncio.to_thread(subprocess.check_output, command, env=variables, cwd=self.repository)).decode()
 
-    async def work(self, agent: str, *steps: Step, **variables: str) -> ScriptedApi:
+    async def work(self, agent: str, *steps: Step, options: str = "", **variables: str) -> ScriptedApi:
         """Run a worker that starts an agent for each task, until no task is left. `variables` are for the agent."""
         with ScriptedApi(steps) as api:
             command = self._command(agent, api, f"{AGENTS[agent].once} {{text}}")
-            options = ("--worktree", "--until-empty", "--timeout", "2m")
-            await self.claudebench("worker", *options, "--", *command, **self._variables(agent, api), **variables)
+            words = ("worker", *options.split(), "--until-empty", "--timeout", "2m", "--", *command)
+            await self.claudebench(*words, **self._variables(agent, api), **variables)
             return api
 
     @asynccontextmanager
@@ -164,6 +164,7 @@ class User:
         variables = {
             **self._variables(agent, api),
             "CLAUDEBENCH_DATA_DIR": str(self._server.data_dir),
+            "GEMINI_CLI_NO_RELAUNCH": "",
             "GEMINI_MODEL": "gemini-2.5-pro",
             "IS_SANDBOX": "",
             "PATH": self.install(agent),

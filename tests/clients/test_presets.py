@@ -36,7 +36,8 @@ LIMIT_S = 7200
 def usage_limit(agent: str, reset: int) -> TooManyRequests:
     """Return the answer of the agent's vendor to an account that has reached its limit."""
     if agent == "claude-code":
-        headers = {"anthropic-ratelimit-unified-status": "rejected", "anthropic-ratelimit-unified-reset": reset}
+        limit = {"status": "rejected", "reset": reset, "representative-claim": "five_hour"}
+        headers: dict[str, object] = {f"anthropic-ratelimit-unified-{name}": value for name, value in limit.items()}
         return TooManyRequests({"type": "rate_limit_error", "message": "no"}, headers)
     if agent == "codex":
         headers = {"x-codex-primary-used-percent": 100, "x-codex-primary-reset-at": reset}
@@ -66,7 +67,8 @@ async def test_an_agent_lands_returns_and_pauses(agent: str, user: User, server:
         second_round.append(json.dumps(api.request))
 
     began = int(time.time())
-    first = (shell(agent, DANGEROUS), shell(agent, "echo $((6 * 7))-tests-fail > broken; touch login.py"), "First try")
+    change = "echo $((6 * 7))-tests-fail > broken; /usr/bin/env touch login.py"
+    first = (shell(agent, DANGEROUS), shell(agent, change), "First try")
     finish = tool(agent, "finish_task", outcome="completed", summary="The login works")
     second = (remember, shell(agent, "rm broken"), shell(agent, ASKED), finish, "Second try")
     variables = SUBSCRIPTION if agent == "claude-code" else {}
@@ -99,11 +101,11 @@ async def test_an_agent_lands_returns_and_pauses(agent: str, user: User, server:
     assert agent == "copilot" or any(each in paused for each in resets)
 
 
-@pytest.mark.parametrize("agent", ["claude-code", "codex"])
+@pytest.mark.parametrize("agent", ["claude-code", "codex", "gemini"])
 async def test_a_lost_conversation_starts_afresh(agent: str, user: User, server: Server) -> None:
     """An agent whose conversation was deleted after a failed check gets the whole task again."""
     scratch_repository(user.repository)
-    check = f"! test -e broken || {{ rm -r {user.home}/.claude/projects {user.home}/.codex/sessions; false; }}"
+    check = f"! test -e broken || {{ cd {user.home}; rm -r .claude/projects .codex/sessions .gemini/tmp; false; }}"
     steps = (shell(agent, "touch broken login.py"), "First try", shell(agent, "rm broken"), "Second try")
     async with server.client(workspace=find_workspace(user.repository)) as client:
         await client.call("task.create", text="Fix the login", maxAttempts=1)

@@ -35,7 +35,7 @@ class Preset(ABC):
     def launch(self, command: list[str], assignment: Assignment) -> Launch:
         """Add the prompt and the conversation to the program with its options. Nothing in the prompt is expanded."""
         resume = [f"{self.resume_option}={assignment.conversation}"] if assignment.conversation else []
-        return Launch([*command, *resume], assignment.prompt.encode(), {})
+        return Launch([*command, *resume], assignment.prompt.encode(errors="replace"), {})
 
     def launch_own(self, launch: Launch, command: list[str], assignment: Assignment) -> Launch:  # noqa: ARG002
         """Change the `launch` of a command of the user so that nothing in the text of the task is expanded."""

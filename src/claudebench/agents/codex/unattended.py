@@ -15,10 +15,9 @@ from claudebench.agents.codex.settings import AGENT, CONFIG, HOOKS_ON, HOOKS_TRU
 from claudebench.agents.preset import Json, Preset, describe_call
 from claudebench.agents.setup.json_settings import NAME
 from claudebench.agents.setup.settings_files import decode, user_folder
-from claudebench.worker.programs.program import Launch
 
 if TYPE_CHECKING:
-    from claudebench.worker.programs.program import Assignment, Ending
+    from claudebench.worker.programs.program import Assignment, Ending, Launch
 
 SANDBOX = "--sandbox=workspace-write --config=sandbox_workspace_write.network_access=true"
 UNCONFINED = "danger-full-access"
@@ -41,7 +40,8 @@ class CodexPreset(Preset):
 
     def launch(self, command: list[str], assignment: Assignment) -> Launch:
         resume = ["resume", "--", assignment.conversation] if assignment.conversation else []
-        return Launch([*command, *_overrides(assignment.prompt), *resume, "-"], assignment.prompt.encode(), {})
+        command = [*command, *_overrides(assignment.prompt), *resume, "-"]
+        return super().launch(command, assignment._replace(conversation=""))
 
     def launch_own(self, launch: Launch, command: list[str], assignment: Assignment) -> Launch:  # noqa: ARG002
         words = list(launch.command)

@@ -11,7 +11,8 @@ if TYPE_CHECKING:
 
 
 class CopilotPreset(Preset):
-    usual_options = "--output-format=json --allow-tool=shell --allow-tool=write --allow-all-urls --no-ask-user"
+    # Without the last two, it refuses each command that names a URL or a path such as /usr/bin/env.
+    usual_options = "--output-format=json --no-ask-user --allow-tool=shell,write --allow-all-urls --allow-all-paths"
     resume_option = "--session-id"
     switches = r"--config-dir\b"
 
