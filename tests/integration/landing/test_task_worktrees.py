@@ -298,6 +298,15 @@ async def test_an_agent_can_take_in_landed_work_itself(shop: Path, script: str) 
         assert (await changes(worktree), worktree.base, await worktree.unresolved()) == (["M a"], tip, [])
 
 
+async def test_an_unfinished_rebase_hides_no_markers(shop: Path) -> None:
+    """The work returns to where the rebase began. The markers that it had there still keep it from landing."""
+    async with check_out(await open_worktrees(shop)) as worktree:
+        act(worktree, "echo mine > a")
+        assert await worktree.update(land(shop, {"a": "theirs\n"})) == ["a"]
+        act(worktree, f"git rebase -q {LANDED} || echo both > a; git add a")
+        assert (await changes(worktree), await worktree.unresolved()) == (["M a"], ["a"])
+
+
 async def test_a_reset_does_not_revert_landed_work(shop: Path) -> None:
     """The change is measured from the commit to which the agent went back, or the worker with an outdated tip."""
     tip = land(shop, {"other": ""})

@@ -186,7 +186,7 @@ class Worktree:
             ):
                 if commit != head:
                     await self._keep(commit)
-                await files.move_to(work, conflicts=[])
+                await files.move_to(work)
                 return await self._save_work()
         if former not in {"", head} and await self._git.run(
             "rev-list", "-1", former, f"^{commit}", f"^{self.base}", "--"
