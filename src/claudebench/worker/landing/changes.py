@@ -32,7 +32,7 @@ CHECK_SETTING = re.compile(
     r"|\[tool[.:]pytest|.*--(deselect|ignore)\b)",
     re.MULTILINE,
 )
-TEST_FILE = re.compile(r"(.*/)?((tests?|specs?|__tests__)/|test_[^/]*$)|.*([._](test|spec)|Tests?)\.\w+$")
+TEST_FILE = re.compile(r"(.*/)?((tests?|specs?|__tests__)/|test_[^/]*$|tests?\.\w+$)|.*([._](test|spec)|Tests?)\.\w+$")
 TEST = re.compile(
     r"^([-+])[ \t]*(?:(?:async )?def test|func Test|(?:[xf]?it|x?test)(?:\.\w+)*[( ]\s*['\"`]"
     r"|#\[(?:\w+::)?test\b|@Test\b)",
