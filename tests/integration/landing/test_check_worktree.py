@@ -50,6 +50,12 @@ async def test_the_check_gets_no_token_and_its_output_is_bounded(shop: Path, mon
     assert len(result.output.encode()) <= CHECK_BYTES_MAX
 
 
+async def test_the_output_has_no_colours(shop: Path) -> None:
+    """Some projects force them. They would hide the text from a person, and use up the space for it."""
+    result = await check(shop, r"printf '\033[1;31m1 failed'; printf '\033[0m%.0s' $(seq 5000)")
+    assert result.output == "1 failed"
+
+
 async def test_the_processes_of_a_check_end_with_it(shop: Path) -> None:
     """A check that exceeds its time limit has failed."""
     left = await check(shop, "sleep 600 & echo $!")

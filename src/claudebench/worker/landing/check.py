@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import re
 import socket
 from pathlib import Path
 from time import monotonic
@@ -15,6 +16,7 @@ from claudebench.worker.programs.process import run_program
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
+COLOUR = re.compile(rb"\x1b\[[\d;]*[mK]")
 NOT_FOUND = 127
 NOT_FOUND_HINT = (
     "a command was not found. A worktree has none of the ignored files of your checkout, such as .venv or "
@@ -37,7 +39,7 @@ async def run_shell(
     end, began_s = bytearray(), monotonic()
 
     def add(output: bytes) -> None:
-        end[:] = (end + output)[-CHECK_BYTES_MAX:]
+        end[:] = COLOUR.sub(b"", end + output)[-CHECK_BYTES_MAX:]
         on_output(output)
 
     env = {name: value for name, value in environment.items() if not name.upper().startswith("CLAUDEBENCH_")}
