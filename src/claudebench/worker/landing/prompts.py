@@ -16,22 +16,24 @@ ROUNDS_MAX = 3
 COMMENTS_MAX, NAMES_MAX = 20, 50
 RULES = """\
 Work only in this directory. It is a Git worktree for this task alone, and has the finished work of other agents. \
-Leave your change in the files: do not push, merge or switch branches, and you need not commit.
+Leave your change in the files: you need not commit, and must not push, merge, rebase or switch branches.
 {check}
-Nobody reads your messages while you work. If the task cannot be done, or needs a decision that is not yours, do not \
-guess: report that with the tool finish_task. End with a short summary of your change, for its commit message."""
+If the task cannot be done, or needs a decision that is not yours, do not guess: say so with the tool finish_task."""
+SUMMARY = "Your last summary becomes the commit message. Let it describe the whole change, not only your last step."
 WITH_CHECK = """\
-When you end, your change is put on top of the other work, and this check must pass there. Run it yourself first, in \
-the top directory, and do not delete or skip tests to make it pass: {}"""
+When you end, your change is put on top of the other work, and `{}` must pass there. Run it yourself first, in the top \
+directory, and do not delete or skip tests to make it pass."""
 WITHOUT_CHECK = "When you end, your change is put on top of the other work. No check runs, so test it yourself."
 
 
-def write_prompt(task: Mapping[str, Any], worktree: Worktree, check: str) -> str:
-    """Return all that an agent must know. A later round repeats it, since the conversation may be a new one."""
+def write_prompt(task: Mapping[str, Any], worktree: Worktree, check: str, *, is_resumed: bool = False) -> str:
+    """Return all that an agent must know. A conversation that is resumed has the rules already."""
     feedback, former = task.get("feedback", {}), task["metadata"].get("change")
     dependencies = [f"- {each['id']} {each['text']}\n  {each['summary']}".rstrip() for each in task["dependencies"]]
     comments = [f"- {each['by']}: {each['text']}" for each in task.get("comments", [])[-COMMENTS_MAX:]]
     sections = [f"Your task is {task['id']}: {task['text']}", task.get("description", "")]
+    if parent := task.get("parent"):
+        sections.append(f"Do only this part of the larger task {parent['id']}: {parent['text']}\n{parent['description']}")
     if dependencies:
         sections.append("\n".join(["It builds on these completed tasks:", *dependencies]))
     if comments:
@@ -40,19 +42,21 @@ def write_prompt(task: Mapping[str, Any], worktree: Worktree, check: str) -> str
         sections.append(f"An earlier change for this task was rejected and reverted: git show {former['commit']}")
     if worktree.memory.get("agent"):
         sections.append(f"Work on this task has begun here. To see it: git status; git diff {worktree.base[:12]}")
-    sections.append(RULES.format(check=WITH_CHECK.format(check) if check else WITHOUT_CHECK))
-    sections += [feedback.get("text", ""), feedback.get("output", "")]
+    if not is_resumed:
+        sections.append(RULES.format(check=WITH_CHECK.format(check) if check else WITHOUT_CHECK))
+    sections += [feedback.get("text", ""), feedback.get("output", ""), SUMMARY]
     return "\n\n".join(filter(None, sections))
 
 
-def describe_conflict(files: list[str]) -> dict[str, Any]:
-    """Return the `feedback` about files that other work has changed in the same places."""
+def describe_conflict(files: list[str], *, is_left: bool = False) -> dict[str, Any]:
+    """Return the `feedback` about files that other work has changed in the same places, or that still have markers."""
     files = files[:NAMES_MAX]
+    cause = "Conflict markers are still in it" if is_left else f"It conflicts with newer work on {LANDED}"
     text = (
-        f"Your change has not landed yet. It conflicts with newer work on {LANDED}, which is now merged into this "
-        f"directory. Edit these files so that both changes work and no conflict marker is left: {', '.join(files)}\n"
-        "A file without markers is binary, or was deleted on one side; make sure that it is right. "
-        "No merge is in progress, so no git command is needed."
+        f"Your change has not landed yet. {cause}. The newer work is merged into this directory, with your side of "
+        f"each conflict first. Edit these files so that both sides work and no marker is left: {', '.join(files)}\n"
+        "Git does not list them, and no git command is needed. A file without markers is binary, or was deleted on "
+        "one side; make sure that it is right. Then do whatever else the task still needs."
     )
     return {"kind": "conflict", "text": text, "files": files, "output": ""}
 

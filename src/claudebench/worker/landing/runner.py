@@ -144,7 +144,8 @@ class LandingRunner:
                 await self._run_agent(job, worktree)
             summary, snapshot = memory["summary"], await worktree.snapshot()
             if files := await worktree.unresolved():
-                self._send_back(job, worktree, describe_conflict(files), f"markers are left in {_names(files)}")
+                feedback = describe_conflict(files, is_left=True)
+                self._send_back(job, worktree, feedback, f"markers are left in {_names(files)}")
                 continue
             confirm, on_step = partial(self._confirm, job, worktree), partial(self._show_step, job)
             state, tip, change, files = await self.branch.land(
@@ -204,9 +205,10 @@ class LandingRunner:
         """Return how a program ended, or None if it has to be chosen again."""
         task, memory = await self._read_task(job, worktree), worktree.memory
         conversation = memory.get("conversation", "") if memory.get("agent") == program.name else ""
-        prompt = write_prompt(task, worktree, self.worktrees.project.check)
+        prompt = write_prompt(task, worktree, self.worktrees.project.check, is_resumed=bool(conversation))
         assignment, has_run = Assignment(task, worktree.directory, prompt, conversation), memory.get("agent")
         worktree.remember(agent=program.name, conversation=conversation, is_landing=False)
+        self._show_step(job, "")
         try:
             ending = await self.programs.run_once(job, program, assignment, worktree.environment, [worktree.lock])
         except Unguarded as error:
@@ -221,7 +223,7 @@ class LandingRunner:
         return None if is_gone else ending
 
     async def _read_task(self, job: Job, worktree: Worktree) -> dict[str, Any]:
-        """Return the task with its newest comments, the summaries of its dependencies, and the feedback."""
+        """Return the task with its newest comments, the summaries of its dependencies, its parent and the feedback."""
         task: dict[str, Any] = await self.programs.call("task.get", id=job.id)
         task["dependencies"] = []
         for id_ in task["dependsOn"]:
@@ -232,6 +234,10 @@ class LandingRunner:
                 task["dependencies"].append(
                     {"id": id_, "text": found["text"], "summary": fit(summary, SHORT_BYTES_MAX)}
                 )
+        if task.get("parentId"):
+            with suppress(TaskInterrupted):
+                found = await self.programs.call("task.get", id=task["parentId"])
+                task["parent"] = {name: found.get(name, "") for name in ("id", "text", "description")}
         if feedback := worktree.memory.get("feedback"):
             task["feedback"] = {**feedback, "round": worktree.memory.get("failures", 0) + 1}
         return task
