@@ -381,3 +381,10 @@ def test_shipped_rules_pass_the_checks_for_rules_of_users() -> None:
     for file in Path(claudebench.guard.__file__).parent.glob("rulesets/*/*.toml"):
         text = file.read_text(encoding="utf-8")
         assert parse_rule_file(text, file.name).rules == read_shipped_rules(text)
+
+
+def test_an_address_of_sed_is_no_path() -> None:
+    """A script that begins with `/` is no reason for a warning. A file outside the repository still is."""
+    assert not rules_matching("sed -i '/^import os/d' a.py ./b.py .gitignore")
+    for name in ("/srv/other/a", "../a", "~/a"):
+        assert "write-outside" in rules_matching(f"sed -i /old/d a.py {name}")
