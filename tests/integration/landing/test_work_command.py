@@ -13,6 +13,8 @@ import pytest
 from tests.integration.command_line import run_command
 from tests.integration.repositories import commit_files, git, scratch_repository
 
+from claudebench.cli.commands.worker import work
+from claudebench.errors import SettingsError
 from claudebench.testing import eventually
 from claudebench.worker.landing.model import LANDED
 
@@ -228,3 +230,15 @@ async def test_the_commands_are_confirmed_once(backlog: Backlog) -> None:
 
     assert (later.code, backlog.landed) == (0, ["t-1"])
     assert (await backlog.get("t-1"))["metadata"]["change"]["check"]["command"] == "test -e list"
+
+
+async def test_agents_work_only_for_their_repository(backlog: Backlog, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With another workspace, their reports would reach a task of the same number in that of the repository."""
+    monkeypatch.setattr("claudebench.cli.commands.worker.require_guard", lambda *_: True)
+    monkeypatch.chdir(backlog.shop)
+    for name, value in backlog.variables.items():
+        monkeypatch.setenv(name, value)
+    words = ["--until-empty", "--check", "", *backlog.address, *backlog.program]
+
+    with pytest.raises(SettingsError, match="claudebench init --workspace"):
+        await asyncio.to_thread(work.main, words, standalone_mode=False)

@@ -241,6 +241,9 @@ def _start(
     worktrees = None
     if checkout:  # the ids of another workspace need a prefix
         prefix = "" if client.workspace == current_workspace() else f"{client.workspace or 'default'}-"
+        if prefix and agents:  # their hooks and tools do not read CLAUDEBENCH_WORKSPACE
+            hint = f"to change it, type: claudebench init --workspace {client.workspace}"
+            raise SettingsError(f"agents report to the workspace of their repository; {hint}")
         worktrees = Worktrees(checkout, _choose_project(checkout, options), prefix)
     try:
         return asyncio.run(_run(client, programs, agents, worktrees, options))
