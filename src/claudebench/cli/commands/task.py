@@ -227,6 +227,8 @@ def print_finished(answer: dict[str, Any]) -> None:
 def print_answered(task: dict[str, Any]) -> None:
     state = "is completed" if task["status"] == "completed" else "goes on with your answer as soon as a worker is free"
     output.print_text(f"{task['id']} {state}.")
+    if task["status"] != "completed":
+        output.print_note("If none is running: claudebench work")
 
 
 def print_hint(answer: dict[str, Any]) -> None:

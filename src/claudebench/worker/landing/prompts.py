@@ -33,7 +33,9 @@ def write_prompt(task: Mapping[str, Any], worktree: Worktree, check: str, *, is_
     comments = [f"- {each['by']}: {each['text']}" for each in task.get("comments", [])[-COMMENTS_MAX:]]
     sections = [f"Your task is {task['id']}: {task['text']}", task.get("description", "")]
     if parent := task.get("parent"):
-        sections.append(f"Do only this part of the larger task {parent['id']}: {parent['text']}\n{parent['description']}")
+        sections.append(
+            f"Do only this part of the larger task {parent['id']}: {parent['text']}\n{parent['description']}"
+        )
     if dependencies:
         sections.append("\n".join(["It builds on these completed tasks:", *dependencies]))
     if comments:

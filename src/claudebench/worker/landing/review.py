@@ -79,9 +79,8 @@ class ReviewItem(msgspec.Struct, rename="camel"):
         if self.commit and self.group in {"landed", "missing"}:
             return [f'review reject {self.id} "REASON"']
         if self.group in {"question", "no change"}:
-            return [f'task answer {self.id} "ANSWER"'] + [f"task answer {self.id} --accept"] * (
-                self.group != "question"
-            )
+            endings = [f"task answer {self.id} --accept", f"task cancel {self.id}"]
+            return [f'task answer {self.id} "ANSWER"', *(endings if self.group == "no change" else ())]
         return [f"task retry {self.id}"] if self.group in {"check failed", "failed"} else []
 
 
