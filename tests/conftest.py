@@ -1,7 +1,8 @@
-"""Fixtures: servers on embedded stores, one for each test that changes it and one for all others."""
+"""Fixtures: servers on embedded stores, one for each test that changes it and one for the others of a file."""
 
 from __future__ import annotations
 
+import gc
 import os
 import sys
 from compileall import compile_dir
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator
 
 FAILURE_CHARS_MAX = 2000  # the summary has the whole traceback
+OBJECTS_PER_COLLECTION = 20_000  # as in a server
 
 
 def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
@@ -58,6 +60,18 @@ def _configure_hypothesis(*, is_soak: bool) -> None:
     settings.load_profile("claudebench")
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Iterator[None]:
+    """Hide modules and tests from the garbage collector, which would stop a test for half a second to visit them."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.set_threshold(OBJECTS_PER_COLLECTION)
+        gc.enable()
+
+
 def pytest_runtest_logreport(report: pytest.TestReport) -> None:
     """Print each failure immediately, because an interrupted run has no summary."""
     if report.failed:
@@ -79,9 +93,12 @@ async def server(tmp_path: Path) -> AsyncIterator[Server]:
         yield running
 
 
-@pytest_asyncio.fixture(loop_scope="session", scope="session")
+@pytest_asyncio.fixture(loop_scope="session", scope="module")
 async def shared(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Server]:
-    """A server for all tests that use only their own workspace."""
+    """A server for the tests of a file that use only their own workspace.
+
+    It ends with the file: a server polls each workspace that was used, and 150 of them take a tenth of a processor.
+    """
     allowed = ("--webhook-allowed-hosts", "127.0.0.1,hooks.corp.example")
     async with serve(tmp_path_factory.mktemp("shared") / "data", *allowed) as running:
         yield running

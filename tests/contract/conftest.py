@@ -25,7 +25,7 @@ def row(request: pytest.FixtureRequest) -> str:
     return found
 
 
-@pytest_asyncio.fixture(loop_scope="session", scope="session")
+@pytest_asyncio.fixture(loop_scope="session", scope="module")
 async def shared(tmp_path_factory: pytest.TempPathFactory, pytestconfig: pytest.Config) -> AsyncIterator[Server]:
     """A server on Redis, unless `--store` names another engine. The integration tests cover Valkey."""
     env = python_path(engine_folder(pytestconfig.option.store or "redis"))

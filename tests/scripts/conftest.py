@@ -50,10 +50,11 @@ def store_socket(store_sockets: dict[str, str], engine: str) -> str:
 
 @pytest.fixture
 async def connection(store_socket: str) -> AsyncIterator[Connection]:
-    """A connection with every script loaded."""
+    """A connection with every script loaded. It leaves an empty store, since each check visits all keys."""
     opened = Connection(StoreAddress(socket=store_socket), SCRIPTS, timeout_s=WHOLE_READ_WITHIN_S)
     await opened.open()
     yield opened
+    await opened.command("FLUSHALL")
     await opened.close()
 
 

@@ -19,6 +19,7 @@ import socket
 import sys
 from contextlib import suppress
 from importlib import import_module
+from pkgutil import walk_packages
 from runpy import run_module
 from typing import NamedTuple
 
@@ -32,7 +33,11 @@ PRELOADED = (
     "sqlalchemy.ext.asyncio",
     "asyncpg",
     "uvicorn.lifespan.off",
+    "rich.console",
+    "rich.table",
+    "tomlkit",
 )
+PRELOADED_PACKAGES = ("claudebench.cli", "claudebench.client", "claudebench.server.dashboard")
 STREAMS = 3
 
 
@@ -167,6 +172,9 @@ def preload() -> None:
     gc.disable()
     for name in PRELOADED:
         import_module(name)
+    for name in PRELOADED_PACKAGES:
+        for module in walk_packages(import_module(name).__path__, f"{name}."):
+            import_module(module.name)
     import_module("claudebench.guard.rules.rule_layers").builtin_rules()
     server = import_module("claudebench.server.app")
     for command in server.COMMANDS:

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 POLL_S = 0.01
-POLL_MAX_S = 0.05  # after half a second: a condition often costs a request
+POLL_MAX_S = 0.2  # after two seconds: a condition often costs a request
 
 
 async def eventually(condition: Callable[[], Any], timeout_s: float = 60.0) -> Any:

@@ -189,7 +189,7 @@ async def test_metrics_per_consumer_group(diary: Diary) -> None:
 
 async def test_killed_servers_count_each_event_once(tmp_path: Path) -> None:
     """With one of two servers killed repeatedly, each event is counted once and each partition is in order."""
-    env = {**paths(), "DIARY_WORK_S": "0.005"}
+    env = {**paths(), "PYTEST_DIARY_WORK_S": "0.005"}
     with private_store() as socket:
         options = (*APP, "--redis-url", f"unix://{socket}")
         async with AsyncExitStack() as stack:

@@ -93,9 +93,10 @@ async def test_another_service_at_the_address_is_reported(scheme: str, answer: b
 
     async with await asyncio.start_server(serve_nonsense, "127.0.0.1", 0) as other:
         port = other.sockets[0].getsockname()[1]
-        connection = Connection(StoreAddress.from_url(f"{scheme}://127.0.0.1:{port}"), timeout_s=0.3)
+        address = StoreAddress.from_url(f"{scheme}://127.0.0.1:{port}")
+        connection = Connection(address, timeout_s=0.3 if answer is None else 60)
         with pytest.raises(Unavailable) as caught:
-            await connection.open(1.0)
+            await connection.open(3.0)
         silent.set()
 
     assert caught.value.message.startswith(f"cannot connect to the store at 127.0.0.1:{port}/0: ")

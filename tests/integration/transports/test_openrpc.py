@@ -52,7 +52,7 @@ EXAMPLES = [(name, example) for name, docs in COMMAND_DOCS.items() for example i
 
 @pytest.fixture(scope="module")
 def server(shared: Server) -> Server:
-    """The server that several test modules share."""
+    """The server that the tests of this file share."""
     return shared
 
 
@@ -270,6 +270,8 @@ async def test_example_matches_the_reply(
     restart_numbers(server)
     async with server.client(workspace=uuid4().hex) as client:
         result = await run_example(server, client, document, name, example, transport)
+    if name == "system.health":
+        result.pop("backlog", None)  # of the workspaces of other tests, once their tasks have waited for minutes
 
     assert normalise(result) == normalise(example.result)
     validator(document, method(document, name)["result"]["schema"]).validate(result)

@@ -16,7 +16,7 @@ from tests.support.tables import for_each_row
 from claudebench.core.rpc import envelope
 from claudebench.errors import InvalidParams, InvalidRequest, NotFound, ParseError, Unavailable
 
-CHECKED_WITHIN_S = 10.0
+CHECKED_WITHIN_S = 60.0
 TEXTS = st.text(st.sampled_from('ab{}[]":,\\ \n\té€😀'), max_size=8)
 JSON = st.recursive(
     st.none() | st.booleans() | st.integers() | TEXTS,

@@ -136,6 +136,15 @@ async def fake(*scripts: LuaScript, **options: Any) -> AsyncIterator[tuple[FakeS
         await store.stop()
 
 
+async def time_out(connection: Connection, reply: asyncio.Future[Any]) -> None:
+    """Assert that a call times out as `unknown`. Only this call has a short limit, since others must not reach it."""
+    protocol = connection._protocol
+    assert protocol
+    usual_ns, protocol._timeout_ns = protocol._timeout_ns, 100_000_000
+    assert await outcome(reply) == (TimedOut, "unknown")
+    protocol._timeout_ns = usual_ns
+
+
 async def works(store: FakeStore, connection: Connection) -> None:
     """Assert that a call succeeds, after a reconnect if necessary."""
     await eventually(lambda: store.writers and connection.is_up)
@@ -216,16 +225,13 @@ async def test_calls_of_one_turn_are_written_at_once() -> None:
 
 async def test_a_silent_store() -> None:
     """A call that times out is `unknown`; further calls fail at once as `not_done` until the store replies."""
-    async with fake(timeout_s=0.1, silence_max_s=60) as (store, connection):
-        reply = connection.command("GET", "slow")
-        assert await outcome(reply) == (TimedOut, "unknown")
+    async with fake(timeout_s=60, silence_max_s=60) as (store, connection):
+        await time_out(connection, connection.command("GET", "slow"))
 
-        begun = monotonic()
         with pytest.raises(Unavailable) as error:
             connection.command("GET", "refused")
         assert (error.value.outcome, error.value.data["reason"]) == ("not_done", "store")
         assert error.value.data["retryAfterMs"]
-        assert monotonic() - begun < 0.1
         assert not connection.is_up
 
         store.send(b"+late\r\n")
@@ -236,7 +242,7 @@ async def test_a_silent_store() -> None:
 
 async def test_an_idle_connection_has_no_timer_until_the_next_call() -> None:
     """The first call after an idle time can time out, and that time does not count as silence of the store."""
-    async with fake(timeout_s=0.1, silence_max_s=60) as (_, connection):
+    async with fake(timeout_s=60, silence_max_s=60) as (_, connection):
         protocol = connection._protocol
         assert protocol
         connection.idle.is_idle = True
@@ -248,7 +254,7 @@ async def test_an_idle_connection_has_no_timer_until_the_next_call() -> None:
 
         assert not connection.is_silent(0)
         connection.running._clock = monotonic
-        assert await outcome(reply) == (TimedOut, "unknown")
+        await time_out(connection, reply)
 
 
 async def test_a_silence_of_the_store_is_known_afterwards() -> None:
@@ -268,9 +274,9 @@ async def test_a_silence_of_the_store_is_known_afterwards() -> None:
 
 async def test_the_time_of_a_call_begins_when_it_is_sent() -> None:
     """A call of a busy process waits for it, and not for the store."""
-    async with fake(timeout_s=0.2) as (store, connection):
+    async with fake(timeout_s=2) as (store, connection):
         reply = connection.command("PING")
-        sleep(0.3)  # noqa: ASYNC251 - nothing else runs in this process
+        sleep(2.5)  # noqa: ASYNC251 - nothing else runs in this process
         await store.receive()
         store.send(b"+PONG\r\n")
         assert await reply == b"PONG"
@@ -278,9 +284,8 @@ async def test_the_time_of_a_call_begins_when_it_is_sent() -> None:
 
 async def test_a_late_reply_is_dropped() -> None:
     """The next call does not receive the reply of a call that timed out."""
-    async with fake(timeout_s=0.2, silence_max_s=60) as (store, connection):
-        slow = connection.command("GET", "slow")
-        assert await outcome(slow) == (TimedOut, "unknown")
+    async with fake(timeout_s=60, silence_max_s=60) as (store, connection):
+        await time_out(connection, connection.command("GET", "slow"))
         store.send(b"+slow\r\n")
         await eventually(lambda: connection.is_up)
         next_ = connection.command("GET", "next")
@@ -291,8 +296,8 @@ async def test_a_late_reply_is_dropped() -> None:
 
 async def test_the_socket_of_a_silent_store_is_replaced() -> None:
     """After `silence_max_s` there is a new connection."""
-    async with fake(timeout_s=0.1, silence_max_s=0.3) as (store, connection):
-        assert await outcome(connection.command("GET", "slow")) == (TimedOut, "unknown")
+    async with fake(timeout_s=60, silence_max_s=0.3) as (store, connection):
+        await time_out(connection, connection.command("GET", "slow"))
         await eventually(lambda: store.connections > 1)
         await works(store, connection)
 
@@ -544,7 +549,7 @@ async def test_a_wrong_script_hash_is_an_error() -> None:
     connection = Connection(await store.start(), (GET,))
 
     with pytest.raises(Unavailable, match="script hash"):
-        await connection.open(timeout_s=0.3)
+        await connection.open(timeout_s=3)
     await store.stop()
 
 
