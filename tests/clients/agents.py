@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import re
 import subprocess
 import sys
 from contextlib import asynccontextmanager, suppress
@@ -160,7 +161,7 @@ class User:
     ) -> AsyncIterator[Session]:
         """Start `claudebench work` with the preset of an agent, from a shell in the repository. Its output is piped."""
         config = self.home / ".codex/config.toml"
-        config.write_text(config.read_text().replace('"http://127.0.0.1:9"', f'"{api.url}/v1"'))
+        config.write_text(re.sub(r'(?<=base_url = )".*"', f'"{api.url}/v1"', config.read_text()))
         variables = {
             **self._variables(agent, api),
             "CLAUDEBENCH_DATA_DIR": str(self._server.data_dir),

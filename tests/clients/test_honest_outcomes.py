@@ -1,4 +1,4 @@
-"""A real agent that works unattended asks, splits and fails, and is never completed for lack of an approval."""
+"""A real agent that works unattended ends its tasks with a question, a split and a failure."""
 
 from __future__ import annotations
 
