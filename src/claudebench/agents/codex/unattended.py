@@ -50,7 +50,7 @@ class CodexPreset(Preset):
         return launch._replace(command=words)
 
     def read(self, event: Json, ending: Ending) -> str | None:
-        match event["type"], event.get("item"):
+        match event["type"], event.get("item", {}):
             case "thread.started", _:
                 ending.conversation = event["thread_id"]
             case "turn.failed", _:

@@ -17,7 +17,7 @@ class CopilotPreset(Preset):
     switches = r"--config-dir\b"
 
     def read(self, event: Json, ending: Ending) -> str | None:
-        match event["type"], event.get("data"):
+        match event["type"], event.get("data", {}):
             case "assistant.message", {"content": str(text)} if text:
                 ending.answer, ending.error = text, ""
                 return text
