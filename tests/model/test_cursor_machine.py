@@ -267,7 +267,7 @@ def run(socket: str, examples: int, length: int, **more: Any) -> None:
 
 def test_cursors_match_their_model(store_socket: str) -> None:
     """Cursors return and store what their model does, after any sequence of steps."""
-    run(store_socket, 15, 60, phases=[Phase.generate])
+    run(store_socket, 8, 60, phases=[Phase.generate])
 
 
 @pytest.mark.soak

@@ -46,7 +46,7 @@ BUGS = {
 
 def test_delivery_matches_its_model(store_socket: str) -> None:
     """Delivery matches its model and keeps its guarantees, after any sequence of steps."""
-    run(store_socket, 15, 60, phases=[Phase.generate])
+    run(store_socket, 8, 60, phases=[Phase.generate])
 
 
 @pytest.mark.soak

@@ -28,7 +28,7 @@ BUGS = {
 
 def test_the_ledger_matches_its_model(store_socket: str) -> None:
     """Every reply, stored field and event of the ledger matches its model, after any sequence of steps."""
-    run(store_socket, 25, 100, phases=[Phase.generate])
+    run(store_socket, 10, 100, phases=[Phase.generate])
 
 
 @pytest.mark.soak

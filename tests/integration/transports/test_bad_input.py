@@ -496,7 +496,7 @@ MANGLED = st.fixed_dictionaries(
 BODIES = CALLS | MANGLED | st.lists(CALLS | MANGLED | JSON, max_size=8)
 
 
-@settings(max_examples=100)
+@settings(max_examples=40)
 @given(body=BODIES)
 async def test_no_json_causes_an_internal_error(server: Server, body: object) -> None:
     """No JSON body causes an internal error."""

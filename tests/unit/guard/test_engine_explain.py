@@ -27,12 +27,13 @@ def bash(line: object) -> ToolCall:
     return ToolCall("Bash", {"command": line})
 
 
-def test_explain_and_decide_agree(guard: Guard) -> None:
-    """`explain` returns the same decision as `decide` for each line of the corpus, and a reason for each rule."""
-    explanations = [guard.explain(bash(line)) for line in LINES]
+@pytest.mark.parametrize("step", [5, pytest.param(1, marks=pytest.mark.soak)])
+def test_explain_and_decide_agree(guard: Guard, step: int) -> None:
+    """`explain` returns the same decision as `decide` for the lines of the corpus, and a reason for each rule."""
+    explanations = [guard.explain(bash(line)) for line in LINES[::step]]
     checked = [text for explanation in explanations for text in explanation.checked_texts]
 
-    assert [each.decision for each in explanations] == [guard.decide(bash(line)) for line in LINES]
+    assert [each.decision for each in explanations] == [guard.decide(bash(line)) for line in LINES[::step]]
     assert [text.text for text in checked if not all(text.because)] == []
 
 

@@ -42,9 +42,10 @@ FOLDERS = (
 )
 
 
-def test_the_index_finds_every_rule_that_matches() -> None:
+@pytest.mark.parametrize("step", [5, pytest.param(1, marks=pytest.mark.soak)])
+def test_the_index_finds_every_rule_that_matches(step: int) -> None:
     """The result is that of a comparison with all tables, also if an argument had the same words before."""
-    for line in LINES:
+    for line in LINES[::step]:
         script = parse(line)
         argument, indexed, complete = (
             ScriptContext(script, PathClassifier("/home/dev/shop", "/home/dev"), is_argument=is_argument)
