@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 import pytest_asyncio
+from tests.integration import patient_store
 from tests.support.tables import for_each_row
 
 from claudebench.testing import RawClient, Server, eventually, serve
@@ -275,7 +276,7 @@ async def test_events_reach_the_log_of_their_workspace(server: Server, client: R
 
 async def test_the_guard_decides_while_the_store_is_paused(tmp_path: Path) -> None:
     """While the store is paused a dangerous command is denied, and an allow is marked as not recorded."""
-    async with serve(tmp_path / "data") as running, running.client(timeout_s=2.0) as client:
+    async with serve(tmp_path / "data", env=patient_store.ENVIRONMENT) as running, running.client() as client:
         await post(client, call())
         running.pause_store()
 
@@ -287,7 +288,7 @@ async def test_the_guard_decides_while_the_store_is_paused(tmp_path: Path) -> No
 
 async def test_the_guard_decides_while_the_store_is_down(tmp_path: Path) -> None:
     """While the store is down, deny and ask decisions still work, and other events get `{}`."""
-    async with serve(tmp_path / "data") as running, running.client(timeout_s=2.0) as client:
+    async with serve(tmp_path / "data", env=patient_store.ENVIRONMENT) as running, running.client() as client:
         await post(client, call())
         running.kill_store()
 

@@ -5,11 +5,14 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from tests.integration import patient_store
 from tests.integration.agent_sessions import AgentSession, agent_process
 
-from claudebench.testing import eventually
+from claudebench.testing import eventually, serve
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     from claudebench.testing import RawClient, Server
 
 
@@ -167,7 +170,7 @@ async def _lacks(client: RawClient, instance: str) -> bool:
 
 async def test_a_tool_call_that_cannot_be_remembered_is_denied(server: Server) -> None:
     """While the store is away, no subagent calls a tool of ours, because it could get the task of its session."""
-    async with server.client(timeout_s=5.0) as client:
+    async with server.client() as client:
         session = await AgentSession(client).join()
         call = {"tool_name": "mcp__claudebench__next_task", "tool_input": {}, "tool_use_id": "call-1"}
         server.pause_store()
@@ -183,9 +186,9 @@ async def _passes(session: AgentSession, call: dict[str, Any]) -> bool:
 
 
 @pytest.mark.parametrize("is_killed", [True, False])
-async def test_the_guard_answers_new_sessions_without_the_store(server: Server, *, is_killed: bool) -> None:
+async def test_the_guard_answers_new_sessions_without_the_store(tmp_path: Path, *, is_killed: bool) -> None:
     """While the store is away, a new session gets its decisions at once, and is registered afterwards."""
-    async with server.client(timeout_s=2.0) as client:
+    async with serve(tmp_path / "data", env=patient_store.ENVIRONMENT) as server, server.client() as client:
         if is_killed:
             server.kill_store()
         else:
