@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import multiprocessing
 from collections import Counter
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from tests.conformance.subscriber_worker import COUNTED
 from tests.integration import consumer_worker, switchover_worker
+from tests.support.process_forks import FORKS
 
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.patterns.state import BEGIN, COMPLETE, SWITCH, MemberState, SwitchoverPhase
@@ -22,8 +22,6 @@ if TYPE_CHECKING:
 KEYS, WRITE_EVERY_S, WITHIN_S, LEASE_MS = 40, 0.01, 30.0, 2_000
 STEPS = tuple(f"{when} {script.name}" for script in (BEGIN, SWITCH, COMPLETE) for when in ("before", "after"))
 PATTERNS = (Pattern.CENTRALIZED, Pattern.DISTRIBUTED, Pattern.HYBRID)
-_forks = multiprocessing.get_context("forkserver")
-_forks.set_forkserver_preload([switchover_worker.__name__])
 
 
 @dataclass(slots=True)
@@ -65,7 +63,7 @@ class EventWriter:
 async def switch_with_killed_leader(processes: DeliveryProcesses, target: Pattern, step: str) -> bool:
     """Kill the coordinator of a switchover at a step; return whether another process completed it."""
     arguments = (processes.socket, processes.workspace, target.value, step, LEASE_MS)
-    leader = _forks.Process(target=switchover_worker.run_coordinator, args=arguments, daemon=True)
+    leader = FORKS.Process(target=switchover_worker.run_coordinator, args=arguments, daemon=True)
     leader.start()
     halted = switchover_worker.key_of(processes.workspace, "halted")
     await eventually(lambda: processes.observer.connection.command("LLEN", halted), timeout_s=WITHIN_S)

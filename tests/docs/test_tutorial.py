@@ -22,7 +22,7 @@ claudebench() {  # the server of the test runs already
 }
 """
 READER = {  # what a reader waits for before the next command
-    "claudebench task get t-2\n": "until command claudebench task get t-2 | grep -q ^progress; do :; done\n",
+    "claudebench task get t-2\n": "until command claudebench task get t-2 | grep -q ^progress; do sleep 0.5; done\n",
     "claudebench schedule remove hello\n": "until grep -q 'Greet Bob completed' output.txt; do sleep 0.1; done\n",
 }
 ENDS_WITHIN_S = 240.0

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from typing import TYPE_CHECKING, Any
 
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
 
 BEGINNING_MS = 1_800_000_000_000
 STEP_MS = 1_000
+CALLS_AT_ONCE = 100
 SECOND, MINUTE, HOUR = 1_000, 60_000, 3_600_000
 
 
@@ -82,11 +84,14 @@ class Ledger:
     async def advance(self, ms: int, living: Iterable[str] = ()) -> None:
         """Let `ms` pass, with a sweep and a heartbeat of each living instance every second."""
         end_ms, alive = self.now_ms + ms, list(living)
+        calls: list[asyncio.Future[Any]] = []  # they share round trips, and the store runs them in order
         while self.now_ms < end_ms:
             self.now_ms = min(self.now_ms + STEP_MS, end_ms)
-            for instance in alive:
-                await self.heartbeat(instance)
-            await self.sweep()
+            calls += [asyncio.ensure_future(self.instances.heartbeat(self.origin(each))) for each in alive]
+            calls.append(asyncio.ensure_future(self.instances.sweep(self.origin())))
+            if len(calls) >= CALLS_AT_ONCE or self.now_ms == end_ms:
+                await asyncio.gather(*calls)
+                calls.clear()
 
     async def create(
         self,

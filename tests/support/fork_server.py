@@ -33,11 +33,12 @@ PRELOADED = (
     "sqlalchemy.ext.asyncio",
     "asyncpg",
     "uvicorn.lifespan.off",
+    "alembic.command",
     "rich.console",
     "rich.table",
     "tomlkit",
 )
-PRELOADED_PACKAGES = ("claudebench.cli", "claudebench.client", "claudebench.server.dashboard")
+PRELOADED_PACKAGES = ("claudebench.backup", "claudebench.cli", "claudebench.client", "claudebench.server.dashboard")
 STREAMS = 3
 
 

@@ -346,8 +346,9 @@ async def test_an_idempotency_key_prevents_a_second_change(shell: Shell) -> None
 
 async def test_a_filtered_list_fills_its_limit(shell: Shell) -> None:
     """A filtered event list reads on until it has as many events as `--limit`."""
-    for _ in range(1_100):
-        await shell.call("event.emit", type="x.noise")
+    async with shell.server.client(workspace=shell.workspace) as client:
+        for _ in range(1_100):
+            await client.call("event.emit", type="x.noise")
     await shell.call("event.emit", type="x.signal", subject="s")
     await shell.call("event.emit", type="x.signal", subject="t")
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import multiprocessing
 import os
 import random
 import signal
@@ -25,6 +24,7 @@ from tests.integration.switchover_worker import (
     create_reconciler,
     key_of,
 )
+from tests.support.process_forks import FORKS
 
 from claudebench.core.log.stream import EventLog
 from claudebench.core.patterns.state import (
@@ -60,8 +60,6 @@ if TYPE_CHECKING:
 A, B, C = NAMES
 TIMEOUT_S = 60
 _numbers = itertools.count(1)
-_forkserver = multiprocessing.get_context("forkserver")
-_forkserver.set_forkserver_preload([switchover_worker.__name__])
 
 
 class HistoryEntry(NamedTuple):
@@ -88,15 +86,13 @@ class Members:
         """Start members as separate processes."""
         for name in names:
             arguments = (self.connection.address.socket, self.workspace, name, lease_ms)
-            self.processes[name] = _forkserver.Process(target=switchover_worker.run_member, args=arguments, daemon=True)
+            self.processes[name] = FORKS.Process(target=switchover_worker.run_member, args=arguments, daemon=True)
             self.processes[name].start()
 
     def start_coordinator(self, target: str, halts: str) -> None:
         """Start a process that runs a switchover and halts at a step."""
         arguments = (self.connection.address.socket, self.workspace, target, halts)
-        self.processes["leader"] = _forkserver.Process(
-            target=switchover_worker.run_coordinator, args=arguments, daemon=True
-        )
+        self.processes["leader"] = FORKS.Process(target=switchover_worker.run_coordinator, args=arguments, daemon=True)
         self.processes["leader"].start()
 
     def run_here(self, *names: str, lease_ms: int = LONG_MS) -> None:
@@ -226,7 +222,7 @@ class Members:
 @pytest.fixture(scope="module", autouse=True)
 def _preload() -> Iterator[None]:
     """Start the fork server once before the tests."""
-    first = _forkserver.Process(target=print)
+    first = FORKS.Process(target=print)
     first.start()
     yield
     first.join()
@@ -349,7 +345,7 @@ async def test_slow_stop_is_rolled_back(members: Members) -> None:
     await members.wait_until_running(C, "a", "b")
     await members.inject("b hang stop")
 
-    outcome = await members.switch(A, timeout_s=1.5)
+    outcome = await members.switch(A, timeout_s=4)
 
     assert (outcome.is_completed, outcome.reason) == (False, "hybrid did not stop in time on b")
     await members.clear_faults()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import multiprocessing
 import os
 import signal
 from time import monotonic
@@ -13,6 +12,7 @@ from typing import TYPE_CHECKING
 import pytest
 from tests.integration import limited_callers
 from tests.integration.limited_callers import MEMBERS, SHARED, LimitedProcess
+from tests.support.process_forks import FORKS
 
 from claudebench.core.resilience.local import LocalStrategy
 from claudebench.core.resilience.store_decision import StoreDecision
@@ -23,8 +23,6 @@ from claudebench.testing import eventually
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
 
-_forkserver = multiprocessing.get_context("forkserver")
-_forkserver.set_forkserver_preload([limited_callers.__name__])
 _numbers = itertools.count(1)
 HOURLY = Quota("hourly", 3600.0, 100)
 
@@ -109,7 +107,7 @@ async def test_limit_holds_while_owners_die(store_socket: str) -> None:
     observer = LimitedProcess(store_socket, workspace, "observer")
     await observer.connection.open()
     processes = {
-        name: _forkserver.Process(target=limited_callers.run_callers, args=(store_socket, workspace, name), daemon=True)
+        name: FORKS.Process(target=limited_callers.run_callers, args=(store_socket, workspace, name), daemon=True)
         for name in MEMBERS
     }
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import msgspec
 import pytest
@@ -83,9 +83,8 @@ async def find_kinds(writer: AuditWriter, limit: int = 100_000, timeout_ms: int 
 async def put(database: Database, rows: list[AuditRow]) -> None:
     def work(sql: Connection) -> None:
         sql.execute(delete(AUDIT))
-        for row in rows:
-            values: dict[str, Any] = {name: getattr(row, name) for name in row.__struct_fields__}
-            sql.execute(insert(AUDIT).values(workspace=WORKSPACE, **values))
+        if rows:
+            sql.execute(insert(AUDIT), [{"workspace": WORKSPACE, **msgspec.structs.asdict(row)} for row in rows])
 
     await database.write(work)
 
