@@ -420,7 +420,10 @@ def _lua_events(path: Path) -> set[str]:
 
 
 def _python_events(path: Path) -> set[str]:
-    calls = (node for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))) if isinstance(node, ast.Call))
+    source = path.read_text(encoding="utf-8")
+    if not any(f"{name}(" in source for name in _EMITTERS):  # parsing all files takes seconds
+        return set()
+    calls = (node for node in ast.walk(ast.parse(source)) if isinstance(node, ast.Call))
     texts = (
         argument.value
         for call in calls

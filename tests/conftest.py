@@ -13,6 +13,7 @@ from uuid import uuid4
 
 import pytest
 import pytest_asyncio
+import structlog
 from hypothesis import HealthCheck, settings
 from tests.scripts.private_store import private_store
 from tests.support import leftovers, stores, time_limit
@@ -43,6 +44,7 @@ def pytest_configure(config: pytest.Config) -> None:
     """
     config.pluginmanager.register(time_limit)
     _configure_hypothesis(is_soak=not config.option.markexpr.startswith("not soak"))
+    _log_plain_tracebacks()
     sys.dont_write_bytecode = False  # for the tests, which pytest compiles
     if not hasattr(config, "workerinput"):
         folder = TemporaryDirectory(prefix="claudebench-config-")
@@ -50,6 +52,13 @@ def pytest_configure(config: pytest.Config) -> None:
         os.environ["XDG_CONFIG_HOME"] = folder.name
         config.add_cleanup(leftovers.mark_run())
         compile_dir(Path(claudebench.__file__).parent, quiet=2)
+
+
+def _log_plain_tracebacks() -> None:
+    """Keep structlog from drawing tracebacks with rich, which takes up to a second for each."""
+    *processors, _ = structlog.get_config()["processors"]
+    renderer = structlog.dev.ConsoleRenderer(colors=False, exception_formatter=structlog.dev.plain_traceback)
+    structlog.configure(processors=[*processors, renderer])
 
 
 def _configure_hypothesis(*, is_soak: bool) -> None:

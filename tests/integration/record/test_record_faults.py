@@ -393,6 +393,7 @@ def _replace_content(path: Path) -> None:
 @pytest.mark.parametrize(
     "damage", [_truncate, *(pytest.param(each, marks=pytest.mark.soak) for each in (_clear_pages, _replace_content))]
 )
+@pytest.mark.usefixtures("_long_chunks")
 async def test_a_damaged_record_is_set_aside_and_rebuilt(
     server: Server, client: RawClient, damage: Callable[[Path], None]
 ) -> None:

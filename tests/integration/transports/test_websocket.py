@@ -360,7 +360,8 @@ async def test_stalled_reader_is_disconnected(tmp_path: Path) -> None:
 
             async def is_disconnected() -> bool:
                 """Create events until the stalled socket is closed."""
-                params = {"type": "x.test.large", "subject": "s", "payload": {"text": "x" * 60_000}}
+                size = 60_000 if len(created) < 300 else 1  # by then all buffers are full
+                params = {"type": "x.test.large", "subject": "s", "payload": {"text": "x" * size}}
                 await client.rpc([{**CREATE, "id": n, "method": "event.emit", "params": params} for n in range(15)])
                 created.extend(await opened.events(15))
                 return bool((await client.call("system.metrics"))["sockets"]["lagged"] == 1)
