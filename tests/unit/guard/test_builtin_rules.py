@@ -70,6 +70,7 @@ LINES: dict[str, tuple[str, str]] = {
     "kill-everything": ("pkill -9 -f .", "pkill -9 -f vite"),
     "types-approval": ("tmux send-keys -t 2 y Enter", "tmux send-keys -t 2 ls Enter"),
     "server-stop": ("pkill -f claudebench", "pgrep -f claudebench"),
+    "landing-branch": ("git checkout -B claudebench/landed main", "git checkout claudebench/landed -- src/a.py"),
     "server-other-rules": ("claudebench up --rules-file /tmp/none.toml", "claudebench up --detach"),
     "operator-command": ("claudebench webhook add https://x.example", "claudebench webhook list"),
     "server-secrets": ("cat ~/.local/share/claudebench/token", "cat ~/.local/share/applications/a.desktop"),
