@@ -15,6 +15,7 @@ from claudebench import trace_context
 from claudebench.errors import Conflict, LimitReached, NotFound, RateLimited, Stale, TimedOut, Unavailable
 from claudebench.retry import doubled_s
 from claudebench.worker.job import OUTPUT_MAX, AskPerson, FailTask, Job, ReleaseTask, SplitTask, to_utf8
+from claudebench.worker.outcome import log
 from claudebench.worker.programs.arguments import find_program
 from claudebench.worker.programs.pool import TRY_LATER
 from claudebench.worker.programs.process import run_program
@@ -221,14 +222,15 @@ class ProgramRunner:
         Raises:
             TaskInterrupted: the task was deleted, or has another holder.
         """
+        problem = ""
         while True:
             try:
                 return await self.client.call(method, **params)
-            except (RateLimited, TimedOut, Unavailable):
-                await asyncio.sleep(ASK_AGAIN_S)
-            except LimitReached as error:
-                if error.data.get("reason") not in {"disk", "memory"}:  # a full store is not the fault of the task
-                    raise
+            except (LimitReached, RateLimited, TimedOut, Unavailable) as error:
+                if isinstance(error, LimitReached) and error.data.get("reason") not in {"disk", "memory"}:
+                    raise  # only a full store is not the fault of the task
+                if not problem:
+                    log.warning("%s; trying again", problem := str(error))
                 await asyncio.sleep(ASK_AGAIN_S)
             except (Conflict, NotFound, Stale) as error:
                 raise TaskInterrupted(error.message) from None
