@@ -17,6 +17,7 @@ from claudebench.cli.commands.worker import work
 from claudebench.errors import SettingsError
 from claudebench.testing import eventually
 from claudebench.worker.landing.model import LANDED
+from claudebench.worker.landing.review import read_item
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -197,6 +198,44 @@ async def test_a_task_that_is_cancelled_during_its_check_does_not_land(backlog: 
     task = await backlog.get("t-1")
     assert (task["status"], backlog.landed) == ("cancelled", [])
     assert git(backlog.shop, "ls-tree", "--name-only", task["metadata"]["worktree"]["branch"], "new")
+
+
+async def test_a_split_outlasts_a_repair(backlog: Backlog) -> None:
+    """The agent that repairs the first part need not split again. Without its parts, the task is not completed."""
+    parts = """--parts '{"text": "Two"}' --parts '{"text": "Three"}'"""
+    await backlog.add(f"if again; then mv bad good; else touch bad; report split One {parts}; fi")
+
+    await backlog.work()
+
+    assert (backlog.landed, (await backlog.get("t-1")).get("openDependencies")) == (["t-1"], ["t-2", "t-3"])
+
+
+async def test_a_change_that_was_rejected_after_a_kill_goes_back_to_its_agent(backlog: Backlog) -> None:
+    """The task had landed and was then cancelled. Its worktree still has the change, which must not land again."""
+    await backlog.add("echo run >> new")
+    record, copy = backlog.shop / ".git" / "claudebench-tasks", backlog.home / "records"
+    await backlog.work(check=f"test ! -e new || cp -r {record} {copy}")
+    (file,) = copy.glob("*t-1.json")  # as a kill after the landing leaves it
+    git(backlog.shop, "branch", f"claudebench/{file.stem}", LANDED)
+    file.replace(record / file.name)
+    await backlog.client.call("task.retry", id="t-1")
+    await backlog.client.call("task.cancel", id="t-1")
+
+    words = ("review", "reject", "t-1", "Wrong", *backlog.address)
+    assert (await run_command(backlog.shop, *words, environment=backlog.variables)).code == 0
+    await backlog.work()
+
+    assert backlog.runs == ["t-1", "t-1"]
+
+
+async def test_review_shows_a_task_that_its_program_has_completed(backlog: Backlog) -> None:
+    """Its change has not landed, and must not be forgotten."""
+    await backlog.add(f'touch new; "{sys.executable}" -m claudebench task complete t-1')
+    await backlog.work()
+
+    item = read_item(await backlog.get("t-1"))
+
+    assert (backlog.landed, item.group, item.commands) == ([], "missing", ["task retry t-1"])
 
 
 async def test_the_commands_are_confirmed_once(backlog: Backlog) -> None:

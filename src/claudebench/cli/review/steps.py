@@ -157,7 +157,8 @@ async def reject(client: TerminalClient, id_: str, reason: str) -> dict[str, Any
         if not pending:
             raise
         task = {"id": id_, "createdAt": max(pending)}
-    if task.get("status", "completed") != "completed":
+    has_landed = task["createdAt"] in pending  # it can have been cancelled, or have timed out, just after that
+    if task.get("status", "completed") not in {"completed", *(("cancelled", "failed") if has_landed else ())}:
         raise Conflict(f"{id_} is {task['status'].replace('_', ' ')}; only a completed task can be rejected")
     dependents = _find_dependents(client, id_) if "status" in task else []
     with _show_progress(f"reverting {id_}", worktrees.project.check):
@@ -178,7 +179,7 @@ async def reject(client: TerminalClient, id_: str, reason: str) -> dict[str, Any
         if not any(each["text"] == text and each["at"] >= task["completedAt"] for each in task.get("comments", ())):
             client.call("task.comment", id=id_, text=text, by=person_name())
         client.call("task.retry", id=id_, epoch=task["epoch"])
-    was_merged = landing.state == "landed" and task["createdAt"] not in pending
+    was_merged = landing.state == "landed" and not has_landed
     return {"id": id_, "retried": "status" in task, "wasMerged": was_merged, "dependents": dependents}
 
 

@@ -100,6 +100,10 @@ class LandingBranch:
         commit = await self._find(task, (await self._refs.read()).landed)
         return commit.id if commit else ""
 
+    async def was_rejected(self, task: Mapping[str, Any], base: str, tip: str) -> bool:
+        """Return whether a change of the task was reverted between two commits."""
+        return any(_is_of(each, task) for each in await log(self._git, "--grep=^Task-Rejected: ", tip, f"^{base}"))
+
     async def land(
         self,
         task: Mapping[str, Any],

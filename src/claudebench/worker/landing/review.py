@@ -77,11 +77,11 @@ class ReviewItem(msgspec.Struct, rename="camel"):
     def commands(self) -> list[str]:
         """What the person can type next, without `claudebench`."""
         if self.commit and self.group in {"landed", "missing"}:
-            return [f'review reject {self.id} "REASON"']
+            return [f'review reject {self.id} "REASON"'] + [f"task retry {self.id}"] * (self.group == "missing")
         if self.group in {"question", "no change"}:
             endings = [f"task answer {self.id} --accept", f"task cancel {self.id}"]
             return [f'task answer {self.id} "ANSWER"', *(endings if self.group == "no change" else ())]
-        return [f"task retry {self.id}"] if self.group in {"check failed", "failed"} else []
+        return [f"task retry {self.id}"] if self.group in {"check failed", "failed", "missing"} else []
 
 
 def read_item(task: dict[str, Any]) -> ReviewItem:
@@ -100,6 +100,8 @@ def read_item(task: dict[str, Any]) -> ReviewItem:
     elif status == "completed" and (result.check or result.files) and not result.branch:
         is_recent = datetime.now(UTC) - datetime.fromisoformat(task["completedAt"]) < SESSION_AGE_MAX
         item.group, item.change = "session" if is_recent else "", _change_of(result)
+    elif status == "completed" and item.worktree and not result.summary:  # by its own program, past the worker
+        item.group, item.detail = "missing", "It was completed before its change had landed."
     elif question := task.get("question"):
         item.group, item.detail = question["kind"], question["text"]
     elif status == "failed" and "type" not in task:  # a task with a type is a function call

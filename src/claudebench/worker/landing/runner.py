@@ -127,6 +127,8 @@ class LandingRunner:
         try:
             async with self.worktrees.check_out(job.task, tip, setup_output.add) as worktree:
                 await self._save(job, worktree={"path": str(worktree.path), "branch": worktree.branch})
+                if "summary" in worktree.memory and await self.branch.was_rejected(job.task, worktree.base, tip):
+                    _reopen(worktree, feedback={}, failures=0)  # a kill has prevented the clean-up
                 if worktree.base != tip and "summary" not in worktree.memory and (files := await worktree.update(tip)):
                     worktree.remember(feedback=describe_conflict(files))
                 change = await self._run_rounds(job, worktree)
@@ -197,7 +199,8 @@ class LandingRunner:
             change = await self.branch.describe(commit, base)
             await self._save(job, change=msgspec.structs.replace(change, summary=summary, agent=program.name))
             raise
-        if (parts := ending.report.get("parts")) or job.task["metadata"].get("parts"):
+        is_outdated = job.task["metadata"].get("parts") and not worktree.memory.get("feedback")  # a repair keeps them
+        if (parts := ending.report.get("parts")) or is_outdated:
             await self._save(job, parts=parts)  # the parts begin when the change has landed, whoever then has the task
         worktree.remember(summary=summary)
 
