@@ -36,6 +36,7 @@ class AgentProgram(Program):
         super().__init__(command)
         self.agent, self.name, self.url = agent, name, ""
         self._preset, self._is_own = PRESETS[agent], is_own
+        self.has_hooks = not is_own  # a command of the user need not begin a session
 
     def launch(self, assignment: Assignment) -> Launch:
         self.require_guard(assignment.directory)

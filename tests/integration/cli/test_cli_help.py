@@ -86,7 +86,7 @@ async def test_the_first_help_is_short(tmp_path: Path) -> None:
     first, whole = await asyncio.gather(run_command(tmp_path, "--help"), run_command(tmp_path, "help", "all"))
     few, every = _sections(first.out), _sections(whole.out)
 
-    assert (list(few), few["Daily work"][0]) == (SECTIONS[:3], "task")
+    assert (list(few), few["Daily work"][0]) == (SECTIONS[:2], "task")
     assert sum(map(len, few.values())) <= 18
     assert "claudebench help all" in first.out
     assert list(every) == SECTIONS

@@ -316,7 +316,7 @@ async def test_the_task_of_a_halted_program_is_done_after_the_halt(
         found = await client.call("task.get", id=task["id"])
 
     assert (found["status"], found["attempts"]) == ("completed", 1)
-    assert "released after" in done.out
+    assert "released        the agents are halted" in done.out
     assert "the agents are halted" in done.out
     assert done.code == 0
 

@@ -13,11 +13,16 @@ import pytest
 from tests.integration.command_line import run_command
 from tests.integration.repositories import commit_files, git, scratch_repository
 
-from claudebench.cli.commands.worker import work
+from claudebench.cli.commands.worker import WorkerOptions, _run, work
+from claudebench.client.async_client import AsyncClient
 from claudebench.errors import SettingsError
+from claudebench.machine.project import Project
 from claudebench.testing import eventually
+from claudebench.testing.server import isolated_environment
 from claudebench.worker.landing.model import LANDED
 from claudebench.worker.landing.review import read_item
+from claudebench.worker.landing.worktrees import Worktrees, open_checkout
+from claudebench.worker.programs.program import Program
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -189,7 +194,7 @@ async def test_a_task_that_has_landed_is_only_completed(backlog: Backlog) -> Non
 
 
 async def test_a_task_that_is_cancelled_during_its_check_does_not_land(backlog: Backlog) -> None:
-    """Its work stays on its branch."""
+    """Its work stays on its branch. After a new description, a retry does not land it without the agent."""
     await backlog.add("touch new")
     cancel = f'"{sys.executable}" -m claudebench task cancel t-1 {" ".join(backlog.address)}'
 
@@ -198,6 +203,11 @@ async def test_a_task_that_is_cancelled_during_its_check_does_not_land(backlog: 
     task = await backlog.get("t-1")
     assert (task["status"], backlog.landed) == ("cancelled", [])
     assert git(backlog.shop, "ls-tree", "--name-only", task["metadata"]["worktree"]["branch"], "new")
+
+    await backlog.client.call("task.update", id="t-1", updates={"description": "mv new better"})
+    await backlog.client.call("task.retry", id="t-1")
+    await backlog.work()
+    assert (await backlog.get("t-1"))["result"]["files"] == ["better"]
 
 
 async def test_a_split_outlasts_a_repair(backlog: Backlog) -> None:
@@ -236,6 +246,45 @@ async def test_review_shows_a_task_that_its_program_has_completed(backlog: Backl
     item = read_item(await backlog.get("t-1"))
 
     assert (backlog.landed, item.group, item.commands) == ([], "missing", ["task retry t-1"])
+
+
+async def test_work_without_a_hook_does_not_land(
+    backlog: Backlog, shared: Server, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """The settings of an agent can look right although its hooks do not run. Then no further task is started."""
+    agent = Program(["touch", "new"])
+    agent.has_hooks = True
+    worktrees = Worktrees(await open_checkout(backlog.shop), Project(target="main"))
+    options = WorkerOptions(concurrency=1, until_empty=True, json=False, worktree=True)
+    await backlog.add("")
+    await backlog.add("")
+
+    assert await _run(AsyncClient(shared.url, workspace=backlog.address[-1]), [agent], [], worktrees, options) == 1
+
+    shown = capsys.readouterr().out
+    assert "touch has worked on t-1, but none of its hooks" in shown
+    assert (backlog.landed, "t-2" in shown) == ([], False)
+
+
+async def test_a_failing_program_does_not_empty_the_queue(backlog: Backlog) -> None:
+    """Five tasks lose an attempt. Then the program is paused, and its further runs cost the tasks nothing."""
+    for _ in range(12):
+        await backlog.add("")
+    failing = ("--", "sh", "-c", "echo 'Limit reached'; exit 1")
+    process = await asyncio.create_subprocess_exec(
+        *(sys.executable, "-m", "claudebench", "worker", *backlog.address, *failing),
+        stdout=asyncio.subprocess.PIPE,
+        env=isolated_environment(backlog.home),
+    )
+    assert process.stdout
+    async for line in process.stdout:
+        if b"released" in line:
+            process.terminate()
+    await process.wait()
+
+    tasks = (await backlog.client.call("task.list"))["tasks"]
+    assert sum(each["attempts"] > 0 for each in tasks) == 5
+    assert {each["status"] for each in tasks} == {"pending"}
 
 
 async def test_the_commands_are_confirmed_once(backlog: Backlog) -> None:

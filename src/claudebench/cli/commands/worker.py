@@ -162,6 +162,7 @@ class WorkerOptions(NamedTuple):
 @click.option("--setup", metavar="CMD", help="Command that prepares a new worktree. It is remembered.")
 @click.option("--check", metavar="CMD", help="Command that each change must pass, or '' for none. It is remembered.")
 @click.option("--remote", metavar="NAME", help="Git remote on which several machines land work. It is remembered.")
+@click.option("--timeout", metavar="TIME", default="2h", show_default=True, help="Time limit of one run of an agent.")
 @click.option(
     "--until-empty", is_flag=True, help="Exit when nothing can run any more; with 1 unless everything has landed."
 )
@@ -336,7 +337,8 @@ async def _run(
                 await loop.run(until_empty=options.until_empty)
         if not worktrees:
             return int(options.until_empty and bool(display.failures or pool.reasons))
-        output.print_note("to see what has landed and what needs you, type: claudebench review")
+        if not options.json:
+            output.print_note("to see what has landed and what needs you, type: claudebench review")
         if not options.until_empty:
             return 0
         return int(bool(await loop.count_unfinished()) or await _find_last_failure(client) not in ([], last_failure))
@@ -428,5 +430,5 @@ def _time_limit_s(timeout: str | None) -> float | None:
         return None
     limit_s = parse_duration(timeout, "--timeout").total_seconds()
     if limit_s == 0:
-        raise SettingsError("--timeout 0 would end each program at once; omit it for no limit")
+        raise SettingsError("--timeout 0 would end each program at once; use a time such as 2h")
     return limit_s

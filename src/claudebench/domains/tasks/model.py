@@ -125,7 +125,7 @@ class TaskCreateRequest(TaskRequest):
             raise ValueError("Send either `delayMs` or `runAt`")
 
 
-class NewTask(msgspec.Struct, forbid_unknown_fields=True):
+class NewTask(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     text: Annotated[Text, Meta(description="What to do, so that another agent understands it without this chat")]
     after: Annotated[
         list[Reference],

@@ -5,6 +5,7 @@ same worktree. What a later attempt must know is in the `memory` of the worktree
 
 - `agent` and `conversation`: the program that has run last, and how to resume it;
 - `summary`: set while the agent has finished and its change waits to land, so that a kill does not repeat its work;
+  `request`: the text and description for which it has finished;
 - `feedback`: why the change came back; `failures`: how often that was its fault;
 - `is_landing`: the branch was about to move to the change of this worktree.
 """
@@ -47,6 +48,10 @@ REPAIR_CHECK_S = (10.0, 600.0)  # the first and the longest time between two che
 REF_POLL_S = 1.0
 OUTPUT_LINES_SHOWN, NAMES_SHOWN = 15, 5
 SHORT_BYTES_MAX = 2_000
+NO_HOOK = (
+    "{} has worked on {}, but none of its hooks has reached this workspace, so the guard may not have checked it. "
+    "Run `claudebench doctor`, then `claudebench resume`."
+)
 STEPS = {"waiting": "waits for its turn to land"}
 
 
@@ -127,8 +132,11 @@ class LandingRunner:
         try:
             async with self.worktrees.check_out(job.task, tip, setup_output.add) as worktree:
                 await self._save(job, worktree={"path": str(worktree.path), "branch": worktree.branch})
-                if "summary" in worktree.memory and await self.branch.was_rejected(job.task, worktree.base, tip):
-                    _reopen(worktree, feedback={}, failures=0)  # a kill has prevented the clean-up
+                if "summary" in worktree.memory and (
+                    worktree.memory["request"] != _request(job)
+                    or await self.branch.was_rejected(job.task, worktree.base, tip)  # a kill prevented the clean-up
+                ):
+                    _reopen(worktree, feedback={}, failures=0)
                 if worktree.base != tip and "summary" not in worktree.memory and (files := await worktree.update(tip)):
                     worktree.remember(feedback=describe_conflict(files))
                 change = await self._run_rounds(job, worktree)
@@ -202,7 +210,7 @@ class LandingRunner:
         is_outdated = job.task["metadata"].get("parts") and not worktree.memory.get("feedback")  # a repair keeps them
         if (parts := ending.report.get("parts")) or is_outdated:
             await self._save(job, parts=parts)  # the parts begin when the change has landed, whoever then has the task
-        worktree.remember(summary=summary)
+        worktree.remember(summary=summary, request=_request(job))
 
     async def _run_program(self, job: Job, worktree: Worktree, program: Program) -> Ending | None:
         """Return how a program ended, or None if it has to be chosen again."""
@@ -220,6 +228,9 @@ class LandingRunner:
             worktree.remember(agent="")
             self.programs.pool.pause(program, str(error))
             return None
+        if program.has_hooks and not ending.code and not ending.report["guarded"]:
+            self.programs.pool.pause_queue(NO_HOOK.format(program.name, job.id), asyncio.Event().wait)
+            raise Paused("the queue is paused")
         is_limited = ending.limit_resets_at is not None
         worktree.remember(conversation=ending.conversation or (conversation if is_limited else ""))
         is_gone = conversation and ending.code and not ending.conversation and not is_limited
@@ -274,6 +285,10 @@ def _reopen(worktree: Worktree, **memory: Any) -> None:
     """Let the agent run again before the next try to land."""
     worktree.memory.pop("summary", None)
     worktree.remember(**memory)
+
+
+def _request(job: Job) -> str:
+    return f"{job.text}\n{job.task.get('description', '')}"
 
 
 def _names(files: list[str]) -> str:

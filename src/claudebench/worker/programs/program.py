@@ -72,6 +72,9 @@ class Unguarded(Exception):
 class Program:
     """A command of the user, with fields as in `fill_arguments`. It can read the task from stdin, as JSON."""
 
+    has_hooks = False
+    """Whether the server must receive hooks from each of its runs."""
+
     def __init__(self, command: Sequence[str]) -> None:
         self.command = command
         self.name = PurePath(command[0]).name
