@@ -136,7 +136,7 @@ class ProgramPool:
         """Pause a program that cannot start or would not be guarded. It is tried again after a growing time."""
         self._open(self._states[program], f"{program.name} is paused: {reason}")
 
-    def pause_queue(self, reason: str, until: Callable[[], Awaitable[None]]) -> None:
+    def pause_queue(self, reason: str, until: Callable[[], Awaitable[object]]) -> None:
         """Claim nothing until `until()` returns or the person ends the pause."""
         if reason != self._queue_reason:
             self._on_event("paused", reason)
@@ -146,7 +146,7 @@ class ProgramPool:
         self._queue_pause = asyncio.create_task(self._wait_for_queue(until))
         self._throttle()
 
-    async def _wait_for_queue(self, until: Callable[[], Awaitable[None]]) -> None:
+    async def _wait_for_queue(self, until: Callable[[], Awaitable[object]]) -> None:
         try:
             await until()
         except Exception:  # noqa: BLE001 - the person can still end the pause
