@@ -222,7 +222,7 @@ async def test_retries_and_slow_failures_open_no_circuit(api: AsyncClient) -> No
 async def test_the_person_sees_a_pause_and_ends_it(api: AsyncClient, shared: Server, tmp_path: Path) -> None:
     """It is on the dashboard, on the screen and in `task why`. Meanwhile, another worker can take the tasks."""
     worker = PausingWorker(api, exit_code_in_text)
-    worker.pool.pause_queue("the check fails on main", asyncio.Event().wait)  # type: ignore[arg-type]
+    worker.pool.pause_queue("the check fails on main", asyncio.Event().wait)
     await create(api, "0", "0")
     async with worker.running(until_empty=False), shared.client() as browser:
         assert await eventually(lambda: pauses(api)) == ["the check fails on main"]
