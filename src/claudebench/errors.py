@@ -157,6 +157,11 @@ def join_names(names: Sequence[str]) -> str:
     return f"{', '.join(names[:-1])} and {names[-1]}" if len(names) > 1 else "".join(names)
 
 
+def count_noun(count: int, noun: str) -> str:
+    """Return `1 task` or `2 tasks`."""
+    return f"1 {noun}" if count == 1 else f"{count:,} {noun}s"
+
+
 def nearest(name: str, known: Iterable[str]) -> str | None:
     """Return the known name most similar to `name`, or one that begins with it, or None."""
     import difflib  # noqa: PLC0415 - slow to import, and needed after a mistake only

@@ -55,7 +55,7 @@ def describe_call(tool: str, parameters: Any) -> str:
     return " ".join(f"> {tool} {next(filter(None, values), '')}".split())[:CALL_CHARS_MAX]
 
 
-def note_retry(ending: Ending, wait_s: float) -> str:
+def record_retry(ending: Ending, wait_s: float) -> str:
     """Record that the agent waits before it repeats a request, and return a line about it."""
     if wait_s > LONG_WAIT_S:
         ending.limit_resets_at = time.time() + wait_s

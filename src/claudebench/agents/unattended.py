@@ -50,7 +50,7 @@ class AgentProgram(Program):
             return line if self._is_own else text or None
         return line
 
-    def finish(self, assignment: Assignment, ending: Ending) -> None:  # noqa: ARG002 - part of the interface
+    def finish(self, ending: Ending) -> None:
         self._preset.finish(ending)
         if ending.error or ending.limit_resets_at is not None:  # some agents exit with 0 then
             ending.code = ending.code or 1

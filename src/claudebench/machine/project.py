@@ -131,21 +131,24 @@ def _propose_python(top: Path) -> ProposedCommands | None:
     source, pyproject = next(iter(files), "the tests"), files.get("pyproject.toml", "")
     extras = [name for name in TEST_GROUPS if _find(pyproject, "project", "optional-dependencies", name)][:1]
     groups = [f" --group {name}" for name in TEST_GROUPS if _find(pyproject, "dependency-groups", name)][:1]
-    command = runner if runner == "pytest -q" else f"python -m {runner}"
+    is_pytest = runner == "pytest -q"
+    command = runner if is_pytest else f"python -m {runner}"
     if (lock := top / "uv.lock").exists() and which("uv"):
         options = "".join([*groups, *(f" --extra {name}" for name in extras)]).replace(" --group dev", "")
-        is_missing = command == runner and "pytest" not in pyproject.replace("tool.pytest", "")
-        return ProposedCommands(f"uv sync{options}", f"uv run {'--with pytest ' * is_missing}{command}", lock.name)
+        if is_pytest and "pytest" not in pyproject.replace("tool.pytest", ""):
+            command = f"--with pytest {command}"
+        return ProposedCommands(f"uv sync{options}", f"uv run {command}", lock.name)
     if (top / "poetry.lock").exists() and which("poetry"):
         setup = "POETRY_VIRTUALENVS_IN_PROJECT=1 poetry install --all-extras"
         return ProposedCommands(setup, f"poetry run {command}", "poetry.lock")
     # `uv sync` would leave a uv.lock in a project that has none.
     install = "uv venv -q --allow-existing && uv pip install -q -p .venv"
     if not which("uv"):
-        install = (
-            f"python3 -m venv .venv && {'.venv/bin/pip install -qU pip && ' * len(groups)}.venv/bin/pip install -q"
-        )
-    packages = [f" -r {name}" for name in REQUIREMENTS if name in files] + groups + [" pytest"] * (command == runner)
+        upgrade = ".venv/bin/pip install -qU pip && " if groups else ""  # an old pip has no --group
+        install = f"python3 -m venv .venv && {upgrade}.venv/bin/pip install -q"
+    packages = [f" -r {name}" for name in REQUIREMENTS if name in files] + groups
+    if is_pytest:
+        packages.append(" pytest")
     if "setup.py" in files or _find(pyproject, "build-system") or _find(pyproject, "project", "name"):
         packages.insert(0, f" -e '.[{extras[0]}]'" if extras else " -e .")
     setup = install + "".join(packages) if packages else "python3 -m venv .venv"
@@ -160,11 +163,10 @@ def _propose_node(top: Path) -> ProposedCommands | None:
         return None
     tool = next((tool for lock, tool in NODE_LOCKS.items() if (top / lock).exists()), "npm")
     npm_setup = "npm ci" if (top / "package-lock.json").exists() else "npm install --no-package-lock"
-    once = "CI=true " * bool(re.search(r"vitest(?! run)|react-scripts|craco", scripts[name]))  # or they watch for ever
     check = f"{tool} test" if name == "test" and tool != "bun" else f"{tool} run {name}"  # `bun test` skips the script
-    return ProposedCommands(
-        npm_setup if tool == "npm" else f"{tool} install --frozen-lockfile", once + check, "package.json"
-    )
+    if re.search(r"vitest(?! run)|react-scripts|craco", scripts[name]):
+        check = f"CI=true {check}"  # or they watch for ever
+    return ProposedCommands(npm_setup if tool == "npm" else f"{tool} install --frozen-lockfile", check, "package.json")
 
 
 def _read(path: Path) -> str:

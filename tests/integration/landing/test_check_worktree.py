@@ -14,8 +14,9 @@ import pytest
 from tests.integration.repositories import commit_files, git, scratch_repository, write_files
 
 from claudebench.machine.project import Project
+from claudebench.worker.landing.checkout import open_checkout
 from claudebench.worker.landing.model import CHECK_BYTES_MAX, CheckResult
-from claudebench.worker.landing.worktrees import Worktrees, open_checkout
+from claudebench.worker.landing.worktrees import Worktrees
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -11,8 +11,8 @@ from tests.integration.landing.landing_shop import FILES, Shop, edited, open_clo
 from tests.integration.repositories import commit_files, git, scratch_repository, write_files
 
 from claudebench.errors import Conflict
-from claudebench.worker.landing.branch import LandingPaused
 from claudebench.worker.landing.model import LANDED
+from claudebench.worker.landing.refs import LandingPaused
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -17,9 +17,11 @@ from tests.integration.repositories import commit_files, git, scratch_repository
 from claudebench.errors import SettingsError
 from claudebench.machine.project import Project
 from claudebench.worker.job import FailTask
+from claudebench.worker.landing.check import SetupFailed
+from claudebench.worker.landing.checkout import open_checkout
 from claudebench.worker.landing.directory import ERASER, WorktreeDirectory
 from claudebench.worker.landing.model import LANDED
-from claudebench.worker.landing.worktrees import SetupFailed, Worktrees, open_checkout
+from claudebench.worker.landing.worktrees import Worktrees
 
 if TYPE_CHECKING:
     from pathlib import Path

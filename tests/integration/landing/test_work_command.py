@@ -19,9 +19,10 @@ from claudebench.errors import SettingsError
 from claudebench.machine.project import Project
 from claudebench.testing import eventually
 from claudebench.testing.server import isolated_environment
+from claudebench.worker.landing.checkout import open_checkout
 from claudebench.worker.landing.model import LANDED
 from claudebench.worker.landing.review import read_item
-from claudebench.worker.landing.worktrees import Worktrees, open_checkout
+from claudebench.worker.landing.worktrees import Worktrees
 from claudebench.worker.programs.program import Program
 
 if TYPE_CHECKING:

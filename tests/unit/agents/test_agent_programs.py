@@ -58,7 +58,7 @@ def run(program: Program, *lines: Any, code: int = 0) -> Ending:
     ending = Ending()
     shown = [program.read(each if isinstance(each, str) else json.dumps(each), ending) for each in lines]
     ending.code, ending.output = code, "\n".join(filter(None, shown))
-    program.finish(Assignment({}, Path()), ending)
+    program.finish(ending)
     return ending
 
 

@@ -13,7 +13,7 @@ from claudebench.worker.programs import runner
 @pytest.mark.parametrize("reason", ["disk", "memory"])
 async def test_a_call_outlasts_a_full_store(monkeypatch: pytest.MonkeyPatch, reason: str) -> None:
     """A full store does not fail a task, whose change may have landed. Another limit is still an error."""
-    monkeypatch.setattr(runner, "ASK_AGAIN_S", 0)
+    monkeypatch.setattr(runner, "RETRY_S", 0)
     call = AsyncMock(side_effect=[LimitReached(reason=reason), "stored", LimitReached(reason="comments")])
     programs = runner.ProgramRunner(pool=Mock(), client=Mock(call=call))
 

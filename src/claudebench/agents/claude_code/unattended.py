@@ -6,7 +6,7 @@ import json
 from typing import TYPE_CHECKING
 
 from claudebench.agents.claude_code.settings_check import HOOKS_ON
-from claudebench.agents.preset import TOO_MANY_REQUESTS, Json, Preset, describe_call, note_retry
+from claudebench.agents.preset import TOO_MANY_REQUESTS, Json, Preset, describe_call, record_retry
 
 if TYPE_CHECKING:
     from claudebench.worker.programs.program import Assignment, Ending, Launch
@@ -35,7 +35,7 @@ class ClaudeCodePreset(Preset):
             case {"type": "system", "subtype": "init"}:
                 ending.conversation = event["session_id"]
             case {"type": "system", "subtype": "api_retry", "error": "rate_limit"}:
-                return note_retry(ending, event["retry_delay_ms"] / 1000)
+                return record_retry(ending, event["retry_delay_ms"] / 1000)
             case {"type": "rate_limit_event", "rate_limit_info": {"status": "rejected", "resetsAt": reset}}:
                 ending.announced_reset = float(reset)  # the run can go on with paid usage or another model
             case {"type": "assistant"}:

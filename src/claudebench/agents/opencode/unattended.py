@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from claudebench.agents.preset import TOO_MANY_REQUESTS, Json, Preset, describe_call, note_retry
+from claudebench.agents.preset import TOO_MANY_REQUESTS, Json, Preset, describe_call, record_retry
 from claudebench.worker.programs.arguments import standalone_option
 
 if TYPE_CHECKING:
@@ -36,7 +36,7 @@ class OpenCodePreset(Preset):
             case {"type": "tool_use"}:
                 return describe_call(event["part"]["tool"], event["part"]["state"]["input"])
             case {"type": "claudebench.retry"}:
-                return note_retry(ending, event["waitMs"] / 1000)
+                return record_retry(ending, event["waitMs"] / 1000)
             case {"type": "error"}:
                 error = event["error"].get("data", event["error"])  # version 1, version 2
                 ending.error = error.get("message") or str(event["error"])

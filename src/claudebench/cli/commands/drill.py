@@ -20,7 +20,7 @@ from claudebench.cli import output
 from claudebench.cli.output.streams import clean_up_when_terminated
 from claudebench.cli.parsing.options import PATH, example, json_option
 from claudebench.core.patterns.label import Pattern
-from claudebench.errors import SettingsError
+from claudebench.errors import SettingsError, count_noun
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -74,7 +74,7 @@ def drill(plan_file: Path | None, seed: int | None, report: Path, json: bool, **
     if not plan.faults:
         plan = msgspec.structs.replace(plan, faults=random_faults(plan, seed))
     report.touch()  # fails now if it cannot be written
-    servers = f"{plan.servers} server{'s' * (plan.servers > 1)}"
+    servers = count_noun(plan.servers, "server")
     output.print_note(f"Starting a store, {servers} and {plan.workers} workers. Your own data is not used.")
     with output.progress("tasks completed") as show:
         progress = DrillProgress(output.print_note, lambda completed: show(completed, plan.tasks))

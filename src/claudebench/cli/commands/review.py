@@ -9,6 +9,7 @@ import click
 from claudebench.cli import output
 from claudebench.cli.parsing.groups import SectionedGroup
 from claudebench.cli.parsing.options import example, json_option, with_client
+from claudebench.errors import count_noun
 
 if TYPE_CHECKING:
     from claudebench.cli.client import TerminalClient
@@ -57,10 +58,13 @@ def merge(client: TerminalClient, json: bool) -> None:
     from claudebench.cli.review import steps
 
     merged = steps.run(steps.merge(client))
+    if json:
+        output.print_json(merged)
+        return
     target, remote, count = merged["target"], merged["remote"], merged["commits"]
-    text = f"now has {count} more commit{'s' * (count > 1)}" if count else "has all that has landed"
+    text = f"now has {count_noun(count, 'more commit')}" if count else "has all that has landed"
     push = f"; to publish it, type: git push {remote} {target}" if remote else ""
-    output.print_json(merged) if json else output.print_text(f"{target} {text}{push}")
+    output.print_text(f"{target} {text}{push}")
 
 
 @review.command(epilog=example('claudebench review reject t-3 "Keep the old name as well"'))
@@ -80,6 +84,7 @@ def reject(client: TerminalClient, id_: str, reason: str, json: bool) -> None:
         return
     fate = "is back in the queue, with your reason" if rejected["retried"] else "is no longer known to the server"
     lines = [f"{id_} is reverted, and {fate}"]
-    lines += ["to remove it from your branch too, type: claudebench review merge"] * rejected["wasMerged"]
+    if rejected["wasMerged"]:
+        lines.append("to remove it from your branch too, type: claudebench review merge")
     lines += [f"{each['id']} depends on it ({each['status']}): {each['text']}" for each in rejected["dependents"]]
     output.print_rows([line] for line in lines)

@@ -13,6 +13,7 @@ from claudebench.cli.caller import person_name
 from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.options import example, with_client, with_creating_client
 from claudebench.cli.parsing.request_options import Pagination, RequestCommand, add_commands
+from claudebench.errors import count_noun
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -79,10 +80,12 @@ def import_list(client: TerminalClient, file: IO[str], as_json: bool) -> None:
     states = [each["state"] for each in answer["items"]]
     waiting = states.count("waiting")
     new = states.count("new") + waiting
-    parts = [f"{new} task{'s' * (new != 1)}", *[f"{waiting} wait{'s' * (waiting == 1)} for others"] * bool(waiting)]
-    output.print_text(
-        "; ".join(parts + [f"{len(states) - new} imported before and left unchanged"] * (new < len(states)))
-    )
+    text = count_noun(new, "task")
+    if waiting:
+        text += f"; {waiting} {'waits' if waiting == 1 else 'wait'} for others"
+    if new < len(states):
+        text += f"; {len(states) - new} imported before and left unchanged"
+    output.print_text(text)
     for each in answer["items"]:
         if each["state"] in ("gone", "cancelled", "failed"):
             step = "change its text" if each["state"] == "gone" else f"run: claudebench task retry {each['id']}"

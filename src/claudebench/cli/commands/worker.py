@@ -9,7 +9,7 @@ import asyncio
 import logging
 import secrets
 import sys
-from contextlib import asynccontextmanager, contextmanager, nullcontext, suppress
+from contextlib import asynccontextmanager, nullcontext, suppress
 from functools import partial
 from math import inf
 from pathlib import Path
@@ -30,10 +30,12 @@ from claudebench.client.async_client import AsyncClient
 from claudebench.errors import ClaudeBenchError, SettingsError, join_names
 from claudebench.machine import project
 from claudebench.worker.job import AskPerson, ReleaseTask, SplitTask
-from claudebench.worker.landing.branch import LandingBranch, LandingPaused
+from claudebench.worker.landing.branch import LandingBranch
+from claudebench.worker.landing.checkout import open_checkout
 from claudebench.worker.landing.model import LANDED
+from claudebench.worker.landing.refs import LandingPaused
 from claudebench.worker.landing.runner import LandingRunner
-from claudebench.worker.landing.worktrees import Worktrees, open_checkout
+from claudebench.worker.landing.worktrees import Worktrees
 from claudebench.worker.outcome import log, show_log
 from claudebench.worker.programs.pool import ProgramPool
 from claudebench.worker.programs.program import Unguarded
@@ -43,13 +45,11 @@ from claudebench.worker.stop_signals import stopped_by_signals
 from claudebench.worker.task_loop import TaskLoop
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+    from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
     from contextlib import AbstractContextManager
 
-    from rich.live import Live
-
     from claudebench.worker.job import Job
-    from claudebench.worker.landing.worktrees import Checkout
+    from claudebench.worker.landing.checkout import Checkout
     from claudebench.worker.programs.program import Program
 
 REFRESHES_PER_S = 4
@@ -71,17 +71,11 @@ class WorkerDisplay:
 
     def __init__(self, *, json: bool) -> None:
         self._json = json
-        self._live: Live | None = None
         self._running: dict[Job, tuple[float, str]] = {}
         self.failures = 0
 
-    @contextmanager
-    def show(self) -> Iterator[None]:
+    def show(self) -> AbstractContextManager[object]:
         """Show the running tasks if stdout is a terminal."""
-        with self._create_live() as self._live:
-            yield
-
-    def _create_live(self) -> AbstractContextManager[Live | None]:
         if self._json or not sys.stdout.isatty():
             return nullcontext()
         from rich.console import Console
@@ -107,7 +101,8 @@ class WorkerDisplay:
             self.report(job, outcome, reason or line, seconds=round(monotonic() - began_s, 1))
 
     def report(self, job: Job, event: str, text: str, **more: Any) -> None:
-        line = output.format_cell(f"{job.id:<5} {event:<15} {' '.join(text[:EVENT_CHARACTERS_MAX].split(chr(10)))}")
+        start = text[:EVENT_CHARACTERS_MAX].replace("\n", " ")
+        line = output.format_cell(f"{job.id:<5} {event:<15} {start}")
         self._print(line.rstrip(), {"event": event, "id": job.id, "attempt": job.attempt, "text": text, **more})
 
     def announce(self, event: str, text: str) -> None:
@@ -226,8 +221,7 @@ def worker(command: tuple[str, ...], url: str, workspace: str | None, token_file
     """Run a program for each task.
 
     No shell is involved. The program can read the task from stdin as JSON. Exit code 0 completes the task with the end
-    of the output as its result, 75 returns it to the queue for a while, and any other one is a
-    failed attempt.
+    of the output as its result, 75 returns it to the queue for a while, and any other one is a failed attempt.
     """
     return _start([wrap_command(command)], WorkerOptions(**options), url, workspace, token_file)
 
@@ -257,7 +251,8 @@ def _keep_guarded(programs: Sequence[Program], url: str) -> tuple[list[Program],
     kept, agents, problems = [], [], []
     for program in programs:
         try:
-            agents += [program.name] * require_guard(program, Path.cwd(), url)
+            if require_guard(program, Path.cwd(), url):
+                agents.append(program.name)
             kept.append(program)
         except Unguarded as error:
             problems.append(str(error))
@@ -363,11 +358,10 @@ async def _prepare_landing(
         runner.pause(error)
         return runner.run
     name = LANDED if await branch.pending() else chosen.target
-    facts = [
-        f"the check passes on {name} ({check.seconds:.0f} s)" if chosen.check else "no check: work lands unchecked"
-    ]
-    facts += [f"{join_names(agents)} {'are' if agents[1:] else 'is'} guarded"] if agents else []
-    display.announce("ready", " · ".join(facts))
+    text = f"the check passes on {name} ({check.seconds:.0f} s)" if chosen.check else "no check: work lands unchecked"
+    if agents:
+        text += f" · {join_names(agents)} {'are' if len(agents) > 1 else 'is'} guarded"
+    display.announce("ready", text)
     return runner.run
 
 

@@ -13,6 +13,7 @@ from claudebench.cli import output
 from claudebench.cli.caller import default_workspace
 from claudebench.worker.landing.model import LANDED, CodeChange
 from claudebench.worker.landing.review import GROUPS, ReviewItem, count_groups, split_diff
+from claudebench.worker.programs.program import last_line
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -45,7 +46,7 @@ def _summarise(items: list[ReviewItem], state: dict[str, Any]) -> Iterator[Line]
         yield "same", _title(item)
         change = item.change or CodeChange()
         yield from (("warning", f"       ! {_shorten(each)}") for each in change.warnings)
-        last = change.check.output.strip().rpartition("\n")[2] if item.group == "check failed" else ""
+        last = last_line(change.check.output) if item.group == "check failed" else ""
         texts = item.detail, "" if last in item.detail else last, item.worktree and f"work is kept in {item.worktree}"
         yield from (("same", f"       {_shorten(each)}") for each in texts if each)
 
@@ -77,10 +78,11 @@ def _describe(item: ReviewItem) -> Iterator[Line]:
 
 def _title(item: ReviewItem) -> str:
     is_unchecked = item.change and item.change.check.state == "unchecked" and item.group in {"landed", "session"}
-    label = GROUPS[item.group][0].partition(f" on {LANDED}")[0] if item.group else "merged" if item.commit else ""
-    return (
-        f"{item.id:<5}  {label:<15}  {_shorten(item.text)}  {item.size}{'  unchecked' if is_unchecked else ''}".rstrip()
-    )
+    label = "merged" if item.commit else ""
+    if item.group:
+        label = GROUPS[item.group][0].removesuffix(f" on {LANDED}")
+    title = f"{item.id:<5}  {label:<15}  {_shorten(item.text)}  {item.size}"
+    return f"{title}  unchecked" if is_unchecked else title.rstrip()
 
 
 def _shorten(text: str) -> str:

@@ -10,28 +10,25 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from click.exceptions import Exit
-from rich.console import Console
-from rich.text import Text
 
 from claudebench.cli import output
-from claudebench.cli.caller import current_workspace, person_name
+from claudebench.cli.caller import person_name
 from claudebench.cli.output import streams
 from claudebench.cli.output.errors import CONFLICT
 from claudebench.cli.review.display import indent_end
 from claudebench.errors import ClaudeBenchError, Conflict, NotFound, SettingsError
 from claudebench.machine import project
-from claudebench.worker.landing.branch import LandingBranch, LandingPaused
+from claudebench.worker.landing.branch import LandingBranch
 from claudebench.worker.landing.changes import DIFF
 from claudebench.worker.landing.checkout import open_checkout
 from claudebench.worker.landing.git import Git, GitError
 from claudebench.worker.landing.model import LANDED
+from claudebench.worker.landing.refs import LandingPaused
 from claudebench.worker.landing.review import STATUSES, ReviewItem, read_item
 from claudebench.worker.landing.worktrees import Worktrees
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine, Iterator
-
-    from rich.status import Status
 
     from claudebench.cli.client import TerminalClient
 
@@ -40,16 +37,11 @@ PAGES_MAX = 20  # of a list; each has at most 500 tasks or 1 MiB
 DIFF_MAX = 50_000_000  # bytes
 
 
-async def open_worktrees(workspace: str) -> Worktrees:
-    """Return the worktrees of the repository in the working directory, from which a `LandingBranch` is made.
-
-    Raises:
-        SettingsError: there is no repository, or `claudebench work` has never run in it.
-    """
+async def _open_worktrees() -> Worktrees:
     checkout = await open_checkout(Path.cwd())
     if not (chosen := project.load(checkout.main)):
         raise SettingsError("no work has landed in this repository; to start agents, type: claudebench work")
-    return Worktrees(checkout, chosen, "" if workspace == current_workspace() else f"{workspace or 'default'}-")
+    return Worktrees(checkout, chosen)
 
 
 def run(steps: Coroutine[Any, Any, T]) -> T:
@@ -83,7 +75,7 @@ async def read(client: TerminalClient, id_: str | None, *, diff: bool) -> tuple[
     pauses = [each["reason"] for each in client.call("problem.list")["pauses"]]
     state: dict[str, Any] = {"check": "unchecked", "pauses": pauses}
     try:
-        worktrees = await open_worktrees(client.workspace)
+        worktrees = await _open_worktrees()
     except SettingsError as error:
         if any(each.group == "landed" for each in items.values()):
             output.print_note(f"this is not compared with git: {error.message}")
@@ -138,8 +130,8 @@ async def _read_change(branch: LandingBranch, git: Git, item: ReviewItem, *, dif
 
 async def merge(client: TerminalClient) -> dict[str, Any]:
     """Move the target branch, and mark the tasks that it now has."""
-    worktrees = await open_worktrees(client.workspace)
-    with _show_progress(f"merging {LANDED} into {worktrees.project.target}", worktrees.project.check):
+    worktrees = await _open_worktrees()
+    with output.progress(f"checking {LANDED} and merging it into {worktrees.project.target}"):
         commits = await LandingBranch(worktrees).merge()
     with suppress(ClaudeBenchError):  # the next `review` marks the tasks
         await read(client, None, diff=False)
@@ -148,7 +140,7 @@ async def merge(client: TerminalClient) -> dict[str, Any]:
 
 async def reject(client: TerminalClient, id_: str, reason: str) -> dict[str, Any]:
     """Revert, comment, retry. In this order no worker gets the task too early, and each step can be repeated."""
-    worktrees = await open_worktrees(client.workspace)
+    worktrees = await _open_worktrees()
     branch = LandingBranch(worktrees)
     pending = {each.created_at for each in await branch.pending() if each.id == id_}
     try:
@@ -161,7 +153,7 @@ async def reject(client: TerminalClient, id_: str, reason: str) -> dict[str, Any
     if task.get("status", "completed") not in {"completed", *(("cancelled", "failed") if has_landed else ())}:
         raise Conflict(f"{id_} is {task['status'].replace('_', ' ')}; only a completed task can be rejected")
     dependents = _find_dependents(client, id_) if "status" in task else []
-    with _show_progress(f"reverting {id_}", worktrees.project.check):
+    with output.progress(f"reverting {id_} and checking the result"):
         landing = await branch.revert(task, reason)
     if landing.state in {"conflict", "check failed"}:
         if landing.change.check.output:
@@ -191,8 +183,3 @@ def _find_dependents(client: TerminalClient, id_: str) -> list[dict[str, str]]:
             ids.add(task["id"])
             found.append({name: task[name] for name in ("id", "status", "text")})
     return found
-
-
-def _show_progress(step: str, check: str) -> Status:
-    text = output.format_cell(f"{step}, and running the check: {check}" if check else step)
-    return Console(stderr=True).status(Text(text))

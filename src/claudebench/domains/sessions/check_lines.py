@@ -13,6 +13,7 @@ _WRAPPER = re.compile(
     r"|(\./)?\.?venv/bin/|python[\d.]* -m )+"
 )
 _PYTEST_OUTPUT = re.compile(r" (-[qvxs]+|-r\w+|--tb[= ]\w+|--no-header|--color=\w+|-p no:cacheprovider)(?= |$)")
+_HIDES_FAILURE = {"||", ";", "\n", "&", "'", '"'}
 _UNCLEAR = re.compile(r"^[#({]|\b(cd|pushd|popd|exit|exec|PYTEST_ADDOPTS)\b| #")
 
 
@@ -28,8 +29,8 @@ def is_check(line: str, folder: str, check: str, top: str) -> bool:
         elif _UNCLEAR.search(step):
             return False
     has_pipefail = any(re.fullmatch(r"set -\w*o pipefail", step) for step in steps[:at])
-    after = set(steps[at + len(wanted) :]) & {"||", ";", "\n", "&", "'", '"', *["|"] * (not has_pipefail)}
-    return not after and os.path.realpath(folder) == top
+    hiding = _HIDES_FAILURE if has_pipefail else _HIDES_FAILURE | {"|"}
+    return hiding.isdisjoint(steps[at + len(wanted) :]) and os.path.realpath(folder) == top
 
 
 def _split(line: str) -> list[str]:

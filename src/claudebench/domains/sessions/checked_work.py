@@ -91,7 +91,8 @@ def _inspect(top: str, leased: dict[str, float], commands: Sequence[EndedCommand
             result["files"] = [
                 path for path in files if path in uncommitted or commits.was_committed_since(path, leased[path])
             ]
-            result |= {} if uncommitted else {"commit": commits.repository.head().decode()}
+            if not uncommitted:
+                result["commit"] = commits.repository.head().decode()
     if not result["files"]:
         return {}, ""
     with suppress(SettingsError):

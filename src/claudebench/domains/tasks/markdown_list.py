@@ -71,8 +71,8 @@ def read_list(markdown: str) -> tuple[list[ListItem], list[int]]:
     try:
         TopologicalSorter({each: each.after for each in tasks}).prepare()
     except CycleError as error:
-        circle = " after ".join(f"line {each.line}" for each in reversed(error.args[1]))
-        raise line_error(error.args[1][0], f"tasks wait for each other ({circle}); remove a dependency") from None
+        cycle = " after ".join(f"line {each.line}" for each in reversed(error.args[1]))
+        raise line_error(error.args[1][0], f"tasks wait for each other ({cycle}); remove a dependency") from None
     return tasks, [each.line for each in remarks if not each.is_finished]
 
 

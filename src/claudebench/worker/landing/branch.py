@@ -12,17 +12,17 @@ import re
 import shlex
 import textwrap
 from contextlib import asynccontextmanager, nullcontext
-from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 import msgspec
 
 from claudebench.errors import NotFound
 from claudebench.worker.landing.changes import describe_change
-from claudebench.worker.landing.git import OWN_IDENTITY, GitError
+from claudebench.worker.landing.git import OWN_IDENTITY, Git, GitError
 from claudebench.worker.landing.history import MARK_LENGTH, LoggedCommit, compare, log, unreverted
+from claudebench.worker.landing.locks import queue_up
 from claudebench.worker.landing.model import LANDED, SUMMARY_BYTES_MAX, CheckResult, CodeChange, fit
-from claudebench.worker.landing.refs import NO_PROMPTS, LandingPaused, LandingRefs, Tips, queue_up
+from claudebench.worker.landing.refs import NO_PROMPTS, LandingPaused, LandingRefs, Tips
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
@@ -30,8 +30,6 @@ if TYPE_CHECKING:
 
     from claudebench.worker.landing.model import Snapshot
     from claudebench.worker.landing.worktrees import Worktrees
-
-__all__ = ["LandedTask", "Landing", "LandingBranch", "LandingPaused"]
 
 SUBJECT_MAX, SIGNING_S = 72, 60
 OPTIONS = ("-c", "i18n.commitEncoding=UTF-8", "-c", "user.useConfigOnly=true", "-c", "core.quotePath=false")
@@ -71,7 +69,7 @@ class LandingBranch:
     ) -> None:
         checkout, self._project = worktrees.checkout, worktrees.project
         self._worktrees, self._shared_turn = worktrees, turn or nullcontext
-        self._git = replace(checkout.git, options=(*checkout.git.options, *OPTIONS))
+        self._git = Git(checkout.top, OPTIONS)
         self._refs = LandingRefs(self._git, checkout.common_dir, self._project)
         self._commands = self._project.setup, self._project.check
         self._current: Tips | None = None  # known to contain its target
@@ -84,12 +82,12 @@ class LandingBranch:
             self._current = tips
             return tips.landed
         async with self._turn():
-            return (await self._take_in())[0].landed
+            return (await self._merge_target())[0].landed
 
     async def verify(self) -> CheckResult:
         """Run the check on the tip, and make sure that a commit can be signed and the branch is free to move."""
         async with self._turn():
-            tips, check = await self._take_in()
+            tips, check = await self._merge_target()
             await self._refs.require_free()
             await self._refs.require_shared(tips)
             await self._commit(f"{tips.landed}^{{tree}}", [], "test")
@@ -102,7 +100,7 @@ class LandingBranch:
 
     async def was_rejected(self, task: Mapping[str, Any], base: str, tip: str) -> bool:
         """Return whether a change of the task was reverted between two commits."""
-        return any(_is_of(each, task) for each in await log(self._git, "--grep=^Task-Rejected: ", tip, f"^{base}"))
+        return any(_belongs_to(each, task) for each in await log(self._git, "--grep=^Task-Rejected: ", tip, f"^{base}"))
 
     async def land(
         self,
@@ -117,15 +115,15 @@ class LandingBranch:
 
         `on_step` receives `waiting`, `checking`, and after a failed check `checking without the change`.
         """
-        message = f"{_subject(task['text']) or task['id']}\n\n{_inert(summary)}".strip()
+        message = f"{_subject(task['text']) or task['id']}\n\n{_sanitize(summary)}".strip()
         message += f"\n\nTask: {task['id']}\nTask-Created: {task['createdAt']}"
         on_step("waiting")
         async with self._turn():
             while True:
-                tips, _ = await self._take_in()
+                tips, _ = await self._merge_target()
                 if found := await self._find(task, tips.landed):
                     return Landing("landed", tips.landed, await self.describe(found.id), [])
-                if landing := await self._try(tips, *snapshot, message, confirm=confirm, on_step=on_step):
+                if landing := await self._try_to_land(tips, *snapshot, message, confirm=confirm, on_step=on_step):
                     landing.change.summary = fit(summary, SUMMARY_BYTES_MAX)
                     return landing
 
@@ -141,20 +139,23 @@ class LandingBranch:
             while True:
                 tips = await self._refs.read()
                 if not (found := await self._find(task, tips.landed)):
-                    if any(_is_of(each, task) for each in self._index[1]):
+                    if any(_belongs_to(each, task) for each in self._index[1]):
                         return Landing("unchanged", tips.landed, CodeChange(), [])
                     raise NotFound(f"{task['id']} has no commit on {LANDED} in this repository.")
                 message = (
-                    f'Revert "{_subject(found.message)}"\n\n{_inert(reason)}\n\nThis reverts commit {found.id}.\n\n'
+                    f'Revert "{_subject(found.message)}"\n\n{_sanitize(reason)}\n\nThis reverts commit {found.id}.\n\n'
                     f"Task-Rejected: {task['id']}\nTask-Created: {task['createdAt']}\nTask-Reverts: {found.marks[0]}"
                 )
-                if landing := await self._try(tips, found.id, found.parents[0], message, may_be_empty=True):
+                if landing := await self._try_to_land(tips, found.id, found.parents[0], message, may_be_empty=True):
                     return landing
 
     async def describe(self, commit: str, base: str = "") -> CodeChange:
         """Return the change from `base` to a commit. Without `base`, the commit is taken to be a landed one."""
         change = await describe_change(self._git, base or f"{commit}^", commit)
-        if not base and (found := (await log(self._git, "-1", commit))[0]).trailers:
+        if base:
+            return change
+        (found,) = await log(self._git, "-1", commit)
+        if found.trailers:
             state, _, command = found.trailers.get("Task-Check", "").partition(" ")
             change.commit = found.id
             change.check = CheckResult("passed" if state == "passed" else "unchecked", fit(command, SUMMARY_BYTES_MAX))
@@ -181,8 +182,8 @@ class LandingBranch:
         if not (tip := (await self._refs.read(strict=False)).landed):
             return False
         (commit,) = await log(self._git, "-1", tip)
-        is_claimed = commit.is_original and commit.trailers.get("Task-Check", "").startswith("passed")
-        return self._has_passed(commit.tree) or (is_claimed and bool(self._project.remote))
+        has_trailer = commit.is_original and commit.trailers.get("Task-Check", "").startswith("passed")
+        return self._has_passed(commit.tree) or (has_trailer and bool(self._project.remote))
 
     async def merge(self) -> int:
         """Give the local target the files of the checked tip, and return the number of tasks that this adds.
@@ -194,7 +195,7 @@ class LandingBranch:
             Conflict: uncommitted work is in the way, or the local target has commits that the remote lacks.
         """
         async with self._turn():
-            (tip, target), _ = await self._take_in()
+            (tip, target), _ = await self._merge_target()
             local = await self._git.resolve(f"refs/heads/{self._project.target}")
             tree, comparison = await self._tree(tip), await compare(self._git, tip, target, self._refs.target)
             if local and tree == await self._tree(local):
@@ -216,15 +217,15 @@ class LandingBranch:
     async def _find(self, task: Mapping[str, Any], tip: str) -> LoggedCommit | None:
         indexed, commits = self._index  # the whole history is read once
         if tip != indexed:
-            if not tip or not indexed or await self._git.run("rev-list", "-1", indexed, f"^{tip}", "--"):
+            if not tip or not indexed or await self._git.is_ahead(indexed, tip):
                 indexed, commits = "", []  # the person has deleted or reset the branch
             revisions = (tip, f"^{indexed}") if indexed else (tip,)
             commits = commits + await log(self._git, "--reverse", "--grep=^Task-Created: ", *revisions) if tip else []
             self._index = tip, commits
-        found = unreverted([each for each in commits if _is_of(each, task)])
+        found = unreverted([each for each in commits if _belongs_to(each, task)])
         return max(found, key=lambda each: each.is_original, default=None)
 
-    async def _try(
+    async def _try_to_land(
         self,
         tips: Tips,
         old: str,
@@ -258,16 +259,16 @@ class LandingBranch:
         change.commit = commit
         return Landing("landed", tip, change, [])
 
-    async def _take_in(self) -> tuple[Tips, CheckResult | None]:
+    async def _merge_target(self) -> tuple[Tips, CheckResult | None]:
         """Create the branch or bring it up to date with the target. Return the result of the check, if it has run."""
         while (tips := await self._refs.read()) != self._current:
-            (tip, target), name, check = tips, self._refs.target_name, None
-            commit = target
+            tip, target = tips
+            commit, name, check = target, self._refs.target_name, None
             if tip:
                 merged, _, settled, _ = await compare(self._git, tip, target, self._refs.target)
                 if not merged:
                     break
-                if await self._git.run("rev-list", "-1", tip, f"^{target}", "--"):
+                if await self._git.is_ahead(tip, target):
                     # With the target as the first parent, its history reads as if the person had merged the branch.
                     message = f"Merge branch '{LANDED}'\n\n" + "".join(f"Task-Settled: {each}\n" for each in settled)
                     message += self._trailers(target, is_checked=not merged.conflicts)
@@ -322,7 +323,7 @@ class LandingBranch:
             ) from None
 
     def _trailers(self, parent: str, *, is_checked: bool = True) -> str:
-        command = _inert(" ".join(self._project.check.split())) if is_checked else ""
+        command = _sanitize(" ".join(self._project.check.split())) if is_checked else ""
         mark = parent[:MARK_LENGTH] + os.urandom(4).hex()  # a colleague's landing branch can have the same parent
         return f"Task-Check: {f'passed {command}' if command else 'unchecked'}\nTask-Mark: {mark}"
 
@@ -351,18 +352,18 @@ class LandingBranch:
         return result
 
 
-def _is_of(commit: LoggedCommit, task: Mapping[str, Any]) -> bool:
+def _belongs_to(commit: LoggedCommit, task: Mapping[str, Any]) -> bool:
     trailers = commit.trailers
     is_same_time = trailers.get("Task-Created") == task["createdAt"]
     return is_same_time and task["id"] in {trailers.get("Task"), trailers.get("Task-Rejected")}
 
 
-def _inert(text: str) -> str:
+def _sanitize(text: str) -> str:
     """Return a bounded text without control characters, and without anything that looks like one of our trailers."""
     text = re.sub(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]", "", fit(text, SUMMARY_BYTES_MAX))
     return re.sub(r"\b(Task(?:-\w+)?):", r"\1 -", text).strip()
 
 
 def _subject(text: str) -> str:
-    line = " ".join(_inert(text).partition("\n")[0].split())
+    line = " ".join(_sanitize(text).partition("\n")[0].split())
     return line if len(line) <= SUBJECT_MAX else f"{textwrap.wrap(line, SUBJECT_MAX - 3)[0]}..."

@@ -26,7 +26,7 @@ CHECK_FILE = re.compile(
     r"(.*/)?(conftest\.py|\.?pytest\.(ini|toml)|tox\.ini|noxfile\.py|(GNUm|M|m)akefile|[Jj]ustfile|\.mocharc\.\w+"
     r"|(jest|vitest|playwright)\.config\.\w+|phpunit\.xml.*|\.rspec|nextest\.toml)$"
 )
-MANIFESTS = ("package.json", "pyproject.toml", "setup.cfg")
+CHECK_SETTING_FILES = ("package.json", "pyproject.toml", "setup.cfg")
 CHECK_SETTING = re.compile(
     r'^[-+][ \t]*("(pre|post)?(test|check)(:[^"]*)?"\s*:|(addopts|testpaths|norecursedirs|python_files)\s*='
     r"|\[tool[.:]pytest|.*--(deselect|ignore)\b)",
@@ -82,11 +82,10 @@ def _warnings(paths: list[tuple[str, str]], patch: str) -> Iterator[str]:
         yield "The change is too large to search all of it for deleted or skipped tests."
     added = {line[1:].strip() for text in texts for line in text.split("\n") if line.startswith("+")}
     for (old, path), text in zip(paths, texts, strict=False):
+        changes_setting = path.endswith(CHECK_SETTING_FILES) and CHECK_SETTING.search(text)
         if CI_FILE.match(old) or CI_FILE.match(path):
             yield f"The CI file {path} is changed."
-        elif (
-            CHECK_FILE.match(old) or CHECK_FILE.match(path) or (path.endswith(MANIFESTS) and CHECK_SETTING.search(text))
-        ):
+        elif CHECK_FILE.match(old) or CHECK_FILE.match(path) or changes_setting:
             yield f"{path} is changed, which can change what the check runs."
         elif old != path and TEST_FILE.match(old) and not TEST_FILE.match(path):
             yield f"The test file {old} is renamed to {path}, where it may not run."

@@ -20,7 +20,7 @@ CACHES = re.compile(
     r"(?<![^/])(?:node_modules|[^/]*\.(?:egg-info|tsbuildinfo)|\.(?:pytest|mypy|ruff)_cache|\.coverage|\.DS_Store"
     r"|\.(?:venv|tox|nox|eggs|hypothesis|gradle|next|turbo|eslintcache|parcel-cache))(?![^/])"
 )
-OWN_PLACES = re.compile(r"CLAUDEBENCH_\w+|(\w+_)?(HOME|CONFIG_DIR|TMPDIR)")
+SETTINGS_VARIABLES = re.compile(r"CLAUDEBENCH_\w+|(\w+_)?(HOME|CONFIG_DIR|TMPDIR)")
 """Variables that name the settings and logins of programs, which a worktree does not have."""
 
 
@@ -33,7 +33,7 @@ class Checkout(NamedTuple):
         branch: the branch that is checked out, or ''.
         changes: the number of files with uncommitted changes.
         filters: options with which git runs the user's filters here, and so never a script of a worktree.
-        no_caches: names such as `node_modules` that the repository has committed.
+        committed_caches: names such as `node_modules` that the repository has committed.
     """
 
     top: Path
@@ -44,11 +44,11 @@ class Checkout(NamedTuple):
     branch: str
     changes: int
     filters: tuple[str, ...]
-    no_caches: frozenset[str]
+    committed_caches: frozenset[str]
 
     def is_cache(self, name: str) -> bool:
         """Return whether a path has the name of a cache, or lies in one."""
-        return bool(BYTECODE.search(name) or set(CACHES.findall(name)) - self.no_caches)
+        return bool(BYTECODE.search(name) or set(CACHES.findall(name)) - self.committed_caches)
 
     async def included_files(self) -> list[str]:
         """Return the ignored files that `.worktreeinclude` names."""
@@ -68,7 +68,7 @@ class Checkout(NamedTuple):
             return str(worktree / inside[0]) if inside else entry
 
         found = {
-            name: value if OWN_PLACES.fullmatch(name) else ":".join(map(redirect, value.split(":")))
+            name: value if SETTINGS_VARIABLES.fullmatch(name) else ":".join(map(redirect, value.split(":")))
             for name, value in environment().items()
             if name not in {"OLDPWD", "VIRTUAL_ENV", "UV_PROJECT_ENVIRONMENT"}
         }
@@ -125,5 +125,5 @@ async def open_checkout(directory: Path) -> Checkout:
             if command and not command.startswith("git-lfs ")  # which looks at the file in the working directory
             for option in ("-c", f"{key}=cd {shlex.quote(top).replace('%', '%%')} && {command}")
         ),
-        no_caches=frozenset(CACHES.findall((await git.run("ls-files", "-z")).replace("\0", "/"))),
+        committed_caches=frozenset(CACHES.findall((await git.run("ls-files", "-z")).replace("\0", "/"))),
     )

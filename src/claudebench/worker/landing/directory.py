@@ -160,7 +160,7 @@ class WorktreeDirectory:
         """Return whether tools can make this file or directory again."""
         return self.checkout.is_cache(name) or any(os.path.lexists(self.path / name / each) for each in CACHE_MARKERS)
 
-    def is_made(self, name: str) -> bool:
+    def is_from_setup(self, name: str) -> bool:
         """Return whether a file is as the set-up left it."""
         stamp, _, digest = self.record.made.get(name, "").partition(" ")
         return stamp == _stamp(self.path / name) or (bool(digest) and digest == _digest(self.path / name))
@@ -198,9 +198,10 @@ class WorktreeDirectory:
             self.attach()
         names = await self.list_uncommitted() if result or included else []
         made = await asyncio.to_thread(self._describe, names, set(own))
-        self.save(setup="" if result and result.state == "failed" else setup, own=None, made=made)
         if result and result.state == "failed":
+            self.save(own=None, made=made)
             raise SetupFailed(project.setup, result.output)
+        self.save(setup=setup, own=None, made=made)
 
     def _copy(self, names: list[str]) -> None:
         for name in names:
@@ -218,7 +219,7 @@ class WorktreeDirectory:
 
     async def delete(self) -> None:
         """Delete the worktree. A kill leaves all of its files or none, because missing files would be a change."""
-        await asyncio.wrap_future(ERASER.submit(int))  # so that deleted worktrees do not pile up
+        await asyncio.wrap_future(ERASER.submit(lambda: None))  # wait for earlier deletions, or they would pile up
         with suppress(FileNotFoundError):
             self.path.rename(self.path.with_name(f".deleted-{uuid4().hex}"))
         for each in (self.git_dir / "gitdir", self.git_dir):  # git skips a worktree without the first

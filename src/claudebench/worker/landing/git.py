@@ -19,7 +19,10 @@ GIT_VARIABLES = frozenset({
     "GIT_ALTERNATE_OBJECT_DIRECTORIES", "GIT_NAMESPACE",
 })  # fmt: skip
 """Variables that bind git to another repository or index. The hooks and aliases of git set them."""
-SETTINGS = ("core.hooksPath=/dev/null", "core.fsmonitor=false", "submodule.recurse=false", "core.useReplaceRefs=false")
+SETTINGS = (
+    "-c", "core.hooksPath=/dev/null", "-c", "core.fsmonitor=false", "-c", "submodule.recurse=false",
+    "-c", "core.useReplaceRefs=false",
+)  # fmt: skip
 """With these, git runs no hook, enters no submodule, and takes each commit for what it is."""
 OWN_IDENTITY = {
     f"GIT_{role}_{part}": value
@@ -60,10 +63,11 @@ class Git:
         Raises:
             GitError: the exit code is not in `codes`. With `bytes_max`, a failure only ends the output.
         """
+        command = ["git", "-C", str(self.directory), *SETTINGS, *self.options, *arguments]
+        if bytes_max:
+            command = ["/bin/sh", "-c", f'"$@" | head -c {bytes_max}', "sh", *command]
         process = await asyncio.create_subprocess_exec(
-            *(("/bin/sh", "-c", f'"$@" | head -c {bytes_max}', "sh") if bytes_max else ()),
-            *("git", "-C", str(self.directory), *(part for each in SETTINGS for part in ("-c", each))),
-            *(*self.options, *arguments),
+            *command,
             stdin=PIPE,
             stdout=PIPE,
             stderr=PIPE,
@@ -86,14 +90,19 @@ class Git:
         """Return the id of a revision, or '' if there is none."""
         return await self.run("rev-parse", "--quiet", "--verify", "--end-of-options", name, codes=(0, 1))
 
+    async def is_ahead(self, commit: str, *others: str) -> bool:
+        """Return whether the history of `commit` has a commit that none of the `others` has."""
+        return bool(await self.run("rev-list", "-1", commit, *(f"^{each}" for each in others), "--"))
+
+    async def commit(self, tree: str, message: str, *parents: str) -> str:
+        """Return a new commit for internal use, which is not signed. No branch changes."""
+        options = [f"-p{each}" for each in parents]
+        return await self.run("commit-tree", "--no-gpg-sign", *options, "-m", message, tree, env=OWN_IDENTITY)
+
     async def merge(self, base: str, ours: str, theirs: str) -> MergedTree:
         """Combine the changes from the commit `base` to two other commits. No worktree and no branch changes."""
-        sides = await asyncio.gather(  # `merge-tree --merge-base` needs git 2.40
-            *(
-                self.run("commit-tree", "--no-gpg-sign", "-p", base, "-m", "side", f"{each}^{{tree}}", env=OWN_IDENTITY)
-                for each in (ours, theirs)
-            )
-        )
+        # `merge-tree --merge-base` needs git 2.40
+        sides = await asyncio.gather(*(self.commit(f"{each}^{{tree}}", "side", base) for each in (ours, theirs)))
         options = ("--write-tree", "--name-only", "--no-messages", "-z")
         tree, *conflicts = (await self.run("merge-tree", *options, *sides, codes=(0, 1))).split("\0")
         return MergedTree(tree, [each for each in conflicts if each])

@@ -15,10 +15,8 @@ from dataclasses import dataclass
 from itertools import accumulate, count
 from typing import TYPE_CHECKING, NamedTuple
 
-from claudebench.worker.landing.git import OWN_IDENTITY, MergedTree
-
 if TYPE_CHECKING:
-    from claudebench.worker.landing.git import Git
+    from claudebench.worker.landing.git import Git, MergedTree
 
 MARK_LENGTH = 12
 COPIES_MAX, PATCH_BYTES_MAX = 1000, 16_000_000  # of the target's new commits, in the search for copies
@@ -135,7 +133,7 @@ async def _adjust(git: Git, base: str, above: list[LoggedCommit], taken: set[str
         if base == old:
             base = new
         elif not (merged := await git.merge(old, base, new)).conflicts:
-            base = await git.run("commit-tree", "--no-gpg-sign", "-m", "base", merged.tree, env=OWN_IDENTITY)
+            base = await git.commit(merged.tree, "base")
     return base
 
 

@@ -6,6 +6,8 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
+from claudebench.worker.job import to_utf8
+
 LANDED = "claudebench/landed"
 DIFF_BYTES_MAX, CHECK_BYTES_MAX, SUMMARY_BYTES_MAX, FILES_BYTES_MAX = 24_000, 8_000, 8_000, 12_000
 """Limits in bytes of JSON. The metadata of a task can have 65,536."""
@@ -61,7 +63,7 @@ class CodeChange(msgspec.Struct, rename="camel", kw_only=True):
 
 def fit(text: str, bytes_max: int, *, keep_end: bool = False) -> str:
     """Return the start or the end of a text that the server accepts, with at most `bytes_max` bytes of JSON."""
-    text = text.replace("\0", "\ufffd").encode(errors="replace").decode()
+    text = to_utf8(text)
     while (size := len(msgspec.json.encode(text))) > bytes_max:
         length = len(text) * bytes_max // size
         text = text[len(text) - length :] if keep_end else text[:length]

@@ -12,7 +12,6 @@ if TYPE_CHECKING:
     from claudebench.worker.landing.model import CheckResult
     from claudebench.worker.landing.worktrees import Worktree
 
-ROUNDS_MAX = 3
 COMMENTS_MAX, NAMES_MAX = 20, 50
 RULES = """\
 Work only in this directory. It is a Git worktree for this task alone, and has the finished work of other agents. \

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import fcntl
-import os
 import re
 import time
 from contextlib import asynccontextmanager, suppress
@@ -13,6 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.errors import Conflict
 from claudebench.worker.landing.git import Git, GitError
+from claudebench.worker.landing.locks import POLL_S, locked
 from claudebench.worker.landing.model import LANDED
 
 if TYPE_CHECKING:
@@ -21,7 +20,7 @@ if TYPE_CHECKING:
     from claudebench.machine.project import Project
     from claudebench.worker.landing.model import CheckResult
 
-POLL_S, STALE_LOCK_S, NETWORK_S = 0.02, 10, 300
+STALE_LOCK_S, NETWORK_S = 10, 300
 LOCAL = f"refs/heads/{LANDED}"
 FETCH = ("fetch", "--quiet", "--no-tags", "--no-write-fetch-head", "--no-auto-gc", "--no-recurse-submodules")
 NO_PROMPTS = {
@@ -49,8 +48,8 @@ class LandingRefs:
 
     def __init__(self, git: Git, common_dir: Path, project: Project) -> None:
         self._git, self._common_dir, self._remote, self._branch = git, common_dir, project.remote, project.target
-        place = f"refs/remotes/{project.remote}" if project.remote else "refs/heads"
-        self._landed, self.target = f"{place}/{LANDED}", f"{place}/{project.target}"
+        prefix = f"refs/remotes/{project.remote}" if project.remote else "refs/heads"
+        self._landed, self.target = f"{prefix}/{LANDED}", f"{prefix}/{project.target}"
         self.target_name = f"{project.remote}/{project.target}".removeprefix("/")
         self.folder = common_dir / "claudebench-landing"
 
@@ -59,8 +58,11 @@ class LandingRefs:
         if self._remote:
             # As a pattern, the landing branch may be missing.
             specs = (f"+{LOCAL}*:{self._landed}*", f"+refs/heads/{self._branch}:{self.target}")
-            with suppress(*() if strict else (LandingPaused,)):
+            try:
                 await self._connect(*FETCH, "--prune", "--", self._remote, *specs)
+            except LandingPaused:
+                if strict:
+                    raise
         found = await self._list("objectname", self._landed, self.target, LOCAL)
         if found.get(self._landed) not in {None, found.get(LOCAL)}:
             await self._update_copy(found[self._landed])
@@ -82,7 +84,7 @@ class LandingRefs:
         except (GitError, LandingPaused):
             if (tip := (await self.read()).landed) == old:
                 raise
-            if not tip or await self._git.run("rev-list", "-1", new, f"^{tip}", "--"):  # else only the reply was lost
+            if not tip or await self._git.is_ahead(new, tip):  # else only the reply was lost
                 return False
         if self._remote:
             await self._update_copy(new)
@@ -104,7 +106,7 @@ class LandingRefs:
     async def move_local_target(self, old: str, new: str) -> None:
         """Fast-forward the local target and its checkout, or raise `Conflict` and change nothing."""
         ref = f"refs/heads/{self._branch}"
-        if old and await self._git.run("rev-list", "-1", old, f"^{new}", "--"):
+        if old and await self._git.is_ahead(old, new):
             step = f"Push them to {self._remote}, then merge again." if self._remote else "Merge again."
             raise Conflict(f"{self._branch} has commits that {LANDED} lacks. {step}")
         path = (await self._list("worktreepath", ref)).get(ref)
@@ -140,7 +142,7 @@ class LandingRefs:
     @asynccontextmanager
     async def _writing(self) -> AsyncIterator[None]:
         """Keep other workers from writing refs, and remove the lock files that a killed git has left."""
-        async with _locked(self.folder / "refs.lock"):
+        async with locked(self.folder / "refs.lock"):
             for ref in {LOCAL, self._landed, self.target if self._remote else LOCAL}:
                 file = self._common_dir / f"{ref}.lock"
                 with suppress(FileNotFoundError):
@@ -148,30 +150,3 @@ class LandingRefs:
                         await asyncio.sleep(POLL_S)
                     file.unlink()
             yield
-
-
-@asynccontextmanager
-async def queue_up(folder: Path) -> AsyncIterator[None]:
-    """Hold a lock that all processes of this machine get in the order of their arrival. A kill releases it."""
-    ticket = folder / f"{time.time_ns()}-{os.urandom(4).hex()}"
-    async with _locked(ticket):
-        try:
-            for earlier in sorted(each for each in folder.iterdir() if each < ticket):  # noqa: ASYNC240
-                async with _locked(earlier):
-                    earlier.unlink(missing_ok=True)
-            async with _locked(folder.with_suffix(".lock")):  # two that arrive together can miss each other's ticket
-                yield
-        finally:
-            ticket.unlink(missing_ok=True)
-
-
-@asynccontextmanager
-async def _locked(path: Path) -> AsyncIterator[None]:
-    path.parent.mkdir(parents=True, exist_ok=True)
-    with path.open("a") as file:
-        while True:
-            with suppress(BlockingIOError):
-                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                break
-            await asyncio.sleep(POLL_S)
-        yield

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal, TypeVar
 import msgspec
 from msgspec import Meta
 
+from claudebench.errors import count_noun
 from claudebench.worker.landing.model import LANDED, CheckResult, CodeChange, FileChange
 
 if TYPE_CHECKING:
@@ -21,14 +22,14 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 GROUPS = {
-    "landed": (f"landed on {LANDED}",) * 2,
+    "landed": (f"landed on {LANDED}", f"landed on {LANDED}"),
     "question": ("asks you", "ask you"),
     "check failed": ("still fails", "still fail"),
-    "failed": ("failed",) * 2,
-    "no change": ("changed nothing",) * 2,
-    "blocked": ("blocked",) * 2,
-    "missing": ("not on the branch",) * 2,
-    "open": ("not finished",) * 2,
+    "failed": ("failed", "failed"),
+    "no change": ("changed nothing", "changed nothing"),
+    "blocked": ("blocked", "blocked"),
+    "missing": ("not on the branch", "not on the branch"),
+    "open": ("not finished", "not finished"),
     "session": ("from a session", "from sessions"),
 }
 """The groups in their order, with their titles after 1 and after a higher number."""
@@ -62,7 +63,7 @@ class ReviewItem(msgspec.Struct, rename="camel"):
 
     @property
     def order(self) -> tuple[int, int]:
-        """The place of its group, and its number."""
+        """The position of its group, and its number."""
         return list(GROUPS).index(self.group), int(self.id[2:])
 
     @property
@@ -71,26 +72,28 @@ class ReviewItem(msgspec.Struct, rename="camel"):
         if not (change := self.change) or not change.file_count:
             return ""
         lines = f" +{change.added} -{change.deleted}" if change.added or change.deleted else ""
-        return f"{change.file_count} file{'s' * (change.file_count != 1)}{lines}"
+        return count_noun(change.file_count, "file") + lines
 
     @property
     def commands(self) -> list[str]:
         """What the person can type next, without `claudebench`."""
+        commands = []
         if self.commit and self.group in {"landed", "missing"}:
-            return [f'review reject {self.id} "REASON"'] + [f"task retry {self.id}"] * (self.group == "missing")
+            commands.append(f'review reject {self.id} "REASON"')
+        if self.group in {"check failed", "failed", "missing"}:
+            commands.append(f"task retry {self.id}")
         if self.group in {"question", "no change"}:
-            endings = [f"task answer {self.id} --accept", f"task cancel {self.id}"]
-            return [f'task answer {self.id} "ANSWER"', *(endings if self.group == "no change" else ())]
-        return [f"task retry {self.id}"] if self.group in {"check failed", "failed", "missing"} else []
+            commands.append(f'task answer {self.id} "ANSWER"')
+        if self.group == "no change":
+            commands += [f"task answer {self.id} --accept", f"task cancel {self.id}"]
+        return commands
 
 
 def read_item(task: dict[str, Any]) -> ReviewItem:
     """Return what review shows of a task of `task.get` or `task.list`."""
     metadata, status = task["metadata"], task["status"]
-    change, kept = (
-        _convert(metadata.get("change"), CodeChange),
-        _convert(metadata.get("worktree"), dict[str, str]) or {},
-    )
+    change = _convert(metadata.get("change"), CodeChange)
+    kept = _convert(metadata.get("worktree"), dict[str, str]) or {}
     item = ReviewItem(task["id"], task["createdAt"], task["text"], "", change)
     item.worktree, item.branch = kept.get("path", ""), kept.get("branch", "")
     result = _convert(task.get("result"), TaskResult) or TaskResult()

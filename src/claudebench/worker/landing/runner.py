@@ -25,13 +25,13 @@ import msgspec
 from claudebench.errors import join_names
 from claudebench.retry import doubled_s
 from claudebench.worker.job import AskPerson, FailTask, Paused, SplitTask
-from claudebench.worker.landing.branch import LandingPaused
+from claudebench.worker.landing.check import SetupFailed
 from claudebench.worker.landing.git import GitError
 from claudebench.worker.landing.model import LANDED, SUMMARY_BYTES_MAX, CodeChange, fit
-from claudebench.worker.landing.prompts import ROUNDS_MAX, describe_conflict, describe_failure, write_prompt
-from claudebench.worker.landing.worktrees import SetupFailed
-from claudebench.worker.programs.program import Assignment, Unguarded
-from claudebench.worker.programs.runner import ProgramNotStarted, ProgramOutput, TaskInterrupted, last_line
+from claudebench.worker.landing.prompts import describe_conflict, describe_failure, write_prompt
+from claudebench.worker.landing.refs import LandingPaused
+from claudebench.worker.programs.program import Assignment, Unguarded, last_line
+from claudebench.worker.programs.runner import PARTS_COMPLETED, ProgramNotStarted, ProgramOutput, TaskInterrupted
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -42,6 +42,7 @@ if TYPE_CHECKING:
     from claudebench.worker.programs.program import Ending, Program
     from claudebench.worker.programs.runner import ProgramRunner
 
+ROUNDS_MAX = 3
 CONFLICTS_MAX = 20  # in one attempt; then the task lets the others finish first
 CONFLICT_DELAY_S = 60
 REPAIR_CHECK_S = (10.0, 600.0)  # the first and the longest time between two checks of a paused queue
@@ -80,13 +81,14 @@ class LandingRunner:
             raise ProgramNotStarted(job, str(error)) from None
         self._failed_repairs = 0
         if change.commit:
-            self.on_event(job, "landed", f"{job.text}  +{change.added} -{change.deleted}{_mark_unchecked(change)}")
+            mark = "" if change.check.state == "passed" else "  unchecked"
+            self.on_event(job, "landed", f"{job.text}  +{change.added} -{change.deleted}{mark}")
         if parts := job.task["metadata"].get("parts"):
             if not job.task.get("isSplit"):
                 raise SplitTask(parts)
             await self._save(job, parts=None)
         if not change.commit:
-            return {"summary": "Its parts are completed."}
+            return {"summary": PARTS_COMPLETED}
         files = [each.path for each in change.files]
         result = {"summary": change.summary, "commit": change.commit, "branch": LANDED, "files": files}
         return result | {"check": change.check.state}
@@ -118,8 +120,8 @@ class LandingRunner:
         """Return the change of a task that needs no agent: its worker was killed after the landing, or it was split."""
         if not (commit := await self.branch.find(job.task)):
             return CodeChange() if job.task.get("isSplit") else None
-        change, place = await self.branch.describe(commit), job.task["metadata"].get("worktree")
-        if isinstance(place, dict) and await asyncio.to_thread(Path(str(place.get("path"))).is_dir):
+        change, stored = await self.branch.describe(commit), job.task["metadata"].get("worktree")
+        if isinstance(stored, dict) and await asyncio.to_thread(Path(str(stored.get("path"))).is_dir):
             async with self.worktrees.check_out(job.task, commit) as worktree:
                 await self._clean_up(job, worktree, change)
         else:
@@ -271,7 +273,9 @@ class LandingRunner:
             change.warnings.append(fit(f"{worktree.path} is kept, because it has {_names(kept)}", SHORT_BYTES_MAX))
             self.on_event(job, "kept", change.warnings[-1])
             _reopen(worktree, feedback={}, failures=0)  # for a rejection
-        await self._save(job, change=change, **({} if kept else {"worktree": None}))
+            await self._save(job, change=change)
+        else:
+            await self._save(job, change=change, worktree=None)
 
     async def _save(self, job: Job, **metadata: Any) -> None:
         await self.programs.call("task.update", id=job.id, epoch=job.epoch, updates={"metadata": metadata})
@@ -294,7 +298,3 @@ def _request(job: Job) -> str:
 def _names(files: list[str]) -> str:
     more = [f"{len(files) - NAMES_SHOWN} more"] if len(files) > NAMES_SHOWN else []
     return join_names([*files[:NAMES_SHOWN], *more])
-
-
-def _mark_unchecked(change: CodeChange) -> str:
-    return "" if change.check.state == "passed" else "  unchecked"

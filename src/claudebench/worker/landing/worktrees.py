@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Any
 
 from claudebench.worker.job import FailTask
 from claudebench.worker.landing.check import SetupFailed, reserve_port, run_shell
-from claudebench.worker.landing.checkout import Checkout, open_checkout
 from claudebench.worker.landing.directory import (
     CACHE_MARKERS,
     MANIFESTS,
@@ -29,7 +28,8 @@ from claudebench.worker.landing.directory import (
     erase,
     read_small,
 )
-from claudebench.worker.landing.git import OWN_IDENTITY, GitError
+from claudebench.worker.landing.git import GitError
+from claudebench.worker.landing.locks import try_to_lock
 from claudebench.worker.landing.model import LANDED, CheckResult, Snapshot
 
 if TYPE_CHECKING:
@@ -37,8 +37,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from claudebench.machine.project import Project
-
-__all__ = ["Checkout", "SetupFailed", "Worktree", "Worktrees", "open_checkout"]
+    from claudebench.worker.landing.checkout import Checkout
 
 LOCK_CHECK_S = 0.1
 MARKER = re.compile(rb"^(<{7}|>{7}) ", re.MULTILINE)
@@ -83,7 +82,9 @@ class Worktree:
         """Create the worktree at `start`, or repair what the last attempt left. Then set it up."""
         if self.is_new:
             await self._files.move_to(start, base=start)
-        await self._set_up(Snapshot(start, start) if self.is_new else await self._save_work())
+            await self._set_up(start, start)
+        else:
+            await self._set_up(*await self._save_work())
 
     async def snapshot(self) -> Snapshot:
         """Commit all that the agent left, except caches, nested repositories and files of the set-up.
@@ -99,19 +100,20 @@ class Worktree:
 
     async def update(self, tip: str) -> list[str]:
         """Put the work on top of `tip`, and return the files with conflicts."""
-        files, (base, work) = self._files, await self._save_work()
+        files = self._files
+        base, work = await self._save_work()
         if base == tip:
             return []
         tree, conflicts = await files.checkout.git.merge(base, work, tip)
         # If the tip is older, `base` must not stay below the work: the difference between them would land as a revert
-        parents = [tip] if await self._git.run("rev-list", "-1", base, f"^{tip}", "--") else [work, tip]
+        parents = [tip] if await self._git.is_ahead(base, tip) else [work, tip]
         if conflicts and work not in parents:
             await self._keep(work)
-        commit = tip if work == base else await self._commit(tree, f"Merge {LANDED}", *parents)
+        commit = tip if work == base else await self._git.commit(tree, f"Merge {LANDED}", *parents)
         changed = (await self._git.run("ls-files", "-z", "--modified")).split("\0")
-        setup = "" if any(map(files.is_made, changed)) else files.record.setup  # the move restores such a file
+        setup = "" if any(map(files.is_from_setup, changed)) else files.record.setup  # the move restores such a file
         await files.move_to(commit, base=tip, setup=setup, conflicts=sorted({*conflicts, *await self.unresolved()}))
-        await self._set_up(Snapshot(tip, commit))
+        await self._set_up(tip, commit)
         return conflicts
 
     async def unresolved(self) -> list[str]:
@@ -123,8 +125,10 @@ class Worktree:
         files = self._files
         files.attach()
         names = await files.list_uncommitted()
-        kept = await asyncio.to_thread(lambda: [each for each in names if self._own_files([each])])
-        if kept := kept + [".git/"] * (self.path / ".git").is_dir():
+        kept = await asyncio.to_thread(lambda: [each for each in names if self._files_of_task([each])])
+        if (self.path / ".git").is_dir():
+            kept.append(".git/")
+        if kept:
             return kept
         await files.delete()
         await files.checkout.git.run("update-ref", "-d", f"refs/heads/{self.branch}")
@@ -138,14 +142,14 @@ class Worktree:
             if await self._git.resolve("HEAD") == self.base and not await self.remove():
                 self._files.save(memory=self.memory)
 
-    def _own_files(self, names: list[str]) -> list[str]:
+    def _files_of_task(self, names: list[str]) -> list[str]:
         files = self._files
         found = [each for name in names for each in files.walk(name) if not files.is_cache(each)]
         plain = [each for each in found if (self.path / each).is_symlink() or (self.path / each).is_file()]
-        return [each for each in plain if not files.is_made(each)]
+        return [each for each in plain if not files.is_from_setup(each)]
 
-    async def _set_up(self, snapshot: Snapshot) -> None:
-        files, (base, work) = self._files, snapshot
+    async def _set_up(self, base: str, work: str) -> None:
+        files = self._files
         included = await files.checkout.included_files()
         setup = await files.describe_setup(self._project.setup, base, included)
         if setup == files.record.setup:
@@ -153,11 +157,11 @@ class Worktree:
         own = files.record.own
         if own is None and (files.record.setup or not self.is_new):
             changed = await self._git.run("diff-tree", "-r", "-z", "--name-only", base, work, "--")
-            own = changed.split("\0") + self._own_files(await files.list_uncommitted())
+            own = changed.split("\0") + self._files_of_task(await files.list_uncommitted())
         try:
             await files.set_up(self._project, setup, included, own or [], self._on_output)
         except SetupFailed:
-            if work == base:  # else the change can be the cause, and only the agent can mend it
+            if work == base:  # else the change can be the cause, and only the agent can repair it
                 raise
 
     async def _save_work(self) -> Snapshot:
@@ -179,18 +183,15 @@ class Worktree:
         base = await self._find_base(parents)
         is_changed = await self._stage(base)
         tree, committed = await asyncio.gather(self._git.run("write-tree"), self._git.resolve(f"{head}^{{tree}}"))
-        commit = head if tree == committed and not merged else await self._commit(tree, "Save the work", *parents)
+        commit = head if tree == committed and not merged else await self._git.commit(tree, "Save the work", *parents)
         for name in STARTED_FROM:
-            if (origin := read_small(files.git_dir / name)) and (
-                work := await self._git.resolve(os.fsdecode(origin).strip())
-            ):
+            origin = read_small(files.git_dir / name)
+            if origin and (work := await self._git.resolve(os.fsdecode(origin).strip())):
                 if commit != head:
                     await self._keep(commit)
                 await files.move_to(work)
                 return await self._save_work()
-        if former not in {"", head} and await self._git.run(
-            "rev-list", "-1", former, f"^{commit}", f"^{self.base}", "--"
-        ):
+        if former not in {"", head} and await self._git.is_ahead(former, commit, self.base):
             await self._keep(former)  # the agent has left these commits for another branch
         await files.set_head(commit)
         files.save(base=base)
@@ -200,7 +201,7 @@ class Worktree:
         """Return the newest landed commit below the work, which an agent changes by a merge, a rebase or a reset."""
         if parents == [self.base]:
             return self.base
-        work = await self._commit(f"{parents[0]}^{{tree}}", "Merge", *parents) if parents[1:] else parents[0]
+        work = await self._git.commit(f"{parents[0]}^{{tree}}", "Merge", *parents) if parents[1:] else parents[0]
         landed = await self._git.resolve(f"refs/heads/{LANDED}") or self.base
         return await self._git.run("merge-base", work, self.base, landed, codes=(0, 1)) or self.base
 
@@ -215,7 +216,7 @@ class Worktree:
             for each in sorted(listed, key=lambda each: each.tag == "?")
             if not each.path.endswith("/") and (each.tag not in "Ss" or (self.path / each.path).exists())
         ]
-        foreign = self._foreign([each.path for each in listed if each.tag == "?"])
+        foreign = self._not_by_agent([each.path for each in listed if each.tag == "?"])
         linked = {each.path for each in listed if self._files.is_behind_link(each.path)}
         entries = [f"{each.entry}\t{each.path}" for each in listed if each.tag in "Ssh"]  # this clears their flags
         await self._update_index("--index-info", entries + [f"0 {'0' * len(base)}\t{each}" for each in linked])
@@ -226,28 +227,24 @@ class Worktree:
         changes = {name: line[1:].split() for line, name in zip(fields[::2], fields[1::2], strict=False)}
         nested = [name for name, (_, mode, *_) in changes.items() if mode == SUBMODULE]
         self._submodules = [each for each in nested if changes[each][0] == SUBMODULE or ".gitmodules" in changes]
-        foreign = self._foreign([name for name, (*_, status) in changes.items() if status != "D"]) | set(nested)
+        foreign = self._not_by_agent([name for name, (*_, status) in changes.items() if status != "D"]) | set(nested)
         await self._update_index("--index-info", [f"{changes[each][0]} {changes[each][2]}\t{each}" for each in foreign])
         return len(changes) > len(foreign)
 
-    def _foreign(self, names: list[str]) -> set[str]:
+    def _not_by_agent(self, names: list[str]) -> set[str]:
         """Return the files that are not the work of the agent. Included files can be secrets, and never are."""
         files, included = self._files, set(self._files.record.included)
         marked = tuple(f"{os.path.dirname(each)}/" for each in names if each.endswith(CACHE_MARKERS))  # noqa: PTH120
         return {
             each
             for each in names
-            if each in included or each.startswith(marked) or files.checkout.is_cache(each) or files.is_made(each)
+            if each in included or each.startswith(marked) or files.checkout.is_cache(each) or files.is_from_setup(each)
         }
 
     async def _update_index(self, option: str, lines: list[str]) -> None:
         if lines:
             stdin = os.fsencode("\0".join(lines) + "\0")
             await self._git.run("update-index", "--add", "--remove", "--replace", "-z", option, stdin=stdin)
-
-    async def _commit(self, tree: str, message: str, *parents: str) -> str:
-        options = (part for each in parents for part in ("-p", each))
-        return await self._git.run("commit-tree", "--no-gpg-sign", *options, "-m", message, tree, env=OWN_IDENTITY)
 
     async def _keep(self, commit: str) -> None:
         await self._git.run("update-ref", f"refs/heads/{self.branch}-kept-{commit[:8]}", commit)
@@ -274,7 +271,7 @@ class Worktrees:
             SetupFailed: the set-up failed, and the worktree has no change that could be the cause.
         """
         for number in count(1):
-            name = f"{self._prefix}{task['id']}{f'-{number}' if number > 1 else ''}"
+            name = self._prefix + task["id"] + (f"-{number}" if number > 1 else "")
             async with self._lock(name, f"claudebench/{name}", task["createdAt"]) as files:
                 if not files:
                     continue
@@ -287,7 +284,7 @@ class Worktrees:
                         await worktree.close()
                 return
 
-    async def run_check(self, commit: str, on_output: Callable[[bytes], None] = lambda _: None) -> CheckResult:
+    async def run_check(self, commit: str) -> CheckResult:
         """Run the check on the files of a commit and of its set-up. This waits for other checks of the repository."""
         if not self.project.check:
             return CheckResult("unchecked")
@@ -300,10 +297,11 @@ class Worktrees:
                 await files.delete()  # a set-up would leave the packages of another commit installed
                 await files.move_to(commit, base=commit)
                 try:
-                    await files.set_up(self.project, setup, included, [], on_output)
+                    await files.set_up(self.project, setup, included, [], lambda _: None)
                 except SetupFailed as error:
                     return CheckResult("failed", error.command, 0, error.output)
-            return await run_shell(self.project.check, files.environment, self.project.timeout_s, files.lock, on_output)
+            check, timeout_s = self.project.check, self.project.timeout_s
+            return await run_shell(check, files.environment, timeout_s, files.lock, lambda _: None)
 
     @asynccontextmanager
     async def _lock(self, name: str, branch: str, created_at: str) -> AsyncIterator[WorktreeDirectory | None]:
@@ -312,7 +310,7 @@ class Worktrees:
         path, file, lock_file = self._folder / name, self._records / f"{name}.json", self._records / f"{name}.lock"
         while True:
             with lock_file.open("a") as lock:
-                is_locked = _try_to_lock(lock.fileno())
+                is_locked = try_to_lock(lock) and os.fstat(lock.fileno()).st_nlink  # a holder can delete the file
                 record = WorktreeRecord(created_at)
                 with suppress(FileNotFoundError):
                     record = WorktreeRecord(**json.loads(file.read_text()))
@@ -352,12 +350,4 @@ async def _reuse(files: WorktreeDirectory, commit: str) -> bool:
     await asyncio.to_thread(delete_new_files)
     await files.move_to(commit)
     results = [each for each in files.record.made if not MANIFESTS.search(each)]  # the move restores a lock file
-    return all(each.tag in "?H" for each in listed) and await asyncio.to_thread(all, map(files.is_made, results))
-
-
-def _try_to_lock(lock: int) -> bool:
-    try:
-        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return False
-    return bool(os.fstat(lock).st_nlink)  # else the former holder has deleted it
+    return all(each.tag in "?H" for each in listed) and await asyncio.to_thread(all, map(files.is_from_setup, results))

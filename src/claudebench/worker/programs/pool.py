@@ -19,6 +19,7 @@ from claudebench.errors import ClaudeBenchError, join_names
 from claudebench.retry import doubled_s
 from claudebench.worker.job import Paused, to_utf8
 from claudebench.worker.outcome import log
+from claudebench.worker.programs.program import last_line
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
@@ -127,7 +128,8 @@ class ProgramPool:
         if state.reason:
             self._open(state, state.reason if state.is_waiting else _describe_failures(program, ending))
             return True
-        state.failures += job.attempt == 1  # the retries of bad tasks follow each other at the end of a queue
+        if job.attempt == 1:  # the retries of bad tasks follow each other at the end of a queue
+            state.failures += 1
         if state.failures >= FAILURES_MAX:
             self._open(state, _describe_failures(program, ending))
         return False
@@ -237,7 +239,5 @@ class ProgramPool:
 
 
 def _describe_failures(program: Program, ending: Ending) -> str:
-    line = (ending.answer or ending.output).strip().rpartition("\n")[2][:200]
-    return (
-        f"{program.name} is paused, because it fails at once on task after task: {line or f'exit code {ending.code}'}"
-    )
+    line = last_line(ending.answer or ending.output)[:200] or f"exit code {ending.code}"
+    return f"{program.name} is paused, because it fails at once on task after task: {line}"

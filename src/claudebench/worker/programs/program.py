@@ -65,6 +65,11 @@ class Ending:
     report: dict[str, Any] = field(default_factory=dict)
 
 
+def last_line(text: str) -> str:
+    """Return the last line that is not empty."""
+    return text.rstrip().rpartition("\n")[2].strip()
+
+
 class Unguarded(Exception):
     """The guard would not check the calls of an agent. The message states why, and what to do."""
 
@@ -95,5 +100,5 @@ class Program:
         """Return a line of output as people should read it, or None to omit it. Record in `ending` what it shows."""
         return line
 
-    def finish(self, assignment: Assignment, ending: Ending) -> None:
+    def finish(self, ending: Ending) -> None:
         """Complete `ending` after the run, with facts that are not in the output."""

@@ -19,7 +19,7 @@ from claudebench.worker.outcome import log
 from claudebench.worker.programs.arguments import find_program
 from claudebench.worker.programs.pool import TRY_LATER
 from claudebench.worker.programs.process import run_program
-from claudebench.worker.programs.program import Assignment, Ending, Unguarded
+from claudebench.worker.programs.program import Assignment, Ending, Unguarded, last_line
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -31,9 +31,10 @@ if TYPE_CHECKING:
 END_CHARACTERS_MAX = 8_000  # up to 48,000 bytes of JSON, and a result can have 65,536
 LINE_CHARACTERS_MAX = 1_048_576  # an agent prints each event as one line
 CUT = "[ClaudeBench: the output is longer than 1 MiB; the rest is not stored]"
-ASK_AGAIN_S = 1.0
+RETRY_S = 1.0
 RELEASED_FIRST_S, RELEASED_MAX_S = 10.0, 3600.0
 GIVEN_BACK_MAX = 3
+PARTS_COMPLETED = "Its parts are completed."
 
 
 class ProgramOutput:
@@ -77,11 +78,6 @@ class ProgramOutput:
         return self._end.strip()
 
 
-def last_line(text: str) -> str:
-    """Return the last line that is not empty."""
-    return text.rstrip().rpartition("\n")[2].strip()
-
-
 class ProgramNotStarted(ReleaseTask):
     """This machine could not start the program. The task is not at fault, so it keeps its attempts."""
 
@@ -122,7 +118,7 @@ class ProgramRunner:
             Exception: as `run_once` and `require_success`, or `SplitTask`.
         """
         if job.task.get("isSplit"):
-            return {"summary": "Its parts are completed."}
+            return {"summary": PARTS_COMPLETED}
         while True:
             with self.pool.use() as program:
                 try:
@@ -135,7 +131,8 @@ class ProgramRunner:
         await self.require_success(job, program, ending)
         if parts := ending.report.get("parts"):
             raise SplitTask(parts)
-        return {"output": ending.output} | ({"summary": summary} if (summary := ending.report.get("summary")) else {})
+        summary = ending.report.get("summary")
+        return {"output": ending.output, "summary": summary} if summary else {"output": ending.output}
 
     async def run_once(
         self,
@@ -153,7 +150,8 @@ class ProgramRunner:
             FailTask: it exceeded its time limit, or cannot have these arguments.
             Unguarded: the guard would not check its calls.
         """
-        (command, stdin, variables), ending, began_s = program.launch(assignment), Ending(), monotonic()
+        command, stdin, variables = program.launch(assignment)
+        ending, began_s = Ending(), monotonic()
         if not find_program(command[0]):
             raise ProgramNotStarted(job, f"the program {command[0]!r} was not found")
         limit = asyncio.timeout(self.timeout_s)
@@ -182,7 +180,7 @@ class ProgramRunner:
             is_running = False
             output.finish()
         ending.output, ending.seconds = str(output), monotonic() - began_s
-        program.finish(assignment, ending)
+        program.finish(ending)
         ending.report = await self.call("agent.get_report", taskId=job.id, withinMs=round(ending.seconds * 1000))
         if ending.report["halted"]:
             raise TaskInterrupted("the agents are halted")
@@ -214,7 +212,8 @@ class ProgramRunner:
             raise ReleaseTask(_release_delay_s(job))
         if ending.code:
             reason = last_line(ending.error or ending.output)
-            raise FailTask(f"{program.name} exited with {ending.code}{reason and f': {reason}'}", retryable=True)
+            detail = f": {reason}" if reason else ""
+            raise FailTask(f"{program.name} exited with {ending.code}{detail}", retryable=True)
 
     async def call(self, method: str, **params: Any) -> Any:
         """Call a command about a task. This outlasts an outage, in which no outcome could be reported either.
@@ -222,16 +221,17 @@ class ProgramRunner:
         Raises:
             TaskInterrupted: the task was deleted, or has another holder.
         """
-        problem = ""
+        is_logged = False
         while True:
             try:
                 return await self.client.call(method, **params)
             except (LimitReached, RateLimited, TimedOut, Unavailable) as error:
                 if isinstance(error, LimitReached) and error.data.get("reason") not in {"disk", "memory"}:
                     raise  # only a full store is not the fault of the task
-                if not problem:
-                    log.warning("%s; trying again", problem := str(error))
-                await asyncio.sleep(ASK_AGAIN_S)
+                if not is_logged:
+                    log.warning("%s; trying again", error)
+                is_logged = True
+                await asyncio.sleep(RETRY_S)
             except (Conflict, NotFound, Stale) as error:
                 raise TaskInterrupted(error.message) from None
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.agents.supported import AGENTS
 from claudebench.domains.activity.model import TIMELINE_MS
-from claudebench.errors import join_names
+from claudebench.errors import count_noun, join_names
 from claudebench.guard.rules.rule_loader import RuleLoader, describe_watching
 from claudebench.server.dashboard.agent_rows import PROGRAMS, running_agents
 from claudebench.server.dashboard.attention import FAILED_MAX, halted_agents
@@ -94,23 +94,23 @@ def summarise(attention: Attention, *, is_past: bool = False) -> str:
     parts = [f"{_halted(attention)} {are} halted"] if attention.halts else []
     if asking:
         verb = "waited" if is_past else "waits" if asking == 1 else "wait"
-        parts.append(f"{_count(asking, 'agent')} {verb} for your answer")
+        parts.append(f"{count_noun(asking, 'agent')} {verb} for your answer")
     if asked := len(attention.problems.asking):
-        parts.append(f"{_count(asked, 'task')} {'had' if is_past else 'has' if asked == 1 else 'have'} a question")
+        parts.append(f"{count_noun(asked, 'task')} {'had' if is_past else 'has' if asked == 1 else 'have'} a question")
     if blocked := sum(len(session.deadlock or ()) for session, _ in attention.deadlocked):
         parts.append(f"{blocked} agents {'waited' if is_past else 'wait'} for each other's files")
     if circuits := len(attention.problems.circuits):
-        parts.append(f"{_count(circuits, 'circuit')} {is_ if circuits == 1 else are} open")
+        parts.append(f"{count_noun(circuits, 'circuit')} {is_ if circuits == 1 else are} open")
     if pauses := len(attention.problems.pauses):
-        parts.append(f"{_count(pauses, 'worker')} {is_ if pauses == 1 else are} paused")
+        parts.append(f"{count_noun(pauses, 'worker')} {is_ if pauses == 1 else are} paused")
     if tasks := attention.problems.tasks:
         window = "hour" if tasks[-1].age_ms <= HOUR_MS else "day"
         more = "+" if max(Counter(each.workspace for each in tasks).values()) == FAILED_MAX else ""
         parts.append(f"{len(tasks)}{more} task{'' if len(tasks) == 1 else 's'} failed in the last {window}")
     if silent := len(attention.silent_agents):
-        parts.append(f"{_count(silent, 'agent')} {is_ if silent == 1 else are} silent")
+        parts.append(f"{count_noun(silent, 'agent')} {is_ if silent == 1 else are} silent")
     if dead_letters := sum(each.dead_letters for each in attention.problems.deliveries):
-        parts.append(f"{_count(dead_letters, 'event')} could not be delivered")
+        parts.append(f"{count_noun(dead_letters, 'event')} could not be delivered")
     text = join_names(parts) or ("nothing needed you" if is_past else "nothing needs you")
     return text[0].lower() + text[1:] if is_past else text[0].upper() + text[1:]
 
@@ -131,11 +131,7 @@ def describe_work(rows: Sequence[AgentRow]) -> str:
         each.session.state == "working" and not (each.question or each.asks or each.is_silent) for each in agents
     )
     of_all = "" if working == len(agents) else f"{working} of "
-    text = f"{of_all}{_count(len(agents), 'agent')} {'is' if working == 1 else 'are'} working"
+    text = f"{of_all}{count_noun(len(agents), 'agent')} {'is' if working == 1 else 'are'} working"
     unguarded = sum(not each.session.guarded for each in agents)
     more = f", and {unguarded} {'is' if unguarded == 1 else 'are'} not guarded" if unguarded else ""
     return f"{text if working else 'No agent is working'}{more}"
-
-
-def _count(number: int, noun: str) -> str:
-    return f"{number:,} {noun}{'' if number == 1 else 's'}"
