@@ -13,9 +13,8 @@ from tests.integration.repositories import git, scratch_repository
 from claudebench.errors import NotFound
 from claudebench.machine.project import Project
 from claudebench.worker.landing.branch import LandingBranch
-from claudebench.worker.landing.locks import queue_up
 from claudebench.worker.landing.model import LANDED
-from claudebench.worker.landing.refs import LandingPaused
+from claudebench.worker.landing.refs import LandingPaused, queue_up
 from claudebench.worker.landing.worktrees import Worktrees
 
 if TYPE_CHECKING:

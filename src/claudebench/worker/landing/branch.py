@@ -20,9 +20,8 @@ from claudebench.errors import NotFound
 from claudebench.worker.landing.changes import describe_change
 from claudebench.worker.landing.git import OWN_IDENTITY, Git, GitError
 from claudebench.worker.landing.history import MARK_LENGTH, LoggedCommit, compare, log, unreverted
-from claudebench.worker.landing.locks import queue_up
 from claudebench.worker.landing.model import LANDED, SUMMARY_BYTES_MAX, CheckResult, CodeChange, fit
-from claudebench.worker.landing.refs import NO_PROMPTS, LandingPaused, LandingRefs, Tips
+from claudebench.worker.landing.refs import NO_PROMPTS, LandingPaused, LandingRefs, Tips, queue_up
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
@@ -113,11 +112,11 @@ class LandingBranch:
     ) -> Landing:
         """Land a change as one commit, unless the task has landed. `confirm` is awaited before the branch moves.
 
-        `on_step` receives `waiting`, `checking`, and after a failed check `checking without the change`.
+        `on_step` receives a few words for the person about each step, such as `checking`.
         """
         message = f"{_subject(task['text']) or task['id']}\n\n{_sanitize(summary)}".strip()
         message += f"\n\nTask: {task['id']}\nTask-Created: {task['createdAt']}"
-        on_step("waiting")
+        on_step("waits for its turn to land")
         async with self._turn():
             while True:
                 tips, _ = await self._merge_target()

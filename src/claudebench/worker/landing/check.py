@@ -33,11 +33,7 @@ class SetupFailed(Exception):
 
 
 async def run_shell(
-    command: str,
-    environment: Mapping[str, str],
-    timeout_s: float,
-    lock: int,
-    on_output: Callable[[bytes], None],
+    command: str, environment: Mapping[str, str], timeout_s: float, lock: int, on_output: Callable[[bytes], None]
 ) -> CheckResult:
     """Run a command in the directory `PWD`, without the variables of ClaudeBench. All its processes end with it."""
     end, began_s = bytearray(), monotonic()

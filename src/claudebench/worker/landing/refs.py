@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import fcntl
+import os
 import re
 import time
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import IO, TYPE_CHECKING, NamedTuple
 
 from claudebench.errors import Conflict
 from claudebench.worker.landing.git import Git, GitError
-from claudebench.worker.landing.locks import POLL_S, locked
 from claudebench.worker.landing.model import LANDED
 
 if TYPE_CHECKING:
@@ -20,7 +21,7 @@ if TYPE_CHECKING:
     from claudebench.machine.project import Project
     from claudebench.worker.landing.model import CheckResult
 
-STALE_LOCK_S, NETWORK_S = 10, 300
+POLL_S, STALE_LOCK_S, NETWORK_S = 0.02, 10, 300
 LOCAL = f"refs/heads/{LANDED}"
 FETCH = ("fetch", "--quiet", "--no-tags", "--no-write-fetch-head", "--no-auto-gc", "--no-recurse-submodules")
 NO_PROMPTS = {
@@ -142,7 +143,7 @@ class LandingRefs:
     @asynccontextmanager
     async def _writing(self) -> AsyncIterator[None]:
         """Keep other workers from writing refs, and remove the lock files that a killed git has left."""
-        async with locked(self.folder / "refs.lock"):
+        async with _locked(self.folder / "refs.lock"):
             for ref in {LOCAL, self._landed, self.target if self._remote else LOCAL}:
                 file = self._common_dir / f"{ref}.lock"
                 with suppress(FileNotFoundError):
@@ -150,3 +151,36 @@ class LandingRefs:
                         await asyncio.sleep(POLL_S)
                     file.unlink()
             yield
+
+
+def try_to_lock(file: IO[str]) -> bool:
+    """Lock a file, or return False if it is locked."""
+    try:
+        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True
+
+
+@asynccontextmanager
+async def _locked(path: Path) -> AsyncIterator[None]:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    with path.open("a") as file:
+        while not try_to_lock(file):  # noqa: ASYNC110 - a blocking flock cannot be cancelled
+            await asyncio.sleep(POLL_S)
+        yield
+
+
+@asynccontextmanager
+async def queue_up(folder: Path) -> AsyncIterator[None]:
+    """Hold a lock that all processes of this machine get in the order of their arrival. A kill releases it."""
+    ticket = folder / f"{time.time_ns()}-{os.urandom(4).hex()}"
+    async with _locked(ticket):
+        try:
+            for earlier in sorted(each for each in folder.iterdir() if each < ticket):  # noqa: ASYNC240
+                async with _locked(earlier):
+                    earlier.unlink(missing_ok=True)
+            async with _locked(folder.with_suffix(".lock")):  # two that arrive together can miss each other's ticket
+                yield
+        finally:
+            ticket.unlink(missing_ok=True)

@@ -53,7 +53,6 @@ NO_HOOK = (
     "{} has worked on {}, but none of its hooks has reached this workspace, so the guard may not have checked it. "
     "Run `claudebench doctor`, then `claudebench resume`."
 )
-STEPS = {"waiting": "waits for its turn to land"}
 
 
 @dataclass(slots=True)
@@ -159,7 +158,7 @@ class LandingRunner:
                 feedback = describe_conflict(files, is_left=True)
                 self._send_back(job, worktree, feedback, f"markers are left in {_names(files)}")
                 continue
-            confirm, on_step = partial(self._confirm, job, worktree), partial(self._show_step, job)
+            confirm, on_step = partial(self._confirm, job, worktree), partial(self.programs.on_line, job)
             state, tip, change, files = await self.branch.land(
                 job.task, snapshot, summary, confirm=confirm, on_step=on_step
             )
@@ -221,7 +220,7 @@ class LandingRunner:
         prompt = write_prompt(task, worktree, self.worktrees.project.check, is_resumed=bool(conversation))
         assignment, has_run = Assignment(task, worktree.directory, prompt, conversation), memory.get("agent")
         worktree.remember(agent=program.name, conversation=conversation, is_landing=False)
-        self._show_step(job, "")
+        self.programs.on_line(job, "")
         try:
             ending = await self.programs.run_once(job, program, assignment, worktree.environment, [worktree.lock])
         except Unguarded as error:
@@ -280,9 +279,6 @@ class LandingRunner:
     async def _save(self, job: Job, **metadata: Any) -> None:
         await self.programs.call("task.update", id=job.id, epoch=job.epoch, updates={"metadata": metadata})
         job.task["metadata"].update(metadata)
-
-    def _show_step(self, job: Job, step: str) -> None:
-        self.programs.on_line(job, STEPS.get(step, step))
 
 
 def _reopen(worktree: Worktree, **memory: Any) -> None:

@@ -29,8 +29,8 @@ from claudebench.worker.landing.directory import (
     read_small,
 )
 from claudebench.worker.landing.git import GitError
-from claudebench.worker.landing.locks import try_to_lock
 from claudebench.worker.landing.model import LANDED, CheckResult, Snapshot
+from claudebench.worker.landing.refs import try_to_lock
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Mapping
