@@ -288,6 +288,18 @@ async def test_a_failing_program_does_not_empty_the_queue(backlog: Backlog) -> N
     assert {each["status"] for each in tasks} == {"pending"}
 
 
+async def test_a_folder_in_the_way_of_the_check_is_named(backlog: Backlog) -> None:
+    """An error of git before the first task ends the worker with a message, not with a traceback."""
+    (backlog.home / "shop.worktrees" / "check").mkdir(parents=True)
+    words = ("work", "--until-empty", "--check", CHECK, *backlog.address, *backlog.program)
+
+    result = await run_command(backlog.shop, *words, environment=backlog.variables)
+
+    assert result.code
+    assert "move it away" in result.err
+    assert "Traceback" not in result.err
+
+
 async def test_the_commands_are_confirmed_once(backlog: Backlog) -> None:
     """They are proposed from the user's files on a terminal, and a later change of these files does not alter them."""
     commit_files(backlog.shop, {"Makefile": "test:\n\ttrue\n"})

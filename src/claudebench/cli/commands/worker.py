@@ -32,6 +32,7 @@ from claudebench.machine import project
 from claudebench.worker.job import AskPerson, ReleaseTask, SplitTask
 from claudebench.worker.landing.branch import LandingBranch
 from claudebench.worker.landing.checkout import open_checkout
+from claudebench.worker.landing.git import GitError
 from claudebench.worker.landing.model import LANDED
 from claudebench.worker.landing.refs import LandingPaused
 from claudebench.worker.landing.runner import LandingRunner
@@ -357,6 +358,8 @@ async def _prepare_landing(
     except LandingPaused as error:
         runner.pause(error)
         return runner.run
+    except GitError as error:
+        raise SettingsError(str(error)) from None
     name = LANDED if await branch.pending() else chosen.target
     text = f"the check passes on {name} ({check.seconds:.0f} s)" if chosen.check else "no check: work lands unchecked"
     if agents:
