@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
     from claudebench.testing import RawClient, Server
 
-PARTS = [{"text": "Write it", "after": []}, {"text": "Test it", "after": ["#1"]}]
+PARTS = [{"text": "Write it"}, {"text": "Test it", "after": ["#1"]}]
 PUSH = {"tool": "Bash", "params": {"command": "git push --force"}, "cwd": "/srv/shop"}
 
 

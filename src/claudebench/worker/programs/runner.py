@@ -201,7 +201,7 @@ class ProgramRunner:
             raise AskPerson(summary)
         if outcome == "given_back":
             if job.task.get("releases", 0) + 1 >= GIVEN_BACK_MAX:
-                raise AskPerson(f"This task is given back again and again. What should the agent do? {summary}")
+                raise AskPerson(f"The agent gives this task back. What should it do? {summary}")
             await self.call("task.comment", id=job.id, text=summary, by=ending.report.get("instanceId", "worker"))
             raise TaskInterrupted(f"given back: {summary}", _release_delay_s(job))
         if outcome:
