@@ -238,7 +238,7 @@ class User:
         folder.mkdir(parents=True, exist_ok=True)
         for agent in agents:
             (folder / agent.removesuffix("-code")).unlink(missing_ok=True)
-        (folder / agent.removesuffix("-code")).symlink_to(min(MODULES.glob(AGENTS[agent].program)))
+            (folder / agent.removesuffix("-code")).symlink_to(min(MODULES.glob(AGENTS[agent].program)))
         return f"{folder}:{os.environ['PATH']}"
 
     def _command(self, agent: str, api: ScriptedApi, options: str) -> list[str]:
