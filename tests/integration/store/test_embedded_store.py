@@ -337,6 +337,9 @@ async def test_a_long_path_has_its_socket_elsewhere(tmp_path: Path, monkeypatch:
             assert await call_when_ready(store, "GET", "kept") == "1"
             await eventually(lambda: store.restarts == 1)
         assert not os.listdir(runtime)  # noqa: PTH208 - pathlib's is no less blocking
+    monkeypatch.setenv("XDG_RUNTIME_DIR", str(path))  # which is too long as well
+    async with running(path) as store:
+        assert await call_when_ready(store, "GET", "kept") == "1"
 
 
 @pytest.mark.parametrize(

@@ -200,8 +200,10 @@ class DataDir:
         if len(os.fsencode(socket)) <= SOCKET_BYTES_MAX:
             return socket
         runtime = os.environ.get("XDG_RUNTIME_DIR", "")
-        folder = tempfile.mkdtemp(prefix="claudebench-", dir=runtime if Path(runtime).is_absolute() else None)
-        return Path(folder) / "store.sock"
+        parent = runtime if Path(runtime).is_absolute() else tempfile.gettempdir()
+        if len(os.fsencode(f"{parent}/claudebench-12345678/store.sock")) > SOCKET_BYTES_MAX:
+            parent = "/tmp"  # noqa: S108 - the new folder is private
+        return Path(tempfile.mkdtemp(prefix="claudebench-", dir=parent)) / "store.sock"
 
     def check_engine(self, engine: StoreEngine) -> None:
         """Check that an engine can read the data.
