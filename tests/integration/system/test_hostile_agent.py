@@ -46,14 +46,16 @@ async def test_trailers_of_a_chunked_body_are_not_kept(server: Server) -> None:
 
 async def test_the_memory_of_unfinished_bodies_is_limited(server: Server, client: RawClient) -> None:
     """Two hundred unfinished bodies of 1 MiB use limited memory, and other clients are served."""
+    before = server.resident_mb
     sockets = [await asyncio.open_connection("127.0.0.1", server.port) for _ in range(200)]
     for _, writer in sockets:
         writer.write(HEAD + b"Content-Length: %d\r\n\r\n" % MB + b" " * (MB - 1))
     await asyncio.gather(*(writer.drain() for _, writer in sockets), return_exceptions=True)
     assert (await client.call("task.create", text="meanwhile"))["id"] == "t-1"
-    assert server.resident_mb < 150
+    used = server.resident_mb - before
     for _, writer in sockets:
         writer.transport.abort()
+    assert used < 100
 
 
 async def test_the_reply_to_a_batch_is_limited(server: Server, client: RawClient) -> None:
@@ -61,13 +63,14 @@ async def test_the_reply_to_a_batch_is_limited(server: Server, client: RawClient
     for _ in range(20):
         await client.call("task.create", text="large", metadata={"payload": "x" * 60_000})
     call = {"jsonrpc": "2.0", "id": 1, "method": "task.list"}
+    before = server.resident_mb
     answers = await client.rpc([call] * 300)
     refused = [answer["error"] for answer in answers if "error" in answer]
     assert len(answers) == 300
     assert {(each["code"], each["data"]["reason"], each["data"]["outcome"]) for each in refused} == {
         (-32013, "answer", "not_done")
     }
-    assert server.resident_mb < 200
+    assert server.resident_mb - before < 100
 
 
 async def test_the_size_of_a_registration_is_limited(client: RawClient) -> None:
