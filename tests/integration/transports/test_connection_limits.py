@@ -7,7 +7,7 @@ import select
 import socket
 import sys
 from contextlib import AsyncExitStack, ExitStack, suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import pytest
 from tests.support import other_user
@@ -94,17 +94,26 @@ async def test_waiting_calls_do_not_keep_out_others(tmp_path: Path) -> None:
         server.client() as client,
         AsyncExitStack() as opened,
     ):
-        calls = []
-        for name in "abc":
+        workers = {name: await opened.enter_async_context(server.client()) for name in "abc"}
+        for name in workers:
             await client.call("system.register", instanceId=name, roles=[])
-            worker = await opened.enter_async_context(server.client())
-            calls.append(asyncio.create_task(worker.call("task.claim", instanceId=name, waitMs=30_000)))
+        calls = [asyncio.create_task(claim_when_admitted(worker, name)) for name, worker in workers.items()]
         (refused,), waiting = await asyncio.wait(calls, return_when=asyncio.FIRST_COMPLETED)
         with pytest.raises(Unavailable, match="2 calls wait for tasks"):
             await refused
         for _ in waiting:
             await client.call("task.create", text="a")
         assert {(await call)["taskId"] for call in waiting} == {"t-1", "t-2"}
+
+
+async def claim_when_admitted(worker: RawClient, name: str) -> Any:
+    """Wait for a task. A claim counts as a request until it begins to wait, so a third one can come too early."""
+    while True:
+        try:
+            return await worker.call("task.claim", instanceId=name, waitMs=30_000)
+        except Unavailable as error:
+            if "is handling" not in error.message:
+                raise
 
 
 async def has_no_room(client: RawClient) -> bool:
