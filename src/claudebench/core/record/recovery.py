@@ -12,16 +12,18 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import msgspec
 import structlog
-from sqlalchemy import and_, func, or_, select, tuple_, update
+from sqlalchemy import and_, or_, select, tuple_, update
 
 from claudebench.core.log.event import EventPayload, EventType
 from claudebench.core.record.batch import NEEDS_FILL, read_gaps
 from claudebench.core.record.rows import START, format_position
 from claudebench.core.record.tables import EVENT_ROWS, POSITION
+from claudebench.core.rollback.losses import REPORT
+from claudebench.core.store.origin import Origin
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -32,23 +34,6 @@ if TYPE_CHECKING:
     from claudebench.core.record.database import Database
     from claudebench.core.record.log_reader import LogReader, RawLogPage
     from claudebench.core.record.projection import Projection, ProjectionChunk
-
-
-class LostEvent(msgspec.Struct):
-    """An event that the store has lost."""
-
-    id: str
-    type: str
-    subject: str
-
-
-class StoreRolledBack(EventPayload):
-    """The events after `from` up to `to` are lost: `total` events, of which `lost` lists the first 100."""
-
-    from_: str = msgspec.field(name="from")
-    to: str
-    total: int
-    lost: list[LostEvent]
 
 
 class RecordGap(EventPayload):
@@ -69,17 +54,11 @@ EVENTS = (
         "record.released", "a server could not write the record for ten seconds; another one can now", RecordReleased
     ),
     EventType(
-        "store.rolled_back",
-        "the store lost events that were already recorded, and with them the changes that they describe",
-        StoreRolledBack,
-    ),
-    EventType(
         "record.gap",
         "events were trimmed from the log before they were recorded; run: claudebench record rebuild",
         RecordGap,
     ),
 )
-LOST_EVENTS_LISTED_MAX = 100
 POSITIONS_PER_READ = 1_000
 log = structlog.get_logger("claudebench")
 _encode = msgspec.json.Encoder().encode
@@ -100,10 +79,9 @@ class RecordRecovery:
         known = page.after
         await self.log_reader.advance_past(workspace, known, await self.max_task_number(workspace))
         fork = await self._last_common_position(workspace, known)
-        lost = await self.database.read(partial(_lost_events, workspace=workspace, fork=fork))
-        payload = {"from": format_position(fork), "to": format_position(known), **lost}
-        if await self.log_reader.append_once(workspace, "store.rolled_back", format_position(known), _encode(payload)):
-            log.error("the store has lost events that were already recorded", workspace=workspace, **payload)
+        hole = format_position(fork), format_position(known)
+        await self.log_reader.connection.run(REPORT, workspace, *Origin(workspace).script_arguments, *hole, 1)
+        log.error("the store has lost events that were already recorded", workspace=workspace, after=hole[0])
         await self.database.write(partial(self._roll_back, workspace=workspace, fork=fork))
         await self.fill_from_store(workspace)
         return format_position(fork)
@@ -176,17 +154,6 @@ def _is_after(position: StreamId) -> ColumnElement[bool]:
 def _just_before(position: StreamId) -> StreamId:
     ms, seq = position
     return (ms, seq - 1) if seq else (ms - 1, 2**63 - 1)
-
-
-def _lost_events(connection: Connection, workspace: str, fork: StreamId) -> dict[str, Any]:
-    is_lost = and_(EVENT_ROWS.c.workspace == workspace, _is_after(fork), EVENT_ROWS.c.lost.is_(False))
-    total = connection.scalar(select(func.count()).select_from(EVENT_ROWS).where(is_lost)) or 0
-    query = select(EVENT_ROWS.c.ms, EVENT_ROWS.c.seq, EVENT_ROWS.c.type, EVENT_ROWS.c.subject).where(is_lost)
-    first = connection.execute(query.order_by(EVENT_ROWS.c.ms, EVENT_ROWS.c.seq).limit(LOST_EVENTS_LISTED_MAX))
-    return {
-        "total": total,
-        "lost": [{"id": f"{ms}-{seq}", "type": type_, "subject": subject} for ms, seq, type_, subject in first],
-    }
 
 
 def _newest_recorded(connection: Connection, workspace: str, positions: Sequence[StreamId]) -> StreamId:

@@ -56,6 +56,13 @@ KEYS: dict[str, Key] = {
             "the last question and remembered answer; answerSalt: of their hashes; batchBytes: size of all batches; "
             "deletedVersion: the highest version of deleted shared state; test: tests can set the clock",
         ),
+        Key(
+            "loss",
+            "loss",
+            "hash",
+            "from a loss of changes until the operator accepts it: certain, 0 for a possible loss; from: the last "
+            "position before it; to: the last one known to be lost; atMs: when it was noticed; count: of losses",
+        ),
         Key("fence", "meta6", "string", "`meta` of older schema versions, now a string to fence off their scripts"),
         Key("format", "meta", "hash", "under `_`: schema version; next: target of a migration; store: id of the store"),
         Key(

@@ -1,0 +1,22 @@
+"""The report of a loss: an event, and the key `loss` of the workspace until the operator accepts it."""
+
+from __future__ import annotations
+
+import msgspec
+
+from claudebench.core.log.event import EventPayload, EventType
+from claudebench.core.store.script import LuaScript
+
+REPORT = LuaScript(__package__, "report")
+SCRIPTS = (REPORT,)
+
+
+class StoreRolledBack(EventPayload):
+    """The events after `from` are lost, at least up to `to`. Unless `certain`, they only may be, and `to` is ''."""
+
+    from_: str = msgspec.field(name="from")
+    to: str
+    certain: bool
+
+
+EVENTS = (EventType("store.rolled_back", "the store went back in time and lost changes, or may have", StoreRolledBack),)
