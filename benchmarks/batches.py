@@ -21,7 +21,8 @@ import psutil
 import uvloop
 
 from claudebench.client.async_client import AsyncClient
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.datadir import DataDir
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.server import EmbeddedStore

@@ -33,7 +33,8 @@ import psutil
 import uvloop
 
 from claudebench.core.feed.fanout import PORTION_BYTES
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.testing import RawClient, Server, eventually, serve
 
 if TYPE_CHECKING:

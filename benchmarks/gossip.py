@@ -22,7 +22,8 @@ import uvloop
 from tests.scripts.private_store import private_store
 from tests.support.observers import WORKSPACE, Network, network
 
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:

@@ -35,7 +35,8 @@ from claudebench.bench.load import HttpLoadConnection, summarise_samples
 from claudebench.bench.machine import describe_machine
 from claudebench.bench.scenarios import LoadStats, Scenario, WrongAnswer
 from claudebench.core.patterns.label import Pattern
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.datadir import DataDir
 from claudebench.core.store.server import EmbeddedStore
 from claudebench.testing import Server, eventually, serve

@@ -24,7 +24,8 @@ from threading import Thread
 from time import clock_gettime
 from typing import TYPE_CHECKING, Any
 
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.keys import prefix
 from claudebench.testing import Server, serve
 

@@ -84,6 +84,9 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     redis_url: Annotated[
         NotEmpty | None, Meta(description="Redis or Valkey >= 7.0 to use instead of the embedded store")
     ] = None
+    confirm_replicas: Annotated[
+        int, Meta(ge=0, le=16, description="replicas of the store that must have a change before it is acknowledged")
+    ] = 0
     database_url: Annotated[
         str | None,
         Meta(

@@ -16,7 +16,8 @@ from claudebench.core.cluster.leadership import Leadership, StoreElection
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.patterns.state import ComponentStore
 from claudebench.core.patterns.switchover import Switchover
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.lease import RoleLeases
 from claudebench.core.store.pubsub import PubSub
 from claudebench.domains.tasks.explanation import ExplanationStore

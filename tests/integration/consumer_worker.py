@@ -15,7 +15,8 @@ from typing import TYPE_CHECKING
 from claudebench.core.delivery.consumer import Consumer, ConsumerConfig
 from claudebench.core.log.cursors import Cursors
 from claudebench.core.log.stream import EventLog
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.keys import KEYS, Key, prefix
 from claudebench.core.store.script import LuaScript, LuaSource
 from claudebench.errors import Stale

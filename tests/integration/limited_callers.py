@@ -10,7 +10,8 @@ from claudebench.core.resilience.circuit_store import SCRIPTS as CIRCUIT_SCRIPTS
 from claudebench.core.resilience.local import LocalStrategy
 from claudebench.core.resilience.scope import ResilienceDependencies, ResilienceScope
 from claudebench.core.resilience.strategy import Demand, Quota
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.pubsub import PubSub
 from claudebench.errors import RateLimited, Unavailable

@@ -15,7 +15,8 @@ from typing import TYPE_CHECKING
 from claudebench.core.patterns.reconciler import Reconciler, ReconcilerTiming
 from claudebench.core.patterns.state import ComponentStore
 from claudebench.core.patterns.switchover import Switchover, SwitchoverLimits
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.keys import KEYS, Key, prefix
 from claudebench.core.store.lease import RoleLeases
 from claudebench.core.store.origin import Origin

@@ -32,7 +32,8 @@ from claudebench.core.patterns.state import (
     MemberStatus,
     leader_role,
 )
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.lease import RoleLease, RoleLeases
 from claudebench.core.store.origin import Origin

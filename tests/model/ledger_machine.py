@@ -16,7 +16,8 @@ from tests.model.real_ledger import RealLedger, to_json
 from tests.scripts import invariants
 
 from claudebench.core.record.tables import METADATA
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.domains.tasks import history
 from claudebench.domains.tasks.projection import TaskProjection
 from claudebench.domains.tasks.stored_task import read_task

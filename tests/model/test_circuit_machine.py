@@ -18,7 +18,8 @@ from claudebench.core.resilience import circuit as circuit_module
 from claudebench.core.resilience.circuit import CallResult, Circuits, CircuitState, Permit
 from claudebench.core.resilience.circuit_store import Admission, CircuitStore
 from claudebench.core.resilience.policy import Breaker
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.origin import Origin
 from claudebench.errors import Unavailable

@@ -19,7 +19,8 @@ from tests.scripts import invariants
 from claudebench.core.log.cursors import Cursor, Cursors, PartitionLease
 from claudebench.core.log.retention import TRIM
 from claudebench.core.log.stream import EventLog
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.origin import Origin
 from claudebench.errors import Conflict, NotFound, Stale

@@ -11,7 +11,8 @@ from tests.scripts.private_store import private_store
 from tests.scripts.script_ledger import Ledger
 from tests.support.stores import chosen_engines, use_engine
 
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.keys import prefix
 from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.server.app import SCRIPTS

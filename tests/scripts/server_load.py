@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Any, Self
 
 from tests.scripts import invariants
 
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.errors import ClaudeBenchError, Conflict, NotFound, Stale, Unavailable
 from claudebench.testing import eventually
 

@@ -18,7 +18,8 @@ from claudebench.core.resilience.local import LocalStrategy
 from claudebench.core.resilience.policy import Breaker, Cache, Policy, PolicyCall, RateLimit
 from claudebench.core.resilience.scope import ResilienceDependencies, ResilienceScope
 from claudebench.core.resilience.store_decision import ADMIT
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.origin import Origin
 from claudebench.core.store.pubsub import PubSub

@@ -15,7 +15,8 @@ from claudebench.core.resilience.leased_quota import BURST_MIN, OWN_SHARE
 from claudebench.core.resilience.local import LocalStrategy
 from claudebench.core.resilience.scope import ResilienceDependencies, ResilienceScope
 from claudebench.core.resilience.strategy import Demand, Quota
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.pubsub import PubSub
 from claudebench.errors import RateLimited
 

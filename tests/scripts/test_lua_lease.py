@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from tests.scripts.script_ledger import Ledger
 
-    from claudebench.core.store.connection import StoreAddress
+    from claudebench.core.store.address import StoreAddress
 
 ROLE = "leader"
 TAKERS, CONNECTIONS, TERMS = 50, 5, 200

@@ -17,7 +17,8 @@ from claudebench.core.resilience.policy import Breaker
 from claudebench.core.resilience.scope import ResilienceDependencies, ResilienceScope
 from claudebench.core.resilience.shared_circuits import SharedCircuits
 from claudebench.core.resilience.strategy import Demand
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.origin import Origin
 from claudebench.core.store.pubsub import PubSub

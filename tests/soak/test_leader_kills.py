@@ -11,7 +11,8 @@ import pytest
 from tests.scripts.private_store import private_store
 
 from claudebench.core.cluster.servers import ServerInfo
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.testing import eventually, serve

@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING
 from claudebench.core.cluster import servers
 from claudebench.core.cluster.ping import SERVER_HEADER
 from claudebench.core.cluster.servers import Servers
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.pubsub import PubSub
 from claudebench.domains.fleet import gossip
 from claudebench.domains.fleet.gossip import GossipStore

@@ -37,7 +37,7 @@ from claudebench.backup.store_copy import (
 from claudebench.backup.take import ENGINE_FILE, HOOK_TOKEN_FILE, TOKEN_FILE, open_connection, read_engine
 from claudebench.core.delivery.pause import pause_restored
 from claudebench.core.record.database import DatabaseAddress
-from claudebench.core.store.connection import StoreAddress
+from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.datadir import APPEND_ONLY, MANIFEST, DataDir
 from claudebench.core.store.engine import find_engine
 from claudebench.core.store.schema_version import OLDEST_VERSION, SCHEMA_VERSION

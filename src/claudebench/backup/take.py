@@ -15,7 +15,8 @@ from claudebench.backup.folders import find_leftovers, temporary_folder
 from claudebench.backup.record_copy import copy_rows, copy_sqlite
 from claudebench.backup.store_copy import dump_keys, has_record, read_schema_version, save_snapshot
 from claudebench.core.record.database import DATABASE_NONE, DatabaseAddress
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.datadir import DataDir
 from claudebench.core.store.engine import StoreEngine, parse_engine
 from claudebench.core.store.server import EmbeddedStore

@@ -10,7 +10,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from claudebench.core.log import stream
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.disk_reserve import DiskReserve
 from claudebench.core.store.schema_version import check_schema_version
 from claudebench.core.store.server import EmbeddedStore
@@ -48,7 +49,8 @@ class ServerStore:
             ClaudeBenchError: the store cannot be started or reached, or its data is newer than this server.
         """
         address = await self._address(closing)
-        self.connection, self.blocking = Connection(address, scripts), Connection(address, stream.SCRIPTS)
+        self.connection = Connection(address, scripts, confirm_replicas=self._settings.confirm_replicas)
+        self.blocking = Connection(address, stream.SCRIPTS)
         self.blocking.idle = self.connection.idle
         if self._embedded:
             reserve = self._embedded.reserve
@@ -64,6 +66,8 @@ class ServerStore:
         settings = self._settings
         if settings.redis_url:
             return StoreAddress.from_url(settings.redis_url)
+        if settings.confirm_replicas:
+            raise SettingsError("--confirm-replicas needs --redis-url; the embedded store has no replicas")
         store = EmbeddedStore(self._data_dir, durability=settings.durability, max_memory=settings.max_memory)
         await store.start()
         closing.push_async_callback(store.stop)

@@ -15,7 +15,8 @@ from tests.integration.approvals.test_approvals import PUSH, Agent, Person, star
 from tests.integration.command_line import run_command
 from tests.support.terminal import run_on_terminal
 
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.origin import Origin
 from claudebench.core.store.workspaces import Workspaces

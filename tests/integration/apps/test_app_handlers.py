@@ -14,7 +14,8 @@ import pytest_asyncio
 from tests.support.processes import started_with
 from tests.support.stores import python_path
 
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.errors import ClaudeBenchError, Conflict, InvalidParams, LimitReached
 from claudebench.testing import RawClient, Server, eventually, serve
 

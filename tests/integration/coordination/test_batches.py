@@ -10,7 +10,8 @@ import pytest
 from tests.integration.command_line import run_command
 from tests.integration.tasks.test_tasks import redis
 
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.errors import Conflict, InvalidParams, NotFound, Unauthorized, UnknownCommand
 from claudebench.testing import RawClient, Server, eventually, serve

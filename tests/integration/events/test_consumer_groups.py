@@ -18,7 +18,8 @@ from claudebench.core.delivery.consumer import Consumer, ConsumerConfig
 from claudebench.core.log.cursors import PARTITIONS, Cursors, partition_of
 from claudebench.core.log.position import parse_position
 from claudebench.core.log.stream import EventLog
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.keys import prefix
 from claudebench.core.store.origin import Origin
 from claudebench.errors import Unavailable

@@ -24,7 +24,8 @@ from claudebench.core.delivery.subscription import (
 )
 from claudebench.core.log.cursors import Cursors, PartitionLease
 from claudebench.core.log.stream import EventLog
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.keys import prefix
 from claudebench.core.store.origin import Origin
 from claudebench.errors import Stale

@@ -12,7 +12,8 @@ import pytest
 from tests.integration.stream_clients import WebSocketClient, open_sse, open_subscribed, open_websocket
 from tests.integration.tasks.test_tasks import REDIS, redis
 
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.errors import ClaudeBenchError
 from claudebench.testing import eventually, serve
 

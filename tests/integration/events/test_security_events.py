@@ -10,7 +10,8 @@ import pytest
 from claudebench.core.log.spool import Spool
 from claudebench.core.log.stream import EventLog
 from claudebench.core.rpc.security_events import CALLERS_MAX, OTHERS, SecurityEventRecorder
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.errors import Unauthorized
 from claudebench.server.app import CATALOGUE, SCRIPTS
 from claudebench.testing import RawClient, Server, eventually, serve

@@ -11,7 +11,8 @@ from tests.integration import small_spool
 
 from claudebench.core.log.spool import Spool
 from claudebench.core.log.stream import APPEND_ONCE, EventLog
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.origin import Origin
 from claudebench.errors import Unavailable
 from claudebench.server.app import CATALOGUE, SCRIPTS

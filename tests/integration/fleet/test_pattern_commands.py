@@ -16,7 +16,8 @@ import pytest_asyncio
 from tests.integration.command_line import run_command
 from tests.integration.switchover_worker import ALL_SCRIPTS, create_reconciler, key_of
 
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.errors import Conflict, InvalidParams, NotFound, Unauthorized
 from claudebench.server.app import COMMANDS
 from claudebench.testing import RawClient, Server, eventually

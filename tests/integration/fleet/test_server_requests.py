@@ -8,7 +8,8 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from claudebench.core.cluster.servers import SCRIPTS, Servers
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.pubsub import PubSub
 from claudebench.testing import eventually
 

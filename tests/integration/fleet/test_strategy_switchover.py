@@ -39,7 +39,8 @@ from claudebench.core.patterns.state import (
     SwitchoverPhase,
 )
 from claudebench.core.patterns.switchover import Switchover
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.lease import RoleLeases
 from claudebench.core.store.origin import Origin
 from claudebench.errors import Conflict, LimitReached, NotFound, Stale, TimedOut

@@ -34,7 +34,7 @@ from tests.support.tables import for_each_row
 from claudebench.backup.record_copy import restore_rows
 from claudebench.backup.restore import restore
 from claudebench.backup.take import create_backup, open_connection
-from claudebench.core.store.connection import StoreAddress
+from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.schema_version import SCHEMA_VERSION
 from claudebench.errors import ClaudeBenchError, InvalidBackup, SettingsError
 from claudebench.settings import load

@@ -16,7 +16,8 @@ from claudebench.client import calls
 from claudebench.core.resilience.local import rate_limited
 from claudebench.core.resilience.policy import Breaker, Policy, RateLimit
 from claudebench.core.resilience.resilience_service import ResilienceService
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.domains.resilience.limits import SCRIPTS, LimitOverrides, parse_rate
 from claudebench.errors import Conflict, InvalidParams, NotFound, RateLimited, TimedOut, Unauthorized, Unavailable
 from claudebench.testing import RawClient, Server, eventually, serve

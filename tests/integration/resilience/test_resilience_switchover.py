@@ -21,7 +21,8 @@ from claudebench.core.resilience.resilience_service import COMPONENT, ActiveWork
 from claudebench.core.resilience.scope import ResilienceDependencies
 from claudebench.core.resilience.store_decision import DECIDED_WITHIN_S
 from claudebench.core.resilience.strategy import Demand, Quota
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.engine import send_commands
 from claudebench.core.store.lease import RoleLeases
 from claudebench.core.store.origin import Origin

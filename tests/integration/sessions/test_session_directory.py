@@ -14,7 +14,8 @@ from tests.integration.agent_sessions import agent_process
 
 from claudebench.agents.adapter import SessionClues
 from claudebench.core.checkouts import CheckoutFinder
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.origin import Origin
 from claudebench.domains.sessions import liveness

@@ -12,7 +12,8 @@ import pytest_asyncio
 from tests.integration.command_line import run_command
 from tests.integration.tasks.test_tasks import redis
 
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.errors import Unavailable
 from claudebench.testing import serve
 

@@ -13,7 +13,8 @@ from tests.conformance.test_delivery_guarantees import EventRecorder
 
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.store import pubsub
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.keys import prefix
 from claudebench.core.store.pubsub import PubSub
 from claudebench.errors import Unavailable

@@ -13,7 +13,8 @@ from tests.integration import long_chunks
 from tests.integration.record_checks import is_caught_up
 from tests.integration.tasks.test_tasks import REDIS, free_port
 
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.errors import ClaudeBenchError
 from claudebench.testing import RawClient, Server, eventually, serve
 

@@ -17,7 +17,8 @@ from tests.support.archives import unpack_files
 from tests.support.stores import python_path
 
 import claudebench
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.schema_version import SCHEMA_VERSION
 from claudebench.errors import Unavailable
 from claudebench.testing import RawClient, eventually, serve

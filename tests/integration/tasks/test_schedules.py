@@ -19,7 +19,8 @@ from tests.integration.command_line import run_command
 from tests.integration.tasks.test_tasks import redis
 
 from claudebench.cli.commands.schedule import find_local_zone
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.testing import RawClient, Server, eventually, serve
 

@@ -14,7 +14,8 @@ import pytest_asyncio
 from tests.scripts import invariants
 from tests.scripts.server_load import snapshot, store_of
 
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.errors import ClaudeBenchError, Conflict, LimitReached, NotFound, Stale
 from claudebench.testing import eventually, serve
 

@@ -10,7 +10,8 @@ from uuid import uuid4
 import pytest
 from tests.integration.stream_clients import open_websocket
 
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.errors import Conflict
 from claudebench.testing import RawClient, Server, eventually
 

@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING
 import psutil
 import pytest
 
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.errors import LimitReached
 from claudebench.testing import RawClient, Store, eventually, faults, serve
 

@@ -11,7 +11,8 @@ import pytest
 
 from claudebench.core.delivery.subscription import Delivery
 from claudebench.core.log.event import Event
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.origin import Origin
 from claudebench.domains.webhooks import delivery
 from claudebench.domains.webhooks.allowed_hosts import AllowedHosts

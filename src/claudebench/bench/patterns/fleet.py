@@ -14,7 +14,8 @@ import psutil
 
 from claudebench.bench.patterns import load, subscribers
 from claudebench.bench.run import BenchFailed
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.testing.conditions import eventually
 from claudebench.testing.server import Server
 from claudebench.testing.store import Store

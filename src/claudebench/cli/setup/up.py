@@ -18,6 +18,11 @@ from claudebench.errors import SettingsError
 @click.option("--advertise", metavar="URL", help="URL at which other machines reach this server [default: its own].")
 @data_dir_option
 @redis_url_option
+@click.option(
+    "--confirm-replicas",
+    metavar="N",
+    help="Acknowledge a change only when N replicas of the store have it [default: 0].",
+)
 @database_url_option
 @click.option("--workspace", help="Workspace of requests that name none [default: default].")
 @click.option("--durability", help="When writes reach the disk: everysec or always [default: everysec].")

@@ -216,7 +216,7 @@ class Halts:
     async def _run(self, step: str, workspace: str = "", reason: str = "", event: bytes = b"") -> None:
         async with self._reading:  # an earlier reply must not be applied after a later one
             now_ms, self._unwritten, *fields = await self.connection.run(
-                HALTS, NO_WORKSPACE, self.given_ms(), step, workspace, reason, event
+                HALTS, NO_WORKSPACE, self.given_ms(), step, workspace, reason, event, confirm=step in {"halt", "resume"}
             )
             texts = [each.decode() for each in fields]
             self._apply(now_ms, dict(zip(texts[::2], texts[1::2], strict=True)))

@@ -78,7 +78,9 @@ class StoreElection:
 
     async def take(self, workspace: str, server: str) -> CurrentLeader:
         origin = Origin(workspace, given_ms=self.given_ms())
-        leader, term, left_ms = await self.connection.run(TAKE, workspace, *origin.script_arguments, server, LEASE_MS)
+        leader, term, left_ms = await self.connection.run(
+            TAKE, workspace, *origin.script_arguments, server, LEASE_MS, confirm=True
+        )
         return CurrentLeader(leader.decode(), term, left_ms)
 
     async def show(self, workspace: str) -> CurrentLeader:

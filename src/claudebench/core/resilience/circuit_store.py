@@ -18,8 +18,8 @@ if TYPE_CHECKING:
     from claudebench.core.resilience.policy import Breaker
     from claudebench.core.store.connection import Connection
 
-ADMIT = LuaScript(__package__, "circuit_admit")
-REPORT = LuaScript(__package__, "circuit_report")
+ADMIT = LuaScript(__package__, "circuit_admit", is_confirmed=False)
+REPORT = LuaScript(__package__, "circuit_report", is_confirmed=False)
 CHANGE = LuaScript(__package__, "circuit_change")
 LIST = LuaScript(__package__, "circuit_list")
 SCRIPTS = (ADMIT, REPORT, CHANGE, LIST)

@@ -7,20 +7,20 @@
 - If the store was restarted, it may have lost its latest changes, so `recovery_commands` run before the first call.
 - If the oldest call has no reply after `timeout_s`, new calls fail at once until the store replies. After
   `silence_max_s` without a reply, the socket is replaced.
+- It leads only to a primary. If that has become a replica, all sockets of the address are opened again.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
-from urllib.parse import unquote, urlsplit
 
 import hiredis
 
 from claudebench.core.store.idle import IdleState
 from claudebench.core.store.keys import prefix
+from claudebench.core.store.replicas import Confirmations
 from claudebench.core.store.resp import RECONNECT_FIRST_S, RECONNECT_MAX_S, RETRY_AFTER_MS, RespProtocol
 from claudebench.core.store.running_clock import RunningClock
 from claudebench.core.store.script import ScriptError
@@ -38,6 +38,7 @@ from claudebench.retry import ExponentialBackoff
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
 
+    from claudebench.core.store.address import StoreAddress
     from claudebench.core.store.origin import Origin
     from claudebench.core.store.resp import Argument, CommandArguments
     from claudebench.core.store.script import LuaScript, ScriptText
@@ -49,60 +50,7 @@ MIN_VERSION: Final = (7, 0)
 TIMEOUT_S: Final = 4.5
 """Less than the timeout of most commands, so that the first call that the store does not answer marks it as silent."""
 PREPARE_EVERY_S: Final = 0.01  # a text takes 1 ms
-TCP_SCHEMES: Final = ("redis", "rediss")
-URL_FORM: Final = (
-    "--redis-url must look like redis://127.0.0.1:6379/0, redis://user:password@host:6379/0 with the password "
-    "percent-encoded, the same with rediss:// for TLS, or unix:///path/of/the.sock"
-)
-
-
-@dataclass(frozen=True, slots=True)
-class StoreAddress:
-    """The address of a store, a Unix socket or host and port, with its credentials."""
-
-    socket: str = ""
-    host: str = "127.0.0.1"
-    port: int = 6379
-    username: str = ""
-    password: str = ""
-    database: int = 0
-    tls: bool = False
-
-    @classmethod
-    def from_url(cls, url: str) -> StoreAddress:
-        """Parse `redis://[user:password@]host[:port][/db]`, `rediss://...` or `unix:///path`.
-
-        Raises:
-            SettingsError: the URL is invalid. The message does not contain it, because of the password.
-        """
-        parts = urlsplit(url)
-        try:
-            port, database = parts.port or 6379, int(parts.path.strip("/") or 0) if parts.scheme in TCP_SCHEMES else 0
-        except ValueError:
-            raise SettingsError(URL_FORM) from None
-        if parts.scheme == "unix" and parts.path.startswith("/") and not parts.hostname:
-            return cls(socket=unquote(parts.path), password=unquote(parts.password or ""))
-        if parts.scheme not in TCP_SCHEMES or "://" not in url or database < 0:
-            raise SettingsError(URL_FORM)
-        return cls(
-            host=parts.hostname or "127.0.0.1",
-            port=port,
-            username=unquote(parts.username or ""),
-            password=unquote(parts.password or ""),
-            database=database,
-            tls=parts.scheme == "rediss",
-        )
-
-    def handshake_commands(self) -> list[CommandArguments]:
-        commands: list[CommandArguments] = []
-        if self.password or self.username:
-            commands.append(("AUTH", self.username or "default", self.password))
-        if self.database:
-            commands.append(("SELECT", self.database))
-        return commands
-
-    def __str__(self) -> str:
-        return self.socket or f"{self.host}:{self.port}/{self.database}"
+_CAN_WRITE: Final = "#!lua flags=allow-oom\nreturn 1"  # the store refuses it wherever it would refuse a write
 
 
 class Connection:
@@ -114,8 +62,15 @@ class Connection:
         timeout_s: float = TIMEOUT_S,
         silence_max_s: float = 20.0,
         calls_max: int = 20_000,
+        confirm_replicas: int = 0,
     ) -> None:
-        """Create a connection; `open` connects. At most `calls_max` calls can wait for a reply."""
+        """Create a connection; `open` connects. At most `calls_max` calls can wait for a reply.
+
+        With `confirm_replicas`, a change returns only when so many replicas have it.
+        """
+        self.confirm_replicas = confirm_replicas
+        self._confirmations: Confirmations | None = None
+        self.run_id = ""  # of the store process behind the newest socket
         self.address = address
         self.scripts = tuple(scripts)
         self.version: tuple[int, ...] = ()
@@ -139,6 +94,15 @@ class Connection:
         )
 
     @property
+    def primaries(self) -> list[Connection]:
+        """The connections to all primaries of the store."""
+        return [self]
+
+    def at(self, workspace: str) -> Connection:  # noqa: ARG002 - matters in a Cluster
+        """Return the connection to the primary that has a workspace, for a `command` with a key."""
+        return self
+
+    @property
     def waiting_calls(self) -> int:
         """The number of calls without a reply."""
         return len(self._protocol.calls) if self._protocol else 0
@@ -159,6 +123,21 @@ class Connection:
     def was_silent(self, within_s: float) -> bool:
         """Return whether a reply was overdue, or the store disconnected, within the last `within_s` seconds."""
         return self._protocol is None or self._protocol.was_silent(within_s)
+
+    async def problem(self) -> str:
+        """Return why the store does not take changes now, or ''."""
+        try:
+            await self.command("EVAL", _CAN_WRITE, 0)
+            if not self._confirmations:
+                return ""
+            online = _count_replicas(parse_info(await self.command("INFO", "replication")))
+        except LimitReached:
+            return ""  # a full disk has a check of its own
+        except ClaudeBenchError as error:
+            return (self._protocol is None and self._last_error) or str(error)
+        if online < self.confirm_replicas or self._confirmations.is_short:
+            return f"--confirm-replicas is {self.confirm_replicas}, but fewer replicas confirm ({online} connected)"
+        return ""
 
     async def open(self, timeout_s: float = 10.0) -> None:
         """Connect and keep connected until `close`.
@@ -188,25 +167,38 @@ class Connection:
             self._protocol.abort()
         self._protocol = None
 
-    def run(self, script: LuaScript, workspace: str, *arguments: Argument, span_id: int = 0) -> asyncio.Future[Any]:
+    def run(
+        self, script: LuaScript, workspace: str, *arguments: Argument, span_id: int = 0, confirm: bool = False
+    ) -> asyncio.Future[Any]:
         """Send a script call and return a future for its reply. `span_id` is the one in the trace of its events.
+
+        With `confirm`, the reply waits for the replicas of `confirm_replicas`.
 
         Raises:
             ClaudeBenchError: the script returned an error (raised by the future).
-            Unavailable: the store is down (`not_done`), or the connection was lost before the reply (`unknown`).
+            Unavailable: the store is down (`not_done`), or the connection was lost before the reply, or too few
+                replicas confirmed it (`unknown`).
             TimedOut: no reply within `timeout_s` (`unknown`).
         """
         script.check_arity(len(arguments))
-        return self._run(script, script.plain, workspace, arguments, span_id)
+        reply = self._run(script, script.plain, workspace, arguments, span_id)
+        return self._confirmations.hold(reply, workspace) if confirm and self._confirmations else reply
 
     def change(self, script: LuaScript, origin: Origin, *arguments: Argument) -> asyncio.Future[Any]:
-        """Send a script call that changes data, like `run`. Calls with the same idempotency key are applied once."""
+        """Send a script call that changes data, like `run`. Calls with the same idempotency key are applied once.
+
+        It is confirmed if `script.is_confirmed`. While too few replicas confirm, it is then refused (`not_done`).
+        """
         self.on_change(origin.workspace)
-        if origin.idempotency is None or script.keyed is None:
-            return self.run(script, origin.workspace, *origin.script_arguments, *arguments, span_id=origin.span_id)
-        script.check_arity(len(origin.script_arguments) + len(arguments))
-        keyed_arguments = (*origin.script_arguments, *arguments, *origin.idempotency)
-        return self._run(script, script.keyed, origin.workspace, keyed_arguments, origin.span_id)
+        confirmations = self._confirmations if script.is_confirmed else None
+        if confirmations and confirmations.is_short:
+            raise confirmations.error("not_done")
+        text, arguments = script.plain, (*origin.script_arguments, *arguments)
+        script.check_arity(len(arguments))
+        if origin.idempotency and script.keyed:
+            text, arguments = script.keyed, (*arguments, *origin.idempotency)
+        reply = self._run(script, text, origin.workspace, arguments, origin.span_id)
+        return confirmations.hold(reply, origin.workspace) if confirmations else reply
 
     def _run(
         self, script: LuaScript, text: ScriptText, workspace: str, arguments: CommandArguments, span_id: int
@@ -285,37 +277,64 @@ class Connection:
 
     def _describe_error(self, error: BaseException) -> str:
         message = str(error) or f"no reply within {self._timeout_ns / 1e9:g} s"
-        if self.address.socket or (isinstance(error, OSError) and error.errno):
+        is_clear = isinstance(error, ClaudeBenchError) and error.data.get("reason") in {"replica", "sentinel"}
+        if self.address.socket or is_clear or (isinstance(error, OSError) and error.errno):
             return message
         hint = "does it use TLS?" if self.address.tls else "is it a Redis or Valkey without TLS?"
         return f"{message}; {hint}"
 
     async def _connect(self) -> RespProtocol:
-        loop, address = asyncio.get_running_loop(), self.address
-        protocol = RespProtocol(
-            loop, self._timeout_ns, self._silence_max_ns, self.on_full_disk, running=self.running, idle=self.idle
-        )
+        protocol = self._new_protocol()
         try:
             async with asyncio.timeout(self._timeout_ns / 1e9):
-                if address.socket:
-                    await loop.create_unix_connection(lambda: protocol, address.socket)
-                else:
-                    await loop.create_connection(lambda: protocol, address.host, address.port, ssl=address.tls or None)
-                await self._handshake(protocol)
+                info = await self._log_in(protocol)
+                self.run_id = info.get("run_id", "")
+                if self.confirm_replicas:
+                    self._confirmations = await self._open_confirmations(protocol, info)
+                await self._prepare(protocol, info)
         except BaseException:
             protocol.abort()
             raise
         return protocol
 
-    async def _handshake(self, protocol: RespProtocol) -> None:
+    def _new_protocol(self) -> RespProtocol:
+        return RespProtocol(
+            self._timeout_ns, self._silence_max_ns, self._on_error_reply, running=self.running, idle=self.idle
+        )
+
+    def _on_error_reply(self, text: str) -> None:
+        if text.startswith("MISCONF"):
+            self.on_full_disk()
+        elif text.startswith("READONLY"):  # later, so that the replies that have arrived are still read
+            asyncio.get_running_loop().call_soon(self.address.close_sockets)
+
+    async def _open_confirmations(self, protocol: RespProtocol, info: dict[str, str]) -> Confirmations:
+        """Open the second socket. Both end together, so a new primary never confirms a write to the old one."""
+        second = self._new_protocol()
+        protocol.closed.add_done_callback(lambda _: second.abort())
+        second.closed.add_done_callback(lambda _: protocol.abort())
+        if (await self._log_in(second)).get("run_id") != info.get("run_id"):
+            raise Unavailable("two connections lead to different nodes", reason="replica")
+        return Confirmations(second, self.confirm_replicas, is_short=_count_replicas(info) < self.confirm_replicas)
+
+    async def _log_in(self, protocol: RespProtocol) -> dict[str, str]:
+        """Connect a socket to the primary, and return its `INFO`."""
+        await self.address.connect(protocol)
         try:
             for command in self.address.handshake_commands():
                 await protocol.send(command)
-            info = parse_info(await protocol.send(("INFO", "server")))
+            info = parse_info(await protocol.send(("INFO",)))
         except Unavailable as error:
             if error.data.get("reason") == "login":
                 raise SettingsError(f"the store at {self.address} rejected the login: {error}") from None
             raise
+        if info.get("redis_mode", info.get("server_mode")) == "sentinel":
+            raise SettingsError(f"{self.address} is a Sentinel; use redis+sentinel://HOST:PORT,HOST:PORT/NAME")
+        if info.get("role") == "slave":
+            raise Unavailable("the address leads to a replica, not to the primary", reason="replica")
+        return info
+
+    async def _prepare(self, protocol: RespProtocol, info: dict[str, str]) -> None:
         self.version = _parse_version(info)
         if self.version < MIN_VERSION:
             raise SettingsError(
@@ -330,7 +349,7 @@ class Connection:
             self._store_run_id = run_id
 
     async def _serve(self, protocol: RespProtocol) -> None:
-        self._protocol, self._has_connected = protocol, True
+        self._protocol, self._has_connected, self._last_error = protocol, True, ""
         self.generation += 1
         self._connected.set()
         try:
@@ -348,6 +367,10 @@ async def _no_commands() -> list[Any]:
 
 def parse_info(info: bytes) -> dict[str, str]:
     return dict(line.split(":", 1) for line in info.decode().splitlines() if ":" in line)
+
+
+def _count_replicas(info: dict[str, str]) -> int:
+    return sum(name.startswith("slave") and "state=online" in value for name, value in info.items())
 
 
 def _parse_version(fields: dict[str, str]) -> tuple[int, ...]:

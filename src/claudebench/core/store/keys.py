@@ -179,6 +179,7 @@ KEYS: dict[str, Key] = {
             "channel",
             "messages between the process that decides about rate limits and the others",
         ),
+        Key("marker", "marker", "string", "written before each `WAIT`, if replicas confirm changes"),
         Key("sent", "sent:{writer}", "string", "the last sequence number of this writer; kept for a day"),
         Key("audit", "audit", "hash", "seq, id, mac, key of the last row in SQL; from:<row> -> key since this row"),
         Key("auditkeys", "auditkeys", "set", "under `_`: the ids of all audit keys of this store"),

@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 import hiredis
 
-from claudebench.core.store.resp import RECONNECT_FIRST_S, RECONNECT_MAX_S, RETRY_AFTER_MS
-from claudebench.errors import Unavailable
+from claudebench.core.store.resp import RECONNECT_FIRST_S, RECONNECT_MAX_S, RETRY_AFTER_MS, StoreSocket
+from claudebench.errors import ClaudeBenchError, Unavailable
 from claudebench.retry import ExponentialBackoff
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from claudebench.core.store.connection import StoreAddress
+    from claudebench.core.store.address import StoreAddress
     from claudebench.core.store.resp import CommandArguments
 
     MessageHandler = Callable[[bytes], None]
@@ -81,20 +81,17 @@ class PubSub:
         await self._has_subscriptions.wait()
         backoff = ExponentialBackoff(RECONNECT_FIRST_S, RECONNECT_MAX_S)
         while True:
-            with suppress(OSError, TimeoutError, hiredis.HiredisError):
+            with suppress(OSError, TimeoutError, hiredis.HiredisError, ClaudeBenchError):
                 await self._connect()
                 backoff.reset()
             await backoff.wait()
 
     async def _connect(self) -> None:
-        loop, address = asyncio.get_running_loop(), self._address
+        address = self._address
         socket = _PubSubProtocol(self._dispatch)
         try:
             async with asyncio.timeout(CONNECT_WITHIN_S):
-                if address.socket:
-                    await loop.create_unix_connection(lambda: socket, address.socket)
-                else:
-                    await loop.create_connection(lambda: socket, address.host, address.port, ssl=address.tls or None)
+                await address.connect(socket)
             for command in (*address.handshake_commands(), *(("SUBSCRIBE", name) for name in self._handlers)):
                 socket.send(*command)
             self._socket = socket
@@ -120,28 +117,15 @@ class PubSub:
                 confirmed.set()
 
 
-class _PubSubProtocol(asyncio.Protocol):
+class _PubSubProtocol(StoreSocket):
     def __init__(self, on_reply: Callable[[Any], None]) -> None:
-        self.closed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        super().__init__()
         self.last_received_s = monotonic()
         self._on_reply = on_reply
-        self._reader = hiredis.Reader()
-        self._transport: asyncio.Transport | None = None
 
     def send(self, *command: str | bytes | int) -> None:
         if self._transport and not self._transport.is_closing():
             self._transport.write(_pack(command))
-
-    def abort(self) -> None:
-        if self._transport:
-            self._transport.abort()
-        self._close()
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast("asyncio.Transport", transport)
-
-    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - the signature is asyncio's
-        self._close()
 
     def data_received(self, data: bytes) -> None:
         self.last_received_s = monotonic()
@@ -154,7 +138,3 @@ class _PubSubProtocol(asyncio.Protocol):
                 self._on_reply(reply)
         except hiredis.ProtocolError:
             self.abort()
-
-    def _close(self) -> None:
-        if not self.closed.done():
-            self.closed.set_result(None)

@@ -51,6 +51,7 @@ _RETRYABLE_ERRORS: Final = (
     "CLUSTERDOWN",
     "TRYAGAIN",
     "NOREPLICAS",
+    "UNBLOCKED",
 )
 
 _LOGIN_ERRORS: Final = {
@@ -77,33 +78,57 @@ class PendingCall:
     running_s: float = 0.0  # when it was sent, by the `RunningClock`
 
 
-class RespProtocol(asyncio.Protocol):
+class StoreSocket(asyncio.Protocol):
+    """A socket to the store. `closed` is done when it has ended, also if it was never connected."""
+
+    def __init__(self) -> None:
+        self.loop = asyncio.get_running_loop()
+        self.closed: asyncio.Future[None] = self.loop.create_future()
+        self._reader = hiredis.Reader()
+        self._transport: asyncio.Transport | None = None
+
+    def abort(self) -> None:
+        """Close the socket; calls without a reply fail."""
+        if self._transport:
+            self._transport.abort()
+        self._close()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast("asyncio.Transport", transport)
+        if self.closed.done():
+            self._transport.abort()
+
+    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - the signature is asyncio's
+        self._close()
+
+    def _close(self) -> None:
+        if not self.closed.done():
+            self.closed.set_result(None)
+
+
+class RespProtocol(StoreSocket):
     def __init__(
         self,
-        loop: asyncio.AbstractEventLoop,
         timeout_ns: int,
         silence_max_ns: int,
-        on_full_disk: Callable[[], None],
+        on_error_reply: Callable[[str], None],
         *,
         running: RunningClock,
         idle: IdleState,
     ) -> None:
-        self.loop = loop
+        super().__init__()
         self._running, self._idle = running, idle
-        self._on_full_disk = on_full_disk
-        self.closed: asyncio.Future[None] = loop.create_future()
+        self._on_error_reply = on_error_reply
         self.calls: deque[PendingCall] = deque()
         self.is_unresponsive = False
         self._timeout_ns, self._silence_max_ns = timeout_ns, silence_max_ns
         self._last_reply_ns = 0
         self._silent_since_ns = 0  # set while the first replies after a silence are read
         self._silent_until_ns = perf_counter_ns()  # before the connection, too
-        self._reader = hiredis.Reader()
         self._buffer: list[bytes] = []
         self._sent_scripts: set[str] = set()  # their hashes
         self._flush_due = False
         self._writable = True
-        self._transport: asyncio.Transport | None = None
         self._timeout_handle: asyncio.TimerHandle | None = None
 
     @property
@@ -162,18 +187,6 @@ class RespProtocol(asyncio.Protocol):
                 self._timeout_handle = self.loop.call_later(CHECK_TIMEOUTS_EVERY_S, self._check_timeouts)
         return call.future
 
-    def abort(self) -> None:
-        """Close the socket; calls without a reply fail."""
-        if self._transport:
-            self._transport.abort()
-        self._close()
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast("asyncio.Transport", transport)
-
-    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - the signature is asyncio's
-        self._close()
-
     def pause_writing(self) -> None:
         self._writable = False
 
@@ -209,8 +222,8 @@ class RespProtocol(asyncio.Protocol):
             return
         if call.script:
             call.script.latency.record((now - call.started_ns) // 1000)
-        if isinstance(reply, hiredis.ReplyError) and str(reply).startswith("MISCONF"):
-            self._on_full_disk()
+        if isinstance(reply, hiredis.ReplyError):
+            self._on_error_reply(str(reply))
         error = _reply_error(reply)
         if self._silent_since_ns:
             call.span.add_wait("silent store", max(self._silent_since_ns, call.started_ns), now)
@@ -256,8 +269,7 @@ class RespProtocol(asyncio.Protocol):
             _fail(call, Unavailable(message, outcome=outcome, retryAfterMs=RETRY_AFTER_MS, reason="store"))
         self.calls.clear()
         self._buffer.clear()
-        if not self.closed.done():
-            self.closed.set_result(None)
+        super()._close()
 
 
 def _fail(call: PendingCall, error: ClaudeBenchError) -> None:

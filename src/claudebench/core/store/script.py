@@ -136,13 +136,18 @@ class LuaScript:
     A server runs few scripts while it starts. To make all texts would take a tenth of that time.
     """
 
-    def __init__(self, package: str, name: str) -> None:
+    is_confirmed = True
+
+    def __init__(self, package: str, name: str, *, is_confirmed: bool = True) -> None:
         """Load `scripts/<name>.lua` of `package`.
+
+        Without `is_confirmed`, its changes never wait for replicas. That is for what each tool call of an agent writes.
 
         Raises:
             ScriptError: the file is invalid.
         """
         text = (_scripts_folder(package) / f"{name}.lua").read_text(encoding="utf-8")
+        self.is_confirmed = is_confirmed
         own_parts = "/".join([*package.split(".")[1:3], "scripts/lib"])
         self._load(package.rpartition(".")[2], LuaSource(name, text), own_parts)
 

@@ -19,14 +19,14 @@ if TYPE_CHECKING:
     from claudebench.core.store.origin import Origin
     from claudebench.domains.leases.model import ReportTurn
 
-TAKE = LuaScript(__package__, "take")
+TAKE = LuaScript(__package__, "take", is_confirmed=False)
 LIST = LuaScript(__package__, "list")
-CHANGED = LuaScript(__package__, "changed")
+CHANGED = LuaScript(__package__, "changed", is_confirmed=False)
 BELOW = LuaScript(__package__, "below")
-RELEASE = LuaScript(__package__, "release")
-LEAVE = LuaScript(__package__, "leave")
+RELEASE = LuaScript(__package__, "release", is_confirmed=False)
+LEAVE = LuaScript(__package__, "leave", is_confirmed=False)
 IS_REGISTERED = LuaScript(__package__, "is_registered")
-TURN = LuaScript(__package__, "turn")
+TURN = LuaScript(__package__, "turn", is_confirmed=False)
 AUTHORS = LuaScript(__package__, "authors")
 SCRIPTS = (TAKE, LIST, BELOW, RELEASE, CHANGED, LEAVE, IS_REGISTERED, TURN, AUTHORS)
 _encode = msgspec.json.Encoder().encode

@@ -20,8 +20,8 @@ if TYPE_CHECKING:
 
     from claudebench.core.store.connection import Connection
 
-OPEN = LuaScript(__package__, "open")
-CLOSE = LuaScript(__package__, "close")
+OPEN = LuaScript(__package__, "open", is_confirmed=False)
+CLOSE = LuaScript(__package__, "close", is_confirmed=False)
 OBSERVE = LuaScript(__package__, "observe")
 LIST = LuaScript(__package__, "list")
 GET = LuaScript(__package__, "get")

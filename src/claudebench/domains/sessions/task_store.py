@@ -26,7 +26,7 @@ COMMENT = LuaScript(__package__, "comment_task")
 SEND = LuaScript(__package__, "send")
 OVERVIEW = LuaScript(__package__, "overview")
 RECALL = LuaScript(__package__, "recall")
-OFFER = LuaScript(__package__, "offer")
+OFFER = LuaScript(__package__, "offer", is_confirmed=False)
 SCRIPTS = (NEXT, ADD, FINISH, COMMENT, SEND, OVERVIEW, RECALL, OFFER)
 PACKET_CHARACTERS = 6_000
 LABELS = {"file": "touched ", "denied": "was not allowed: "}

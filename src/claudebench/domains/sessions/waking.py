@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from claudebench.core.store.connection import Connection
     from claudebench.core.store.origin import Origin
 
-WAKE = LuaScript(__package__, "wake")
+WAKE = LuaScript(__package__, "wake", is_confirmed=False)
 CHECK_EVERY_S = 1.0
 RELEASES = compile_filter(frozenset({"path.released"}))
 

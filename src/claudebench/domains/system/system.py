@@ -17,12 +17,12 @@ from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.core.store.workspaces import Workspaces
 from claudebench.domains.system import model
 from claudebench.domains.system.metrics import MetricsCollector, measure_fleet, summarise
-from claudebench.errors import ClaudeBenchError, Conflict, NotFound
+from claudebench.errors import Conflict, NotFound
 from claudebench.machine.workspace import without_hash
 
 STATE_LIMIT = 10
 WORKSPACES_SHOWN = 50
-STORE_DOWN = "The store does not answer, so no command works. Run `claudebench doctor` on the machine of the server."
+STORE_DOWN = "The store takes no changes: {}. Run `claudebench doctor` on the machine of the server."
 
 
 @handler("system.health", consistency=Consistency.DERIVED, changes=False, policy=UNLIMITED)
@@ -32,13 +32,10 @@ async def health(
     pause: DeliveryPause,
 ) -> model.Health:
     """Return the health of the server and of each service that it uses."""
-    try:
-        store_answers = await collector.connection.command("PING") == b"PONG"
-    except ClaudeBenchError:
-        store_answers = False
-    problems = {"redis": "" if store_answers else STORE_DOWN, **collector.problems()}
+    store_problem = await collector.connection.problem()
+    problems = {"redis": store_problem and STORE_DOWN.format(store_problem), **collector.problems()}
     reasons = {name: problem for name, problem in problems.items() if problem}
-    status: model.HealthStatus = "unhealthy" if not store_answers else "degraded" if reasons else "healthy"
+    status: model.HealthStatus = "unhealthy" if store_problem else "degraded" if reasons else "healthy"
     services = {name: not problem for name, problem in problems.items()}
     return model.Health(
         status,

@@ -12,7 +12,8 @@ import hiredis
 import pytest
 from tests.support.tables import for_each_row
 
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.domains.tasks.store import CLAIM, CREATE, GET
 from claudebench.errors import (
     ClaudeBenchError,

@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, Any
 
 from claudebench.cli.client import connect
 from claudebench.client.address import find_own_server
-from claudebench.core.store.connection import Connection, StoreAddress
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.core.store.datadir import DataDir
 from claudebench.errors import ClaudeBenchError
 from claudebench.settings import Settings, load

@@ -1,0 +1,156 @@
+"""The address of a store: the forms of `--redis-url`, and how a socket is opened."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from typing import TYPE_CHECKING, Final, Literal
+from urllib.parse import parse_qsl, unquote, urlsplit
+
+from claudebench.errors import SettingsError
+
+if TYPE_CHECKING:
+    from urllib.parse import SplitResult
+
+    from claudebench.core.store.resp import CommandArguments, StoreSocket
+
+Kind = Literal["plain", "sentinel", "cluster"]
+KINDS: Final[dict[str, Kind]] = {"": "plain", "sentinel": "sentinel", "cluster": "cluster"}
+TLS_OPTIONS: Final = ("ssl_ca_certs", "ssl_certfile", "ssl_keyfile")
+SENTINEL_OPTIONS: Final = ("sentinel_username", "sentinel_password")
+URL_FORM: Final = (
+    "--redis-url must look like redis://127.0.0.1:6379/0, redis://user:password@host:6379/0 with the password "
+    "percent-encoded, redis+sentinel://HOST:PORT,HOST:PORT/NAME, redis+cluster://HOST:PORT,HOST:PORT, the same with "
+    "rediss for TLS, or unix:///path/of/the.sock"
+)
+
+
+@dataclass(frozen=True)
+class StoreAddress:
+    """A Unix socket, a host and port, or the `seeds` of Sentinel or a Cluster, with the credentials.
+
+    `service` is the name under which the Sentinels know the primary. The options have the names that redis-py uses.
+    """
+
+    socket: str = ""
+    host: str = "127.0.0.1"
+    port: int = 6379
+    username: str = ""
+    password: str = field(default="", repr=False)
+    database: int = 0
+    tls: bool = False
+    kind: Kind = "plain"
+    seeds: tuple[tuple[str, int], ...] = ()
+    service: str = ""
+    ssl_ca_certs: str = ""
+    ssl_certfile: str = ""
+    ssl_keyfile: str = ""
+    sentinel_username: str = ""
+    sentinel_password: str = field(default="", repr=False)
+    _sockets: set[StoreSocket] = field(default_factory=set, init=False, compare=False, repr=False)
+
+    @classmethod
+    def from_url(cls, url: str) -> StoreAddress:
+        """Parse one of the forms in `URL_FORM`. With Sentinel, the number of a database can follow the name.
+
+        Raises:
+            SettingsError: the URL is invalid. The message does not contain it, because of the password.
+        """
+        try:
+            parts = urlsplit(url.replace("[", "%5B").replace("]", "%5D"))  # it rejects a list of IPv6 addresses
+            if parts.scheme == "unix" and parts.path.startswith("/") and not parts.hostname:
+                address = cls(socket=unquote(parts.path), password=unquote(parts.password or ""))
+            elif "://" in url:
+                address = cls._from_tcp_url(parts)
+            else:
+                raise SettingsError(URL_FORM)
+        except (ValueError, KeyError):
+            raise SettingsError(URL_FORM) from None
+        options = dict(parse_qsl(parts.query.replace("+", "%2B"), keep_blank_values=True))
+        allowed = (*(TLS_OPTIONS if address.tls else ()), *(SENTINEL_OPTIONS if address.service else ()))
+        if options.keys() - allowed:
+            raise SettingsError(
+                f"--redis-url has an option that does not apply; rediss takes {', '.join(TLS_OPTIONS)}, and Sentinel "
+                f"takes {' and '.join(SENTINEL_OPTIONS)}. A `?` in a password must be written as %3F"
+            )
+        return replace(address, **options)  # type: ignore[arg-type]
+
+    @classmethod
+    def _from_tcp_url(cls, parts: SplitResult) -> StoreAddress:
+        scheme, _, suffix = parts.scheme.partition("+")
+        kind, path, service = KINDS[suffix], parts.path.strip("/"), ""
+        if kind == "sentinel":
+            service, _, path = path.partition("/")
+        hosts = [urlsplit(f"//{unquote(each)}") for each in parts.netloc.rpartition("@")[2].split(",")]
+        seeds = tuple((each.hostname or "127.0.0.1", each.port or (26379 if service else 6379)) for each in hosts)
+        database = int(path or 0)
+        is_valid = {"plain": len(seeds) == 1, "sentinel": bool(service), "cluster": database == 0}[kind]
+        if scheme not in {"redis", "rediss"} or database < 0 or not is_valid:
+            raise SettingsError(URL_FORM)
+        return cls(
+            host=seeds[0][0],
+            port=seeds[0][1],
+            username=unquote(parts.username or ""),
+            password=unquote(parts.password or ""),
+            database=database,
+            tls=scheme == "rediss",
+            kind=kind,
+            seeds=() if kind == "plain" else seeds,
+            service=unquote(service),
+        )
+
+    def node(self, host: str, port: int) -> StoreAddress:
+        """Return the plain address of one node, with the same credentials."""
+        return replace(self, host=host, port=port, kind="plain", seeds=(), service="")
+
+    @cached_property
+    def tls_context(self) -> ssl.SSLContext | None:
+        """The certificates for `rediss`. Raises `SettingsError` if a file cannot be used."""
+        if not self.tls:
+            return None
+        try:
+            context = ssl.create_default_context(cafile=self.ssl_ca_certs or None)
+            if self.ssl_certfile:
+                context.load_cert_chain(self.ssl_certfile, self.ssl_keyfile or None, password="")
+        except OSError as error:
+            raise SettingsError(f"a certificate or key file in --redis-url cannot be used: {error}") from None
+        return context
+
+    async def connect(self, socket: StoreSocket) -> None:
+        """Open a socket. With Sentinel it leads to the present primary, and is closed when another one is chosen.
+
+        Raises:
+            OSError: there is no connection.
+            ClaudeBenchError: no Sentinel names a primary.
+        """
+        loop, host, port = asyncio.get_running_loop(), self.host, self.port
+        if self.kind == "sentinel":
+            from claudebench.core.store.sentinel import follow_primary  # noqa: PLC0415 - few servers need it
+
+            host, port = await follow_primary(self, socket)
+        if self.socket:
+            await loop.create_unix_connection(lambda: socket, self.socket)
+        else:
+            await loop.create_connection(lambda: socket, host, port, ssl=self.tls_context)
+        self._sockets.add(socket)
+        socket.closed.add_done_callback(lambda _: self._sockets.discard(socket))
+
+    def close_sockets(self) -> None:
+        """Close all sockets that were opened by this object, because the address may now lead to another node."""
+        for socket in list(self._sockets):
+            socket.abort()
+
+    def handshake_commands(self) -> list[CommandArguments]:
+        commands: list[CommandArguments] = []
+        if self.password or self.username:
+            commands.append(("AUTH", self.username or "default", self.password))
+        if self.database:
+            commands.append(("SELECT", self.database))
+        return commands
+
+    def __str__(self) -> str:
+        if self.seeds:
+            return ",".join(f"{host}:{port}" for host, port in self.seeds) + (self.service and f"/{self.service}")
+        return self.socket or f"{self.host}:{self.port}/{self.database}"

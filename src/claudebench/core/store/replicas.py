@@ -1,0 +1,100 @@
+"""Holds back the reply to a change until replicas of the store have it (`--confirm-replicas`).
+
+`WAIT` blocks its socket, so it runs on a second one to the same primary. It covers only the writes of that socket, so
+a marker is written there first. The marker follows the replies that wait, and replicas apply writes in order. One
+`WAIT` is in flight, and confirms all replies that had arrived when it was sent.
+
+A refusal waits too, because its reason may be a change that is not confirmed yet.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from claudebench.core.store.keys import KEYS, prefix
+from claudebench.core.store.resp import RETRY_AFTER_MS
+from claudebench.errors import ClaudeBenchError, Unavailable
+
+if TYPE_CHECKING:
+    from claudebench.core.store.resp import RespProtocol
+    from claudebench.errors import Outcome
+
+WAIT_MS: Final = 2_000  # a reply can wait for two of these, and most commands time out after 5 s
+_MARK: Final = "#!lua flags=allow-oom\nreturn redis.call('SET', KEYS[1], 1)"  # a plain SET fails if the memory is full
+
+
+class Confirmations:
+    """The confirmations for one socket. `is_short` holds from a failed wait until the replicas follow again."""
+
+    def __init__(self, socket: RespProtocol, replicas: int, *, is_short: bool) -> None:
+        self.is_short = is_short
+        self._socket, self._replicas = socket, replicas
+        self._waiting: list[tuple[asyncio.Future[Any], asyncio.Future[Any]]] = []
+        self._workspaces: set[str] = set()
+        self._task: asyncio.Task[None] | None = None
+        if is_short:
+            self._start()
+
+    def error(self, outcome: Outcome) -> Unavailable:
+        """Return the error for a change that replicas did not confirm."""
+        effect = "the change may be lost in a failover" if outcome == "unknown" else "nothing was changed"
+        return Unavailable(
+            f"fewer replicas of the store confirm than --confirm-replicas asks for ({self._replicas}); {effect}",
+            outcome=outcome,
+            retryAfterMs=RETRY_AFTER_MS,
+            reason="replicas",
+        )
+
+    def hold(self, reply: asyncio.Future[Any], workspace: str) -> asyncio.Future[Any]:
+        """Return a future that has the result of `reply` once it is confirmed, or else fails with `Unavailable`."""
+        held = self._socket.loop.create_future()
+        reply.add_done_callback(partial(self._on_reply, held, workspace))
+        return held
+
+    def _on_reply(self, held: asyncio.Future[Any], workspace: str, reply: asyncio.Future[Any]) -> None:
+        error = reply.exception()
+        if isinstance(error, ClaudeBenchError) and (isinstance(error, Unavailable) or error.outcome == "unknown"):
+            self._settle(reply, held, is_confirmed=True)  # there is nothing to confirm
+            return
+        self._waiting.append((reply, held))
+        self._workspaces.add(workspace)
+        self._start()
+
+    def _start(self) -> None:
+        if self._task is None or self._task.done():
+            self._task = asyncio.create_task(self._confirm_all(), name="confirmations")
+
+    async def _confirm_all(self) -> None:
+        while self._waiting or (self.is_short and not self._socket.closed.done()):
+            waiting, workspaces, self._waiting, self._workspaces = self._waiting, self._workspaces, [], set()
+            is_confirmed = await self._wait(workspaces)
+            for reply, held in waiting:
+                self._settle(reply, held, is_confirmed=is_confirmed)
+
+    async def _wait(self, workspaces: set[str]) -> bool:
+        socket = self._socket
+        if socket.closed.done():
+            return False
+        # One marker would do, but in a Cluster the slot of a workspace can be moving.
+        marks = [socket.send(("EVAL", _MARK, 1, prefix(each) + KEYS["marker"].tail)) for each in workspaces]
+        *marked, count = await asyncio.gather(
+            *marks, socket.send(("WAIT", self._replicas, WAIT_MS)), return_exceptions=True
+        )
+        if not isinstance(count, int):
+            socket.abort()  # the store is silent or no longer the primary; the next connection finds out which
+            return False
+        self.is_short = count < self._replicas
+        return not self.is_short and b"OK" in marked
+
+    def _settle(self, reply: asyncio.Future[Any], held: asyncio.Future[Any], *, is_confirmed: bool) -> None:
+        error = reply.exception()
+        if held.done():
+            return
+        if not is_confirmed:
+            held.set_exception(self.error("not_done" if error else "unknown"))
+        elif error:
+            held.set_exception(error)
+        else:
+            held.set_result(reply.result())

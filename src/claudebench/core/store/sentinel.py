@@ -1,0 +1,113 @@
+"""Finds the primary through Redis Sentinel, and notices when another one is chosen.
+
+All Sentinels are asked, and the highest configuration epoch counts: for some seconds after a failover, only the
+Sentinel that led it names the new primary, while the old one may still accept writes. They are polled, so no
+notification can get lost. See https://redis.io/docs/latest/develop/reference/sentinel-clients/.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import aclosing, suppress
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+import hiredis
+
+from claudebench.errors import SettingsError, Unavailable
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncGenerator
+
+    from claudebench.core.store.address import StoreAddress
+    from claudebench.core.store.resp import StoreSocket
+
+POLL_EVERY_S: Final = 0.25
+REPLY_WITHIN_S: Final = 2.0
+OTHERS_WITHIN_S: Final = 0.1  # after the first reply; a Sentinel often dies together with the primary
+_ERRORS: Final = (OSError, hiredis.HiredisError, SettingsError)
+
+
+class Primary(NamedTuple):
+    epoch: int
+    node: tuple[str, int]
+
+
+async def follow_primary(address: StoreAddress, socket: StoreSocket) -> tuple[str, int]:
+    """Return host and port of the primary, and close `socket` when a Sentinel names a newer one.
+
+    Raises:
+        Unavailable: no Sentinel replies.
+        SettingsError: none names a primary, and one rejects the login or does not know the name.
+    """
+    primary = await _find_primary(address)
+    for seed in address.seeds:
+        watch = asyncio.create_task(_watch(address, seed, primary, socket), name="sentinel")
+        socket.closed.add_done_callback(lambda _, watch=watch: watch.cancel())  # type: ignore[misc]
+    return primary.node
+
+
+async def _find_primary(address: StoreAddress) -> Primary:
+    async def ask(seed: tuple[str, int]) -> Primary | Exception:
+        try:
+            async with aclosing(_poll(address, seed)) as replies:
+                return await anext(replies)
+        except _ERRORS as error:
+            return error
+
+    tasks = [asyncio.create_task(ask(seed)) for seed in address.seeds]
+    try:
+        for reply in asyncio.as_completed(tasks):
+            if isinstance(await reply, Primary):
+                await asyncio.wait(tasks, timeout=OTHERS_WITHIN_S)
+                break
+        results = [task.result() for task in tasks if task.done()]
+    finally:
+        for task in tasks:
+            task.cancel()
+    if found := [each for each in results if isinstance(each, Primary)]:
+        return max(found)
+    refusal = next((each for each in results if isinstance(each, SettingsError)), None)
+    raise refusal or Unavailable(f"no Sentinel replies ({str(results[0]) or 'timeout'})", reason="sentinel")
+
+
+async def _watch(address: StoreAddress, seed: tuple[str, int], primary: Primary, socket: StoreSocket) -> None:
+    while True:
+        with suppress(*_ERRORS):
+            async with aclosing(_poll(address, seed)) as replies:
+                async for named in replies:
+                    if named.epoch > primary.epoch and named.node != primary.node:
+                        socket.abort()
+        await asyncio.sleep(POLL_EVERY_S)
+
+
+async def _poll(address: StoreAddress, seed: tuple[str, int]) -> AsyncGenerator[Primary]:
+    """Yield the primary that one Sentinel names, at once and then every `POLL_EVERY_S`."""
+    async with asyncio.timeout(REPLY_WITHIN_S):
+        reader, writer = await asyncio.open_connection(*seed, ssl=address.tls_context)
+    parser = hiredis.Reader(encoding="utf-8", errors="replace")
+
+    async def send(*command: str) -> Any:
+        writer.write(hiredis.pack_command(command))
+        async with asyncio.timeout(REPLY_WITHIN_S):
+            while (reply := parser.gets()) is False:
+                if not (data := await reader.read(65_536)):
+                    raise ConnectionResetError("the connection was closed")
+                parser.feed(data)
+        if isinstance(reply, hiredis.ReplyError):
+            raise SettingsError(
+                f"{seed[0]}:{seed[1]} does not name the primary {address.service!r} ({reply}). Check that it is a "
+                "Sentinel, and the name and ?sentinel_password= in --redis-url"
+            )
+        return reply
+
+    try:
+        if address.sentinel_password:
+            await send("AUTH", address.sentinel_username or "default", address.sentinel_password)
+        while True:
+            # In this order, the address is never older than the epoch. The one in `fields` changes later.
+            fields = await send("SENTINEL", "MASTER", address.service)
+            host, port = await send("SENTINEL", "GET-MASTER-ADDR-BY-NAME", address.service)
+            yield Primary(int(fields[fields.index("config-epoch") + 1]), (host, int(port)))
+            await asyncio.sleep(POLL_EVERY_S)
+    finally:
+        writer.transport.abort()
