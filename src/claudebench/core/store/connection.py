@@ -323,7 +323,7 @@ class Connection:
         try:
             for command in self.address.handshake_commands():
                 await protocol.send(command)
-            info = parse_info(await protocol.send(("INFO",)))
+            info = parse_info(await protocol.send(("INFO", "server", "replication")))
         except Unavailable as error:
             if error.data.get("reason") == "login":
                 raise SettingsError(f"the store at {self.address} rejected the login: {error}") from None

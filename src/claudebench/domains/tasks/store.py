@@ -31,7 +31,7 @@ CREATE = LuaScript(__package__, "create")
 CLAIM = LuaScript(__package__, "claim")
 WAITING = LuaScript(__package__, "waiting")
 ASSIGN = LuaScript(__package__, "assign")
-RENEW = LuaScript(__package__, "renew")
+RENEW = LuaScript(__package__, "renew", is_confirmed=False)  # a missing replica must not cost workers their tasks
 COMPLETE = LuaScript(__package__, "complete")
 FAIL = LuaScript(__package__, "fail")
 RELEASE = LuaScript(__package__, "release")

@@ -108,7 +108,7 @@ class FakeStore:
 
     def _take(self, words: list[bytes], writer: asyncio.StreamWriter) -> None:
         match words:
-            case [b"INFO", b"server"]:
+            case [b"INFO", b"server", b"replication"]:
                 writer.write(bulk(self.info))
             case [b"SCRIPT", b"LOAD", _] if self.load_errors:
                 writer.write(self.load_errors.pop(0))
@@ -486,7 +486,7 @@ async def test_the_handshake() -> None:
     connection = Connection(address, (CREATE, GET))
     await connection.open()
     await works(store, connection)
-    handshake = [[b"AUTH", b"me", b"secret"], [b"SELECT", b"3"], [b"INFO", b"server"]]
+    handshake = [[b"AUTH", b"me", b"secret"], [b"SELECT", b"3"], [b"INFO", b"server", b"replication"]]
     load = [[b"SCRIPT", b"LOAD", CREATE.text.encode()]]
     assert store.handshakes == handshake + load
 
@@ -619,9 +619,18 @@ async def test_the_number_of_arguments_is_checked() -> None:
         ("redis://u%40:p%2F@h:1/2", StoreAddress(host="h", port=1, username="u@", password="p/", database=2)),
         ("redis://:p@[::1]:7/", StoreAddress(host="::1", port=7, password="p")),
         ("rediss://h:1", StoreAddress(host="h", port=1, tls=True)),
+        ("rediss://h?ssl_certfile=/a+b.pem", StoreAddress(host="h", tls=True, ssl_certfile="/a+b.pem")),
+        (
+            "redis+sentinel://:p@a,[::1]:2/main/3?sentinel_password=s",
+            StoreAddress(
+                host="a", port=26379, password="p", database=3,
+                kind="sentinel", seeds=(("a", 26379), ("::1", 2)), service="main", sentinel_password="s",
+            ),
+        ),
+        ("redis+cluster://a:1,b", StoreAddress(host="a", port=1, kind="cluster", seeds=(("a", 1), ("b", 6379)))),
         ("unix:///run/my%20store.sock", StoreAddress(socket="/run/my store.sock")),
     ],
-)
+)  # fmt: skip
 def test_valid_urls(url: str, address: StoreAddress) -> None:
     """The text of an address does not contain the password."""
     assert StoreAddress.from_url(url) == address
@@ -631,6 +640,7 @@ def test_valid_urls(url: str, address: StoreAddress) -> None:
 URLS = (
     "http://h", "localhost:6379", "redis://h/seven", "foo", "redis:h", "redis:", "redis://h/-1", "redis://h:99999",
     "redis://h:p", "unix://", "unix://host/run/x.sock", "secret", "user:secret@h:6379", "redis://:se/cret@h",
+    "redis://a,b", "redis+sentinel://a:1,b:2", "redis+cluster://a:1/2", "redis+ring://a", "redis+cluster://a:1,b:x",
 )  # fmt: skip
 
 
@@ -638,6 +648,14 @@ URLS = (
 def test_invalid_urls(url: str) -> None:
     """The error shows the valid forms, but not the URL, which may contain a password."""
     with pytest.raises(SettingsError, match=r"redis://127\.0\.0\.1:6379/0, .*rediss://.* unix:///") as caught:
+        StoreAddress.from_url(url)
+    assert "secret" not in caught.value.message
+
+
+@for_each_row("url", ("rediss://h?ssl_cert=a", "redis://h?ssl_certfile=a", "redis://h?sentinel_password=secret"))
+def test_an_option_that_does_not_apply_is_refused(url: str) -> None:
+    """An option in the URL is never ignored."""
+    with pytest.raises(SettingsError, match="rediss takes ssl_ca_certs") as caught:
         StoreAddress.from_url(url)
     assert "secret" not in caught.value.message
 
