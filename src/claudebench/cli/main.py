@@ -170,6 +170,7 @@ app.add_section(
     lazy(
         "delivery", "commands.webhook", "Pause and start webhooks, subscribers and schedules. Needs the operator token."
     ),
+    lazy("loss", "commands.record", "Show what the store has lost, and accept it. Needs the operator token."),
     lazy("record", "commands.record", "Check and rebuild the SQL record, a copy of tasks and events."),
     lazy("limit", "commands.resilience", "Show and set the rate limits of the commands."),
     lazy("circuit", "commands.resilience", "Show, open and close the circuit breakers of the commands."),

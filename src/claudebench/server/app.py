@@ -43,6 +43,7 @@ from claudebench.domains.instances.instances import InstanceStore
 from claudebench.domains.schedules.runner import ScheduleRunner
 from claudebench.domains.sessions.store import SessionStore
 from claudebench.domains.system.metrics import METRICS_TOPIC, MetricsCollector
+from claudebench.domains.tasks.lost_tasks import OpenLosses
 from claudebench.domains.tasks.schedulers import Schedulers
 from claudebench.domains.tasks.stalled_queues import StalledQueues
 from claudebench.domains.tasks.store import TaskStore
@@ -247,6 +248,7 @@ class App:
             health_checks={
                 "disk": store.disk_problem,
                 **self.record.checks,
+                "loss": server[OpenLosses].problem,
                 "log": server[LogTrimmer].problem,
                 "schedules": server[ScheduleRunner].problem,
                 "partition": server[ServerProbes].problem,
@@ -283,6 +285,7 @@ class App:
             server[BatchRunner],
             metrics,
             server[Schedulers],
+            server[OpenLosses],
             self._given_ms,
         )
 

@@ -1,17 +1,18 @@
-"""`claudebench record`: the SQL record, a copy of tasks and events."""
+"""`claudebench record`: the SQL record, a copy of tasks and events. `claudebench loss` reads lost tasks from it."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from click import get_current_context
+from click import command, get_current_context, option
 from click.core import ParameterSource
 from click.exceptions import Exit
 
 from claudebench.cli import output
 from claudebench.cli.parsing.groups import create_group
-from claudebench.cli.parsing.options import example, json_option, server_options
+from claudebench.cli.parsing.options import example, json_option, server_options, with_global_client
 from claudebench.cli.parsing.request_options import RequestCommand, add_commands
+from claudebench.core.telemetry.timestamps import iso
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
     from claudebench.cli.client import TerminalClient
 
 EXIT_DIFFERENT = 1
+LOSS_WITHIN_S = 600.0
 DIFFERENCES_MAX = 1_000
 COLUMNS = ("workspace", "type", "id", "store", "record")
 app = create_group("record", "claudebench record status")
@@ -60,6 +62,42 @@ def rebuild(json: bool, **server: Any) -> None:
     """
     result = _run_steps(server, "record.rebuild")
     output.print_json(result) if json else output.print_fields({"rebuilt": result["checked"]})
+
+
+@command(epilog=example("claudebench loss"))
+@with_global_client
+@option("--recreate", is_flag=True, help="Create the lost tasks again that were not finished. Safe to repeat.")
+@option("--accept", metavar="CODE", default="", help="Accept the losses that were shown with this code.")
+@json_option
+def loss(client: TerminalClient, recreate: bool, accept: str, json: bool) -> int:
+    """Show what the store has lost, and accept it. Needs the operator token.
+
+    Covers all workspaces. With --recreate, it exits with 1 if tasks could not be read or created.
+    """
+    client.timeout_s = LOSS_WITHIN_S
+    result = client.call("loss.review", recreate=recreate, accept=accept)
+    tasks = [task for each in result["losses"] for task in each["tasks"]]
+    if json:
+        output.print_json(result)
+    elif accept or not result["losses"]:
+        output.print_text("the loss is accepted" if result["losses"] else "no loss is reported")
+    else:
+        for each in result["losses"]:
+            _print_loss(each)
+        if any(each["now"] == "lost" and each["before"] in {"pending", "in_progress"} for each in tasks):
+            output.print_text("to create the unfinished lost tasks again: claudebench loss --recreate")
+        output.print_text(f"to accept the loss, and end its report: claudebench loss --accept {result['code']}")
+    return int(recreate and any(each["problem"] for each in (*result["losses"], *tasks)))
+
+
+def _print_loss(loss: dict[str, Any]) -> None:
+    since = f" after {iso(int(loss['after'].partition('-')[0]))}" if loss["after"] else ""
+    output.print_text(f"{loss['workspace']}: changes{since} {'are' if loss['certain'] else 'may be'} lost")
+    if tasks := loss["tasks"]:
+        names = ("id", "before", "now", "text")
+        output.print_table(("task", "before the loss", "now", "text"), ([each[n] for n in names] for each in tasks))
+    for each in (each for each in (loss, *tasks) if each["problem"]):
+        output.print_text(f"{each.get('id', 'its tasks')} cannot be created again: {each['problem']}")
 
 
 def each_workspace(server: dict[str, Any]) -> Iterator[TerminalClient]:

@@ -139,6 +139,8 @@ def status(data_dir: str | None, json: bool) -> int:
         )
     else:
         output.print_text("not running; start it with: claudebench up --detach")
+    if "loss" in attention and not json:
+        output.print_text(attention["loss"])
     if attention and not json:
         _print_attention(attention["halts"], attention["questions"])
     if watching and not json:
@@ -156,12 +158,13 @@ def _describe_watching() -> str:
 
 
 def _read_attention(url: str) -> dict[str, Any]:
-    """Return the halts and the questions that wait for the user; nothing if the server does not reply."""
+    """Return the halts, the questions that wait for the user, and a loss; nothing if the server does not reply."""
     from claudebench.cli.client import connect
 
     client = connect(url, timeout_s=ANSWER_WITHIN_S)
     try:
-        return {**client.call("agent.list_halts"), **client.call("approval.list", allWorkspaces=True)}
+        found = {**client.call("agent.list_halts"), **client.call("approval.list", allWorkspaces=True)}
+        return found | ({"loss": loss} if (loss := client.call("problem.list", limit=1).get("loss")) else {})
     except ClaudeBenchError:
         return {}
 

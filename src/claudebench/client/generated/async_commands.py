@@ -16,7 +16,7 @@ from claudebench.client.generated.types import (
     DeadLetterResult, DeliveredMessage, DeniedCalls, Document, EmitResult, EndedSession, EventListResult,
     EventSearchResult, EventWaitResult, FinishedTask, FoundWorkspace, GossipAccepted, GossipView, HaltList, HaltResult,
     Health, HeartbeatResult, HookDecision, HookProcessed, ImportedList, InstanceHealth, Instances, LeaderResult,
-    LeaseAnswer, LeaseList, LimitPage, LockList, LockState, Metrics, NewTask, PatternShares, PauseResult,
+    LeaseAnswer, LeaseList, LimitPage, LockList, LockState, LossReview, Metrics, NewTask, PatternShares, PauseResult,
     PermissionAnswer, Problems, QuestionList, RecentActivity, RecordStatus, RecordStep, RecordedToolUse,
     RegisterResult, ReleasedLeases, ReportedView, ResolveGapsResult, ResumeResult, RevokedAnswer, RunReport, Schedule,
     ScheduleDeleteResult, ScheduleDetails, SchedulePage, ScheduleTriggerResult, SessionContext, SessionDetails,
@@ -567,6 +567,16 @@ class AsyncLockCommands(AsyncCommandGroup):
     ) -> LockState:
         """Release a lock, so that another instance can take it."""
         return await self._run("lock.release", LockState, options, name=name, instanceId=instance_id, term=term)
+
+
+class AsyncLossCommands(AsyncCommandGroup):
+    """The commands `loss.*`."""
+
+    async def review(
+        self, *, recreate: bool | None = None, accept: str | None = None, **options: Unpack[CallOptions],
+    ) -> LossReview:
+        """List the losses of all workspaces with the tasks that the SQL record has, create these again, or accept."""
+        return await self._run("loss.review", LossReview, options, recreate=recreate, accept=accept)
 
 
 class AsyncPatternCommands(AsyncCommandGroup):
@@ -1207,6 +1217,11 @@ class AsyncClientCommands:
     def lock(self) -> AsyncLockCommands:
         """The commands `lock.*`."""
         return AsyncLockCommands(self)
+
+    @property
+    def loss(self) -> AsyncLossCommands:
+        """The commands `loss.*`."""
+        return AsyncLossCommands(self)
 
     @property
     def pattern(self) -> AsyncPatternCommands:

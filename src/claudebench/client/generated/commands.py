@@ -16,7 +16,7 @@ from claudebench.client.generated.types import (
     DeadLetterResult, DeliveredMessage, DeniedCalls, Document, EmitResult, EndedSession, EventListResult,
     EventSearchResult, EventWaitResult, FinishedTask, FoundWorkspace, GossipAccepted, GossipView, HaltList, HaltResult,
     Health, HeartbeatResult, HookDecision, HookProcessed, ImportedList, InstanceHealth, Instances, LeaderResult,
-    LeaseAnswer, LeaseList, LimitPage, LockList, LockState, Metrics, NewTask, PatternShares, PauseResult,
+    LeaseAnswer, LeaseList, LimitPage, LockList, LockState, LossReview, Metrics, NewTask, PatternShares, PauseResult,
     PermissionAnswer, Problems, QuestionList, RecentActivity, RecordStatus, RecordStep, RecordedToolUse,
     RegisterResult, ReleasedLeases, ReportedView, ResolveGapsResult, ResumeResult, RevokedAnswer, RunReport, Schedule,
     ScheduleDeleteResult, ScheduleDetails, SchedulePage, ScheduleTriggerResult, SessionContext, SessionDetails,
@@ -555,6 +555,16 @@ class LockCommands(CommandGroup):
     ) -> LockState:
         """Release a lock, so that another instance can take it."""
         return self._run("lock.release", LockState, options, name=name, instanceId=instance_id, term=term)
+
+
+class LossCommands(CommandGroup):
+    """The commands `loss.*`."""
+
+    def review(
+        self, *, recreate: bool | None = None, accept: str | None = None, **options: Unpack[CallOptions],
+    ) -> LossReview:
+        """List the losses of all workspaces with the tasks that the SQL record has, create these again, or accept."""
+        return self._run("loss.review", LossReview, options, recreate=recreate, accept=accept)
 
 
 class PatternCommands(CommandGroup):
@@ -1179,6 +1189,11 @@ class ClientCommands:
     def lock(self) -> LockCommands:
         """The commands `lock.*`."""
         return LockCommands(self)
+
+    @property
+    def loss(self) -> LossCommands:
+        """The commands `loss.*`."""
+        return LossCommands(self)
 
     @property
     def pattern(self) -> PatternCommands:

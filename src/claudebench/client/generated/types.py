@@ -873,6 +873,23 @@ class LockState(ApiType, kw_only=True):
     holder: str | None = None
 
 
+class LossReview(ApiType, kw_only=True):
+    """The losses that were open at the start of the call. `code` stands for exactly these."""
+
+    losses: list[WorkspaceLoss]
+    code: str
+
+
+class LostTask(ApiType, kw_only=True):
+    """`before` is its status before the loss. `now` is its status, `lost`, or the id of the task that replaces it."""
+
+    id: str
+    text: str
+    before: str
+    now: str
+    problem: str = ""
+
+
 class MeasuredServer(ApiType, kw_only=True):
     """One server of the fleet: its calls, their mean latency in milliseconds, and its memory in MB."""
 
@@ -1022,13 +1039,17 @@ class PermissionAnswer(ApiType, kw_only=True):
 
 
 class Problems(ApiType, kw_only=True):
-    """The failed tasks, the latest first, the open circuits, groups with dead letters, pauses and questions."""
+    """The failed tasks, the latest first, the open circuits, groups with dead letters, pauses and questions.
+
+    `loss` describes the changes that the store has lost in any workspace, until the operator accepts that; else ''.
+    """
 
     tasks: list[FailedTask]
     circuits: list[OpenCircuit]
     deliveries: list[FailedDeliveries]
     pauses: list[WorkerPause]
     asking: list[AskingTask]
+    loss: str
 
 
 class Question(ApiType, kw_only=True):
@@ -2079,6 +2100,16 @@ class WorkerPause(ApiType, kw_only=True):
     workspace: str
     instance_id: str
     reason: str
+
+
+class WorkspaceLoss(ApiType, kw_only=True):
+    """The changes after the position `after` are lost, or may be. `problem` is why `tasks` could not be read."""
+
+    workspace: str
+    certain: bool
+    after: str
+    tasks: list[LostTask] = []
+    problem: str = ""
 
 
 class WorkspaceNames(ApiType, kw_only=True):

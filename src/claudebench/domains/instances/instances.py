@@ -96,6 +96,7 @@ class SweepResult:
     has_too_many_keys: bool
     waiting_batch: str
     is_scheduled: bool
+    has_loss: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,10 +141,10 @@ class InstanceStore:
 
     async def sweep(self, origin: Origin, *, may_postpone: bool = False) -> SweepResult:
         """Release the tasks of dead instances."""
-        remaining, has_too_many_keys, batch, is_scheduled = await self.connection.run(
+        remaining, has_too_many_keys, batch, is_scheduled, has_loss = await self.connection.run(
             SWEEP, origin.workspace, *origin.script_arguments, int(may_postpone)
         )
-        return SweepResult(not remaining, bool(has_too_many_keys), batch.decode(), bool(is_scheduled))
+        return SweepResult(not remaining, bool(has_too_many_keys), batch.decode(), bool(is_scheduled), bool(has_loss))
 
     async def list(self, workspace: str, given_ms: str, limit: int) -> list[model.Instance]:
         """Return up to `limit` instances, those that went offline in the last 24 hours at the end."""

@@ -18,6 +18,7 @@ from claudebench.core.store.script import LuaScript
 from claudebench.core.store.workspaces import AllWorkspaces, Workspaces
 from claudebench.domains.resilience.model import CIRCUIT_CAUSES
 from claudebench.domains.sessions.model import read_text_start
+from claudebench.domains.system.metrics import MetricsCollector
 from claudebench.domains.tasks.model import TaskQuestion
 from claudebench.domains.tasks.stored_task import read_question
 
@@ -90,13 +91,17 @@ class WorkerPause(msgspec.Struct, rename="camel"):
 
 
 class Problems(msgspec.Struct, rename="camel"):
-    """The failed tasks, the latest first, the open circuits, groups with dead letters, pauses and questions."""
+    """The failed tasks, the latest first, the open circuits, groups with dead letters, pauses and questions.
+
+    `loss` describes the changes that the store has lost in any workspace, until the operator accepts that; else ''.
+    """
 
     tasks: list[FailedTask]
     circuits: list[OpenCircuit]
     deliveries: list[FailedDeliveries]
     pauses: list[WorkerPause]
     asking: list[AskingTask]
+    loss: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,6 +122,7 @@ class ProblemStore:
                 AskingTask(workspace, f"t-{n}", epoch, read_text_start(text), read_question(question))
                 for n, epoch, text, question in asking
             ],
+            "",
         )
 
 
@@ -149,7 +155,9 @@ def _read_error(stored: bytes) -> str:
 
 
 @handler("problem.list", consistency=Consistency.LINEARIZABLE, changes=False)
-async def list_(request: ListProblems, context: Context, problems: ProblemStore, workspaces: Workspaces) -> Problems:
+async def list_(
+    request: ListProblems, context: Context, problems: ProblemStore, workspaces: Workspaces, health: MetricsCollector
+) -> Problems:
     """List what a person decides about: failed tasks, open circuits, undelivered events, pauses and questions."""
     names = await workspaces.select(context.workspace, all_workspaces=request.all_workspaces)
     found = await asyncio.gather(*(problems.list(name, context.given_ms, request.limit) for name in names))
@@ -159,6 +167,7 @@ async def list_(request: ListProblems, context: Context, problems: ProblemStore,
         list(chain.from_iterable(each.deliveries for each in found)),
         list(chain.from_iterable(each.pauses for each in found)),
         list(chain.from_iterable(each.asking for each in found)),
+        health.health_checks["loss"](),
     )
 
 
@@ -188,6 +197,7 @@ EXAMPLES = {
                     "deliveries": [],
                     "pauses": [],
                     "asking": [],
+                    "loss": "",
                 },
                 given=(
                     ("task.create", {"text": "Publish the release", "maxAttempts": 1}),

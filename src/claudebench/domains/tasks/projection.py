@@ -106,7 +106,7 @@ class _TaskDoc(msgspec.Struct, rename="camel"):
     labels: list[str] = []
 
 
-class _TaskChange:
+class TaskChange:
     """The combined changes of a batch to one task."""
 
     __slots__ = (
@@ -150,7 +150,7 @@ _OUTCOME_EVENTS = frozenset(  # they set or clear the result and the error
     f"task.{name}"
     for name in ("created", "assigned", "claimed", "completed", "failed", "cancelled", "released", "reopened")
 ) | {"task.asked", "task.answered"}
-_decode_event = msgspec.json.Decoder(_TaskEvent).decode
+decode_event = msgspec.json.Decoder(_TaskEvent).decode
 _decode_doc = msgspec.json.Decoder(_TaskDoc).decode
 _decode_string = msgspec.json.Decoder(str).decode
 _decode_metadata = msgspec.json.Decoder(dict[str, Raw]).decode
@@ -164,7 +164,7 @@ def _history_row(workspace: str, n: int, entry: LogEntry, event: _TaskEvent) -> 
     )
 
 
-def _apply_changes(connection: Connection, workspace: str, changes: dict[int, _TaskChange]) -> None:
+def _apply_changes(connection: Connection, workspace: str, changes: dict[int, TaskChange]) -> None:
     created, states, outcomes, texts, deleted = [], [], [], [], []
     metadata = _patch_existing_metadata(connection, workspace, changes)
     for n, change in changes.items():
@@ -189,7 +189,7 @@ def _apply_changes(connection: Connection, workspace: str, changes: dict[int, _T
     DELETE_TASKS.run(connection, deleted)
 
 
-def _created_row(change: _TaskChange, doc: Raw, state: _TaskEvent) -> tuple[Any, ...]:
+def _created_row(change: TaskChange, doc: Raw, state: _TaskEvent) -> tuple[Any, ...]:
     """Return the row of a task that was created in this batch, without its key."""
     created = _decode_doc(doc)
     metadata = _patch_metadata(created.metadata, change.metadata) if change.metadata else None
@@ -201,7 +201,7 @@ def _created_row(change: _TaskChange, doc: Raw, state: _TaskEvent) -> tuple[Any,
     return (*state.state_values(), *spec, *outcome, *change.position, *details)
 
 
-def _patch_existing_metadata(connection: Connection, workspace: str, changes: dict[int, _TaskChange]) -> dict[int, str]:
+def _patch_existing_metadata(connection: Connection, workspace: str, changes: dict[int, TaskChange]) -> dict[int, str]:
     """Return the new metadata of existing tasks by task number."""
     numbers = [n for n, change in changes.items() if change.metadata and not change.doc]
     if not numbers:
@@ -232,12 +232,12 @@ class TaskProjection:
     numbers: dict[str, int] = field(default_factory=dict)
 
     def apply(self, connection: Connection, workspace: str, events: Sequence[LogEntry]) -> None:
-        changes: dict[int, _TaskChange] = {}
+        changes: dict[int, TaskChange] = {}
         history: list[tuple[Any, ...]] = []
         for entry in events:
             if entry.type.startswith("task."):
-                n, event = int(entry.subject[2:]), _decode_event(entry.payload)
-                changes.setdefault(n, _TaskChange()).add(entry, event)
+                n, event = int(entry.subject[2:]), decode_event(entry.payload)
+                changes.setdefault(n, TaskChange()).add(entry, event)
                 history.append(_history_row(workspace, n, entry, event))
         if changes:
             INSERT_HISTORY.run(connection, history)

@@ -80,6 +80,8 @@ class Attention:
         return [*self._describe_waiting(), *self._describe_failures()]
 
     def _describe_waiting(self) -> Iterator[AttentionItem]:
+        if self.problems.loss:
+            yield AttentionItem("", "loss", self.problems.loss)
         for halt in self.halts:
             yield AttentionItem(halt.workspace, f"halt-{halt.workspace}", f"{halted_agents(halt)} are halted")
         for question in self.questions:

@@ -12,7 +12,7 @@ import structlog
 
 from claudebench.core.background import every
 from claudebench.core.store.origin import Origin
-from claudebench.core.store.schema_version import find_newer_version, migrate_workspace
+from claudebench.core.store.schema_version import NO_WORKSPACE, find_newer_version, migrate_workspace
 from claudebench.core.store.workspaces import Rotation
 from claudebench.errors import ClaudeBenchError, Unavailable
 
@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from claudebench.domains.coordination.batch_runner import BatchRunner
     from claudebench.domains.instances.instances import InstanceStore
     from claudebench.domains.system.metrics import MetricsCollector
+    from claudebench.domains.tasks.lost_tasks import OpenLosses
     from claudebench.domains.tasks.schedulers import Schedulers
 
 log = structlog.get_logger("claudebench")
@@ -41,6 +42,7 @@ class Maintenance:
     batches: BatchRunner
     metrics: MetricsCollector
     schedulers: Schedulers
+    losses: OpenLosses
     given_ms: Callable[[], str]
     newer_schema_version: int = 0
     rotation: Rotation = field(init=False)
@@ -54,7 +56,7 @@ class Maintenance:
             with suppress(ClaudeBenchError):
                 await self._check_schema_version()
                 await self.workspaces.refresh()
-                await asyncio.gather(*map(self._sweep, self.rotation()))
+                await asyncio.gather(self.losses.read(NO_WORKSPACE), *map(self._sweep, self.rotation()))
             await self.connection.idle.sleep(EVERY_S)
 
     async def watch_store(self) -> None:
@@ -80,6 +82,8 @@ class Maintenance:
                 self.batches.join(workspace, result.waiting_batch)
             self.schedulers.update(workspace, is_needed=result.is_scheduled)
             self._update_key_limit(workspace, is_reached=result.has_too_many_keys)
+            if result.has_loss or workspace in self.losses.known:
+                await self.losses.read(workspace)
         except Unavailable as error:
             if error.data.get("reason") != "format":
                 raise

@@ -150,7 +150,7 @@ def test_operator_commands_are_denied(data_dir: Path, command: CommandSpec) -> N
 
 USER_COMMANDS = {
     "init", "uninstall", "stop", "audit", "backup", "restore", "config", "delivery", "open", "halt", "resume",
-    "approval", "restart", "logs", "work",
+    "approval", "restart", "logs", "work", "loss",
 }  # fmt: skip
 AGENT_COMMANDS = {
     "up", "status", "mcp", "workspace", "demo", "scripts", "doctor", "completion", "bench", "new",

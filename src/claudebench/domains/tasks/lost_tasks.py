@@ -1,0 +1,251 @@
+"""`loss.review`: lists what the store has lost, creates lost tasks again, and accepts the losses.
+
+The repair of the record deletes the rows of lost tasks, but keeps their events, from which the tasks are built. The
+event of a new task names the lost one as its cause. Until it is recorded, an idempotency key prevents a second task.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime
+from graphlib import TopologicalSorter
+from hashlib import sha256
+from itertools import starmap
+from typing import TYPE_CHECKING, Annotated, NamedTuple
+
+import msgspec
+from sqlalchemy import BigInteger, cast, func, select, tuple_
+
+from claudebench.core.log.event import EventType, TraceContext
+from claudebench.core.log.position import parse_position
+from claudebench.core.log.stream import EventLog
+from claudebench.core.patterns.label import Consistency
+from claudebench.core.record.queries import RecordQueries
+from claudebench.core.record.rows import LogEntry
+from claudebench.core.record.tables import EVENT_ROWS
+from claudebench.core.resilience.policy import LONG
+from claudebench.core.rollback.losses import StoreRolledBack
+from claudebench.core.rpc.command import handler
+from claudebench.core.rpc.command_docs import CommandDocs, Example
+from claudebench.core.rpc.context import Context
+from claudebench.core.store.keys import KEYS, prefix
+from claudebench.core.store.schema_version import NO_WORKSPACE
+from claudebench.core.store.script import LuaScript
+from claudebench.core.store.workspaces import Workspaces
+from claudebench.core.telemetry.timestamps import iso
+from claudebench.domains.tasks.model import FINISHED, TaskCreateRequest
+from claudebench.domains.tasks.projection import TaskChange, decode_event
+from claudebench.domains.tasks.store import TaskStore
+from claudebench.domains.tasks.stored_task import decode_spec, task_to_create
+from claudebench.domains.tasks.tables import TASKS
+from claudebench.errors import ClaudeBenchError, Conflict, InvalidParams, LimitReached, NotFound, join_names
+
+if TYPE_CHECKING:
+    from sqlalchemy import Connection
+
+    from claudebench.core.store.connection import Connection as Store
+    from claudebench.core.store.origin import Origin
+
+ACCEPT = LuaScript(__package__, "accept_loss")
+SCRIPTS = (ACCEPT,)
+EVENTS = (EventType("loss.accepted", "the operator accepted a loss", StoreRolledBack),)
+CAUSE, RECORD_WITHIN_MS, NAMES_MAX = "lost:", 10_000, 3
+ENDED = (*FINISHED, "deleted")
+UNCHANGED = ("requires", "depends_on", "type", "parent_id", "timeout_ms", "retry_delay_max_ms")
+
+
+class OpenLoss(NamedTuple):
+    """The key `loss`. A further loss changes at least one field."""
+
+    at_ms: str
+    certain: str
+    start: str
+    end: str
+    number: str
+
+
+@dataclass(frozen=True, slots=True)
+class OpenLosses:
+    """The losses that the operator has not accepted, by workspace. The sweeps of this server keep them up to date."""
+
+    store: Store
+    known: dict[str, OpenLoss] = field(default_factory=dict)
+
+    async def read(self, workspace: str) -> None:
+        key = prefix(workspace) + KEYS["loss"].tail
+        fields = await self.store.at(workspace).command("HMGET", key, "atMs", "certain", "from", "to", "count")
+        self.known.pop(workspace, None)
+        if fields[0]:
+            self.known[workspace] = OpenLoss(*map(bytes.decode, fields))
+
+    def problem(self) -> str:
+        if not self.known:
+            return ""
+        parts = []
+        for certain, verb in (("1", "has lost"), ("0", "may have lost")):
+            if found := sorted(name for name, each in self.known.items() if each.certain == certain):
+                names = ["the server's own data" if each == NO_WORKSPACE else f"workspace {each}" for each in found]
+                more = [f"{len(names) - NAMES_MAX} more"] if names[NAMES_MAX:] else []
+                parts.append(f"{verb} changes of {join_names(names[:NAMES_MAX] + more)}")
+        noticed = iso(min(int(each.at_ms) for each in self.known.values()))
+        return f"The store {', and '.join(parts)} (noticed at {noticed}). Run `claudebench loss` to see and accept it."
+
+
+class ReviewLosses(msgspec.Struct, forbid_unknown_fields=True):
+    recreate: Annotated[bool, msgspec.Meta(description="Create the lost tasks again that were not finished")] = False
+    accept: Annotated[str, msgspec.Meta(max_length=64, description="The `code` of the losses that you accept")] = ""
+
+    def __post_init__(self) -> None:
+        if self.recreate and self.accept:
+            raise ValueError("Create the tasks again first, and accept the loss when you have seen the result")
+
+
+class LostTask(msgspec.Struct):
+    """`before` is its status before the loss. `now` is its status, `lost`, or the id of the task that replaces it."""
+
+    id: str
+    text: str
+    before: str
+    now: str
+    problem: str = ""
+
+
+class WorkspaceLoss(msgspec.Struct):
+    """The changes after the position `after` are lost, or may be. `problem` is why `tasks` could not be read."""
+
+    workspace: str
+    certain: bool
+    after: str
+    tasks: list[LostTask] = []
+    problem: str = ""
+
+
+class LossReview(msgspec.Struct):
+    """The losses that were open at the start of the call. `code` stands for exactly these."""
+
+    losses: list[WorkspaceLoss]
+    code: str
+
+
+class LostWork:
+    """The tasks that the lost events after a position created, ended or reopened. `requests` can be created again."""
+
+    def __init__(self, connection: Connection, workspace: str, after: str) -> None:
+        events = EVENT_ROWS.c
+        is_later = (events.workspace == workspace) & (tuple_(events.ms, events.seq) > parse_position(after))
+        is_lost = events.lost & events.type.startswith("task.") & (events.type != "task.output")
+        is_new = (events.type == "task.created") & events.meta.contains(CAUSE)
+        changes, steps = defaultdict[str, TaskChange](TaskChange), set()
+        self.new_ids: dict[str, str] = {}
+        query = select(EVENT_ROWS).where(is_later, is_lost | is_new).order_by(events.ms, events.seq)
+        for row in connection.execute(query):
+            event, trace = decode_event(row.payload.encode()), TraceContext.decode(row.meta)
+            if event.doc and trace.role == "operator" and trace.causation_id.startswith(CAUSE):
+                self.new_ids[trace.causation_id.removeprefix(CAUSE)] = row.subject
+            if row.lost:
+                changes[row.subject].add(LogEntry(*row[1:-1]), event)
+                steps.add((row.subject, event.reason or row.type))
+        numbers = select(cast(func.substr(events.subject, 3), BigInteger)).where(is_later, is_lost)
+        query = select(TASKS.c.n, TASKS.c.text, TASKS.c.status).where(TASKS.c.workspace == workspace)
+        kept = {f"t-{row.n}": row for row in connection.execute(query.where(TASKS.c.n.in_(numbers)))}
+        self.tasks: dict[str, LostTask] = {}
+        self.requests: dict[str, TaskCreateRequest] = {}
+        for id_, change in changes.items():
+            before = "deleted" if change.deleted else change.state.status if change.state else ""
+            if id_ in kept and (before in ENDED or (id_, "task.reopened") in steps):
+                self.tasks[id_] = LostTask(id_, kept[id_].text, before, kept[id_].status)
+            elif id_ not in kept and (request := _to_request(change)):
+                self.tasks[id_] = LostTask(id_, request.text, before, self.new_ids.get(id_, "lost"))
+                if (request.parent_id, "split") in steps:
+                    self.tasks[id_].problem = f"it is a part of {request.parent_id}, whose split was lost, too"
+                elif before not in ENDED and id_ not in self.new_ids:
+                    self.requests[id_] = request
+
+    def _present_id(self, id_: str) -> str:
+        return self._present_id(self.new_ids[id_]) if id_ in self.new_ids else id_  # a new task can be lost, too
+
+    def _links(self, id_: str) -> list[str]:
+        request = self.requests[id_]
+        return [self._present_id(each) for each in (*request.depends_on, request.parent_id) if each]
+
+    async def recreate(self, origin: Origin, store: TaskStore) -> None:
+        """Create each task after its dependencies and its parent. A task that is refused gets a `problem`."""
+        completed = {id_ for id_, each in self.tasks.items() if (each.before, each.now) == ("completed", "lost")}
+        order = TopologicalSorter({id_: self._links(id_) for id_ in self.requests}).static_order()
+        for id_ in filter(self.requests.__contains__, order):
+            request, task = self.requests[id_], self.tasks[id_]
+            request.depends_on = [each for each in map(self._present_id, request.depends_on) if each not in completed]
+            parent = self._present_id(request.parent_id or "")
+            request.parent_id = None if parent in self.tasks and self.tasks[parent].now == "lost" else parent or None
+            meta = TraceContext(causation_id=CAUSE + id_, role="operator").encode()
+            once = replace(origin, meta=meta, idempotency=(CAUSE + id_, b"lost"))
+            try:
+                task.now = self.new_ids[id_] = (await store.create(once, task_to_create(request))).result.id
+            except (NotFound, LimitReached, InvalidParams, Conflict) as error:
+                task.problem = error.message
+
+
+def _to_request(change: TaskChange) -> TaskCreateRequest | None:
+    """Return the request that creates a task as it was last, if its creation is among the changes."""
+    if not (change.doc and change.state):
+        return None
+    spec, state = decode_spec(change.doc), change.state
+    return TaskCreateRequest(
+        **{name: getattr(spec, name) for name in UNCHANGED},
+        text=change.text or spec.text,
+        priority=state.priority,
+        max_attempts=state.max_attempts,
+        run_at=datetime.fromtimestamp(state.run_at_ms / 1000, UTC) if state.run_at_ms else None,
+        metadata=msgspec.json.decode(spec.metadata) | change.metadata,
+        arguments=msgspec.json.decode(change.arguments or "{}"),
+        description=change.description or "",
+        labels=spec.labels if change.labels is None else change.labels,
+        retry_delay_ms=spec.retry_delay_ms or None,
+    )
+
+
+@handler("loss.review", consistency=Consistency.LINEARIZABLE, operator=True, policy=LONG)
+async def review(  # noqa: PLR0917 - the services
+    request: ReviewLosses,
+    context: Context,
+    losses: OpenLosses,
+    workspaces: Workspaces,
+    record: RecordQueries,
+    tasks: TaskStore,
+    log: EventLog,
+) -> LossReview:
+    """List the losses of all workspaces with the tasks that the SQL record has, create these again, or accept."""
+    await workspaces.refresh()
+    await asyncio.gather(*map(losses.read, {NO_WORKSPACE, *workspaces.known(), *losses.known}))
+    seen = sorted(losses.known.items())
+    code = sha256(repr(seen).encode()).hexdigest()[:8]
+    if seen and request.accept not in {"", code}:
+        raise Conflict("the losses are not those of this code; to see the present ones, run: claudebench loss")
+
+    async def review_one(name: str, loss: OpenLoss) -> WorkspaceLoss:
+        found = WorkspaceLoss(name, loss.certain == "1", loss.start)
+        origin = replace(context.origin(), workspace=name, idempotency=None)
+        if request.accept:
+            await losses.store.run(ACCEPT, name, *origin.script_arguments, " ".join(loss), confirm=True)
+            await losses.read(name)
+        if request.accept and name != NO_WORKSPACE:
+            workspaces.add(name)  # so that all servers sweep it soon
+        elif name != NO_WORKSPACE:
+            end, _ = await log.position(name)  # a record that has reached it has marked the lost events
+            try:
+                work = await record.read(name, lambda sql: LostWork(sql, name, loss.start), end, RECORD_WITHIN_MS)
+            except ClaudeBenchError as error:
+                found.problem = error.message if record.projector else "this server keeps no SQL record"
+                return found
+            if request.recreate:
+                await work.recreate(origin, tasks)
+            found.tasks = list(work.tasks.values())
+        return found
+
+    return LossReview(await asyncio.gather(*starmap(review_one, seen)), code)
+
+
+COMMANDS = (review,)
+EXAMPLES = {"loss.review": CommandDocs((Example("nothing was lost", {}, {"losses": [], "code": "4f53cda1"}),))}

@@ -1,0 +1,12 @@
+-- accept_loss: ends the report of a loss, unless more was lost than the operator has seen.
+--
+-- flags  allow-oom
+-- uses  event refuse
+-- KEYS  loss
+-- ARGV  given_ms actor meta seen
+-- Returns {position}; '' if there is no loss. `seen` has the fields of an `OpenLoss`, separated by spaces.
+local loss = redis.call('HMGET', k_loss, 'atMs', 'certain', 'from', 'to', 'count')
+if not loss[1] then return {''} end
+if table.concat(loss, ' ') ~= seen then return refuse(CONFLICT, 'the store has lost more; run: claudebench loss') end
+redis.call('DEL', k_loss)
+return {emit('loss.accepted', '-', cjson.encode({from = loss[3], to = loss[4], certain = loss[2] == '1'}))}
