@@ -18,7 +18,19 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 STATUSES = ["healthy", "degraded", "unhealthy"]
-SERVICES = {"redis", "disk", "memory", "log", "idempotency", "record", "audit", "schedules", "partition", "views"}
+SERVICES = {
+    "redis",
+    "disk",
+    "loss",
+    "memory",
+    "log",
+    "idempotency",
+    "record",
+    "audit",
+    "schedules",
+    "partition",
+    "views",
+}
 
 
 @row("I.10.1")

@@ -10,7 +10,6 @@ from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any, cast
 
 import pytest
-from tests.integration import long_chunks
 from tests.integration.record_checks import check_record, differences, is_caught_up, rows
 from tests.integration.stream_clients import SseClient, open_sse
 from tests.integration.tasks.test_tasks import redis
@@ -239,12 +238,6 @@ def log_size(server: Server) -> int:
     return log.stat().st_size
 
 
-@pytest.fixture
-def _long_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let the server of the test pass the skipped task numbers quickly."""
-    monkeypatch.setenv("PYTEST_PLANTED", long_chunks.__name__)
-
-
 async def lose_power(server: Server, size: int) -> None:
     """Kill the server and its store, and drop what was not yet on disk."""
     await server.kill()
@@ -287,7 +280,6 @@ def settled_log_size(server: Server) -> int:
     return log_size(server) if before == log_size(server) else 0
 
 
-@pytest.mark.usefixtures("_long_chunks")
 async def test_power_loss(server: Server, client: RawClient) -> None:
     """After a power failure no id is reused, an event lists the lost events, and the record matches the store."""
     size, lost = await prepare_rollback(server, client)
@@ -324,7 +316,6 @@ async def test_power_loss(server: Server, client: RawClient) -> None:
     assert len((await snapshot(server)).of_type("store.rolled_back")) == 1
 
 
-@pytest.mark.usefixtures("_long_chunks")
 async def test_empty_store_continues_after_the_record(server: Server, client: RawClient) -> None:
     """A store that returns empty continues after the last task of the record."""
     size, lost = await prepare_rollback(server, client)
@@ -336,7 +327,6 @@ async def test_empty_store_continues_after_the_record(server: Server, client: Ra
     await check_record(server)
 
 
-@pytest.mark.usefixtures("_long_chunks")
 async def test_store_loses_writes_under_a_running_server(server: Server, client: RawClient) -> None:
     """A store that loses writes while its server runs reuses no id."""
     size, lost = await prepare_rollback(server, client)
@@ -393,7 +383,6 @@ def _replace_content(path: Path) -> None:
 @pytest.mark.parametrize(
     "damage", [_truncate, *(pytest.param(each, marks=pytest.mark.soak) for each in (_clear_pages, _replace_content))]
 )
-@pytest.mark.usefixtures("_long_chunks")
 async def test_a_damaged_record_is_set_aside_and_rebuilt(
     server: Server, client: RawClient, damage: Callable[[Path], None]
 ) -> None:

@@ -9,7 +9,6 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 import pytest
-from tests.integration import long_chunks
 from tests.integration.record_checks import is_caught_up
 from tests.integration.tasks.test_tasks import REDIS, free_port
 
@@ -139,7 +138,7 @@ async def restart_without_database(
 async def test_no_task_number_is_reused(tmp_path: Path, postgresql: Postgres, restart: object) -> None:
     """The number of a recorded task that the store lost is not given to a new task."""
     assert callable(restart)
-    env = {"CLAUDEBENCH_AUDIT_KEY_FILE": str(tmp_path / "audit.key"), "PYTEST_PLANTED": long_chunks.__name__}
+    env = {"CLAUDEBENCH_AUDIT_KEY_FILE": str(tmp_path / "audit.key")}
     async with truncated_redis(tmp_path / "redis") as store:
         options = ("--redis-url", store.url, "--database-url", await postgresql.create_database())
         async with serve(tmp_path / "one", *options, env=env) as server:
