@@ -104,7 +104,7 @@ async def test_lost_tasks_are_created_again_once(server: Server, client: RawClie
     await lose_power(server, size)
     await asyncio.gather(review(server, recreate=True), review(server, recreate=True))
     async with store_of(server) as store:  # as after a day
-        await store.command("DEL", prefix("default") + KEYS["idem"].tail)
+        await store.command("DEL", *(prefix("default") + KEYS[name].tail for name in ("idem", "idemage")))
     again = await loss(server, "--recreate", "--json")
 
     listed = {each["id"]: each for each in json.loads(again.out)["losses"][0]["tasks"]}
