@@ -139,7 +139,7 @@ async def test_every_server_reports_a_loss_until_it_is_accepted(tmp_path: Path) 
         async with serve(tmp_path / "b", "--redis-url", store.url()) as second, second.client() as client:
             assert await eventually(lambda: reported(second)) == sentence
             assert (await client.call("problem.list"))["loss"] == sentence
-            assert b"The store went back in time" in (await client.get("/", {"accept": "text/html"})).body
+            assert b"Review what the store has lost" in (await client.get("/", {"accept": "text/html"})).body
             assert b'claudebench_service_up{service="loss"} 0' in (await client.get("/metrics")).body
             seen = await review(second)
             assert "this server keeps no SQL record" in (await loss(second)).out
