@@ -54,7 +54,7 @@ RETRY_AFTER_MS = 1000
 WRITER = "record writer"
 READER = "record reader"
 # The writer accesses rows by their primary key, so its query plans must use the indexes.
-PLANNER_SETTINGS = {"enable_seqscan": "off", "enable_hashjoin": "off", "enable_mergejoin": "off", "jit": "off"}
+PLANNER_SETTINGS = "SET enable_seqscan = off; SET enable_hashjoin = off; SET enable_mergejoin = off; SET jit = off"
 DAMAGED_CODES = frozenset({sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB})
 DAMAGED_TEXT = "Could not decode to UTF-8"  # an error of the Python module, without a code
 
@@ -389,8 +389,11 @@ def _postgres_engine(url: str, name: str) -> AsyncEngine:
     from sqlalchemy.ext.asyncio import create_async_engine  # noqa: PLC0415
 
     async def connect() -> Any:
-        settings = {"application_name": f"claudebench {name}"} | (PLANNER_SETTINGS if name == WRITER else {})
-        return await asyncpg.connect(url, timeout=CONNECT_TIMEOUT_S, server_settings=settings)
+        settings = {"application_name": f"claudebench {name}"}
+        connection = await asyncpg.connect(url, timeout=CONNECT_TIMEOUT_S, server_settings=settings)
+        if name == WRITER:  # PgBouncer rejects these settings in the startup message
+            await connection.execute(PLANNER_SETTINGS)
+        return connection
 
     return create_async_engine(
         "postgresql+asyncpg://", async_creator=connect, pool_size=1, max_overflow=0, pool_pre_ping=True
