@@ -77,7 +77,7 @@ async def test_a_server_uses_the_database_of_the_url(tmp_path: Path, url: str) -
     [
         ("redis", b"HTTP/1.1 400 Bad Request\r\n\r\n", "is it a Redis or Valkey without TLS?"),
         ("redis", b"", "is it a Redis or Valkey without TLS?"),
-        ("rediss", None, "no reply within 0.3 s; does it use TLS?"),
+        ("rediss", None, "no reply in time; does it use TLS?"),
     ],
     ids=["another server", "gone", "no TLS"],
 )

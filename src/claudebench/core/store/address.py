@@ -9,7 +9,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Final, Literal
 from urllib.parse import parse_qsl, unquote, urlsplit
 
-from claudebench.errors import SettingsError
+from claudebench.errors import ClaudeBenchError, SettingsError
 
 if TYPE_CHECKING:
     from urllib.parse import SplitResult
@@ -25,6 +25,9 @@ URL_FORM: Final = (
     "percent-encoded, redis+sentinel://HOST:PORT,HOST:PORT/NAME, redis+cluster://HOST:PORT,HOST:PORT, the same with "
     "rediss for TLS, or unix:///path/of/the.sock"
 )
+TRUST_HINT: Final = "use the host name in the certificate, and name its authority with ?ssl_ca_certs=FILE"
+CERTIFICATE_HINT: Final = "does it need a client certificate, or another one? Set ssl_certfile and ssl_keyfile"
+_REJECTIONS: Final = (ssl.SSLError, ConnectionResetError)
 
 
 @dataclass(frozen=True)
@@ -110,13 +113,31 @@ class StoreAddress:
         """The certificates for `rediss`. Raises `SettingsError` if a file cannot be used."""
         if not self.tls:
             return None
+        files = "ssl_ca_certs in --redis-url must be a readable PEM file with certificates"
         try:
             context = ssl.create_default_context(cafile=self.ssl_ca_certs or None)
-            if self.ssl_certfile:
+            files = "ssl_certfile and ssl_keyfile in --redis-url must be readable PEM files that match, not encrypted"
+            if self.ssl_certfile or self.ssl_keyfile:
                 context.load_cert_chain(self.ssl_certfile, self.ssl_keyfile or None, password="")
         except OSError as error:
-            raise SettingsError(f"a certificate or key file in --redis-url cannot be used: {error}") from None
+            raise SettingsError(f"{files} ({error.strerror})") from None
         return context
+
+    def explain(self, error: BaseException) -> str:
+        """Return why a connection failed, with the likely cause. A store rejects a client's certificate by a reset."""
+        message = str(error) or "no reply in time"
+        if isinstance(error, ssl.SSLCertVerificationError):
+            return f"its certificate is not trusted ({error.verify_message}); {TRUST_HINT}"
+        is_clear = isinstance(error, ClaudeBenchError) and error.data.get("reason") != "store"
+        if (
+            self.socket
+            or is_clear
+            or (isinstance(error, OSError) and error.errno and not isinstance(error, _REJECTIONS))
+        ):
+            return message
+        if not self.tls:
+            return f"{message}; is it a Redis or Valkey without TLS?"
+        return f"{message}; {'does it use TLS?' if isinstance(error, TimeoutError) else CERTIFICATE_HINT}"
 
     async def connect(self, socket: StoreSocket) -> None:
         """Open a socket. With Sentinel it leads to the present primary, and is closed when another one is chosen.

@@ -130,7 +130,7 @@ class Connection:
             await self.command("EVAL", _CAN_WRITE, 0)
             if not self._confirmations:
                 return ""
-            online = _count_replicas(parse_info(await self.command("INFO", "replication")))
+            online = count_replicas(parse_info(await self.command("INFO", "replication")))
         except LimitReached:
             return ""  # a full disk has a check of its own
         except ClaudeBenchError as error:
@@ -270,18 +270,10 @@ class Connection:
             except (OSError, ClaudeBenchError, hiredis.HiredisError, TimeoutError) as error:
                 if isinstance(error, SettingsError) and not self._has_connected:
                     raise
-                if (message := self._describe_error(error)) != self._last_error:
+                if (message := self.address.explain(error)) != self._last_error:
                     log.warning("cannot connect to the store at %s: %s", self.address, message)
                 self._last_error = message
             await backoff.wait()
-
-    def _describe_error(self, error: BaseException) -> str:
-        message = str(error) or f"no reply within {self._timeout_ns / 1e9:g} s"
-        is_clear = isinstance(error, ClaudeBenchError) and error.data.get("reason") in {"replica", "sentinel"}
-        if self.address.socket or is_clear or (isinstance(error, OSError) and error.errno):
-            return message
-        hint = "does it use TLS?" if self.address.tls else "is it a Redis or Valkey without TLS?"
-        return f"{message}; {hint}"
 
     async def _connect(self) -> RespProtocol:
         protocol = self._new_protocol()
@@ -315,7 +307,7 @@ class Connection:
         second.closed.add_done_callback(lambda _: protocol.abort())
         if (await self._log_in(second)).get("run_id") != info.get("run_id"):
             raise Unavailable("two connections lead to different nodes", reason="replica")
-        return Confirmations(second, self.confirm_replicas, is_short=_count_replicas(info) < self.confirm_replicas)
+        return Confirmations(second, self.confirm_replicas, is_short=count_replicas(info) < self.confirm_replicas)
 
     async def _log_in(self, protocol: RespProtocol) -> dict[str, str]:
         """Connect a socket to the primary, and return its `INFO`."""
@@ -369,7 +361,7 @@ def parse_info(info: bytes) -> dict[str, str]:
     return dict(line.split(":", 1) for line in info.decode().splitlines() if ":" in line)
 
 
-def _count_replicas(info: dict[str, str]) -> int:
+def count_replicas(info: dict[str, str]) -> int:
     return sum(name.startswith("slave") and "state=online" in value for name, value in info.items())
 
 

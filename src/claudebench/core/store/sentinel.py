@@ -66,8 +66,9 @@ async def _find_primary(address: StoreAddress) -> Primary:
             task.cancel()
     if found := [each for each in results if isinstance(each, Primary)]:
         return max(found)
-    refusal = next((each for each in results if isinstance(each, SettingsError)), None)
-    raise refusal or Unavailable(f"no Sentinel replies ({str(results[0]) or 'timeout'})", reason="sentinel")
+    errors = [each for each in results if isinstance(each, Exception)]
+    refusal = next((each for each in errors if isinstance(each, SettingsError)), None)
+    raise refusal or Unavailable(f"no Sentinel replies ({address.explain(errors[0])})", reason="sentinel")
 
 
 async def _watch(address: StoreAddress, seed: tuple[str, int], primary: Primary, socket: StoreSocket) -> None:

@@ -46,4 +46,4 @@ def mask_url(url: str) -> str:
 
 def _mask_parameter(parameter: str) -> str:
     name, equals, _ = parameter.partition("=")
-    return f"{name}{equals}{MASK}" if equals and is_secret_name(unquote(name)) else parameter
+    return f"{name}{equals}{MASK}" if equals and is_secret_name(unquote(name).removesuffix("file")) else parameter
