@@ -55,7 +55,7 @@ from claudebench.server.health.derived_views import find_late_views
 from claudebench.server.health.installation import InstallationChecks
 from claudebench.server.health.maintenance import Maintenance
 from claudebench.server.record import ServerRecord
-from claudebench.server.store import ServerStore, durability, open_data_dir
+from claudebench.server.store import ServerStore, open_data_dir
 from claudebench.server.subscribers import make_subscribers
 
 if TYPE_CHECKING:
@@ -126,11 +126,6 @@ class App:
         self.tracer = Tracer(self.event_loop, is_on=settings.tracing == "on")
         self._given_ms = given_ms
         self._closing = AsyncExitStack()
-
-    @property
-    def durability(self) -> str:
-        """What a power loss can destroy, as shown at startup."""
-        return durability(self.settings)
 
     @property
     def newer_schema_version(self) -> int:
@@ -241,7 +236,8 @@ class App:
         server = self.services
         return MetricsCollector(
             store.connection,
-            self.durability,
+            self.settings,
+            store.durability,
             __version__,
             server[Tailer].stats,
             self.count_connections,

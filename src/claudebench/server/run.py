@@ -306,13 +306,13 @@ def _print_ready(app: App, url: str, *, json: bool) -> None:
     facts: dict[str, Any] = {
         "url": url,
         "server": app.services.process,
-        "durability": app.durability,
+        "durability": app.store.durability,
         "dataDir": str(app.data_dir.path),
         "version": __version__,
     }
     if app.paused_reason:
         facts["paused"] = app.paused_reason
-    text = f"ready at {url} · durability {app.durability} · dashboard: claudebench open"
+    text = f"ready at {url} · durability {app.store.durability} · dashboard: claudebench open"
     print(jsonlib.dumps({"ready": True, **facts}) if json else _escape_controls(text), flush=True)
     if app.paused_reason and not json:
         paused = f"webhooks, subscribers and schedules are paused: {_escape_controls(app.paused_reason)}"

@@ -9,10 +9,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import structlog
+
 from claudebench.core.log import stream
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection
 from claudebench.core.store.disk_reserve import DiskReserve
+from claudebench.core.store.requirements import NO_AOF, describe_loss, find_flaws, read_infos
 from claudebench.core.store.schema_version import check_schema_version
 from claudebench.core.store.server import EmbeddedStore
 from claudebench.errors import SettingsError
@@ -26,17 +29,18 @@ if TYPE_CHECKING:
     from claudebench.core.store.script import LuaScript
     from claudebench.settings import Settings
 
+log = structlog.get_logger("claudebench")
 EMBEDDED_WITHIN_S = 60.0  # includes loading the data
 EXTERNAL_WITHIN_S = 10.0
 SYNC_BEHIND_MAX_S = 2.5
-DURABILITY = {"everysec": "everysec (power loss: at most 2 s)", "always": "always (power loss: nothing)"}
 
 
 class ServerStore:
-    """`blocking` is a separate connection for reads that wait for new events."""
+    """`blocking` is a separate connection for reads that wait for new events. `durability` is that of the start."""
 
     connection: Connection
     blocking: Connection
+    durability: str
 
     def __init__(self, settings: Settings, data_dir: DataDir) -> None:
         self._settings, self._data_dir = settings, data_dir
@@ -58,9 +62,21 @@ class ServerStore:
             self.connection.on_full_disk = reserve.release
         await self.connection.open(EMBEDDED_WITHIN_S if self._embedded else EXTERNAL_WITHIN_S)
         closing.push_async_callback(self.connection.close)
+        self.durability = describe_loss(self._settings, await read_infos(self.connection))
+        if not self._embedded:
+            await self._check_requirements()
         await check_schema_version(self.connection)
         await self.blocking.open(EXTERNAL_WITHIN_S)
         closing.push_async_callback(self.blocking.close)
+
+    async def _check_requirements(self) -> None:
+        flaws = await find_flaws(self.connection, self._settings)
+        if fatal := [f"{each.problem}; {each.fix}" for each in flaws if each.is_fatal]:
+            raise SettingsError(". Also, ".join(fatal))
+        for each in flaws:
+            log.warning(each.problem, fix=each.fix)
+        if NO_AOF in self.durability:
+            log.warning(NO_AOF, fix="set appendonly to yes in the store")
 
     async def _address(self, closing: AsyncExitStack) -> StoreAddress:
         settings = self._settings
@@ -93,10 +109,6 @@ class ServerStore:
                 "them. Check whether another program keeps the disk busy."
             )
         return ""
-
-
-def durability(settings: Settings) -> str:
-    return "external (the store's own configuration decides)" if settings.redis_url else DURABILITY[settings.durability]
 
 
 def open_data_dir(settings: Settings, data_dir: DataDir, closing: AsyncExitStack) -> ServerTokens:

@@ -83,7 +83,8 @@ async def test_no_check_fails_for_a_running_server(tmp_path: Path) -> None:
     assert "valkey" in found["store"]["message"] or "redis" in found["store"]["message"]
     assert "answers in" in found["store"]["message"]
     assert "ahead" in found["clock"]["message"] or "behind" in found["clock"]["message"]
-    assert (external.code, facts["durability"]["message"]) == (DONE, "appendonly yes, appendfsync always")
+    assert (external.code, facts["durability"]["level"]) == (DONE, "ok")
+    assert facts["durability"]["message"].endswith("(appendfsync). The store has no replica to fail over to")
     assert (leaking.code, leak["data dir"]["fix"]) == (FAILED, f"chmod 600 {server.data_dir}/token")
     assert (found["rules"]["level"], leak["rules"]["level"]) == ("ok", "warning")
     assert "missing.toml does not exist" in server.log_path.read_text()

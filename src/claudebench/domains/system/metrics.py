@@ -16,6 +16,7 @@ import structlog
 from msgspec import UNSET
 
 from claudebench.core.store.connection import parse_info
+from claudebench.core.store.requirements import NO_EVICTION, describe_loss, find_eviction
 from claudebench.core.telemetry.histogram import Histogram, HistogramCounts
 from claudebench.domains.system import model
 from claudebench.errors import ClaudeBenchError
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
     from claudebench.core.rpc.registry import BoundCommand, HandlerRegistry
     from claudebench.core.store.connection import Connection
     from claudebench.core.store.script import LuaScript
+    from claudebench.settings import Settings
 
 log = structlog.get_logger("claudebench")
 MEMORY_LOW_SHARE = 0.8
@@ -148,6 +150,7 @@ class MetricsCollector:
     """
 
     connection: Connection
+    settings: Settings
     durability: str
     version: str
     delivered: FeedStats
@@ -157,6 +160,7 @@ class MetricsCollector:
     memory_max_bytes: int = 0
     has_aof: bool = False
     is_aof_ok: bool = True
+    eviction_problem: str = ""
     health_checks: dict[str, Callable[[], str]] = field(default_factory=dict)
     backlog_problem: Callable[[], str] = str
     workspaces_with_too_many_keys: set[str] = field(default_factory=set)  # idempotency keys
@@ -170,11 +174,13 @@ class MetricsCollector:
         """
         requested_s = monotonic()
         try:
-            info = parse_info(await self.connection.command("INFO", "server", "memory", "persistence", "stats"))
+            sections = "server", "memory", "persistence", "stats", "replication"
+            info = parse_info(await self.connection.command("INFO", *sections))
         except ClaudeBenchError:
             self.connection.idle.wake()
             raise
         self.connection.idle.observe(info, requested_s)
+        self.durability, self.eviction_problem = describe_loss(self.settings, [info]), find_eviction([info])
         was_low = self.is_memory_low
         self.memory_bytes, self.memory_max_bytes = int(info["used_memory"]), int(info.get("maxmemory", 0))
         self.has_aof = info.get("aof_enabled") == "1"
@@ -188,6 +194,8 @@ class MetricsCollector:
         return self.memory_bytes / self.memory_max_bytes if self.memory_max_bytes else 0.0
 
     def memory_problem(self) -> str:
+        if self.eviction_problem:
+            return f"{self.eviction_problem.capitalize()}. {NO_EVICTION.capitalize()}."
         if not self.is_memory_low:
             return ""
         return (

@@ -143,7 +143,7 @@ EXAMPLES = {
                 {
                     "status": "healthy",
                     "services": {"redis": True, "disk": True, "record": True},
-                    "durability": "everysec (power loss: at most 2 s)",
+                    "durability": "everysec: a power loss can destroy the last 2 s of changes",
                     "version": "0.1.0",
                 },
             ),

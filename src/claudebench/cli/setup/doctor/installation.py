@@ -13,6 +13,7 @@ from claudebench.client.address import find_own_server
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection
 from claudebench.core.store.datadir import DataDir
+from claudebench.core.store.requirements import StoreFlaw, describe_loss, find_flaws, read_infos
 from claudebench.errors import ClaudeBenchError
 from claudebench.settings import Settings, load
 
@@ -30,7 +31,8 @@ class StoreFacts:
     engine: str
     latency_ms: float
     clock_ahead_s: float
-    config: dict[str, str]
+    flaws: list[StoreFlaw]
+    durability: str
 
 
 @dataclass
@@ -74,15 +76,15 @@ class Installation:
         """The facts of the store, the error if it does not answer, or None if it does not run."""
         try:
             if self.settings.redis_url:
-                return asyncio.run(_read_store_facts(StoreAddress.from_url(self.settings.redis_url)))
+                return asyncio.run(_read_store_facts(StoreAddress.from_url(self.settings.redis_url), self.settings))
             if self.holder and self.holder.store_socket:
-                return asyncio.run(_read_store_facts(StoreAddress(socket=self.holder.store_socket)))
+                return asyncio.run(_read_store_facts(StoreAddress(socket=self.holder.store_socket), self.settings))
         except ClaudeBenchError as error:
             return error
         return None
 
 
-async def _read_store_facts(address: StoreAddress) -> StoreFacts:
+async def _read_store_facts(address: StoreAddress, settings: Settings) -> StoreFacts:
     connection = Connection(address, timeout_s=STORE_WITHIN_S)
     await connection.open(STORE_WITHIN_S)
     try:
@@ -90,17 +92,9 @@ async def _read_store_facts(address: StoreAddress) -> StoreFacts:
         seconds, micros = await connection.command("TIME")
         latency_s = time.perf_counter() - began
         ahead_s = int(seconds) + int(micros) / 1e6 - clock_s - latency_s / 2
-        name = "valkey" if b"valkey_version" in await connection.command("INFO", "server") else "redis"
+        infos, flaws = await read_infos(connection), await find_flaws(connection, settings)
+        name = "valkey" if "valkey_version" in infos[0] else "redis"
         version = ".".join(map(str, connection.version))
-        return StoreFacts(f"{name} {version}", latency_s * 1e3, ahead_s, await _read_store_config(connection))
+        return StoreFacts(f"{name} {version}", latency_s * 1e3, ahead_s, flaws, describe_loss(settings, infos))
     finally:
         await connection.close()
-
-
-async def _read_store_config(connection: Connection) -> dict[str, str]:
-    """Return the configuration, or nothing if the store does not permit CONFIG."""
-    try:
-        values = [each.decode() for each in await connection.command("CONFIG", "GET", "*")]
-    except ClaudeBenchError:
-        return {}
-    return dict(zip(values[::2], values[1::2], strict=True))

@@ -42,7 +42,7 @@ INSTALLATION_CHECKS: tuple[tuple[str, Callable[[Installation], Finding], str], .
     ("halts", server.check_halts, "every tool call of a halted agent is denied"),
     ("tasks", server.check_tasks, "tasks that nobody can take wait forever"),
     ("store", server.check_store, "it stores all data; version 7.0 or later is required"),
-    ("durability", server.check_durability, "it determines how much data a power loss can destroy"),
+    ("durability", server.check_durability, "it determines how much data a power loss or a failover can destroy"),
     ("clock", server.check_clock, "leases and heartbeats expire by the clock of the store"),
 )
 MACHINE_CHECKS: tuple[tuple[str, Callable[[], Finding], str], ...] = (

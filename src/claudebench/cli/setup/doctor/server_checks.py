@@ -9,9 +9,9 @@ from claudebench.cli.caller import default_workspace
 from claudebench.cli.parsing.options import OWN_SERVER
 from claudebench.cli.screen.pages import halted_agents, resume_command
 from claudebench.cli.setup.doctor.finding import Finding, error, ok, warning
-from claudebench.cli.setup.doctor.installation import StoreFacts
 from claudebench.cli.setup.doctor.local_checks import quoted_command
 from claudebench.core.store.engine import find_engine
+from claudebench.core.store.requirements import NO_AOF, describe_loss
 from claudebench.errors import ClaudeBenchError, Unavailable
 from claudebench.machine.lock_file import describe_old_server
 
@@ -43,7 +43,7 @@ def check_server(installation: Installation) -> Finding:
     if health["version"] != __version__:
         message = f"{url} runs version {health['version']}, but {__version__} is installed"
         return warning(message, "install the same version here and there, and restart the server")
-    return ok(f"{url} is {health['status']}, durability {health['durability']}")
+    return ok(f"{url} is {health['status']}")
 
 
 def check_halts(installation: Installation) -> Finding:
@@ -103,24 +103,21 @@ def check_store(installation: Installation) -> Finding:
         is_external = installation.settings.redis_url
         fix = "claudebench config show, to check redis_url" if is_external else "restart the server: claudebench up"
         return error(store.message, fix)
+    if flaws := store.flaws:
+        report = error if any(each.is_fatal for each in flaws) else warning
+        return report("; ".join(each.problem for each in flaws), "; ".join(each.fix for each in flaws))
     return ok(f"{store.engine} answers in {store.latency_ms:.1f} ms")
 
 
 def check_durability(installation: Installation) -> Finding:
-    if not installation.settings.redis_url:
-        is_running = installation.holder and installation.holder.url == installation.url
-        return ok(installation.health["durability"] if is_running else installation.settings.durability)
-    config = installation.store.config if isinstance(installation.store, StoreFacts) else {}
-    policy = config.get("maxmemory-policy", "noeviction")
-    if policy != "noeviction":
-        message = f"maxmemory-policy {policy}: the store deletes keys when its memory is full"
-        return error(message, "CONFIG SET maxmemory-policy noeviction", why="tasks can be lost")
-    if config.get("appendonly") == "no":
-        message = "appendonly no: changes since the last snapshot are lost when the store stops"
-        return error(message, "CONFIG SET appendonly yes", why="tasks can be lost")
-    if "appendonly" not in config:
-        return warning("the store does not permit reading its configuration")
-    return ok(f"appendonly yes, appendfsync {config['appendfsync']}")
+    """Prefer the text of the server, whose options can differ from the settings here."""
+    try:
+        message = installation.health["durability"]
+    except ClaudeBenchError:
+        if isinstance(store := installation.store, ClaudeBenchError):
+            return warning("unknown, because the store does not answer")
+        message = store.durability if store else describe_loss(installation.settings, [])
+    return warning(message, "set appendonly to yes in the store") if NO_AOF in message else ok(message)
 
 
 def check_clock(installation: Installation) -> Finding:

@@ -1,0 +1,83 @@
+"""What an external store must provide, and what a set-up can lose. It is read without `CONFIG`, which many forbid."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from claudebench.core.store.connection import count_replicas, parse_info
+from claudebench.core.store.keys import prefix
+from claudebench.errors import Internal, Unavailable
+
+if TYPE_CHECKING:
+    from claudebench.core.store.connection import Connection
+    from claudebench.settings import Settings
+
+EMBEDDED: Final = {
+    "everysec": "everysec: a power loss can destroy the last 2 s of changes",
+    "always": "always: a power loss destroys nothing",
+}
+NO_EVICTION: Final = "set maxmemory-policy to noeviction"
+NO_AOF: Final = "without an append-only file, a restart destroys all changes since the last snapshot"
+
+
+class StoreFlaw(NamedTuple):
+    """Something that a store lacks. A server does not start if it `is_fatal`."""
+
+    problem: str
+    fix: str
+    is_fatal: bool = True
+
+
+CHANNELS: Final = StoreFlaw("servers cannot reach each other", "grant its user the channels: &cb:* +@pubsub")
+CLIENT_ID: Final = StoreFlaw("new event streams can start late", "grant its user +client|id", is_fatal=False)
+WAIT: Final = StoreFlaw("replicas cannot confirm changes", "grant its user +wait, or leave out --confirm-replicas")
+
+
+async def read_infos(connection: Connection) -> list[dict[str, str]]:
+    """Return the `INFO` of each primary."""
+    return [parse_info(await each.command("INFO")) for each in connection.primaries]
+
+
+async def find_flaws(connection: Connection, settings: Settings) -> list[StoreFlaw]:
+    """Return what any primary lacks, without changing anything."""
+    trials = {CHANNELS: ("PUBLISH", f"{prefix('_')}trial", ""), CLIENT_ID: ("CLIENT", "ID")}
+    flaws = [StoreFlaw(problem, NO_EVICTION)] if (problem := find_eviction(await read_infos(connection))) else []
+    for flaw, command in (trials | ({WAIT: ("WAIT", "0", "1")} if settings.confirm_replicas else {})).items():
+        try:
+            for primary in connection.primaries:
+                await primary.command(*command)
+        except (Internal, Unavailable) as error:  # an unknown command, or a missing permission
+            if error.data.get("reason") not in {None, "login"}:
+                raise
+            name = "CLIENT ID" if flaw is CLIENT_ID else command[0]
+            flaws.append(flaw._replace(problem=f"the store refuses {name}, so {flaw.problem}"))
+    return flaws
+
+
+def find_eviction(infos: list[dict[str, str]]) -> str:
+    """Return the problem of a primary that evicts keys, or ''. `volatile-*` evicts unread messages to agents."""
+    for info in infos:
+        if (policy := info.get("maxmemory_policy", "noeviction")) != "noeviction" and info.get("maxmemory") != "0":
+            return f"the store has maxmemory-policy {policy}, so it silently deletes data when its memory is full"
+    return ""
+
+
+def describe_loss(settings: Settings, infos: list[dict[str, str]]) -> str:
+    """Return what a restart and a failover can destroy on the weakest primary."""
+    if not settings.redis_url:
+        return EMBEDDED[settings.durability]
+    has_aof = all(each.get("aof_enabled") == "1" for each in infos)
+    restart = "a power loss can destroy the changes that are not yet on disk (appendfsync)" if has_aof else NO_AOF
+    counts, confirming = list(map(count_replicas, infos)), settings.confirm_replicas
+    if confirming > min(counts):
+        failover = (
+            f"No change succeeds until {confirming} replicas are connected (--confirm-replicas), not {min(counts)}"
+        )
+    elif not min(counts):
+        failover = f"{'A shard' if len(counts) > 1 else 'The store'} has no replica to fail over to"
+    elif confirming < max(counts):
+        failover = f"Even a planned failover can lose changes, unless --confirm-replicas is {max(counts)}"
+    else:
+        failover = "A failover loses no acknowledged change of tasks, locks, votes, state, halts or approvals"
+    kind = settings.redis_url.partition("://")[0].partition("+")[2].title() or "external"
+    return f"{kind}: {restart}. {failover}"
