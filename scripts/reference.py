@@ -440,8 +440,10 @@ def _python_events(path: Path) -> set[str]:
 def _errors_page() -> str:
     introduction = (
         "Every error has a field `data.outcome`. With `not_done`, the command changed nothing. With `done`, the change "
-        "was made. With `unknown`, the change may have been made: the store did not answer, the server failed, or a "
-        "handler of an app was cancelled. Over plain HTTP, errors are `application/problem+json` with the same `code` "
+        "was made. With `unknown`, the change or a part of it may have been made: the store did not answer, the server "
+        "failed, a handler of an app was cancelled, or a step failed after an earlier one had changed something. "
+        "Repeat such a call only with the same idempotency key, as the Python client does. "
+        "Over plain HTTP, errors are `application/problem+json` with the same `code` "
         "and `outcome`; `POST /rpc` always returns status 200. The server rejects some requests before it reads the "
         "command: with 403 (Host or Origin not allowed), 405 (method not allowed), 413 (body over 1 MiB) or 415 "
         "(Content-Type is not JSON)."

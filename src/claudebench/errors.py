@@ -1,7 +1,7 @@
 """Errors of the API. The docstring of a class is its default message; `code` is for JSON-RPC, `status` for HTTP.
 
-`outcome` states whether the requested change was applied: "done", "not_done", or "unknown" if the store did not reply
-or a handler failed unexpectedly.
+`outcome` states whether the requested change was applied: "done", "not_done", or "unknown" if the store did not reply,
+a handler failed unexpectedly, or it failed after a change.
 """
 
 from __future__ import annotations

@@ -155,14 +155,14 @@ def _is_early(result: object) -> bool:
 class Attempts:
     """Decides whether a failed call is repeated, and when. Times are those of `time.monotonic`."""
 
-    __slots__ = ("_backoff", "_begin_s", "_is_repeatable", "_retries", "until_s")
+    __slots__ = ("_backoff", "_begin_s", "_is_repeatable", "_may_be_applied", "_retries", "until_s")
 
     def __init__(self, timeout_s: float, *, is_repeatable: bool = True, retries: bool = True) -> None:
         """Start the time of a call. `is_repeatable` means that it can be applied twice or has an idempotency key."""
         self._retries = retries
         self._begin_s = monotonic()
         self.until_s = self._begin_s + timeout_s
-        self._is_repeatable = is_repeatable
+        self._is_repeatable, self._may_be_applied = is_repeatable, False
         self._backoff: ExponentialBackoff | None = None
 
     def next_delay_s(self, error: ClaudeBenchError, *, was_reached: bool, calls: int = 1) -> float:
@@ -173,6 +173,10 @@ class Attempts:
         data: dict[str, Any] = error.data
         retry_after_ms = data.get("retryAfterMs")
         is_temporary = retry_after_ms is not None or isinstance(error, TimedOut | Unavailable)
+        if error.outcome != "not_done":
+            self._may_be_applied = True
+        elif self._may_be_applied and is_temporary:  # this attempt has not found out what an earlier one did
+            error.outcome = "unknown"
         if not self._retries or not is_temporary or (error.outcome != "not_done" and not self._is_repeatable):
             raise error
         delay_s: float = (retry_after_ms or 0) / 1000

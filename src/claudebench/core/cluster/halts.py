@@ -194,9 +194,15 @@ class Halts:
         self, step: Literal["halt", "resume"], workspace: str, event: HaltEvent, reason: str = ""
     ) -> list[str]:
         await self._run(step, workspace or ALL, reason, event.encode())
-        replies, _ = await asyncio.gather(self.servers.request(TOPIC, b"", CONFIRM_WITHIN_S), self._write_events())
+        missing, _ = await asyncio.gather(self._request_confirmations(), self._write_events())
         known = self.servers.known
-        return [known[name].url or name if name in known else name for name in replies.missing]
+        return [known[name].url or name if name in known else name for name in missing if name != self.servers.name]
+
+    async def _request_confirmations(self) -> list[str]:
+        try:
+            return (await self.servers.request(TOPIC, b"", CONFIRM_WITHIN_S)).missing
+        except ClaudeBenchError:  # the change is stored, and the other servers poll for it
+            return sorted(self.servers.known)
 
     async def _confirm(self, _: bytes) -> bytes:
         await self.refresh()

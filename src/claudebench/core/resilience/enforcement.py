@@ -127,11 +127,15 @@ async def run_with_retries(
     retry: Retry, sleep: Callable[[float], Awaitable[None]], function: Callable[[], Awaitable[T]]
 ) -> T:
     """Run a function again after a temporary error, and return the result of the first attempt that succeeds."""
-    backoff = ExponentialBackoff(retry.first_s, RETRY_MAX_S)
+    backoff, may_be_applied = ExponentialBackoff(retry.first_s, RETRY_MAX_S), False
     while True:
         try:
             return await function()
         except Exception as error:
+            if not isinstance(error, ClaudeBenchError) or error.outcome != "not_done":
+                may_be_applied = True
+            elif may_be_applied:  # by an earlier attempt
+                error.outcome = "unknown"
             if backoff.failures + 1 >= retry.attempts or not _is_temporary(error):
                 raise
             await sleep(backoff.next_s())

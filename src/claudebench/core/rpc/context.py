@@ -111,18 +111,25 @@ class CommandRunner(Protocol):
 
     def given_ms(self) -> str: ...
 
+    def is_query(self, name: str) -> bool: ...
+
     async def dispatch(self, name: str, params: bytes, caller: Caller) -> CommandResult: ...
 
 
 class Context:
-    """The context of one call, passed to handlers that have a parameter of this type."""
+    """The context of one call, passed to handlers that have a parameter of this type.
 
-    __slots__ = ("_changes", "_is_waiting", "_runner", "caller", "fingerprint", "position", "waited_ns")
+    Once the call has a `position`, an error of it has the outcome `unknown` instead of `not_done`. A handler that goes
+    on after a change without an event sets `has_changed`, which has the same effect.
+    """
+
+    __slots__ = ("_changes", "_is_waiting", "_runner", "caller", "fingerprint", "has_changed", "position", "waited_ns")
 
     def __init__(self, runner: CommandRunner, caller: Caller) -> None:
         self._runner = runner
         self.caller = caller
         self.position = ""
+        self.has_changed = False
         self.fingerprint = b""
         self.waited_ns = 0  # the time spent in `wait`
         self._changes = 0
@@ -258,7 +265,13 @@ class Context:
             turn.end()
 
     async def _call(self, command: str, params: bytes, caller: Caller) -> Any:
-        result, position, _ = await self._runner.dispatch(command, params, caller)
+        changes = not self._runner.is_query(command)
+        try:
+            result, position, _ = await self._runner.dispatch(command, params, caller)
+        except ClaudeBenchError as error:
+            self.has_changed |= changes and error.outcome != "not_done"  # the handler may catch the error
+            raise
+        self.has_changed |= changes
         self.position = max(self.position, position, key=parse_position)
         return result
 

@@ -69,6 +69,8 @@ class Dispatcher:
             return await self._run(bound, params, context)
         except ClaudeBenchError as error:
             code = error.code
+            if error.outcome == "not_done" and (context.position or context.has_changed):
+                error.outcome = "unknown"  # not `done`: the handler may have had further changes to make
             if self._security_events:
                 self._security_events.record_denied_command(name, caller, error)
             raise

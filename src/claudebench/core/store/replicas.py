@@ -93,7 +93,7 @@ class Confirmations:
         if held.done():
             return
         if not is_confirmed:
-            held.set_exception(self.error("not_done" if error else "unknown"))
+            held.set_exception(self.error("not_done" if getattr(error, "outcome", "") == "not_done" else "unknown"))
         elif error:
             held.set_exception(error)
         else:

@@ -137,6 +137,7 @@ async def accept(
     """
     findings = await audit.writer.check_head(context.workspace)
     head = await audit.writer.accept(context.workspace)
+    context.has_changed = True
     summaries = [AuditFindingSummary(each.kind, each.seq, each.to) for each in findings[:EVENT_FINDINGS_MAX]]
     payload = _encode(AuditAccepted(head.seq, head.mac, request.reason, len(findings), summaries))
     (position,) = await log.append(context.origin(), "audit.accepted", "-", payload)

@@ -71,7 +71,6 @@ class LimitOverrides:
         """
         limit = "" if rate == DEFAULT else f"{rate} {burst} {'command' if shared else ''}"
         await self.connection.run(SET, NO_WORKSPACE, f"{workspace} {command}", limit)
-        await self.refresh()
 
     async def refresh(self) -> None:
         """Read the limits from the store if they have changed, and apply them. Do nothing with `--limits off`."""
@@ -154,6 +153,8 @@ async def set_limit(
     if (request.burst or request.shared) and request.rate in {OFF, DEFAULT}:
         raise InvalidParams(f"burst and shared need a rate such as 50/s, not {request.rate!r}")
     await overrides.set(context.workspace, command, request.rate, request.burst or 0, shared=request.shared)
+    context.has_changed = True
+    await overrides.refresh()
     return _command_limits(service.enforcers[command], context.workspace)
 
 

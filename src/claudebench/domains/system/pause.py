@@ -17,6 +17,7 @@ from claudebench.core.patterns.label import Consistency
 from claudebench.core.resilience.policy import UNLIMITED
 from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
+from claudebench.core.rpc.context import Context
 from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.core.store.workspaces import Workspaces
 from claudebench.errors import Conflict
@@ -60,8 +61,9 @@ class ResumeResult(msgspec.Struct, rename="camel"):
 
 
 @handler("delivery.pause", consistency=Consistency.LINEARIZABLE, operator=True, policy=UNLIMITED)
-async def pause_deliveries(
+async def pause_deliveries(  # noqa: PLR0917 - the services
     request: EmptyRequest,  # noqa: ARG001 - no parameters
+    context: Context,
     pause: DeliveryPause,
     service: SubscriberService,
     workspaces: Workspaces,
@@ -69,6 +71,7 @@ async def pause_deliveries(
 ) -> PauseResult:
     """Pause webhooks, subscribers and schedules of all servers of the store. Events wait in the log."""
     await pause.pause(BY_OPERATOR)
+    context.has_changed = True
     served = await _all_subscriptions(service, workspaces)
     for _ in range(POLLS_MAX):
         if not await _is_any_held(served, cursors):
@@ -93,6 +96,7 @@ async def _is_any_held(served: list[tuple[str, Subscription]], cursors: Cursors)
 @handler("delivery.resume", consistency=Consistency.LINEARIZABLE, operator=True, policy=UNLIMITED)
 async def resume_deliveries(  # noqa: PLR0917 - the services
     request: ResumeRequest,
+    context: Context,
     pause: DeliveryPause,
     service: SubscriberService,
     workspaces: Workspaces,
@@ -120,6 +124,7 @@ async def resume_deliveries(  # noqa: PLR0917 - the services
             )
         for workspace, each in served:
             await cursors.skip_to_end(workspace, each.group, each.partitions)
+            context.has_changed = True
     await pause.resume(skip_backlog=request.skip_backlog)
     return result
 

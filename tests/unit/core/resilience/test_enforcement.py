@@ -71,6 +71,15 @@ async def test_an_error_that_a_repetition_cannot_mend_is_not_retried(error: Exce
     assert calls.count == 1
 
 
+async def test_a_later_attempt_does_not_hide_that_an_earlier_one_may_have_been_applied() -> None:
+    """If the reply of the store was lost and the store then stays away, the outcome is `unknown`."""
+    calls = Calls(retry=Retry(attempts=2))
+    calls.errors = [Unavailable("lost", outcome="unknown", reason="store"), Unavailable("down", reason="store")]
+    with pytest.raises(Unavailable, match="down") as caught:
+        await calls.run()
+    assert caught.value.outcome == "unknown"
+
+
 async def test_the_last_attempt_reports_its_error() -> None:
     """No more than `attempts` calls are made, and they count as one failure."""
     calls = Calls(retry=Retry(attempts=2), breaker=Breaker(failures=2))
