@@ -87,6 +87,10 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     confirm_replicas: Annotated[
         int, Meta(ge=0, le=16, description="replicas of the store that must have a change before it is acknowledged")
     ] = 0
+    consensus: Annotated[
+        NotEmpty | None,
+        Meta(description="what decides on the leader, locks, votes and shared state: `store`, or an `etcd://` URL"),
+    ] = None
     database_url: Annotated[
         str | None,
         Meta(
@@ -210,6 +214,11 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     token: Annotated[Token | None, Meta(description="bearer token that every request must carry")] = None
     header_timeout_ms: Annotated[int, Meta(ge=1, le=600_000, description="time to receive the headers")] = 10_000
     body_timeout_ms: Annotated[int, Meta(ge=1, le=600_000, description="time to receive the body")] = 30_000
+
+    @property
+    def uses_etcd(self) -> bool:
+        """Whether `consensus` names an etcd."""
+        return self.consensus not in {None, "store"}
 
     @property
     def audit_key_path(self) -> Path:

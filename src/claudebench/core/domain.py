@@ -6,9 +6,10 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from claudebench.core.cluster import halts, leadership, servers
+from claudebench.core.cluster import consensus, halts, leadership, servers
+from claudebench.core.cluster.consensus import ConsensusEngine
 from claudebench.core.cluster.halts import Halts
-from claudebench.core.cluster.leadership import Leadership, StoreElection
+from claudebench.core.cluster.leadership import LeaderElection, Leadership, StoreElection
 from claudebench.core.cluster.servers import Servers
 from claudebench.core.delivery import dead_letters, pause
 from claudebench.core.delivery.dead_letters import DeadLetters
@@ -132,6 +133,20 @@ class Domain:
         return [each for module in self.modules for each in getattr(module, name, ())]
 
 
+def _add_consensus(server: Services) -> LeaderElection:
+    election = StoreElection(server.connection, server.given_ms)
+    if not server.settings.uses_etcd:
+        server.add(ConsensusEngine(server.connection, server.process))
+        return election
+    from claudebench.core.etcd import client, documents  # noqa: PLC0415 - few servers need it
+    from claudebench.core.etcd.election import EtcdElection  # noqa: PLC0415
+
+    etcd = client.Etcd(server.settings.consensus or "")
+    server.add(ConsensusEngine(server.connection, server.process, etcd.reserve, lambda: etcd.problem))
+    server.add(documents.Documents(etcd, server.connection, server.given_ms))
+    return EtcdElection(server[documents.Documents], election)
+
+
 def _services(server: Services) -> Iterable[object]:
     connection, given_ms = server.connection, server.given_ms
     log, workspace_names = EventLog(connection, server.catalogue), Workspaces(connection, server.settings.workspace)
@@ -156,7 +171,7 @@ def _services(server: Services) -> Iterable[object]:
         DeliveryPause(connection, given_ms),
         components,
         leases,
-        Leadership(StoreElection(connection, given_ms), server.process),
+        Leadership(_add_consensus(server), server.process),
         running := Servers(connection, pubsub, server.process),
         Halts(connection, running, log, given_ms),
         switchover,
@@ -186,7 +201,7 @@ CORE = Domain(
     modules=(
         *(schema_version, workspaces, lease, lookup, event, stream, cursors, retention, leadership, servers, halts),
         *(state, store_identity, log_reader, recovery, dead_letters, pause, openrpc, security_events),
-        *(circuit_store, centralized, hybrid, store_decision, losses),
+        *(circuit_store, centralized, hybrid, store_decision, consensus, losses),
     ),
     services=_services,
     background=_background,

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, cast
 from claudebench import __version__
 from claudebench.backup.before_update import reversible_start
 from claudebench.core.background import Background
+from claudebench.core.cluster.consensus import ConsensusEngine
 from claudebench.core.cluster.halts import Halts
 from claudebench.core.cluster.servers import Servers
 from claudebench.core.delivery.pause import DeliveryPause
@@ -204,6 +205,7 @@ class App:
         await store.start(SCRIPTS, closing)
         await _load_app_scripts(store, apps)
         self._compose(store, apps)
+        await self.services[ConsensusEngine].start(may_switch=bool(settings.consensus))
         name = self.services[Servers].name
         self.span_export = start_export(self.tracer, name, __version__, settings.otlp_endpoint)
         if self.span_export:
@@ -220,6 +222,7 @@ class App:
         await self.services[Halts].start(None if settings.redis_url else self.data_dir.path)
         if not settings.redis_url:  # the directory is locked, so another server in the list was killed
             await self.services[Servers].forget_others()
+        await self.services[ConsensusEngine].check()  # a server that started at the same time has not seen this one
 
     def _compose(self, store: ServerStore, apps: LoadedApps) -> None:
         catalogue, process = Catalogue((*EVENTS, *apps.events)), secrets.token_hex(8)
@@ -248,6 +251,7 @@ class App:
                 "log": server[LogTrimmer].problem,
                 "schedules": server[ScheduleRunner].problem,
                 "partition": server[ServerProbes].problem,
+                **({"etcd": server[ConsensusEngine].problem} if self.settings.uses_etcd else {}),
                 "views": partial(find_late_views, self),
             },
             backlog_problem=self.backlog.problem,

@@ -76,10 +76,11 @@ class StoreElection:
     connection: Connection
     given_ms: Callable[[], str] = str
 
-    async def take(self, workspace: str, server: str) -> CurrentLeader:
+    async def take(self, workspace: str, server: str, *elected_term: int) -> CurrentLeader:
+        """With a term from etcd, install it. No leader is returned if the store has a later one."""
         origin = Origin(workspace, given_ms=self.given_ms())
         leader, term, left_ms = await self.connection.run(
-            TAKE, workspace, *origin.script_arguments, server, LEASE_MS, confirm=True
+            TAKE, workspace, *origin.script_arguments, server, LEASE_MS, *elected_term, confirm=True
         )
         return CurrentLeader(leader.decode(), term, left_ms)
 

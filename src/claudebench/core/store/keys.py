@@ -54,7 +54,8 @@ KEYS: dict[str, Key] = {
             "expected before this time; schedulesMs: newest time "
             "from which a run of a schedule was planned; lockTerm: the last term of a lock; questionSeq, answerSeq: "
             "the last question and remembered answer; answerSalt: of their hashes; batchBytes: size of all batches; "
-            "deletedVersion: the highest version of deleted shared state; test: tests can set the clock",
+            "deletedVersion: the highest version of deleted shared state; etcd:KIND: its last revision in the log; "
+            "test: tests can set the clock",
         ),
         Key(
             "loss",
@@ -64,7 +65,13 @@ KEYS: dict[str, Key] = {
             "position before it; to: the last one known to be lost; atMs: when it was noticed; count: of losses",
         ),
         Key("fence", "meta6", "string", "`meta` of older schema versions, now a string to fence off their scripts"),
-        Key("format", "meta", "hash", "under `_`: schema version; next: target of a migration; store: id of the store"),
+        Key(
+            "format",
+            "meta",
+            "hash",
+            "under `_`: schema version; next: target of a migration; store: id of the store; "
+            "consensus: the engine of its servers; installation: its id in etcd",
+        ),
         Key(
             "task",
             "task:{n}",

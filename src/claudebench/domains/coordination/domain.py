@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
+from claudebench.core.cluster.consensus import ConsensusEngine
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.rpc.dispatcher import Dispatcher
@@ -22,6 +24,11 @@ def _services(server: Services) -> Iterable[object]:
     lock_table: locks.LockTable = locks.StoreLocks(server.connection)
     vote_box: votes.VoteTable = votes.StoreVotes(server.connection)
     shared_state: state.SharedState = state.StoreState(server.connection)
+    if server.settings.uses_etcd:
+        from claudebench.core.etcd.documents import Documents  # noqa: PLC0415 - few servers need it
+        from claudebench.domains.coordination.etcd_locks import EtcdLocks  # noqa: PLC0415
+
+        lock_table = EtcdLocks(server[Documents])
     # Handlers name the interfaces, so that another implementation needs no change in them.
     server.by_type.update({locks.LockTable: lock_table, votes.VoteTable: vote_box, state.SharedState: shared_state})
     batch_store = BatchStore(server.connection)
@@ -30,7 +37,12 @@ def _services(server: Services) -> Iterable[object]:
 
 def _background(server: Services) -> Mapping[str, Loop]:
     server[BatchRunner].dispatcher = server[Dispatcher]  # which needs all services, so it is created after them
-    return {"batches": server[BatchRunner].run}
+    loops: dict[str, Loop] = {"batches": server[BatchRunner].run}
+    if server.settings.uses_etcd:
+        from claudebench.core.etcd.documents import Documents  # noqa: PLC0415 - few servers need it
+
+        loops["etcd"] = partial(server[Documents].relay, server[ConsensusEngine].check)
+    return loops
 
 
 DOMAIN = Domain(

@@ -3,20 +3,24 @@
 -- flags  allow-oom
 -- uses  clock event
 -- KEYS  role
--- ARGV  given_ms actor meta server lease_ms
+-- ARGV  given_ms actor meta server lease_ms ...
 -- Returns {leader, term, remaining ms}. Only a new leader gets a new term, and only this appends an event.
 -- If the clock was set back, a lease is shortened to its original duration.
+-- A further argument is the term under which etcd has elected the server. If it is outdated, the leader is ''.
 local kept = redis.call('HMGET', k_role('leader'), 'owner', 'term', 'untilMs', 'leaseMs')
 local leader, term = kept[1] or '', tonumber(kept[2] or 0)
 local until_ms = math.min(tonumber(kept[3] or 0), now_ms + (kept[4] or 0))
-if leader ~= '' and leader ~= server and until_ms > now_ms then
+local elected = tonumber(ARGV[6])
+if elected and (elected < term or (elected == term and leader ~= server)) then return {'', term, 0} end
+if not elected and leader ~= '' and leader ~= server and until_ms > now_ms then
   redis.call('HSET', k_role('leader'), 'untilMs', until_ms)
   return {leader, term, until_ms - now_ms}
 end
-if leader ~= server then term = term + 1 end
+local is_new = leader ~= server or (elected or term) > term
+if is_new then term = elected or term + 1 end
 redis.call('HSET', k_role('leader'), 'owner', server, 'term', term, 'untilMs', now_ms + lease_ms, 'leaseMs', lease_ms)
-if leader ~= server then
+if is_new then
   emit('leader.elected', server,
-    cjson.encode({leader = server, term = term, previousEndMs = until_ms > 0 and until_ms or nil}))
+    cjson.encode({leader = server, term = term, previousEndMs = until_ms > 0 and math.min(until_ms, now_ms) or nil}))
 end
 return {server, term, tonumber(lease_ms)}

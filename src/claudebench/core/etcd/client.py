@@ -1,0 +1,157 @@
+"""A client for the JSON gateway of etcd 3.4 and newer: https://etcd.io/docs/v3.5/dev-guide/api_grpc_gateway/.
+
+It uses one node until that fails. A read then goes to the next node. A write that may have arrived is never sent again.
+In the gateway, keys and values are base64, 64-bit numbers are strings, and fields that are false or 0 are left out.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from base64 import b64decode
+from http import HTTPStatus
+from time import monotonic
+from typing import Any, NamedTuple
+from urllib.parse import urlsplit
+
+import msgspec
+
+from claudebench.client.connection import CHUNK_BYTES, ResponseReader, encode_request
+from claudebench.core.store.address import TLS_OPTIONS, StoreAddress
+from claudebench.errors import SettingsError, Unavailable
+
+TIMEOUT_S = 2.0
+PAUSE_S = 0.2  # after all nodes have failed, so that the calls in line do not each wait for all of them
+IDLE_SOCKETS_MAX = 16
+URL_FORM = (
+    "--consensus must be `store`, or look like etcd://HOST:PORT,HOST:PORT with an optional /NAME. For TLS, write "
+    f"etcds://, which takes the options {', '.join(TLS_OPTIONS)}; their files must be readable"
+)
+
+
+class EtcdValue(NamedTuple):
+    """`value` is decoded JSON. `revision` is that of the last write."""
+
+    key: str
+    value: Any
+    revision: int
+
+
+class Etcd:
+    """`problem` is why etcd did not serve the last call, or ''. All keys are below `prefix`."""
+
+    def __init__(self, url: str) -> None:
+        """Raise `SettingsError` if the URL is invalid."""
+        try:
+            scheme, _, rest = url.partition("://")
+            hosts, query = urlsplit(url.replace("[", "%5B").replace("]", "%5D"))[1::2]
+            name = rest.partition("?")[0].partition("/")[2].strip("/")
+            tls = {"etcd": "", "etcds": "s"}[scheme]
+            address = StoreAddress.from_url(f"redis{tls}+cluster://{hosts}?{query}")  # the same list and options
+            self._nodes, self._tls = address.seeds, address.tls_context
+        except (KeyError, ValueError, SettingsError):
+            raise SettingsError(URL_FORM) from None
+        if "@" in hosts or "/" in name or not all(host.rpartition(":")[2].isdigit() for host in hosts.split(",")):
+            raise SettingsError(URL_FORM)
+        self.prefix, self.problem = f"claudebench/{name or 'default'}/", ""
+        self._node, self._paused_until_s, self._cluster_id = 0, 0.0, ""
+        self._idle: list[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = []
+
+    def key(self, key: str) -> dict[str, Any]:
+        """Return the field of a request that names a key. If the key ends with `*`, it names all that begin so."""
+        start = (self.prefix + key.removesuffix("*")).encode()
+        return {"key": start, "range_end": start + b"\xff"} if key.endswith("*") else {"key": start}
+
+    def put(self, key: str, value: object, lease: str = "0") -> dict[str, Any]:
+        """Return the operation of a transaction that writes a value as JSON."""
+        return {"request_put": {**self.key(key), "value": msgspec.json.encode(value), "lease": lease}}
+
+    async def read(self, *ranges: dict[str, Any]) -> list[dict[str, Any]]:
+        """Read ranges at one revision, linearizably. Raises `Unavailable`."""
+        reply = await self.call("kv/txn", {"success": [{"request_range": each} for each in ranges]})
+        return [each["response_range"] for each in reply["responses"]]
+
+    def values(self, found: dict[str, Any]) -> list[EtcdValue]:
+        """Decode a range of `read`."""
+        return [
+            EtcdValue(
+                b64decode(each["key"]).decode().removeprefix(self.prefix),
+                msgspec.json.decode(b64decode(each["value"])) if "value" in each else None,
+                int(each["mod_revision"]),
+            )
+            for each in found.get("kvs", ())
+        ]
+
+    async def commit(self, revisions: dict[str, int], *operations: dict[str, Any]) -> bool:
+        """Apply operations if the keys still have these revisions, 0 for a missing key. Raises `Unavailable`."""
+        compare = [{**self.key(key), "target": "MOD", "mod_revision": revision} for key, revision in revisions.items()]
+        return "succeeded" in await self.call("kv/txn", {"compare": compare, "success": operations}, is_write=True)
+
+    async def reserve(self, store_id: str) -> str:
+        """Reserve the prefix for a store, and return a name for this etcd. Raises `SettingsError` if it is taken."""
+        (found,) = await self.read(self.key("store"))
+        if not self.values(found):
+            await self.commit({"store": 0}, self.put("store", store_id))
+            (found,) = await self.read(self.key("store"))
+        if self.values(found)[0].value != store_id:
+            raise SettingsError(
+                "this etcd is used with another store; add another /NAME to --consensus. If this store replaces that "
+                f"one, run `etcdctl del {self.prefix}store`"
+            )
+        return f"etcd (cluster {int(self._cluster_id):x}, keys {self.prefix})"
+
+    async def call(self, path: str, request: dict[str, Any], *, is_write: bool = False) -> dict[str, Any]:
+        """Send a request. Raises `Unavailable`, with the outcome `unknown` if a write may have been applied."""
+        body, is_unknown = msgspec.json.encode(request), False
+        for _ in self._nodes if monotonic() >= self._paused_until_s else ():
+            node, status = self._node, 0
+            try:
+                async with asyncio.timeout(TIMEOUT_S):
+                    socket = await self._connect()
+                    is_unknown = is_write
+                    status, reply = await self._exchange(node, socket, path, body)
+                if status == HTTPStatus.OK:
+                    self.problem, self._cluster_id = "", reply["header"]["cluster_id"]
+                    return reply
+                error = reply.get("message")
+            except (OSError, msgspec.DecodeError) as failure:
+                error = str(failure) or f"no reply within {TIMEOUT_S:g} s"
+            if status in {HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND, HTTPStatus.TOO_MANY_REQUESTS}:
+                raise Unavailable(f"etcd refused the request: {error}", retryAfterMs=1000, reason="etcd")
+            self.problem = "etcd does not answer ({}:{}: {})".format(*self._nodes[node], error)
+            if node == self._node:
+                self._node = (node + 1) % len(self._nodes)
+                self.close()
+            if is_unknown:
+                raise Unavailable(self.problem, outcome="unknown", retryAfterMs=500, reason="etcd")
+        if monotonic() >= self._paused_until_s:
+            self._paused_until_s = monotonic() + PAUSE_S
+        raise Unavailable(self.problem, retryAfterMs=500, reason="etcd")
+
+    def close(self) -> None:
+        """Close the sockets that are not in use."""
+        while self._idle:
+            self._idle.pop()[1].transport.abort()
+
+    async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        if any(reader.at_eof() or writer.is_closing() for reader, writer in self._idle):
+            self.close()
+        return (
+            self._idle.pop() if self._idle else await asyncio.open_connection(*self._nodes[self._node], ssl=self._tls)
+        )
+
+    async def _exchange(
+        self, node: int, socket: tuple[asyncio.StreamReader, asyncio.StreamWriter], path: str, body: bytes
+    ) -> tuple[int, dict[str, Any]]:
+        (reader, writer), parser, response = socket, ResponseReader(), None
+        try:
+            # With this header, a node that is cut off from the others refuses at once.
+            headers = b"Host: %b\r\nGrpc-Metadata-Hasleader: true\r\n" % self._nodes[node][0].encode()
+            writer.write(encode_request(f"POST /v3/{path}".encode(), headers, body))
+            while not response:
+                response = parser.feed(await reader.read(CHUNK_BYTES))
+        finally:
+            if response and response.keeps_alive and node == self._node and len(self._idle) < IDLE_SOCKETS_MAX:
+                self._idle.append(socket)
+            else:
+                writer.transport.abort()
+        return response.status, msgspec.json.decode(response.body)
