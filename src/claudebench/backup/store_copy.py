@@ -15,7 +15,7 @@ import msgspec
 from claudebench.backup.folders import lock
 from claudebench.core.delivery.pause import pause_restored
 from claudebench.core.store.keys import KEYS, prefix
-from claudebench.core.store.schema_version import NO_WORKSPACE, OLDEST_VERSION, SCHEMA_VERSION
+from claudebench.core.store.schema_version import NO_WORKSPACE, OLDEST_VERSION, SCHEMA_VERSION, scan
 from claudebench.errors import ClaudeBenchError, Internal, InvalidBackup, Unavailable
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ WORKSPACE_BYTES_MAX = 256 * 2**20
 RESTORE_BATCH = 200
 RESTORING = 1_000_000_000  # the schema version during a restore, with which no server starts
 _FORMAT_KEY = prefix(NO_WORKSPACE) + KEYS["format"].tail
-_SCAN_COUNT = 1_000
+_WORKSPACES_KEY = prefix(NO_WORKSPACE) + KEYS["workspaces"].tail
 _KEY = re.compile(rb"cb:\{([a-z0-9-]{1,40}|_)\}:.", re.DOTALL)
 TOO_OLD = "this store was written by an earlier development version; only that version can back it up or restore it"
 _LENGTH = struct.Struct(">I")
@@ -46,7 +46,7 @@ repeat
     if dumped then
       found[#found + 1] = {key, redis.call('PEXPIRETIME', key), dumped}
       bytes = bytes + #dumped
-      if bytes > tonumber(ARGV[2]) then return {} end
+      if bytes > tonumber(ARGV[2]) then return false end
     end
   end
 until cursor == '0'
@@ -140,8 +140,8 @@ async def dump_keys(connection: Connection, folder: Path) -> tuple[Path, int]:
     with target.open("wb") as file:
         for workspace in await _workspaces(connection):
             pattern = prefix(workspace).replace("{", "\\{").replace("}", "\\}") + "*"
-            reply = await connection.command("EVAL", _DUMP, 0, pattern, WORKSPACE_BYTES_MAX)
-            if not reply:
+            reply = await connection.command("EVAL", _DUMP, 1, prefix(workspace), pattern, WORKSPACE_BYTES_MAX)
+            if reply is None:
                 raise InvalidBackup(
                     f"the workspace {workspace} is too large to copy: it has more than {WORKSPACE_BYTES_MAX >> 20} MB; "
                     "back up the store with its own snapshots (BGSAVE)"
@@ -155,14 +155,11 @@ async def dump_keys(connection: Connection, folder: Path) -> tuple[Path, int]:
 
 
 async def _workspaces(connection: Connection) -> list[str]:
-    """Return every workspace that has keys, starting with the keys of no workspace."""
-    names: set[str] = set()
-    cursor = b"0"
-    while True:
-        cursor, keys = await connection.command("SCAN", cursor, "MATCH", "cb:{*}:*", "COUNT", _SCAN_COUNT)
+    """Return every workspace, starting with the keys of no workspace. A scan alone can miss one whose slot moves."""
+    names = {each.decode() for each in await connection.command("SMEMBERS", _WORKSPACES_KEY)}
+    async for keys in scan(connection, "cb:{*}:*"):
         names.update(key.decode().partition("{")[2].partition("}")[0] for key in keys)
-        if cursor == b"0":
-            return sorted(names, key=lambda name: (name != NO_WORKSPACE, name))
+    return sorted(names, key=lambda name: (name != NO_WORKSPACE, name))
 
 
 async def check_empty(connection: Connection) -> None:
@@ -229,13 +226,8 @@ async def _restore_key(connection: Connection, key: _DumpedKey) -> None:
 
 
 async def _delete_keys(connection: Connection) -> None:
-    cursor = b"0"
-    while True:
-        cursor, keys = await connection.command("SCAN", cursor, "MATCH", "cb:{*}:*", "COUNT", _SCAN_COUNT)
-        if keys := [key for key in keys if key != _FORMAT_KEY.encode()]:
-            await connection.command("UNLINK", *keys)
-        if cursor == b"0":
-            return
+    async for keys in scan(connection, "cb:{*}:*"):
+        await asyncio.gather(*(connection.command("UNLINK", key) for key in keys if key != _FORMAT_KEY.encode()))
 
 
 def _batches(source: Path) -> Iterator[list[_DumpedKey]]:

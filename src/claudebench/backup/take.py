@@ -16,7 +16,7 @@ from claudebench.backup.record_copy import copy_rows, copy_sqlite
 from claudebench.backup.store_copy import dump_keys, has_record, read_schema_version, save_snapshot
 from claudebench.core.record.database import DATABASE_NONE, DatabaseAddress
 from claudebench.core.store.address import StoreAddress
-from claudebench.core.store.connection import Connection
+from claudebench.core.store.connection import Connection, create_connection
 from claudebench.core.store.datadir import DataDir
 from claudebench.core.store.engine import StoreEngine, parse_engine
 from claudebench.core.store.server import EmbeddedStore
@@ -151,7 +151,7 @@ async def _open_source(settings: Settings) -> AsyncIterator[BackupSource]:
 @asynccontextmanager
 async def open_connection(address: StoreAddress) -> AsyncIterator[Connection]:
     """Connect to a store for the duration of a block, with a timeout for large replies."""
-    connection = Connection(address, timeout_s=REPLY_TIMEOUT_S)
+    connection = create_connection(address, timeout_s=REPLY_TIMEOUT_S)
     await connection.open()
     try:
         yield connection

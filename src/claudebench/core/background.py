@@ -80,12 +80,12 @@ async def housekeep(
 ) -> None:
     """Forever: call `step` for each workspace until it returns a false value, at most `STEPS_MAX` times; then pause.
 
-    An error of the store ends the round. Every server runs this: steps are atomic, so no coordinator is needed.
+    An error of the store skips the workspace. Every server runs this: steps are atomic, so no coordinator is needed.
     """
     while True:
         began_s = monotonic()
-        with suppress(ClaudeBenchError):
-            for workspace in workspaces():
+        for workspace in workspaces():
+            with suppress(ClaudeBenchError):
                 for _ in range(STEPS_MAX):
                     if not await step(workspace):
                         break

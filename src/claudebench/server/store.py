@@ -13,7 +13,7 @@ import structlog
 
 from claudebench.core.log import stream
 from claudebench.core.store.address import StoreAddress
-from claudebench.core.store.connection import Connection
+from claudebench.core.store.connection import Connection, create_connection
 from claudebench.core.store.disk_reserve import DiskReserve
 from claudebench.core.store.requirements import NO_AOF, describe_loss, find_flaws, read_infos
 from claudebench.core.store.schema_version import check_schema_version
@@ -53,8 +53,8 @@ class ServerStore:
             ClaudeBenchError: the store cannot be started or reached, or its data is newer than this server.
         """
         address = await self._address(closing)
-        self.connection = Connection(address, scripts, confirm_replicas=self._settings.confirm_replicas)
-        self.blocking = Connection(address, stream.SCRIPTS)
+        self.connection = create_connection(address, scripts, confirm_replicas=self._settings.confirm_replicas)
+        self.blocking = self.connection if self.connection.is_cluster else Connection(address, stream.SCRIPTS)
         self.blocking.idle = self.connection.idle
         if self._embedded:
             reserve = self._embedded.reserve
@@ -66,8 +66,9 @@ class ServerStore:
         if not self._embedded:
             await self._check_requirements()
         await check_schema_version(self.connection)
-        await self.blocking.open(EXTERNAL_WITHIN_S)
-        closing.push_async_callback(self.blocking.close)
+        if self.blocking is not self.connection:
+            await self.blocking.open(EXTERNAL_WITHIN_S)
+            closing.push_async_callback(self.blocking.close)
 
     async def _check_requirements(self) -> None:
         flaws = await find_flaws(self.connection, self._settings)

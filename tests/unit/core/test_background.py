@@ -101,7 +101,7 @@ async def test_a_round_that_was_suspended_delays_the_next_one_by_a_bounded_time(
 
 
 async def test_housekeeping_outlives_the_store() -> None:
-    """If the store is unavailable, the round ends and the next one starts normally."""
+    """If the store fails for one workspace, the others and the next round follow normally."""
     steps: list[str] = []
 
     async def step(workspace: str) -> bool:
@@ -109,6 +109,6 @@ async def test_housekeeping_outlives_the_store() -> None:
         raise Unavailable("the store does not answer")
 
     running = asyncio.create_task(housekeep(lambda: ["a", "b"], step))
-    await eventually(lambda: len(steps) == 2)
+    await eventually(lambda: len(steps) == 4)
     running.cancel()
-    assert steps == ["a", "a"]
+    assert steps == ["a", "b", "a", "b"]

@@ -1,5 +1,7 @@
 """Reads new events of all workspaces with listeners: one `XREAD BLOCK` per process, on its own connection.
 
+A node of a Cluster refuses two slots in one command, so there each such workspace has its own read and socket.
+
 Each read continues after the last event that was sent, so no event is lost or repeated when the connection breaks. The
 listeners receive a gap if events are missing: the store was restored from an older state, or events were trimmed while
 the tailer was disconnected.
@@ -11,7 +13,9 @@ and the events that arrive meanwhile are sent in fewer writes.
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from itertools import islice
+from math import inf
 from time import monotonic, perf_counter
 from typing import TYPE_CHECKING, Any
 
@@ -38,6 +42,8 @@ if TYPE_CHECKING:
 _log_failure = ThrottledLog.to_log("error")
 _decode = msgspec.json.Decoder(Event).decode
 BLOCK_MS = 2_000
+SHORT_BLOCK_MS = 200  # if a read cannot be unblocked for a further workspace
+CONNECT_WITHIN_S = 0.5
 BATCH = 250
 RETRY_AFTER_S = 0.1
 UNBLOCK_EVERY_S = 0.005
@@ -46,23 +52,19 @@ PAUSE_FROM_S = 0.001
 
 
 class Tailer:
-    """`connection` must not be used for anything else, because the tailer blocks it."""
+    """`connection` must not be used for anything else, because the tailer blocks it, unless it is to a Cluster."""
 
     def __init__(self, log: EventLog, connection: Connection, frames_max: int = FRAMES_MAX) -> None:
         self.stats = FeedStats()
         self.catalogue = log.catalogue
-        self.is_current = True  # False after a failed read, until the next one succeeds
-        self._read_at_s = 0.0  # when the last read ended
         self._log = log
-        self._connection = connection
-        self._own_log = EventLog(connection, log.catalogue)
+        self._shared = FeedReader(log, connection)
+        self._readers: dict[str, FeedReader] = {}  # on a Cluster, by workspace
+        self._tasks: set[asyncio.Task[None]] = set()
         self._frames_max = frames_max
         self._feeds: dict[str, WorkspaceFeed] = {}
         self._pages = asyncio.Semaphore(PAGES_AT_ONCE)
         self._wanted = asyncio.Event()
-        self._generation = 0
-        self._client = 0  # the client id of the connection, or 0 if its read cannot be unblocked
-        self._watched: frozenset[str] = frozenset()
 
     async def join(self, workspace: str, sink: Sink, type_filter: TypeFilter, begin: str = "") -> FeedListener:
         """Add a listener that starts after the position `begin`, or with the next event.
@@ -93,49 +95,98 @@ class Tailer:
         events = [_decode(frame.json) for frame in frames if accepts(frame.type)]
         return EventPage(events, frames[-1].id < ring.last, frames[-1].position, "")
 
+    def is_current(self, workspace: str) -> bool:
+        """Return False after a failed read of a workspace, until the next one succeeds."""
+        return self._readers.get(workspace, self._shared).is_current
+
     @property
     def lag_s(self) -> float:
         """The time for which a read is overdue; 0 while reads succeed or nobody listens."""
-        return max(monotonic() - self._read_at_s - BLOCK_MS / 1000, 0.0) if self._feeds else 0.0
+        times = (each.read_at_s for each in (self._shared, *self._readers.values()) if each.feeds)
+        return max(monotonic() - min(times, default=inf) - BLOCK_MS / 1000, 0.0)
 
     async def run(self) -> None:
         """Read and send events until cancelled."""
-        while True:
-            await self._wanted.wait()
-            try:
-                await self._read_once()
-            except ClaudeBenchError:
-                self.is_current = False
-                await asyncio.sleep(RETRY_AFTER_S)
-            except Exception as error:  # noqa: BLE001 - after any error, the listeners still need events
-                self.is_current = False
-                _log_failure("new events could not be read from the log", exc_info=error)
-                await asyncio.sleep(RETRY_AFTER_S)
-            for feed in list(self._feeds.values()):
-                feed.cut_stalled()
+        try:
+            while await self._wanted.wait():
+                await self._shared.read()
+        finally:
+            for task in self._tasks:
+                task.cancel()
+            await asyncio.gather(*self._tasks, return_exceptions=True)
 
     async def _open(self, workspace: str) -> WorkspaceFeed:
         last = (await self._log.check_position(workspace, "")).last or BEGINNING
-        if not self._feeds:
-            self._read_at_s = monotonic()
         if workspace not in self._feeds:
-            ring = Ring(last, self._frames_max)
+            ring, reader = Ring(last, self._frames_max), self._reader_of(workspace)
 
             def close() -> None:
                 if self._feeds.get(workspace) is feed:
-                    del self._feeds[workspace]
+                    del self._feeds[workspace], reader.feeds[workspace]
                 if not self._feeds:
                     self._wanted.clear()
 
-            feed = WorkspaceFeed(workspace, self._log, ring, self.stats, self._pages, close)
-            self._feeds[workspace] = feed
-            self._wanted.set()
-            asyncio.get_running_loop().call_soon(self._unblock_read, workspace)
+            feed = self._feeds[workspace] = WorkspaceFeed(workspace, self._log, ring, self.stats, self._pages, close)
+            reader.add(feed)
         return self._feeds[workspace]
+
+    def _reader_of(self, workspace: str) -> FeedReader:
+        connection = self._shared.connection
+        if not connection.is_cluster:
+            self._wanted.set()
+            return self._shared
+        if workspace not in self._readers:
+            reader = self._readers[workspace] = FeedReader(self._log, connection.for_blocking(workspace))
+            self._tasks.add(task := asyncio.create_task(self._follow(workspace, reader), name="tailer"))
+            task.add_done_callback(self._tasks.discard)
+        return self._readers[workspace]
+
+    async def _follow(self, workspace: str, reader: FeedReader) -> None:
+        """Read one workspace of a Cluster for as long as it has listeners."""
+        try:
+            await reader.connection.open(CONNECT_WITHIN_S)
+            while reader.feeds:
+                await reader.read()
+        finally:
+            del self._readers[workspace]
+            await reader.connection.close()
+
+
+class FeedReader:
+    """Reads the events of `feeds` with one blocking command on `connection`."""
+
+    def __init__(self, log: EventLog, connection: Connection) -> None:
+        self.connection = connection
+        self.feeds: dict[str, WorkspaceFeed] = {}
+        self.is_current = True  # False after a failed read, until the next one succeeds
+        self.read_at_s = 0.0  # when the last read ended
+        self._log = log
+        self._own_log = EventLog(connection, log.catalogue)
+        self._generation = 0
+        self._client = 0  # the client id of the connection, or 0 if its read cannot be unblocked
+        self._watched: frozenset[str] = frozenset()
+
+    def add(self, feed: WorkspaceFeed) -> None:
+        if not self.feeds:
+            self.read_at_s = monotonic()
+        self.feeds[feed.workspace] = feed
+        asyncio.get_running_loop().call_soon(self._unblock_read, feed.workspace)
+
+    async def read(self) -> None:
+        """Wait for events and send them; pause after an error."""
+        try:
+            await self._read_once()
+        except Exception as error:  # noqa: BLE001 - after any error, the listeners still need events
+            self.is_current = False
+            if not isinstance(error, ClaudeBenchError):
+                _log_failure("new events could not be read from the log", exc_info=error)
+            await asyncio.sleep(RETRY_AFTER_S)
+        for feed in list(self.feeds.values()):
+            feed.cut_stalled()
 
     def _unblock_read(self, workspace: str) -> None:
         """End the blocked read, so that the next one includes this workspace."""
-        if workspace in self._watched or workspace not in self._feeds or not self._client:
+        if workspace in self._watched or workspace not in self.feeds or not self._client:
             return
         try:
             self._log.connection.command("CLIENT", "UNBLOCK", self._client).add_done_callback(self._check_unblocked)
@@ -145,28 +196,31 @@ class Tailer:
 
     def _check_unblocked(self, reply: asyncio.Future[Any]) -> None:
         if not reply.cancelled() and reply.exception():
-            self._client = 0  # the store does not permit it: reads end after BLOCK_MS
+            self._client = 0  # the store does not permit it: reads end after SHORT_BLOCK_MS
 
     async def _read_once(self) -> None:
-        generation = self._connection.generation
+        generation = self.connection.generation
         if generation != self._generation:
             self._client = 0
-            self._client = await self._connection.command("CLIENT", "ID")
-            for feed in list(self._feeds.values()):
+            if not self.connection.is_cluster:
+                with suppress(ClaudeBenchError):  # some stores forbid it
+                    self._client = await self.connection.command("CLIENT", "ID")
+            for feed in list(self.feeds.values()):
                 await self._check_gap(feed)
-            if generation != self._connection.generation:
+            if generation != self.connection.generation:
                 return
             self._generation = generation
-        feeds = {_key(workspace): feed for workspace, feed in self._feeds.items()}
+        feeds = {_key(workspace): feed for workspace, feed in self.feeds.items()}
         if feeds:
             await self._read(feeds)
 
     async def _read(self, feeds: dict[bytes, WorkspaceFeed]) -> None:
         self._watched = frozenset(feed.workspace for feed in feeds.values())
         positions = [feed.ring.position for feed in feeds.values()]
-        command: CommandArguments = ("XREAD", "COUNT", BATCH, "BLOCK", BLOCK_MS, "STREAMS", *feeds, *positions)
+        block_ms = BLOCK_MS if self._client or self.connection.is_cluster else SHORT_BLOCK_MS
+        command: CommandArguments = ("XREAD", "COUNT", BATCH, "BLOCK", block_ms, "STREAMS", *feeds, *positions)
         try:
-            reply = await self._connection.command(*command)
+            reply = await self.connection.command(*command)
         finally:
             self._watched = frozenset()
         started_s = perf_counter()
@@ -176,7 +230,7 @@ class Tailer:
                 await self._check_gap(feed)
             frames = (Frame(decode_event(position.decode(), fields)) for position, fields in entries)
             feed.publish([frame for frame in frames if frame.id > feed.ring.last])  # a gap may have moved `last`
-        self.is_current, self._read_at_s = True, monotonic()
+        self.is_current, self.read_at_s = True, monotonic()
         await asyncio.sleep(0)
         took_s = perf_counter() - started_s
         if took_s > PAUSE_FROM_S:

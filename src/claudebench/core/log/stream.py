@@ -128,7 +128,10 @@ class EventLog:
         self.catalogue.check_type(type_)
         self.connection.on_change(origin.workspace)
         arguments = (*origin.script_arguments, type_, subject, payload, *attempt, *previous)
-        return self.connection.run(APPEND_ONCE, origin.workspace, *arguments, span_id=origin.span_id)
+        # Not through the router of a Cluster, which would send it again on another socket than that of its writer.
+        return self.connection.at(origin.workspace).run(
+            APPEND_ONCE, origin.workspace, *arguments, span_id=origin.span_id
+        )
 
     async def page(
         self, workspace: str, after: str, limit: int, types: Iterable[str] = (), subject: str = ""

@@ -60,7 +60,7 @@ class EventVersions:
     def find(self, workspace: str) -> int:
         """Return the version of a workspace, or `UNKNOWN` if its events are not followed or cannot be read now."""
         followed = self._followed.get(workspace)
-        return followed.version if followed and self._tailer.is_current else UNKNOWN
+        return followed.version if followed and self._tailer.is_current(workspace) else UNKNOWN
 
     def keep(self, workspaces: Container[str]) -> None:
         """Stop following all other workspaces."""

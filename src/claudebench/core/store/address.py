@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import random
 import ssl
 from dataclasses import dataclass, field, replace
 from functools import cached_property
@@ -52,6 +53,7 @@ class StoreAddress:
     ssl_keyfile: str = ""
     sentinel_username: str = ""
     sentinel_password: str = field(default="", repr=False)
+    nodes: list[tuple[str, int]] = field(default_factory=list, init=False, compare=False, repr=False)  # of a Cluster
     _sockets: set[StoreSocket] = field(default_factory=set, init=False, compare=False, repr=False)
 
     @classmethod
@@ -151,6 +153,8 @@ class StoreAddress:
             from claudebench.core.store.sentinel import follow_primary  # noqa: PLC0415 - few servers need it
 
             host, port = await follow_primary(self, socket)
+        elif self.kind == "cluster":
+            host, port = random.choice(self.nodes or self.seeds)  # noqa: S311 - any node receives all messages
         if self.socket:
             await loop.create_unix_connection(lambda: socket, self.socket)
         else:

@@ -50,6 +50,7 @@ MIN_VERSION: Final = (7, 0)
 TIMEOUT_S: Final = 4.5
 """Less than the timeout of most commands, so that the first call that the store does not answer marks it as silent."""
 PREPARE_EVERY_S: Final = 0.01  # a text takes 1 ms
+CONNECT_ERRORS: Final = (OSError, ClaudeBenchError, hiredis.HiredisError, TimeoutError)
 _CAN_WRITE: Final = "#!lua flags=allow-oom\nreturn 1"  # the store refuses it wherever it would refuse a write
 
 
@@ -72,6 +73,7 @@ class Connection:
         self._confirmations: Confirmations | None = None
         self.run_id = ""  # of the store process behind the newest socket
         self.address = address
+        self.is_cluster = False
         self.scripts = tuple(scripts)
         self.version: tuple[int, ...] = ()
         self._has_connected, self._store_run_id = False, ""
@@ -101,6 +103,10 @@ class Connection:
     def at(self, workspace: str) -> Connection:  # noqa: ARG002 - matters in a Cluster
         """Return the connection to the primary that has a workspace, for a `command` with a key."""
         return self
+
+    def for_blocking(self, workspace: str) -> Connection:
+        """Return a new connection that follows one workspace of a Cluster. The caller opens and closes it."""
+        raise NotImplementedError
 
     @property
     def waiting_calls(self) -> int:
@@ -267,7 +273,7 @@ class Connection:
                 protocol = await self._connect()
                 backoff.reset()
                 await self._serve(protocol)
-            except (OSError, ClaudeBenchError, hiredis.HiredisError, TimeoutError) as error:
+            except CONNECT_ERRORS as error:
                 if isinstance(error, SettingsError) and not self._has_connected:
                     raise
                 if (message := self.address.explain(error)) != self._last_error:
@@ -311,7 +317,13 @@ class Connection:
 
     async def _log_in(self, protocol: RespProtocol) -> dict[str, str]:
         """Connect a socket to the primary, and return its `INFO`."""
-        await self.address.connect(protocol)
+        info = await self._open_socket(protocol, self.address)
+        if info.get("role") == "slave":
+            raise Unavailable("the address leads to a replica, not to the primary", reason="replica")
+        return info
+
+    async def _open_socket(self, protocol: RespProtocol, address: StoreAddress) -> dict[str, str]:
+        await address.connect(protocol)
         try:
             for command in self.address.handshake_commands():
                 await protocol.send(command)
@@ -320,10 +332,13 @@ class Connection:
             if error.data.get("reason") == "login":
                 raise SettingsError(f"the store at {self.address} rejected the login: {error}") from None
             raise
-        if info.get("redis_mode", info.get("server_mode")) == "sentinel":
-            raise SettingsError(f"{self.address} is a Sentinel; use redis+sentinel://HOST:PORT,HOST:PORT/NAME")
-        if info.get("role") == "slave":
-            raise Unavailable("the address leads to a replica, not to the primary", reason="replica")
+        mode = info.get("redis_mode", info.get("server_mode"))
+        if mode == "sentinel":
+            raise SettingsError(f"{address} is a Sentinel; use redis+sentinel://HOST:PORT,HOST:PORT/NAME")
+        if mode == "cluster" and not self.is_cluster:
+            raise SettingsError(f"{address} is a node of a Cluster; use redis+cluster://HOST:PORT,HOST:PORT")
+        if mode == "standalone" and self.is_cluster:
+            raise SettingsError(f"{address} is not a node of a Cluster; use redis:// instead of redis+cluster://")
         return info
 
     async def _prepare(self, protocol: RespProtocol, info: dict[str, str]) -> None:
@@ -355,6 +370,15 @@ class Connection:
 
 async def _no_commands() -> list[Any]:
     return []
+
+
+def create_connection(address: StoreAddress, scripts: Sequence[LuaScript] = (), **options: Any) -> Connection:
+    """Return a connection for any kind of address. The options are those of `Connection`."""
+    if address.kind != "cluster":
+        return Connection(address, scripts, **options)
+    from claudebench.core.store.shards import ShardRouter  # noqa: PLC0415 - few servers need it
+
+    return ShardRouter(address, scripts, **options)
 
 
 def parse_info(info: bytes) -> dict[str, str]:

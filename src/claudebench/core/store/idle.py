@@ -16,7 +16,7 @@ from time import monotonic
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Mapping, Sequence
 
 IDLE_AFTER_S = 3.0  # longer than the normal pause of any loop that uses `sleep`
 IDLE_PAUSE_S = 60.0
@@ -45,9 +45,10 @@ class IdleState:
             self._woken.set()
             self._woken = asyncio.Event()
 
-    def observe(self, info: Mapping[str, str], requested_s: float) -> None:
-        """Apply a reply to `INFO`. With a store that hides its count of writes, the server is never idle."""
-        version = tuple(map(info.get, (WRITE_COUNT, "rdb_last_save_time", "run_id", "total_error_replies")))
+    def observe(self, infos: Sequence[Mapping[str, str]], requested_s: float) -> None:
+        """Apply the `INFO` of each primary. With a store that hides its count of writes, the server is never idle."""
+        names, info = (WRITE_COUNT, "rdb_last_save_time", "run_id", "total_error_replies"), infos[0]
+        version = tuple(each.get(name) for each in infos for name in names)
         offset_s = int(info.get("server_time_usec", 0)) / 1e6 - monotonic()
         if version != self._version or WRITE_COUNT not in info or abs(offset_s - self._clock_offset_s) > CLOCK_JUMP_S:
             self._version, self._clock_offset_s = version, offset_s

@@ -65,11 +65,16 @@ async def find_newer_version(connection: Connection) -> int:
 
 async def _workspaces(connection: Connection) -> AsyncIterator[str]:
     """Yield every workspace of the store, possibly more than once. This scans all keys, so use it only at start."""
-    cursor = b"0"
-    while True:
-        cursor, keys = await connection.command("SCAN", cursor, "MATCH", "cb:{*}:meta6", "COUNT", SCAN_COUNT)
+    async for keys in scan(connection, "cb:{*}:meta6"):
         for key in keys:
             if found := _WORKSPACE_META.fullmatch(key):
                 yield found[1].decode()
-        if cursor == b"0":
-            return
+
+
+async def scan(connection: Connection, pattern: str) -> AsyncIterator[list[bytes]]:
+    """Yield the matching keys of all primaries, in pages. Keys whose slot moves meanwhile can be missing."""
+    for primary in connection.primaries:
+        cursor = None
+        while cursor != b"0":
+            cursor, keys = await primary.command("SCAN", cursor or 0, "MATCH", pattern, "COUNT", SCAN_COUNT)
+            yield keys

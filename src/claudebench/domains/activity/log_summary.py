@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -64,15 +65,12 @@ class LogSummaries:
     async def find_changed(self, positions: Mapping[str, str]) -> tuple[int, set[str]]:
         """Return the time of the store, and the workspaces whose log has events after a position.
 
-        This takes one request for all workspaces. '' as a position is ignored.
+        This takes one round trip for all workspaces. '' as a position is ignored.
         """
-        streams = {f"{prefix(name)}{KEYS['ev'].tail}".encode(): name for name, after in positions.items() if after}
-        time = self.connection.command("TIME")
-        if not streams:
-            return _milliseconds(await time), set()
-        after = [positions[name] for name in streams.values()]
-        found = await self.connection.command("XREAD", "COUNT", 1, "STREAMS", *streams, *after)
-        return _milliseconds(await time), {streams[key] for key, _ in found or ()}
+        streams = {name: (prefix(name) + KEYS["ev"].tail, after) for name, after in positions.items() if after}
+        reads = (self.connection.command("XREAD", "COUNT", 1, "STREAMS", *each) for each in streams.values())
+        time, *found = await asyncio.gather(self.connection.command("TIME"), *reads)
+        return _milliseconds(time), {name for name, events in zip(streams, found, strict=True) if events}
 
 
 def _milliseconds(time: list[bytes]) -> int:

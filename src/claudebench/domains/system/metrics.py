@@ -167,24 +167,27 @@ class MetricsCollector:
     _command_infos: list[model.CommandInfo] = field(default_factory=list)
 
     async def poll_store(self) -> None:
-        """Measure the store, find out whether it is idle, and log when its memory becomes low or normal again.
+        """Measure the fullest primary, find out whether the store is idle, and log when memory becomes low or normal.
 
         Raises:
             ClaudeBenchError: the store does not answer.
         """
         requested_s = monotonic()
+        command = ("INFO", "server", "memory", "persistence", "stats", "replication")
         try:
-            sections = "server", "memory", "persistence", "stats", "replication"
-            info = parse_info(await self.connection.command("INFO", *sections))
+            infos = [parse_info(await each.command(*command)) for each in self.connection.primaries]
         except ClaudeBenchError:
             self.connection.idle.wake()
             raise
-        self.connection.idle.observe(info, requested_s)
-        self.durability, self.eviction_problem = describe_loss(self.settings, [info]), find_eviction([info])
+        self.connection.idle.observe(infos, requested_s)
+        self.durability, self.eviction_problem = describe_loss(self.settings, infos), find_eviction(infos)
+        info = max(infos, key=lambda each: int(each["used_memory"]) / (int(each.get("maxmemory", 0)) or 2**64))
         was_low = self.is_memory_low
         self.memory_bytes, self.memory_max_bytes = int(info["used_memory"]), int(info.get("maxmemory", 0))
-        self.has_aof = info.get("aof_enabled") == "1"
-        self.is_aof_ok = "err" not in {info.get("aof_last_write_status"), info.get("aof_last_bgrewrite_status")}
+        self.has_aof = all(each.get("aof_enabled") == "1" for each in infos)
+        self.is_aof_ok = all(
+            each.get(f"aof_last_{kind}_status") != "err" for each in infos for kind in ("write", "bgrewrite")
+        )
         if self.is_memory_low != was_low:
             message = "the store is almost full: raise max_memory or delete data"
             log.warning(message if self.is_memory_low else "the store has space again", used_share=self.memory_share)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import msgspec
 
 from claudebench.core.cluster.servers import Servers
@@ -32,10 +34,11 @@ async def health(
     pause: DeliveryPause,
 ) -> model.Health:
     """Return the health of the server and of each service that it uses."""
-    store_problem = await collector.connection.problem()
+    by_shard = await asyncio.gather(*(each.problem() for each in collector.connection.primaries))
+    store_problem = "; ".join(filter(None, by_shard))
     problems = {"redis": store_problem and STORE_DOWN.format(store_problem), **collector.problems()}
     reasons = {name: problem for name, problem in problems.items() if problem}
-    status: model.HealthStatus = "unhealthy" if store_problem else "degraded" if reasons else "healthy"
+    status: model.HealthStatus = "unhealthy" if all(by_shard) else "degraded" if reasons else "healthy"
     services = {name: not problem for name, problem in problems.items()}
     return model.Health(
         status,

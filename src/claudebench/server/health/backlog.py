@@ -80,6 +80,7 @@ class BacklogMonitor:
     is_complete: bool = False
     read_at_s: float = field(default_factory=monotonic)
     _next_full_round_s: float = 0.0
+    _unmeasured: set[str] = field(default_factory=set)  # in this round
 
     async def run(self) -> None:
         sleep = partial(self.workspaces.connection.idle.sleep, idle_s=AGES_EVERY_S)
@@ -91,7 +92,10 @@ class BacklogMonitor:
         is_full_round = self.workspaces.is_loaded and began_s >= self._next_full_round_s
         if is_full_round:
             wanted += self.measured if self.is_complete else self.workspaces.known()
+        self._unmeasured = set(wanted)
         yield from dict.fromkeys(wanted)
+        if self._unmeasured:
+            return
         self.read_at_s = began_s
         if is_full_round:
             self.is_complete, self._next_full_round_s = True, began_s + AGES_EVERY_S
@@ -105,6 +109,7 @@ class BacklogMonitor:
         late_groups = [each for each in groups if each.behind_ms or each.dead_letters or each.has_gap]
         stuck_tasks = tasks.blocked + await self.stalled_queues.check(workspace, tasks.waiting_ms)
         backlog = WorkspaceBacklog(tasks, queues, sessions, late_groups, stuck_tasks)
+        self._unmeasured.discard(workspace)
         if backlog.is_empty:
             self.measured.pop(workspace, None)
         else:

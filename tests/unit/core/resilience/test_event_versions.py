@@ -25,7 +25,7 @@ class EventFeed:
     """A feed whose events come from the test."""
 
     catalogue = CATALOGUE
-    is_current = True
+    can_read = True
 
     def __init__(self) -> None:
         self.sinks: list[Sink] = []
@@ -34,6 +34,10 @@ class EventFeed:
         """Add a listener."""
         self.sinks.append(sink)
         return self
+
+    def is_current(self, _workspace: str) -> bool:
+        """Return `can_read`."""
+        return self.can_read
 
     def leave(self) -> None:
         """Remove the only listener."""
@@ -93,9 +97,9 @@ async def test_nothing_is_reused_while_events_cannot_be_read() -> None:
     feed = EventFeed()
     counter = Counter(feed)
     await counter.get()
-    feed.is_current = False
+    feed.can_read = False
     assert [await counter.get(), await counter.get()] == [2, 3]
-    feed.is_current = True
+    feed.can_read = True
     assert await counter.get() == 3
 
 

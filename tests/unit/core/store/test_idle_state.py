@@ -23,7 +23,7 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
 def poll(state: IdleState, clock: SimpleNamespace, after_s: float, info: dict[str, str] = INFO) -> bool:
     """Let time pass, apply a reply of the store, and return whether the server is idle."""
     clock.now_s += after_s
-    state.observe({"server_time_usec": str(int(clock.now_s * 1e6)), **info}, clock.now_s)
+    state.observe([{"server_time_usec": str(int(clock.now_s * 1e6)), **info}], clock.now_s)
     return state.is_idle
 
 

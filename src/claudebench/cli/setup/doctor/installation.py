@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from claudebench.cli.client import connect
 from claudebench.client.address import find_own_server
 from claudebench.core.store.address import StoreAddress
-from claudebench.core.store.connection import Connection
+from claudebench.core.store.connection import Connection, create_connection
 from claudebench.core.store.datadir import DataDir
 from claudebench.core.store.requirements import StoreFlaw, describe_loss, find_flaws, read_infos
 from claudebench.errors import ClaudeBenchError
@@ -85,16 +85,22 @@ class Installation:
 
 
 async def _read_store_facts(address: StoreAddress, settings: Settings) -> StoreFacts:
-    connection = Connection(address, timeout_s=STORE_WITHIN_S)
+    connection = create_connection(address, timeout_s=STORE_WITHIN_S)
     await connection.open(STORE_WITHIN_S)
     try:
-        began, clock_s = time.perf_counter(), time.time()
-        seconds, micros = await connection.command("TIME")
-        latency_s = time.perf_counter() - began
-        ahead_s = int(seconds) + int(micros) / 1e6 - clock_s - latency_s / 2
+        latencies, offsets = zip(*[await _read_clock(each) for each in connection.primaries], strict=True)
+        latency_s, ahead_s = max(latencies), max(offsets, key=abs)
         infos, flaws = await read_infos(connection), await find_flaws(connection, settings)
         name = "valkey" if "valkey_version" in infos[0] else "redis"
         version = ".".join(map(str, connection.version))
         return StoreFacts(f"{name} {version}", latency_s * 1e3, ahead_s, flaws, describe_loss(settings, infos))
     finally:
         await connection.close()
+
+
+async def _read_clock(primary: Connection) -> tuple[float, float]:
+    """Return the round trip, and how far the clock of the store is ahead, in seconds."""
+    began, clock_s = time.perf_counter(), time.time()
+    seconds, micros = await primary.command("TIME")
+    latency_s = time.perf_counter() - began
+    return latency_s, int(seconds) + int(micros) / 1e6 - clock_s - latency_s / 2

@@ -1,0 +1,278 @@
+"""A Redis Cluster: routes each call to the `Connection` of the primary that has its workspace.
+
+All keys of a workspace share one hash tag, and so one slot. The topology is read again after `MOVED` or `CLUSTERDOWN`,
+and while a primary is silent. A stale one leads to one of these again, so any node may be asked.
+
+`ASK` is never followed. A script declares only the prefix of its keys, so the target of a slot migration would run it
+on a half-moved workspace. Such a call fails with `not_done` until the migration has ended.
+See https://redis.io/docs/latest/operate/oss_and_stack/reference/cluster-spec/.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import random
+from binascii import crc_hqx
+from contextlib import suppress
+from functools import partial
+from itertools import count
+from typing import TYPE_CHECKING, Any, Final
+
+from claudebench.core.store.connection import CONNECT_ERRORS, Connection
+from claudebench.core.store.resp import SILENCE_S
+from claudebench.core.store.schema_version import NO_WORKSPACE
+from claudebench.errors import ClaudeBenchError, SettingsError, Unavailable
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from claudebench.core.store.address import StoreAddress
+    from claudebench.core.store.origin import Origin
+    from claudebench.core.store.resp import Argument, RespProtocol
+    from claudebench.core.store.script import LuaScript
+
+    Send = Callable[[Connection], asyncio.Future[Any]]
+
+log = logging.getLogger("claudebench.core.store")
+
+SLOTS: Final = 16_384
+CHECK_EVERY_S: Final = 0.25
+READ_PAUSE_S: Final = 0.02
+READ_WITHIN_S: Final = 2.0
+
+
+class Shard(Connection):
+    """The connection to one node. With `workspace`, it is to whichever node has that workspace."""
+
+    def __init__(self, router: ShardRouter, address: StoreAddress, workspace: str = "", **options: Any) -> None:
+        super().__init__(address, router.scripts, **options)
+        self._router, self._workspace = router, workspace
+        self.running, self.idle, self.has_checks = router.running, router.idle, True
+        self.on_change = lambda name: router.on_change(name)  # noqa: PLW0108 - it is set later
+        self.is_cluster = self._has_connected = True  # so it retries after any error
+
+    async def open(self, timeout_s: float = 10.0) -> None:
+        """Keep connected until `close`, and wait for the first connection for up to `timeout_s` seconds."""
+        self.start()
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self._connected.wait(), timeout_s)
+
+    def start(self) -> None:
+        self._reconnect_task = self._reconnect_task or asyncio.create_task(self._keep_connected(), name="shard")
+
+    async def problem(self) -> str:
+        problem = await super().problem()
+        with suppress(ClaudeBenchError):
+            if not problem and b"cluster_state:ok" not in await self.command("CLUSTER", "INFO"):
+                problem = "it reports that the Cluster is down"
+        return problem and f"shard {self.address.host}:{self.address.port}: {problem}"
+
+    async def _connect(self) -> RespProtocol:
+        if self._workspace:
+            self.address = self._router.at(self._workspace).address
+        protocol = await super()._connect()
+        self._router.generation += not self._workspace
+        return protocol
+
+    def _on_error_reply(self, text: str) -> None:
+        super()._on_error_reply(text)
+        if text.startswith(("MOVED", "CLUSTERDOWN")):
+            self._router.refresh(self.address if text.startswith("MOVED") else None)
+            if self._workspace and self._protocol:
+                asyncio.get_running_loop().call_soon(self._protocol.abort)
+
+
+class ShardRouter(Connection):
+    """Has no socket of its own. `generation` also changes with the topology. It is silent while any primary is."""
+
+    def __init__(self, address: StoreAddress, scripts: Sequence[LuaScript] = (), **options: Any) -> None:
+        super().__init__(address, scripts, **options)
+        self.is_cluster, self._options = True, options
+        self._nodes = {seed: address.node(*seed) for seed in address.seeds}
+        self._shards: dict[StoreAddress, Shard] = {}  # also former primaries, until their calls are answered
+        self._ranges: list[tuple[int, int, StoreAddress]] = []
+        self._primaries: list[Connection] = []
+        self._slots: list[Connection] = [Shard(self, address)] * SLOTS  # never connected: the slot has no node
+        self._numbers = count()
+        self._last_calls: dict[int, tuple[int, Connection]] = {}  # by slot
+        self._resends: list[Callable[[], None]] = []
+        self._is_stale = asyncio.Event()
+        self._ask_first: StoreAddress | None = None
+
+    @property
+    def primaries(self) -> list[Connection]:
+        return self._primaries
+
+    def at(self, workspace: str) -> Connection:
+        return self._slots[_slot(workspace)]
+
+    def for_blocking(self, workspace: str) -> Connection:
+        return Shard(self, self.at(workspace).address, workspace)
+
+    @property
+    def waiting_calls(self) -> int:
+        return sum(each.waiting_calls for each in self._primaries)
+
+    @property
+    def is_up(self) -> bool:
+        return all(each.is_up for each in self._primaries)
+
+    def is_silent(self, after_s: float) -> bool:
+        return any(each.is_silent(after_s) for each in self._primaries)
+
+    def was_silent(self, within_s: float) -> bool:
+        return any(each.was_silent(within_s) for each in self._primaries)
+
+    async def open(self, timeout_s: float = 10.0) -> None:
+        """Connect to all primaries; see `Connection.open`."""
+        try:
+            async with asyncio.timeout(timeout_s):
+                while not (await self._read_topology() and self._primaries):  # noqa: ASYNC110
+                    await asyncio.sleep(CHECK_EVERY_S)
+                self._reconnect_task = asyncio.create_task(self._follow_topology(), name="topology")
+                while not self.is_up:  # noqa: ASYNC110
+                    await asyncio.sleep(READ_PAUSE_S)
+        except BaseException as error:
+            reason = "; ".join([await each.problem() for each in self._primaries if not each.is_up]) or self._last_error
+            await self.close()
+            if not isinstance(error, TimeoutError):
+                raise
+            message = f"cannot connect to the Cluster at {self.address}: {reason or 'no node has a slot'}"
+            raise Unavailable(message, reason="store") from None
+        self.version, self.generation = min(each.version for each in self._primaries), 1
+
+    async def close(self) -> None:
+        await super().close()
+        await asyncio.gather(*(each.close() for each in self._shards.values()))
+        self._resend_all()
+
+    def run(self, script: LuaScript, workspace: str, *arguments: Argument, **options: Any) -> asyncio.Future[Any]:
+        return self._route(workspace, lambda shard: shard.run(script, workspace, *arguments, **options))
+
+    def change(self, script: LuaScript, origin: Origin, *arguments: Argument) -> asyncio.Future[Any]:
+        return self._route(origin.workspace, lambda shard: shard.change(script, origin, *arguments))
+
+    def command(self, *command: Argument) -> asyncio.Future[Any]:
+        """Send a command to the primary of its first key or channel; one without any to a primary that is up.
+
+        `PUBLISH` returns at least 1, because a node does not count the receivers on other nodes.
+        """
+        names = (each.decode("latin-1") if isinstance(each, bytes) else str(each) for each in command)
+        key = next((name for name in names if name.startswith("cb:{")), "")
+        if key and command[0] != "PUBLISH":
+            return self._route(key[4:].partition("}")[0], lambda shard: shard.command(*command))
+        # The same node for each message of a channel, so that they keep their order.
+        preferred = self.at(key[4:].partition("}")[0] or NO_WORKSPACE)
+        reply = next((each for each in (preferred, *self._primaries) if each.is_up), preferred).command(*command)
+        return asyncio.ensure_future(_at_least_one(reply)) if key else reply
+
+    def refresh(self, ask_first: StoreAddress | None) -> None:
+        """Read the topology soon."""
+        self._ask_first = ask_first
+        self._is_stale.set()
+
+    def _route(self, workspace: str, send: Send) -> asyncio.Future[Any]:
+        result = asyncio.get_running_loop().create_future()
+        self._attempt(result, send, _slot(workspace), next(self._numbers))
+        return result
+
+    def _attempt(self, result: asyncio.Future[Any], send: Send, slot: int, number: int) -> None:
+        shard = self._slots[slot]
+
+        def on_reply(reply: asyncio.Future[Any]) -> None:
+            error = reply.exception()
+            if result.done():
+                return
+            if isinstance(error, Unavailable) and error.data.get("reason") == "moved":
+                self._resends.append(partial(resend, error))
+                self._is_stale.set()
+            elif error:
+                result.set_exception(error)
+            else:
+                result.set_result(reply.result())
+
+        def resend(moved: Unavailable) -> None:
+            last_number, last_shard = self._last_calls[slot]
+            is_overtaken = last_number > number and last_shard is not shard  # a workspace keeps the order of its calls
+            if result.done():
+                return
+            try:
+                if is_overtaken or self._slots[slot] is shard:
+                    raise moved
+                self._attempt(result, send, slot, number)
+            except ClaudeBenchError as error:
+                result.set_exception(error)
+
+        send(shard).add_done_callback(on_reply)
+        self._last_calls[slot] = number, shard
+
+    def _resend_all(self) -> None:
+        resends, self._resends = self._resends, []
+        for resend in resends:
+            resend()
+
+    async def _follow_topology(self) -> None:
+        while True:
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._is_stale.wait(), CHECK_EVERY_S)
+            has_holes = sum(last + 1 - first for first, last, _ in self._ranges) < SLOTS
+            if self._is_stale.is_set() or has_holes or self.is_silent(SILENCE_S):
+                self._is_stale.clear()
+                with suppress(SettingsError):
+                    await self._read_topology()
+                self._resend_all()
+                await asyncio.sleep(READ_PAUSE_S)
+            for address, shard in list(self._shards.items()):
+                if shard not in self._primaries and (not shard.waiting_calls or shard.is_silent(SILENCE_S)):
+                    await self._shards.pop(address).close()
+                    address.close_sockets()
+
+    async def _read_topology(self) -> bool:
+        """Apply the view of the first node that replies; return False if none does."""
+        silent = [each.address for each in self._primaries if each.is_silent(SILENCE_S)]
+        first, self._ask_first = self._ask_first, None
+        for node in sorted(self._nodes.values(), key=lambda each: (each in silent, each != first, random.random())):  # noqa: S311
+            protocol = self._new_protocol()
+            try:
+                async with asyncio.timeout(READ_WITHIN_S):
+                    await self._open_socket(protocol, node)
+                    reply = await protocol.send(("CLUSTER", "SLOTS"))
+            except CONNECT_ERRORS as error:
+                if isinstance(error, SettingsError) and not self._primaries:
+                    raise
+                self._last_error = self._describe_error(error)
+            else:
+                await self._apply(reply, node.host)
+                return True
+            finally:
+                protocol.abort()
+        return False
+
+    async def _apply(self, reply: list[Any], default_host: str) -> None:
+        def address(host: bytes | None, port: int, *_: object) -> StoreAddress:
+            node = (host.decode() if host else default_host, port)
+            return self._nodes.setdefault(node, self.address.node(*node))
+
+        nodes = [[address(*node) for node in each[2:]] for each in reply]
+        self.address.nodes[:] = {(each.host, each.port) for group in nodes for each in group}
+        self._nodes = {node: self._nodes[node] for node in (*self.address.seeds, *self.address.nodes)}
+        ranges = sorted((first, last, group[0]) for (first, last, *_), group in zip(reply, nodes, strict=True))
+        if ranges == self._ranges:
+            return
+        primaries = dict.fromkeys(node for *_, node in ranges)
+        new = {node: Shard(self, node, **self._options) for node in primaries if node not in self._shards}
+        self._shards |= new
+        await asyncio.gather(*(each.open(SILENCE_S) for each in new.values()))  # else calls to them would fail
+        for first, last, node in ranges:
+            self._slots[first : last + 1] = [self._shards[node]] * (last + 1 - first)
+        self._ranges, self._primaries = ranges, [self._shards[node] for node in primaries]
+        self.generation += 1
+
+
+def _slot(workspace: str) -> int:
+    return crc_hqx(workspace.encode(), 0) % SLOTS
+
+
+async def _at_least_one(receivers: asyncio.Future[int]) -> int:
+    return max(await receivers, 1)
