@@ -24,7 +24,7 @@ from claudebench.core.store.origin import Origin
 from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.core.store.script import LuaScript
 from claudebench.core.telemetry.throttled_log import ThrottledLog
-from claudebench.errors import ClaudeBenchError
+from claudebench.errors import ClaudeBenchError, Unavailable
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -193,7 +193,12 @@ class Halts:
     async def _change(
         self, step: Literal["halt", "resume"], workspace: str, event: HaltEvent, reason: str = ""
     ) -> list[str]:
-        await self._run(step, workspace or ALL, reason, event.encode())
+        try:
+            await self._run(step, workspace or ALL, reason, event.encode())
+        except Unavailable:
+            with suppress(ClaudeBenchError):  # the primary has it, if only its replicas did not confirm it
+                await self.refresh()
+            raise
         missing, _ = await asyncio.gather(self._request_confirmations(), self._write_events())
         known = self.servers.known
         return [known[name].url or name if name in known else name for name in missing if name != self.servers.name]

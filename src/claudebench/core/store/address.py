@@ -10,6 +10,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Final, Literal
 from urllib.parse import parse_qsl, unquote, urlsplit
 
+from claudebench.core.store.sentinel import Sentinels, follow_primary
 from claudebench.errors import ClaudeBenchError, SettingsError
 
 if TYPE_CHECKING:
@@ -24,7 +25,7 @@ SENTINEL_OPTIONS: Final = ("sentinel_username", "sentinel_password")
 URL_FORM: Final = (
     "--redis-url must look like redis://127.0.0.1:6379/0, redis://user:password@host:6379/0 with the password "
     "percent-encoded, redis+sentinel://HOST:PORT,HOST:PORT/NAME, redis+cluster://HOST:PORT,HOST:PORT, the same with "
-    "rediss for TLS, or unix:///path/of/the.sock"
+    "rediss:// for TLS, or unix:///path/of/the.sock"
 )
 TRUST_HINT: Final = "use the host name in the certificate, and name its authority with ?ssl_ca_certs=FILE"
 CERTIFICATE_HINT: Final = "does it need a client certificate, or another one? Set ssl_certfile and ssl_keyfile"
@@ -150,9 +151,9 @@ class StoreAddress:
         """
         loop, host, port = asyncio.get_running_loop(), self.host, self.port
         if self.kind == "sentinel":
-            from claudebench.core.store.sentinel import follow_primary  # noqa: PLC0415 - few servers need it
-
-            host, port = await follow_primary(self, socket)
+            login = (self.sentinel_username, self.sentinel_password)
+            sentinels = Sentinels(self.seeds, self.service, *login, self.tls_context, self.explain)
+            host, port = await follow_primary(sentinels, socket)
         elif self.kind == "cluster":
             host, port = random.choice(self.nodes or self.seeds)  # noqa: S311 - any node receives all messages
         if self.socket:

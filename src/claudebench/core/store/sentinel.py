@@ -16,9 +16,9 @@ import hiredis
 from claudebench.errors import SettingsError, Unavailable
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator
+    from collections.abc import AsyncGenerator, Callable
+    from ssl import SSLContext
 
-    from claudebench.core.store.address import StoreAddress
     from claudebench.core.store.resp import StoreSocket
 
 POLL_EVERY_S: Final = 0.25
@@ -27,34 +27,45 @@ OTHERS_WITHIN_S: Final = 0.1  # after the first reply; a Sentinel often dies tog
 _ERRORS: Final = (OSError, hiredis.HiredisError, SettingsError)
 
 
+class Sentinels(NamedTuple):
+    """`service` is the name under which they know the primary."""
+
+    seeds: tuple[tuple[str, int], ...]
+    service: str
+    username: str
+    password: str
+    tls: SSLContext | None
+    explain: Callable[[BaseException], str]
+
+
 class Primary(NamedTuple):
     epoch: int
     node: tuple[str, int]
 
 
-async def follow_primary(address: StoreAddress, socket: StoreSocket) -> tuple[str, int]:
+async def follow_primary(sentinels: Sentinels, socket: StoreSocket) -> tuple[str, int]:
     """Return host and port of the primary, and close `socket` when a Sentinel names a newer one.
 
     Raises:
         Unavailable: no Sentinel replies.
         SettingsError: none names a primary, and one rejects the login or does not know the name.
     """
-    primary = await _find_primary(address)
-    for seed in address.seeds:
-        watch = asyncio.create_task(_watch(address, seed, primary, socket), name="sentinel")
+    primary = await _find_primary(sentinels)
+    for seed in sentinels.seeds:
+        watch = asyncio.create_task(_watch(sentinels, seed, primary, socket), name="sentinel")
         socket.closed.add_done_callback(lambda _, watch=watch: watch.cancel())  # type: ignore[misc]
     return primary.node
 
 
-async def _find_primary(address: StoreAddress) -> Primary:
+async def _find_primary(sentinels: Sentinels) -> Primary:
     async def ask(seed: tuple[str, int]) -> Primary | Exception:
         try:
-            async with aclosing(_poll(address, seed)) as replies:
+            async with aclosing(_poll(sentinels, seed)) as replies:
                 return await anext(replies)
         except _ERRORS as error:
             return error
 
-    tasks = [asyncio.create_task(ask(seed)) for seed in address.seeds]
+    tasks = [asyncio.create_task(ask(seed)) for seed in sentinels.seeds]
     try:
         for reply in asyncio.as_completed(tasks):
             if isinstance(await reply, Primary):
@@ -68,27 +79,27 @@ async def _find_primary(address: StoreAddress) -> Primary:
         return max(found)
     errors = [each for each in results if isinstance(each, Exception)]
     refusal = next((each for each in errors if isinstance(each, SettingsError)), None)
-    raise refusal or Unavailable(f"no Sentinel replies ({address.explain(errors[0])})", reason="sentinel")
+    raise refusal or Unavailable(f"no Sentinel replies ({sentinels.explain(errors[0])})", reason="sentinel")
 
 
-async def _watch(address: StoreAddress, seed: tuple[str, int], primary: Primary, socket: StoreSocket) -> None:
+async def _watch(sentinels: Sentinels, seed: tuple[str, int], primary: Primary, socket: StoreSocket) -> None:
     while True:
         with suppress(*_ERRORS):
-            async with aclosing(_poll(address, seed)) as replies:
+            async with aclosing(_poll(sentinels, seed)) as replies:
                 async for named in replies:
                     if named.epoch > primary.epoch and named.node != primary.node:
                         socket.abort()
         await asyncio.sleep(POLL_EVERY_S)
 
 
-async def _poll(address: StoreAddress, seed: tuple[str, int]) -> AsyncGenerator[Primary]:
+async def _poll(sentinels: Sentinels, seed: tuple[str, int]) -> AsyncGenerator[Primary]:
     """Yield the primary that one Sentinel names, at once and then every `POLL_EVERY_S`."""
     async with asyncio.timeout(REPLY_WITHIN_S):
-        reader, writer = await asyncio.open_connection(*seed, ssl=address.tls_context)
+        reader, writer = await asyncio.open_connection(*seed, ssl=sentinels.tls)
     parser = hiredis.Reader(encoding="utf-8", errors="replace")
 
     async def send(*command: str) -> Any:
-        writer.write(hiredis.pack_command(command))
+        writer.write(hiredis.pack_command(command))  # type: ignore[arg-type]
         async with asyncio.timeout(REPLY_WITHIN_S):
             while (reply := parser.gets()) is False:
                 if not (data := await reader.read(65_536)):
@@ -96,18 +107,18 @@ async def _poll(address: StoreAddress, seed: tuple[str, int]) -> AsyncGenerator[
                 parser.feed(data)
         if isinstance(reply, hiredis.ReplyError):
             raise SettingsError(
-                f"{seed[0]}:{seed[1]} does not name the primary {address.service!r} ({reply}). Check that it is a "
+                f"{seed[0]}:{seed[1]} does not name the primary {sentinels.service!r} ({reply}). Check that it is a "
                 "Sentinel, and the name and ?sentinel_password= in --redis-url"
             )
         return reply
 
     try:
-        if address.sentinel_password:
-            await send("AUTH", address.sentinel_username or "default", address.sentinel_password)
+        if sentinels.password:
+            await send("AUTH", sentinels.username or "default", sentinels.password)
         while True:
             # In this order, the address is never older than the epoch. The one in `fields` changes later.
-            fields = await send("SENTINEL", "MASTER", address.service)
-            host, port = await send("SENTINEL", "GET-MASTER-ADDR-BY-NAME", address.service)
+            fields = await send("SENTINEL", "MASTER", sentinels.service)
+            host, port = await send("SENTINEL", "GET-MASTER-ADDR-BY-NAME", sentinels.service)
             yield Primary(int(fields[fields.index("config-epoch") + 1]), (host, int(port)))
             await asyncio.sleep(POLL_EVERY_S)
     finally:

@@ -376,7 +376,6 @@ async def test_the_number_of_waiting_calls_is_limited() -> None:
     [
         ("LOADING Redis is loading the dataset in memory", Unavailable, "not_done"),
         ("BUSY Redis is busy running a script", Unavailable, "not_done"),
-        ("READONLY You can't write against a read only replica.", Unavailable, "not_done"),
         ("MOVED 3999 127.0.0.1:6381", Unavailable, "not_done"),
         ("ASK 3999 127.0.0.1:6381", Unavailable, "not_done"),
         ("CLUSTERDOWN The cluster is down", Unavailable, "not_done"),
@@ -396,6 +395,20 @@ async def test_errors_of_the_store(reply: str, kind: type[ClaudeBenchError], exp
 
         assert await outcome(call) == (kind, expected)
         await works(store, connection)
+
+
+async def test_a_primary_that_became_a_replica_is_left() -> None:
+    """After READONLY, the call is `not_done`, and all sockets of the address connect again."""
+    async with fake(GET) as (store, connection):
+        other = Connection(connection.address)
+        await other.open()
+        call = connection.run(GET, "w", 1)
+        await store.receive()
+        store.writers[0].write(b"-READONLY You can't write against a read only replica.\r\n")
+
+        assert await outcome(call) == (Unavailable, "not_done")
+        await eventually(lambda: (connection.generation, other.generation) == (2, 2))
+        await other.close()
 
 
 async def test_errors_of_a_script() -> None:

@@ -15,6 +15,7 @@ from tests.unit.domains.audit.audit_chains import KEYS, TAMPERINGS, WORKSPACE, c
 from claudebench.core.record.database import Database, DatabaseAddress
 from claudebench.core.record.tables import AUDIT
 from claudebench.core.store import connection as store
+from claudebench.core.store.address import StoreAddress
 from claudebench.domains.audit.hash_chain import EMPTY_HEAD, AuditHead, AuditKeyRange
 from claudebench.domains.audit.keys import AuditKeys
 from claudebench.domains.audit.writer import SCRIPTS, AuditWriter, read_newest, read_rows
@@ -51,7 +52,7 @@ async def database(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncItera
 
 @pytest.fixture
 async def connection(socket: str) -> AsyncIterator[store.Connection]:
-    opened = store.Connection(store.StoreAddress(socket=socket), SCRIPTS)
+    opened = store.Connection(StoreAddress(socket=socket), SCRIPTS)
     await opened.open()
     await opened.command("FLUSHALL")
     yield opened
