@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from click import command, get_current_context, option
+from click import UsageError, argument, command, get_current_context, option
 from click.core import ParameterSource
 from click.exceptions import Exit
 
@@ -67,15 +67,18 @@ def rebuild(json: bool, **server: Any) -> None:
 @command(epilog=example("claudebench loss"))
 @with_global_client
 @option("--recreate", is_flag=True, help="Create the lost tasks again that were not finished. Safe to repeat.")
-@option("--accept", metavar="CODE", default="", help="Accept the losses that were shown with this code.")
+@option("--accept", is_flag=True, help="Accept the losses that were shown with CODE.")
+@argument("code", default="", help="The code that this command has shown.")
 @json_option
-def loss(client: TerminalClient, recreate: bool, accept: str, json: bool) -> int:
+def loss(client: TerminalClient, recreate: bool, accept: bool, code: str, json: bool) -> int:
     """Show what the store has lost, and accept it. Needs the operator token.
 
     Covers all workspaces. With --recreate, it exits with 1 if tasks could not be read or created.
     """
+    if accept != bool(code):
+        raise UsageError("to accept a loss, type --accept and the code that claudebench loss shows")
     client.timeout_s = LOSS_WITHIN_S
-    result = client.call("loss.review", recreate=recreate, accept=accept)
+    result = client.call("loss.review", recreate=recreate, accept=code)
     tasks = [task for each in result["losses"] for task in each["tasks"]]
     if json:
         output.print_json(result)
