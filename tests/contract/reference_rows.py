@@ -1,8 +1,7 @@
 """The rows of the reference: what each contract test of the 2025 server checked, by table and row.
 
 Each row has a test in this folder, whose id contains the row number. `DIFFERENT` lists the rows on which this server
-differs on purpose, and `NOT_BUILT` those that it does not implement yet; `docs/assessment.md`, section *Contract rows*,
-gives the reasons.
+differs on purpose; `docs/assessment.md`, section *Contract rows*, gives the reasons.
 """
 
 from __future__ import annotations
@@ -259,11 +258,6 @@ def _read(tables: str) -> dict[str, str]:
 
 ROWS = _read(_TABLES)
 DIFFERENT = frozenset(_DIFFERENT.split())
-NOT_BUILT: frozenset[str] = frozenset()
-
-
-def _mark(row: str) -> list[pytest.MarkDecorator]:
-    return [pytest.mark.xfail(strict=True, reason="not built yet")] if row in NOT_BUILT else []
 
 
 def _id(row: str) -> str:
@@ -279,5 +273,5 @@ def cases(names: str, table: Mapping[str, Any]) -> pytest.MarkDecorator:
     """Parametrise a test by row number, with one value or a tuple of values for `names`."""
     parameters = [name.strip() for name in names.split(",") if name]
     values: Callable[[Any], tuple[Any, ...]] = (lambda value: (value,)) if len(parameters) == 1 else tuple
-    params = [pytest.param(each, *values(value), id=_id(each), marks=_mark(each)) for each, value in table.items()]
+    params = [pytest.param(each, *values(value), id=_id(each)) for each, value in table.items()]
     return pytest.mark.parametrize(("row", *parameters), params, indirect=["row"])

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from tests.contract.reference_rows import DIFFERENT, NOT_BUILT, ROWS
+from tests.contract.reference_rows import DIFFERENT, ROWS
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -55,19 +55,16 @@ def test_every_row_has_a_test() -> None:
 def test_every_difference_has_its_reason() -> None:
     """The assessment explains exactly the rows on which this server differs."""
     listed = _listed()
-    assert listed.keys() == DIFFERENT | NOT_BUILT
-    assert not DIFFERENT & NOT_BUILT
+    assert listed.keys() == DIFFERENT
     assert [row for row, cells in listed.items() if len(cells) != 3 or not all(cells)] == []
-    assert {row for row, cells in listed.items() if cells[-1].startswith("not built yet")} == NOT_BUILT
 
 
-@pytest.mark.parametrize("word", ["as is", "deliberately different", "not built yet"])
+@pytest.mark.parametrize("word", ["as is", "deliberately different"])
 def test_the_counts_of_the_assessment_are_right(word: str) -> None:
-    """The assessment states how many rows are equal, different and not built."""
+    """The assessment states how many rows are equal and different."""
     counts = {
-        "as is": len(ROWS) - len(DIFFERENT) - len(NOT_BUILT),
+        "as is": len(ROWS) - len(DIFFERENT),
         "deliberately different": len(DIFFERENT),
-        "not built yet": len(NOT_BUILT),
     }
     said = re.search(rf"(\d+) {word}", ASSESSMENT.read_text(encoding="utf-8").partition("\n## Contract rows\n")[2])
     assert said

@@ -69,7 +69,7 @@ async def test_all_sockets_follow_a_planned_failover(tmp_path: Path) -> None:
                 return is_new and await connection.command("PUBLISH", "channel", "") == 1
 
             await eventually(have_moved)
-            assert direct.generation == 1, "Sentinel has closed the sockets, not the server"
+            assert await port_of(direct) == old.port, "the sockets moved only when Sentinel closed them"
         running.cancel()
 
 
