@@ -53,6 +53,8 @@ class ServerStore:
             ClaudeBenchError: the store cannot be started or reached, or its data is newer than this server.
         """
         address = await self._address(closing)
+        if not self._embedded:
+            await self._check_requirements(create_connection(address, scripts))
         self.connection = create_connection(address, scripts, confirm_replicas=self._settings.confirm_replicas)
         self.blocking = self.connection if self.connection.is_cluster else Connection(address, stream.SCRIPTS)
         self.blocking.idle = self.connection.idle
@@ -63,21 +65,24 @@ class ServerStore:
         await self.connection.open(EMBEDDED_WITHIN_S if self._embedded else EXTERNAL_WITHIN_S)
         closing.push_async_callback(self.connection.close)
         self.durability = describe_loss(self._settings, await read_infos(self.connection))
-        if not self._embedded:
-            await self._check_requirements()
+        if NO_AOF in self.durability:
+            log.warning(NO_AOF, fix="set appendonly to yes in the store")
         await check_schema_version(self.connection)
         if self.blocking is not self.connection:
             await self.blocking.open(EXTERNAL_WITHIN_S)
             closing.push_async_callback(self.blocking.close)
 
-    async def _check_requirements(self) -> None:
-        flaws = await find_flaws(self.connection, self._settings)
+    async def _check_requirements(self, trial: Connection) -> None:
+        """Use a connection of its own, because one that confirms changes does not stay open without `WAIT`."""
+        await trial.open(EXTERNAL_WITHIN_S)
+        try:
+            flaws = await find_flaws(trial, self._settings)
+        finally:
+            await trial.close()
         if fatal := [f"{each.problem}; {each.fix}" for each in flaws if each.is_fatal]:
             raise SettingsError(". Also, ".join(fatal))
         for each in flaws:
             log.warning(each.problem, fix=each.fix)
-        if NO_AOF in self.durability:
-            log.warning(NO_AOF, fix="set appendonly to yes in the store")
 
     async def _address(self, closing: AsyncExitStack) -> StoreAddress:
         settings = self._settings

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from claudebench.core.store.connection import count_replicas, parse_info
-from claudebench.core.store.keys import prefix
 from claudebench.errors import Internal, Unavailable
 
 if TYPE_CHECKING:
@@ -28,9 +27,11 @@ class StoreFlaw(NamedTuple):
     is_fatal: bool = True
 
 
-CHANNELS: Final = StoreFlaw("servers cannot reach each other", "grant its user the channels: &cb:* +@pubsub")
-CLIENT_ID: Final = StoreFlaw("new event streams can start late", "grant its user +client|id", is_fatal=False)
-WAIT: Final = StoreFlaw("replicas cannot confirm changes", "grant its user +wait, or leave out --confirm-replicas")
+TRIALS: Final = {
+    "PUBLISH cb:{_}:trial 1": StoreFlaw("PUBLISH, so servers cannot reach each other", "grant &cb:* and +@pubsub"),
+    "CLIENT ID": StoreFlaw("CLIENT ID, so a new event stream can start 0.2 s late", "grant +client|id", is_fatal=False),
+    "WAIT 0 1": StoreFlaw("WAIT, which --confirm-replicas needs", "grant +wait"),
+}
 
 
 async def read_infos(connection: Connection) -> list[dict[str, str]]:
@@ -40,17 +41,16 @@ async def read_infos(connection: Connection) -> list[dict[str, str]]:
 
 async def find_flaws(connection: Connection, settings: Settings) -> list[StoreFlaw]:
     """Return what any primary lacks, without changing anything."""
-    trials = {CHANNELS: ("PUBLISH", f"{prefix('_')}trial", ""), CLIENT_ID: ("CLIENT", "ID")}
     flaws = [StoreFlaw(problem, NO_EVICTION)] if (problem := find_eviction(await read_infos(connection))) else []
-    for flaw, command in (trials | ({WAIT: ("WAIT", "0", "1")} if settings.confirm_replicas else {})).items():
+    is_needed = {"CLIENT ID": not connection.is_cluster, "WAIT 0 1": settings.confirm_replicas > 0}
+    for command, (problem, fix, is_fatal) in TRIALS.items():
         try:
-            for primary in connection.primaries:
-                await primary.command(*command)
-        except (Internal, Unavailable) as error:  # an unknown command, or a missing permission
-            if error.data.get("reason") not in {None, "login"}:
+            for primary in connection.primaries if is_needed.get(command, True) else ():
+                await primary.command(*command.split())
+        except (Internal, Unavailable) as error:
+            if error.data.get("reason") not in {None, "login"}:  # an unknown command, or a missing permission
                 raise
-            name = "CLIENT ID" if flaw is CLIENT_ID else command[0]
-            flaws.append(flaw._replace(problem=f"the store refuses {name}, so {flaw.problem}"))
+            flaws.append(StoreFlaw(f"the store refuses {problem}", f"{fix} to the user in redis_url", is_fatal))
     return flaws
 
 
@@ -64,15 +64,14 @@ def find_eviction(infos: list[dict[str, str]]) -> str:
 
 def describe_loss(settings: Settings, infos: list[dict[str, str]]) -> str:
     """Return what a restart and a failover can destroy on the weakest primary."""
+    etcd = "; locks, votes and shared state are safe in etcd" if settings.uses_etcd else ""
     if not settings.redis_url:
-        return EMBEDDED[settings.durability]
+        return EMBEDDED[settings.durability] + etcd
     has_aof = all(each.get("aof_enabled") == "1" for each in infos)
     restart = "a power loss can destroy the changes that are not yet on disk (appendfsync)" if has_aof else NO_AOF
     counts, confirming = list(map(count_replicas, infos)), settings.confirm_replicas
     if confirming > min(counts):
-        failover = (
-            f"No change succeeds until {confirming} replicas are connected (--confirm-replicas), not {min(counts)}"
-        )
+        failover = f"No change succeeds, because fewer replicas are connected than --confirm-replicas {confirming}"
     elif not min(counts):
         failover = f"{'A shard' if len(counts) > 1 else 'The store'} has no replica to fail over to"
     elif confirming < max(counts):
@@ -80,4 +79,4 @@ def describe_loss(settings: Settings, infos: list[dict[str, str]]) -> str:
     else:
         failover = "A failover loses no acknowledged change of tasks, locks, votes, state, halts or approvals"
     kind = settings.redis_url.partition("://")[0].partition("+")[2].title() or "external"
-    return f"{kind}: {restart}. {failover}"
+    return f"{kind}: {restart}. {failover}{etcd}"

@@ -241,7 +241,7 @@ class ShardRouter(Connection):
             except CONNECT_ERRORS as error:
                 if isinstance(error, SettingsError) and not self._primaries:
                     raise
-                self._last_error = self._describe_error(error)
+                self._last_error = self.address.explain(error)
             else:
                 await self._apply(reply, node.host)
                 return True
