@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
@@ -12,7 +13,7 @@ import pytest_asyncio
 from tests.integration.cli.test_cli_doctor import doctor
 from tests.integration.command_line import run_command
 from tests.integration.store.test_store_requirements import USER
-from tests.integration.stream_clients import open_websocket
+from tests.integration.stream_clients import open_subscribed
 from tests.support.postgres import postgres
 from tests.support.tables import for_each_row
 
@@ -24,9 +25,9 @@ from claudebench.testing.store import LocalProcess, Store, free_port
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
-    from pathlib import Path
 
 pytestmark = [pytest.mark.fleet, pytest.mark.asyncio(loop_scope="module")]
+GUIDE = Path(__file__).parents[2] / "docs/how-to/external-store.md"
 OPTIONS = "ssl_ca_certs={0}/ca.crt&ssl_certfile={0}/node.crt&ssl_keyfile={0}/node.key"
 
 
@@ -88,9 +89,8 @@ async def test_the_documented_user_with_a_certificate_is_enough(
         serve(tmp_path / "one", env=environment) as one,
         serve(tmp_path / "two", env=environment) as two,
         one.client(token=one.operator_token) as client,
-        open_websocket(two) as stream,
+        open_subscribed(two, "task.created") as stream,
     ):
-        await stream.request(action="subscribe", events=["task.created"])
         task = await client.call("task.create", text="over TLS")
         (event,) = await stream.events(1)
         halted = await client.call("agent.halt")
@@ -107,6 +107,7 @@ async def test_the_documented_user_with_a_certificate_is_enough(
     assert "A failover loses no acknowledged change" in health["durability"]
     assert (found["store"]["level"], found["durability"]["message"]) == ("ok", health["durability"])
     assert [each.code for each in results] == [0, 0]
+    assert f"ACL SETUSER claudebench on >PASSWORD {USER}\n" in GUIDE.read_text()
     assert denied <= {"client|unblock"}
     assert ("s3cret" in printed, "node.key" in printed) == (False, False)
 

@@ -103,7 +103,7 @@ async def test_a_policy_evicts_only_with_a_limit() -> None:
         ("redis+sentinel", [2], 1, "Even a planned failover can lose changes, unless --confirm-replicas is 2"),
         ("rediss+sentinel", [2], 2, "Sentinel: "),
         ("redis+sentinel", [2], 2, "A failover loses no acknowledged change"),
-        ("redis+sentinel", [1], 2, "No change succeeds until 2 replicas are connected"),
+        ("redis+sentinel", [1], 2, "fewer replicas are connected than --confirm-replicas 2"),
         ("redis+cluster", [1, 0, 1], 0, "A shard has no replica"),
         ("redis+cluster", [1, 2, 1], 1, "can lose changes"),
         ("redis+cluster", [1, 1, 1], 1, "loses no acknowledged change"),
@@ -114,3 +114,13 @@ async def test_a_set_up_states_what_it_can_lose(scheme: str, replicas: list[int]
     infos = [{"aof_enabled": "1", **{f"slave{n}": "state=online" for n in range(each)}} for each in replicas]
 
     assert text in describe_loss(load(redis_url=f"{scheme}://store", confirm_replicas=confirming), infos)
+
+
+async def test_etcd_protects_only_its_decisions() -> None:
+    """With etcd, the text still states what the store can lose."""
+    text = describe_loss(load(consensus="etcd://127.0.0.1:2379"), [])
+
+    assert (
+        text
+        == "everysec: a power loss can destroy the last 2 s of changes; locks, votes and shared state are safe in etcd"
+    )

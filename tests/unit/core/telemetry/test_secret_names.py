@@ -19,6 +19,8 @@ from claudebench.core.telemetry.secret_names import mask_url
         ("postgresql:///db?host=/run&user=u&sslpassword=hunter2", "postgresql:///db?host=/run&user=u&sslpassword=***"),
         ("postgresql:///db?user=u&password=hunt@er2", "postgresql:///db?user=u&password=***"),
         ("redis://u:hun?ter2@h/0", "redis://u:***@h/0"),
+        ("rediss+cluster://u:hunter2@a,b?ssl_keyfile=/k.pem", "rediss+cluster://u:***@a,b?ssl_keyfile=***"),
+        ("redis+sentinel://a:1,b:2/m?sentinel_password=hunt@er2", "redis+sentinel://a:1,b:2/m?sentinel_password=***"),
         ("none", "none"),
     ],
 )
