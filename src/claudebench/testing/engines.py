@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 DOWN_AFTER_MS = 2_000
 SLOTS = 16_384
 SERVICE = "claudebench"
+NO_ETCD = "etcd is not installed; run `apt-get install etcd-server` or `brew install etcd`"
 REPLICATION = """\
 user replica on >{password} +psync +replconf +ping
 masteruser replica
@@ -143,7 +144,8 @@ class ReplicatedStore(_ProcessGroup):
 class _SentinelNode(Store):
     def _prepare(self) -> list[str | Path]:
         path = self._folder / "sentinel.conf"
-        path.write_text(f'port {self.port}\nbind 127.0.0.1\nunixsocket "{self.socket_path}"\n{self.config}')
+        listeners = f'port {self.port}\nbind 127.0.0.1\nunixsocket "{self.socket_path}"'
+        path.write_text(f'{listeners}\ndir "{self._folder}"\n{self.config}')
         return [self._program, path, "--sentinel"]
 
 
@@ -312,7 +314,7 @@ class EtcdCluster(_ProcessGroup):
         """Configure the processes; `async with` starts them. Raises `FaultUnavailable` if etcd is not on PATH."""
         super().__init__()
         if not (program := find_program("etcd")):
-            raise FaultUnavailable("etcd is not installed; run `apt-get install etcd-server` or `brew install etcd`")
+            raise FaultUnavailable(NO_ETCD)
         self.nodes = [_EtcdNode(folder / f"etcd-{n}") for n in range(nodes)]
         self.url = f"etcd://{_addresses(self.nodes)}"
         self._frozen: set[int] = set()

@@ -13,6 +13,7 @@ from claudebench.bench.drill.recovery import p50_and_p99
 from claudebench.bench.drill.run import Drill
 from claudebench.bench.recovery import measure_recovery
 from claudebench.cli.commands import drill
+from claudebench.errors import SettingsError
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -44,6 +45,16 @@ def test_a_drill_injects_its_faults_and_passes(
     assert (code, result["failures"], result["doneOnce"], result["faults"]) == (0, [], 20, 3)
     assert "store: killed" in printed.err
     assert "20 of 20" in report.read_text()
+
+
+def test_a_fault_without_its_engine_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The error names the missing option, before anything is started."""
+    plan = tmp_path / "plan.toml"
+    plan.write_text('faults = [{ at_s = 1, kind = "move", target = "store" }]')
+    monkeypatch.setattr(drill, "clean_up_when_terminated", lambda: None)
+
+    with pytest.raises(SettingsError, match="it needs --store cluster"):
+        drill.drill.main(["--plan", str(plan), "--store", "sentinel"], standalone_mode=False)
 
 
 @pytest.mark.soak

@@ -123,7 +123,7 @@ def test_a_correct_log_breaks_no_promise() -> None:
         ([*TAKEN_OVER, *vote_events("rbr", "r", "r")], "Each vote has one"),
         ([*TAKEN_OVER, *vote_events("r", "r")], "Each vote has one"),
         ([*TAKEN_OVER, *changes(1, 1)], "No confirmed change"),
-        (TAKEN_OVER, "No confirmed change"),
+        ([*TAKEN_OVER, *changes(1, 3, 2)], "No confirmed change"),
         ([*TAKEN_OVER, other("batch.created", "b", items=1)], "Each item of a batch"),
         ([*TAKEN_OVER, other("batch.created", "b", items=1), *[other(ITEM_EVENT, "b/0")] * 2], "Each item of a batch"),
         ([*TAKEN_OVER, *[other("schedule.triggered", "s", scheduledMs=5)] * 2], "Each run of a schedule"),
@@ -145,7 +145,33 @@ def test_a_store_that_starts_again_without_data_is_found() -> None:
     """Two accepted tasks with one id are a lost task, although the log has a correct task with this id."""
     checked = check_invariants(DrillLog(TAKEN_OVER, ["t-1", "t-1"], [KILLED]))
 
-    assert [each.violations for each in checked if each.violations] == [1]
+    assert {each.promise[:14]: each.violations for each in checked if each.violations} == {
+        "Each task that": 1,
+        "No number is i": 1,
+    }
+
+
+@for_each_row(
+    ("received", "broken"),
+    [
+        ({"terms": [1, 7], "attempts": [("t-1", 1), ("t-1", 3)], "written": [(1, 1), (900, 2)]}, []),
+        ({"terms": [7, 7]}, ["term 7 was issued 2 times"]),
+        ({"attempts": [("t-1", 3), ("t-1", 3)]}, ["epoch 3 of t-1 was issued 2 times"]),
+        ({"written": [(1, 1), (1, 1)]}, ["version 1 was issued 2 times"]),
+        ({"written": [(1, 1), (900, 1)]}, ["version 900 is not change 1 of the counter"]),
+        ({"terms": [2]}, ["term 2 is lost, and no loss was reported"]),
+        ({"attempts": [("t-1", 2)]}, ["epoch 2 of t-1 is lost, and no loss was reported"]),
+        (
+            {"written": [(2, 2)]},
+            ["version 2 is not change 2 of the counter", "version 2 is lost, and no loss was reported"],
+        ),
+    ],
+)
+def test_acknowledged_numbers_are_compared_with_the_log(received: dict[str, Any], broken: list[str]) -> None:
+    """Numbers may be skipped, but one that was issued twice, or is missing from a sound log, is found."""
+    log = DrillLog([*TAKEN_OVER, lock("ada", 1), lock("bob", 7), *changes(1, 900)], ["t-1"], [KILLED], **received)
+
+    assert [text for each in check_invariants(log) for text in each.broken] == broken
 
 
 def test_a_partition_has_recovered_when_it_is_reported_as_healed() -> None:

@@ -24,6 +24,21 @@ def test_a_seed_repeats_the_faults() -> None:
     assert {fault.kind for fault in faults} >= {"kill", "pause", "cut"}
 
 
+def test_failovers_are_added_to_the_faults_of_their_engine() -> None:
+    """A drill of the default size has each failover of its engines, and no fault that is impossible with them."""
+
+    def kinds(plan: Plan) -> set[tuple[str, str]]:
+        return {(fault.kind, fault.target) for fault in random_faults(plan, seed=7)}
+
+    single = kinds(Plan())
+    assert kinds(Plan(store="sentinel")) ^ single == {("failover", "store"), ("cut", "server")}
+    assert kinds(Plan(store="cluster", consensus="etcd")) - single == {
+        ("failover", "store"),
+        ("move", "store"),
+        ("kill", "etcd"),
+    }
+
+
 def test_separate_faults_do_not_overlap() -> None:
     """To measure recoveries, a fault begins when the one before has ended, and tasks are created all the time."""
     plan = separate_faults()
@@ -52,6 +67,7 @@ def test_a_plan_is_read_from_a_file(tmp_path: Path) -> None:
         ('[[faults]]\nat_s = 1\nkind = "cut"\ntarget = "store"\nfor_s = 1', 'use target = "server"'),
         ('[[faults]]\nat_s = 1\nkind = "partition"\ntarget = "worker"\nfor_s = 1', 'use target = "server"'),
         ('[[faults]]\nat_s = 1\nkind = "full-disk"\ntarget = "worker"\nfor_s = 1', 'use target = "store"'),
+        ('[[faults]]\nat_s = 1\nkind = "failover"\ntarget = "etcd"', 'use target = "store"'),
         ('[[faults]]\nat_s = 1\nkind = "pause"\ntarget = "worker"', "set for_s"),
         ('[[faults]]\nat_s = 1\nkind = "explode"\ntarget = "worker"', "explode"),
     ],

@@ -14,6 +14,7 @@ from claudebench.bench.seed import StorePipeline, fill_store, task_create_comman
 from claudebench.core.resilience.policy import Breaker
 from claudebench.domains.tasks.model import QUEUE_MAX
 from claudebench.errors import LimitReached
+from claudebench.testing.store import Store
 
 if TYPE_CHECKING:
     from claudebench.bench.drill.fleet import DrillFleet
@@ -73,7 +74,9 @@ async def measure_full_queue(fleet: DrillFleet) -> RecoveryRow:
 
 
 def _fill_queue(fleet: DrillFleet) -> None:
-    with StorePipeline(fleet.store.process.socket_path, fleet.store.process.password) as pipeline:
+    store = fleet.store.process
+    assert isinstance(store, Store)
+    with StorePipeline(store.socket_path, store.password) as pipeline:
         fill_store(pipeline, task_create_commands(FULL_WORKSPACE, QUEUE_MAX))
 
 

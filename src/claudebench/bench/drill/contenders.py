@@ -36,15 +36,17 @@ HOOK_TIMEOUT_S = 5.0
 
 @dataclass
 class Contenders:
-    """`written` and `heartbeats` are what the fleet has confirmed: see `DrillLog`."""
+    """`written`, `heartbeats` and `terms` are what the fleet has confirmed: see `DrillLog`."""
 
     fleet: DrillFleet
     is_over: bool = False
     written: list[tuple[int, int]] = field(default_factory=list)
     heartbeats: list[tuple[float, float]] = field(default_factory=list)
+    terms: list[int] = field(default_factory=list)
 
     async def run(self, name: str) -> None:
         """Take turns with the others until `is_over`."""
+        kept = 0  # the term of a lock that was not released, which its holder gets again
         for turn in count(1):
             if self.is_over:
                 return
@@ -52,10 +54,13 @@ class Contenders:
                 "lock.acquire", name=LOCK, instanceId=name, leaseMs=LEASE_MS, timeoutMs=LEASE_MS
             )
             if lock["held"]:
+                self.terms += [] if lock["term"] == kept else [lock["term"]]
+                kept = lock["term"]
                 with suppress(Stale):  # the lease has ended during an outage, and another one has the lock
                     await self._add_one(f"{name}-{turn}")
                     if turn % CRASH_EVERY:
                         await self.fleet.call("lock.release", name=LOCK, instanceId=name, term=lock["term"])
+                        kept = 0
                     else:
                         await self._process_batch(name, f"{name}-{turn}")
             colour = self.fleet.chance.choice(("red", "blue"))

@@ -40,6 +40,7 @@ class DrillLog:
 
     `acknowledged` are the tasks whose creation was confirmed. `written` has the version and the value of the counter
     after each confirmed addition, `heartbeats` the times at which each heartbeat of `LISTENER` was sent and confirmed.
+    `terms` has the term of each lock that was granted, and `attempts` the task and epoch of each finished attempt.
     """
 
     events: list[LoggedEvent]
@@ -47,6 +48,8 @@ class DrillLog:
     faults: list[InjectedFault]
     written: Collection[tuple[int, int]] = ()
     heartbeats: Collection[tuple[float, float]] = ()
+    terms: Collection[int] = ()
+    attempts: Collection[tuple[str, int]] = ()
 
     @cached_property
     def by_task(self) -> dict[str, list[LoggedEvent]]:

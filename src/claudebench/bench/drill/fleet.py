@@ -18,6 +18,7 @@ from claudebench.core.patterns.label import Pattern
 from claudebench.errors import LimitReached, TimedOut, Unavailable
 from claudebench.testing import faults
 from claudebench.testing.conditions import eventually
+from claudebench.testing.engines import ClusterStore, EtcdCluster, ReplicatedStore, SentinelStore
 from claudebench.testing.server import Server
 from claudebench.testing.store import Store
 
@@ -36,6 +37,9 @@ DELAY_S = 0.2
 RETRY_S = 0.05
 APP = "claudebench.bench.drill.unreliable_app"
 OUTAGES = (Unavailable, TimedOut, LimitReached)
+STORE_TYPES: dict[str, Any] = {"single": Store, "sentinel": SentinelStore, "cluster": ClusterStore}
+SHARDS = ("default", "_")  # the workspace of the drill, and the keys of all workspaces
+BY_PID = {"pause": faults.pause, "full-disk": faults.fill_disk}
 P_co = TypeVar("P_co", covariant=True)
 _forks = multiprocessing.get_context("forkserver")
 
@@ -87,7 +91,7 @@ class DrillProcess(Generic[P_co]):
     server: DrillProcess[Server] | None = None
 
 
-AnyMember = DrillProcess[Server] | DrillProcess[WorkerProcess] | DrillProcess[Store]
+AnyMember = DrillProcess[Server | WorkerProcess | Store | ReplicatedStore | EtcdCluster]
 
 
 @dataclass(frozen=True)
@@ -130,7 +134,12 @@ class DrillFleet:
     async def _start(self) -> None:
         _forks.set_forkserver_preload([run_worker.__module__])
         end_with_this_process(self.folder)
-        self.store = DrillProcess("store", await self._stack.enter_async_context(Store(self.folder / "store")))
+        store = STORE_TYPES[self.plan.store](self.folder / "store")
+        self.store: DrillProcess[Store | ReplicatedStore] = DrillProcess(
+            "store", await self._stack.enter_async_context(store)
+        )
+        if self.plan.consensus == "etcd":
+            self.etcd = DrillProcess("etcd", await self._stack.enter_async_context(EtcdCluster(self.folder)))
         for number in range(1, self.plan.servers + 1):
             self.servers.append(await self._create_server(f"server {number}"))
         async with asyncio.TaskGroup() as group:
@@ -163,12 +172,15 @@ class DrillFleet:
         return len(instances) >= self.plan.workers
 
     async def _create_server(self, name: str) -> DrillProcess[Server]:
-        to_store = await self._stack.enter_async_context(faults.Link(self.store.process.port))
+        to_store, store = await self._stack.enter_async_context(faults.Link()), self.store.process
         from_peers = await self._stack.enter_async_context(faults.Link())
-        environment = {
-            "CLAUDEBENCH_REDIS_URL": self.store.process.url(to_store.port),  # not an option, since it has the password
-            "CLAUDEBENCH_ADVERTISE": from_peers.url,
-        }
+        environment = {"CLAUDEBENCH_ADVERTISE": from_peers.url}  # not options, since one has the password
+        if isinstance(store, Store):
+            to_store.target, environment["CLAUDEBENCH_REDIS_URL"] = store.port, store.url(to_store.port)
+        else:
+            environment |= {"CLAUDEBENCH_REDIS_URL": store.url, "CLAUDEBENCH_CONFIRM_REPLICAS": "1"}
+        if self.plan.consensus == "etcd":
+            environment["CLAUDEBENCH_CONSENSUS"] = self.etcd.process.url
         process = FleetServer(self.folder / name.replace(" ", "-"), "--limits", "off", "--app", APP, env=environment)
         return DrillProcess(name, process, (to_store, from_peers))
 
@@ -202,8 +214,12 @@ class DrillFleet:
         self._failing.add(victim)
         workers = frozenset(each.process.instance for each in self.workers if victim in (each, each.server, self.store))
         began_s = time()
+        if isinstance(victim.process, ReplicatedStore):
+            failure = _failover(victim.process, fault, self.chance.choice(SHARDS))
+        else:
+            failure = _failure(victim, fault)
         try:
-            async with _failure(victim, fault):
+            async with failure:
                 await asyncio.sleep(fault.for_s)
         finally:
             self._failing.discard(victim)
@@ -217,6 +233,8 @@ class DrillFleet:
                 members = [*self.workers]
             case "store":
                 members = [self.store]
+            case "etcd":
+                members = [self.etcd]
             case _:
                 members = await self._choose_servers(is_leader=target == "leader")
         healthy = [member for member in members if member not in self._failing]
@@ -238,14 +256,15 @@ class DrillFleet:
 @asynccontextmanager
 async def _failure(victim: AnyMember, fault: Fault) -> AsyncIterator[None]:
     async with AsyncExitStack() as stack:
+        process: Any = victim.process
+        if isinstance(process, EtcdCluster):
+            process = process.nodes[await process.leader()]
         match fault.kind:
             case "kill":
-                await victim.process.kill()
-                stack.push_async_callback(_start_again, victim.process)
-            case "pause":
-                await stack.enter_async_context(faults.pause(victim.process.pid))
-            case "full-disk":
-                await stack.enter_async_context(faults.fill_disk(victim.process.pid))
+                await process.kill()
+                stack.push_async_callback(_start_again, process)
+            case "pause" | "full-disk":
+                await stack.enter_async_context(BY_PID[fault.kind](process.pid))
             case "cut":
                 for link in victim.links:
                     await stack.enter_async_context(link.cut(fault.direction))
@@ -254,6 +273,22 @@ async def _failure(victim: AnyMember, fault: Fault) -> AsyncIterator[None]:
             case "delay":
                 for link in victim.links:
                     await stack.enter_async_context(link.delay(DELAY_S))
+        yield
+
+
+@asynccontextmanager
+async def _failover(store: Any, fault: Fault, shard: str) -> AsyncIterator[None]:
+    async with AsyncExitStack() as stack:
+        stack.push_async_callback(store.settle)  # one replica covers one fault at a time
+        match fault.kind:
+            case "failover":
+                await store.fail_over(shard)
+            case "move":
+                await stack.enter_async_context(store.moving(shard))
+            case "kill":
+                stack.push_async_callback(store.restart, await store.kill_primary(shard))
+            case _:
+                await stack.enter_async_context(BY_PID[fault.kind]((await store.primary(shard)).pid))
         yield
 
 

@@ -23,7 +23,7 @@ TICKS_MAX = 12
 STYLE = """
 :root { color-scheme: light dark; --text: #1f2933; --soft: #61707f; --line: #dde3e9; --card: #f5f7f9; --page: #fff;
   --good: #137a4a; --bad: #c22b2b; --kill: #c8452f; --pause: #d99a1c; --cut: #7355b5; --partition: #b0589c;
-  --delay: #2f7fc2; --full-disk: #66788a; --work: #4f9d78 }
+  --delay: #2f7fc2; --full-disk: #66788a; --work: #4f9d78; --failover: #1d8f96; --move: #8c6d3f }
 @media (prefers-color-scheme: dark) { :root { --text: #e4e9ee; --soft: #9aa8b5; --line: #37424d; --card: #222b33;
   --page: #171d23; --good: #5cc795; --bad: #f07f76 } }
 body { font: 15px/1.5 system-ui, sans-serif; color: var(--text); background: var(--page); max-width: 1000px;
@@ -52,8 +52,8 @@ def render(result: DrillResult) -> str:
     plan = result.plan
     began = datetime.fromtimestamp(result.began_s, UTC).strftime("%d %B %Y, %H:%M UTC")
     summary = (
-        f"{plan.servers} servers with one store and {plan.workers} workers did {plan.tasks:,} tasks while their "
-        f"processes failed. ClaudeBench {escape(__version__)}, {began}, seed {result.seed}"
+        f"{plan.servers} servers with {plan.engines} and {plan.workers} workers did {plan.tasks:,} tasks while "
+        f"their processes failed. ClaudeBench {escape(__version__)}, {began}, seed {result.seed}"
     )
     parts = [
         "<!doctype html>\n<html lang=en><head><meta charset=utf-8>",
@@ -113,7 +113,7 @@ def _timeline(result: DrillResult) -> str:
 
 def _lane_order(fault: InjectedFault) -> tuple[int, int]:
     kind, _, number = fault.victim.partition(" ")
-    return ("store", "server", "worker").index(kind), int(number or 0)
+    return ("store", "etcd", "server", "worker").index(kind), int(number or 0)
 
 
 def _axis(duration_s: float, scale: float, bottom: float) -> Iterator[str]:

@@ -5,8 +5,9 @@ It yields a pair for each case: whether the promise was kept, and what is wrong 
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import Counter
 from dataclasses import dataclass, field
+from itertools import pairwise
 from typing import TYPE_CHECKING, TypeVar
 
 from claudebench.bench.drill.contenders import COUNTER, ITEM_EVENT, LISTENER
@@ -149,15 +150,11 @@ def one_decision(log: DrillLog) -> Cases:
 
 def no_lost_change(log: DrillLog) -> Cases:
     """No confirmed change of shared state is lost or overwritten by somebody who did not know it."""
-    versions: dict[str, int] = defaultdict(int)
-    for event in log.of_type("state.changed"):
-        version = event.payload["version"]
-        yield version == versions[event.subject] + 1, f"{event.subject}: {version} after {versions[event.subject]}"
-        versions[event.subject] = version
+    versions = [0, *(event.payload["version"] for event in log.of_type("state.changed") if event.subject == COUNTER)]
+    for last, version in pairwise(versions):  # a failover skips some
+        yield version > last, f"{COUNTER}: {version} after {last}"
     for version, value in log.written:
-        is_stored = version <= versions[COUNTER]
-        yield is_stored, f"version {version} was confirmed, but the log ends at {versions[COUNTER]}"
-        yield value == version, f"after {version} additions of 1, the counter was {value}"
+        yield versions[value : value + 1] == [version], f"version {version} is not change {value} of the counter"
 
 
 def processed_once(log: DrillLog) -> Cases:
@@ -194,6 +191,32 @@ def no_false_alarm(log: DrillLog) -> Cases:
         heard_s[event.actor] = event.time_s  # each command of an instance counts as a heartbeat
 
 
+def issued_once(log: DrillLog) -> Cases:
+    """No number is issued twice: no task id, epoch, term of a lock or version of shared state."""
+    for number, times in Counter(_received_numbers(log)).items():
+        yield times == 1, f"{number} was issued {times} times"
+
+
+def no_silent_loss(log: DrillLog) -> Cases:
+    """Nothing is lost silently: each acknowledged task, claim, lock and change of state is in the event log."""
+    logged = set(log.by_task)
+    logged |= {f"epoch {event.payload['epoch']} of {event.subject}" for event in log.of_type("task.claimed")}
+    logged |= {f"term {event.payload['term']}" for event in log.of_type("lock.acquired")}
+    logged |= {f"version {event.payload['version']}" for event in log.of_type("state.changed")}
+    report = "a loss was reported" if any(log.of_type("store.rolled_back")) else "no loss was reported"
+    for number in _received_numbers(log):
+        yield number in logged, f"{number} is lost, and {report}"
+
+
+def _received_numbers(log: DrillLog) -> list[str]:
+    return [
+        *log.acknowledged,
+        *(f"epoch {epoch} of {task}" for task, epoch in log.attempts),
+        *(f"term {term}" for term in log.terms),
+        *(f"version {version}" for version, _ in log.written),
+    ]
+
+
 INVARIANTS: tuple[Callable[[DrillLog], Cases], ...] = (
     completed_once,
     created_once,
@@ -208,6 +231,8 @@ INVARIANTS: tuple[Callable[[DrillLog], Cases], ...] = (
     processed_once,
     scheduled_once,
     no_false_alarm,
+    issued_once,
+    no_silent_loss,
 )
 
 

@@ -17,7 +17,12 @@ from claudebench.testing.faults import Direction
 if TYPE_CHECKING:
     from pathlib import Path
 
-Target = Literal["worker", "server", "leader", "store"]
+Target = Literal["worker", "server", "leader", "store", "etcd"]
+STORES = {
+    "single": "a store",
+    "sentinel": "a store with a replica and three Sentinels",
+    "cluster": "a Cluster of three shards with a replica each",
+}
 EFFECTS = {
     "kill": "killed",
     "pause": "paused",
@@ -25,6 +30,8 @@ EFFECTS = {
     "partition": "not reached by the other servers",
     "delay": "slow network",
     "full-disk": "disk full",
+    "failover": "planned failover",
+    "move": "slot moved",
 }
 LANDING_KILLS: tuple[Target, ...] = ("worker", "worker", "worker", "server", "store")
 SCHEDULED_TEXT = "on time"
@@ -47,11 +54,11 @@ class Fault(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     A killed process is started again after `for_s`. A worker is cut off from its server, a server from the store and
     the others. `direction` is what is lost; `both` directions unless it is given. During a partition, all servers reach
-    the store, but the others do not reach this one.
+    the store, but the others do not reach this one. Of a store with replicas the primary fails, and of etcd the leader.
     """
 
     at_s: Annotated[float, Meta(ge=0, le=3600)]
-    kind: Literal["kill", "pause", "cut", "partition", "delay", "full-disk"]
+    kind: Literal["kill", "pause", "cut", "partition", "delay", "full-disk", "failover", "move"]
     target: Target
     for_s: Annotated[float, Meta(ge=0, le=600)] = 0.0
     direction: Direction = "both"
@@ -59,11 +66,13 @@ class Fault(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def __post_init__(self) -> None:
         if self.kind == "full-disk" and self.target != "store":
             raise ValueError('Only the store can have a full disk: use target = "store"')
-        if self.kind in ("cut", "delay") and self.target == "store":
+        if self.kind in ("failover", "move") and self.target != "store":
+            raise ValueError(f'Only the store can have a {self.kind}: use target = "store"')
+        if self.kind in ("cut", "delay") and self.target in ("store", "etcd"):
             raise ValueError(f'The store has no connection to {self.kind}: use target = "server"')
         if self.kind == "partition" and self.target not in ("server", "leader"):
             raise ValueError('A partition is between servers: use target = "server"')
-        if self.kind != "kill" and not self.for_s:
+        if self.kind not in ("kill", "failover", "move") and not self.for_s:
             raise ValueError(f"A fault of kind {self.kind} needs a duration: set for_s")
 
 
@@ -79,6 +88,8 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     tasks: Annotated[int, Meta(ge=10, le=100_000)] = 700
     scheduler: Pattern = Pattern.DISTRIBUTED
     landing: bool = False
+    store: Literal["single", "sentinel", "cluster"] = "single"
+    consensus: Literal["store", "etcd"] = "store"
     faults: Annotated[list[Fault], Meta(max_length=1000)] = []
 
     @property
@@ -90,6 +101,22 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def duration_s(self) -> float:
         """The time in which tasks are created."""
         return self.tasks / self.tasks_per_s
+
+    @property
+    def engines(self) -> str:
+        """What is started beside servers and workers."""
+        return STORES[self.store] + (", three nodes of etcd" if self.consensus == "etcd" else "")
+
+    def missing_option(self, fault: Fault) -> str:
+        """Return the option without which the fault is impossible, or ''."""
+        if fault.target == "etcd" and self.consensus != "etcd":
+            return "--consensus etcd"
+        if fault.kind == "move" and self.store != "cluster":
+            return "--store cluster"
+        if self.store == "single":
+            return "--store sentinel or cluster" if fault.kind == "failover" else ""
+        # Servers learn the addresses of the nodes from the engine, so no link can be put between them.
+        return "--store single" if fault.kind in ("cut", "delay") and fault.target != "worker" else ""
 
 
 LANDING_PLAN = Plan(servers=1, workers=4, tasks=200, landing=True)
@@ -118,6 +145,8 @@ def random_faults(plan: Plan, seed: int) -> list[Fault]:
     chance, faults = random.Random(seed), list[Fault]()  # noqa: S311 - repeatable on purpose
     while len(faults) < max(plan.duration_s / FAULT_EVERY_S, 1):
         kinds = [Fault(0, "kill", each) for each in LANDING_KILLS] if plan.landing else all_faults(chance)
+        kinds += [Fault(0, "failover", "store"), Fault(0, "move", "store", 1.0), Fault(0, "kill", "etcd", 4.0)]
+        kinds = [each for each in kinds if not plan.missing_option(each)]
         chance.shuffle(kinds)
         faults += kinds
     last = max(int(plan.duration_s / FAULT_EVERY_S), 1)

@@ -32,6 +32,10 @@ TITLES = {
     ("kill", "store"): "Store killed",
     ("pause", "store"): "Store paused",
     ("full-disk", "store"): "Disk of the store full",
+    ("failover", "store"): "Planned failover of the store",
+    ("move", "store"): "Slot moved to another shard",
+    ("kill", "etcd"): "Leader of etcd killed",
+    ("pause", "etcd"): "Leader of etcd paused",
 }
 NOTICED_WITHIN_S = 8.0
 SHOWN_IN_MS_S = 0.5
@@ -108,7 +112,7 @@ def _events_after(events: list[LoggedEvent], fault: InjectedFault) -> list[Logge
 def _is_notice(event: LoggedEvent, fault: InjectedFault) -> bool:
     if fault.planned.target == "leader":
         return event.type == "leader.elected"
-    if fault.planned.target == "store":
+    if fault.planned.target in ("store", "etcd"):
         return False
     if event.time_s > max(fault.ended_s, fault.began_s + NOTICED_WITHIN_S):
         return False  # another fault has caused it

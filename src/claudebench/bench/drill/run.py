@@ -134,11 +134,13 @@ class Drill:
         await self._work(fleet, contenders)
         await fleet.stop_workers()
         ended_s = time()
-        log = DrillLog(
-            await read_events(fleet), self.acknowledged, fleet.injected, contenders.written, contenders.heartbeats
-        )
+        lines = (await asyncio.to_thread((fleet.folder / ATTEMPTS_FILE).read_text, "utf-8")).splitlines()
+        attempts = [(task, int(epoch)) for task, epoch in map(str.split, lines)]
+        received = (contenders.written, contenders.heartbeats, contenders.terms, attempts)
+        log = DrillLog(await read_events(fleet), self.acknowledged, fleet.injected, *received)
         recoveries = [measure(log, fault) for fault in log.faults]
-        late = await asyncio.to_thread(_count_late_results, fleet.folder / ATTEMPTS_FILE, log)
+        accepted = {(event.subject, event.payload["epoch"]) for event in log.of_type("task.completed")}
+        late = sum(each not in accepted for each in attempts)
         return DrillResult(self.plan, self.seed, log, check_invariants(log), recoveries, late, began_s, ended_s)
 
     async def _work(self, fleet: DrillFleet, contenders: Contenders) -> None:
@@ -171,8 +173,8 @@ class Drill:
         await asyncio.sleep(fault.at_s)
         try:
             await fleet.inject(fault, self.progress.report)
-        except AssertionError:  # a busy machine needs long to start the processes that were killed
-            self.progress.report(f"skipped: no {fault.target} was healthy within a minute")
+        except AssertionError as error:  # a busy machine needs long to start the processes that were killed
+            self.progress.report(f"skipped: no {fault.target} was healthy in time ({error})")
 
     async def _wait_for_completion(self, fleet: DrillFleet) -> None:
         """Report the progress until all tasks are completed.
@@ -203,9 +205,3 @@ async def read_events(fleet: DrillFleet) -> list[LoggedEvent]:
         page = await fleet.call("event.list", after=page["nextAfter"], limit=1000)
         events += map(LoggedEvent.from_json, page["events"])
     return events
-
-
-def _count_late_results(attempts: Path, log: DrillLog) -> int:
-    accepted = {(event.subject, event.payload["epoch"]) for event in log.of_type("task.completed")}
-    finished = (line.split() for line in attempts.read_text(encoding="utf-8").splitlines())
-    return sum((task, int(epoch)) not in accepted for task, epoch in finished)

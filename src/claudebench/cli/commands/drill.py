@@ -12,7 +12,7 @@ import msgspec
 
 from claudebench.bench.drill.html_report import render
 from claudebench.bench.drill.landing import LandingDrill
-from claudebench.bench.drill.plan import LANDING_PLAN, Plan, load_plan, random_faults
+from claudebench.bench.drill.plan import LANDING_PLAN, STORES, Plan, load_plan, random_faults
 from claudebench.bench.drill.recovery import format_times, p50_and_p99
 from claudebench.bench.drill.run import Drill, DrillProgress
 from claudebench.bench.recovery import measure_recovery
@@ -20,7 +20,9 @@ from claudebench.cli import output
 from claudebench.cli.output.streams import clean_up_when_terminated
 from claudebench.cli.parsing.options import PATH, example, json_option
 from claudebench.core.patterns.label import Pattern
+from claudebench.core.store.engine import find_program
 from claudebench.errors import SettingsError, count_noun
+from claudebench.testing.engines import NO_ETCD
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -40,6 +42,8 @@ FAULTS = ("what fails", "lost", "noticed after", "tasks with others after", "com
 @click.option("--workers", type=click.IntRange(2, 200), help="Number of workers [default: 12].")
 @click.option("--tasks", type=click.IntRange(10, 100_000), help="Number of tasks [default: 700].")
 @click.option("--scheduler", help="Strategy of the scheduler: centralized, distributed or hybrid.")
+@click.option("--store", type=click.Choice(list(STORES)), help="With sentinel or cluster, add failovers of the store.")
+@click.option("--consensus", type=click.Choice(["store", "etcd"]), help="With etcd, start three nodes and kill one.")
 @click.option(
     "--landing",
     is_flag=True,
@@ -73,9 +77,16 @@ def drill(plan_file: Path | None, seed: int | None, report: Path, json: bool, **
     plan = msgspec.structs.replace(plan, **{name: value for name, value in fleet.items() if value is not None})
     if not plan.faults:
         plan = msgspec.structs.replace(plan, faults=random_faults(plan, seed))
+    for fault in plan.faults:
+        if option := plan.missing_option(fault):
+            raise SettingsError(f"{plan_file} has the fault `{fault.kind}` for the {fault.target}; it needs {option}")
+    if plan.consensus == "etcd" and not find_program("etcd"):
+        raise SettingsError(NO_ETCD)
     report.touch()  # fails now if it cannot be written
     servers = count_noun(plan.servers, "server")
-    output.print_note(f"Starting a store, {servers} and {plan.workers} workers. Your own data is not used.")
+    output.print_note(f"Starting {plan.engines}, {servers} and {plan.workers} workers. Your own data is not used.")
+    if plan.store != "single":
+        output.print_note("All replicas confirm each change (--confirm-replicas 1), so no failover may lose one.")
     with output.progress("tasks completed") as show:
         progress = DrillProgress(output.print_note, lambda completed: show(completed, plan.tasks))
         result = asyncio.run((LandingDrill if plan.landing else Drill)(plan, seed, progress).run())
