@@ -13,6 +13,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 from claudebench.backup.folders import sync_folder
+from claudebench.core.rollback.witness_file import WITNESS_FILE
 from claudebench.core.store.datadir import APPEND_ONLY
 from claudebench.core.store.fsync import flush_to_disk
 from claudebench.core.store.server import EmbeddedStore
@@ -29,7 +30,7 @@ if TYPE_CHECKING:
 
 BACKUPS = "backups"
 KEPT = 2
-DATA = (APPEND_ONLY, "record.db", "record.db-wal", "engine.json", BUILD_FILE)
+DATA = (APPEND_ONLY, "record.db", "record.db-wal", "engine.json", BUILD_FILE, WITNESS_FILE)
 KEYS = ("token", "hook-token", "audit.key", SIGNATURES_FILE)
 
 

@@ -31,6 +31,7 @@ from claudebench.backup.store_copy import (
     check_empty,
     convert_to_aof,
     delete_keys,
+    forget_writers,
     read_schema_version,
     restore_keys,
 )
@@ -238,6 +239,7 @@ async def _load_store(new_dir: Path, keys: Path | None) -> None:
                 await read_schema_version(connection)
                 await connection.command("FUNCTION", "FLUSH")  # ClaudeBench has none, but a snapshot may contain some
                 await pause_restored(connection)
+                await forget_writers(connection)
         finally:
             await store.stop()
 

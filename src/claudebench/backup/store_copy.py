@@ -213,8 +213,15 @@ async def _restore_keys(connection: Connection, source: Path) -> int:
     if format_key is None:
         raise InvalidBackup(f"{source.name} has no schema version")
     await pause_restored(connection)
+    await forget_writers(connection)
     await _restore_key(connection, format_key)  # last, since it replaces RESTORING
     return count + 1
+
+
+async def forget_writers(connection: Connection) -> None:
+    """Remove the servers that ran during the backup. A restore goes back on purpose, so it reports no loss."""
+    for workspace in await _workspaces(connection):
+        await connection.at(workspace).command("DEL", prefix(workspace) + KEYS["writers"].tail)
 
 
 async def _restore_key(connection: Connection, key: _DumpedKey) -> None:

@@ -29,7 +29,7 @@ from claudebench.core.resilience import centralized, circuit_store, hybrid, stor
 from claudebench.core.resilience.circuit_store import CircuitStore
 from claudebench.core.resilience.resilience_service import ActiveWorkspace, ResilienceService
 from claudebench.core.resilience.scope import ResilienceDependencies
-from claudebench.core.rollback import losses
+from claudebench.core.rollback import losses, witness
 from claudebench.core.rpc import openrpc, security_events
 from claudebench.core.rpc.event_waits import EventWaits
 from claudebench.core.rpc.loop_detection import LoopDetector
@@ -201,7 +201,7 @@ CORE = Domain(
     modules=(
         *(schema_version, workspaces, lease, lookup, event, stream, cursors, retention, leadership, servers, halts),
         *(state, store_identity, log_reader, recovery, dead_letters, pause, openrpc, security_events),
-        *(circuit_store, centralized, hybrid, store_decision, consensus, losses),
+        *(circuit_store, centralized, hybrid, store_decision, consensus, losses, witness),
     ),
     services=_services,
     background=_background,

@@ -206,6 +206,7 @@ class App:
         await _load_app_scripts(store, apps)
         self._compose(store, apps)
         await self.services[ConsensusEngine].start(may_switch=bool(settings.consensus))
+        witness = await store.start_witness(self.services[Servers], closing)
         name = self.services[Servers].name
         self.span_export = start_export(self.tracer, name, __version__, settings.otlp_endpoint)
         if self.span_export:
@@ -218,8 +219,9 @@ class App:
         background = Background()
         closing.push_async_callback(background.stop)
         self._bind(store, apps, closing)
+        background.start({"witness": witness.run})
         self._run(background)
-        await self.services[Halts].start(None if settings.redis_url else self.data_dir.path)
+        await self.services[Halts].start(store.halts_file)
         if not settings.redis_url:  # the directory is locked, so another server in the list was killed
             await self.services[Servers].forget_others()
         await self.services[ConsensusEngine].check()  # a server that started at the same time has not seen this one

@@ -84,12 +84,7 @@ class ServerRecord:
         try:
             await self.projector.recover_store()
         except Unavailable as error:
-            log.warning(
-                "the SQL record is not available; skipping task numbers that it may already contain", error=str(error)
-            )
-            await workspaces.refresh()
-            await self.projector.skip_numbers()
-        connection.recovery_commands = self.projector.recovery_commands
+            log.warning("the SQL record is not available; it is compared with the store later", error=str(error))
 
     async def _release_log(self, workspaces: Workspaces) -> None:
         """Drop the consumer group of the record, so that the log can be trimmed, unless other servers may use it."""

@@ -6,12 +6,15 @@ import os
 import secrets
 import tempfile
 from contextlib import suppress
+from hashlib import sha256
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import structlog
 
 from claudebench.core.log import stream
+from claudebench.core.rollback.witness import Witness
+from claudebench.core.rollback.witness_file import WITNESS_FILE, WitnessFile
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection, create_connection
 from claudebench.core.store.disk_reserve import DiskReserve
@@ -25,6 +28,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
     from contextlib import AsyncExitStack
 
+    from claudebench.core.cluster.servers import Servers
     from claudebench.core.store.datadir import DataDir
     from claudebench.core.store.script import LuaScript
     from claudebench.settings import Settings
@@ -41,6 +45,7 @@ class ServerStore:
     connection: Connection
     blocking: Connection
     durability: str
+    halts_file: Path | None
 
     def __init__(self, settings: Settings, data_dir: DataDir) -> None:
         self._settings, self._data_dir = settings, data_dir
@@ -83,6 +88,20 @@ class ServerStore:
             raise SettingsError(". Also, ".join(fatal))
         for each in flaws:
             log.warning(each.problem, fix=each.fix)
+
+    async def start_witness(self, servers: Servers, closing: AsyncExitStack) -> Witness:
+        """Compare the store with what the servers of this directory have acknowledged, and keep doing so."""
+        is_embedded = self._embedded is not None
+        is_synced = is_embedded and self._settings.durability == "always"
+        suffix = "" if is_embedded else f"-{sha256(str(self.connection.address).encode()).hexdigest()[:12]}"
+        path = self._data_dir.path / f"{WITNESS_FILE}{suffix}"
+        file = WitnessFile(path, must_sync=is_embedded and not is_synced, is_store_synced=is_synced)
+        closing.callback(file.close)
+        self.halts_file = file.path and file.path.with_name(f"halts{suffix}.json")
+        witness = Witness(self.connection, file, servers.name, lambda: servers.known, is_embedded=is_embedded)
+        closing.push_async_callback(witness.stop)
+        await witness.start()
+        return witness
 
     async def _address(self, closing: AsyncExitStack) -> StoreAddress:
         settings = self._settings

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Literal, TypeVar
 import msgspec
 
 from claudebench.core.background import every
+from claudebench.core.store.fsync import flush_to_disk
 from claudebench.core.store.origin import Origin
 from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.core.store.script import LuaScript
@@ -109,6 +110,7 @@ class Halts:
     _denials: Counter[str] = field(default_factory=Counter)
     _stopped: set[tuple[str, int]] = field(default_factory=set)  # tasks whose agent was denied its last call
     _file: Path | None = None
+    _stored: dict[str, str] = field(default_factory=dict)
     _saved: dict[str, str] | None = None
     _reading: asyncio.Lock = field(default_factory=asyncio.Lock)
 
@@ -167,12 +169,13 @@ class Halts:
         now_ms, denied_ms = await self.connection.run(HALTED_TASK, workspace, self.given_ms(), "read", task)
         return bool(now_ms - denied_ms <= within_ms)
 
-    async def start(self, data_dir: Path | None = None) -> None:
+    async def start(self, file: Path | None = None) -> None:
         """Read the halts before the first tool call, and answer the requests of other servers to read them again.
 
-        A copy in `data_dir` lets the programs of agents enforce a halt while no server runs.
+        A copy in `file` lets the programs of agents enforce a halt while no server runs, and this server restore one
+        that the store has lost meanwhile.
         """
-        self._file = data_dir and data_dir / "halts.json"
+        self._file, self._stored = file, _read_copy(file) if file else {}
         self.servers.handle(TOPIC, self._confirm)
         await self.servers.refresh()  # first, so that a halt that begins now is either read here or sent to this server
         await self.refresh()
@@ -226,23 +229,33 @@ class Halts:
 
     async def _run(self, step: str, workspace: str = "", reason: str = "", event: bytes = b"") -> None:
         async with self._reading:  # an earlier reply must not be applied after a later one
+            arguments = self.given_ms(), step, workspace, reason, event, msgspec.msgpack.encode(self._stored)
             now_ms, self._unwritten, *fields = await self.connection.run(
-                HALTS, NO_WORKSPACE, self.given_ms(), step, workspace, reason, event, confirm=step in {"halt", "resume"}
+                HALTS, NO_WORKSPACE, *arguments, confirm=step in {"halt", "resume"}
             )
             texts = [each.decode() for each in fields]
             self._apply(now_ms, dict(zip(texts[::2], texts[1::2], strict=True)))
 
     def _apply(self, now_ms: int, stored: dict[str, str]) -> None:
-        former, self._by_workspace = self._by_workspace, {}
+        former, self._by_workspace, self._stored = self._by_workspace, {}, stored
         for name, halt in stored.items():
             since_ms, _, reason = halt.partition(" ")
             workspace = "" if name == ALL else name
             self._by_workspace[workspace] = Halt(workspace, reason, monotonic() - (now_ms - int(since_ms)) / 1000)
         if self._file and stored != self._saved:
-            with suppress(OSError):  # a full disk must not prevent a halt
-                self._file.write_bytes(msgspec.json.encode({each.workspace: each.reason for each in self.all}))
+            with suppress(OSError), self._file.open("wb", 0) as file:  # a full disk must not prevent a halt
+                file.write(msgspec.json.encode({each.workspace: each.reason for each in self.all}))
+                if stored:  # rare enough to block the event loop
+                    flush_to_disk(file.fileno())
                 self._saved = stored
         if self._by_workspace.keys() != former.keys():
             self._denials.clear()
             self._next_change.set_result(None)
             self._next_change = asyncio.get_running_loop().create_future()
+
+
+def _read_copy(file: Path) -> dict[str, str]:
+    with suppress(OSError, msgspec.DecodeError):
+        reasons = msgspec.json.decode(file.read_bytes(), type=dict[str, str])
+        return {name or ALL: f"{file.stat().st_mtime_ns // 10**6} {reason}" for name, reason in reasons.items()}
+    return {}

@@ -99,7 +99,7 @@ local function begin(t, i, lease_ms)
   withdraw(t, i)
   if t.owner == '' then
     remove_ready(t)
-    if i == '' then t.epoch = t.epoch + 1 else own_task(t, i) end
+    if i == '' then t.epoch = next_epoch(t) else own_task(t, i) end
   else
     redis.call('ZREM', k_reserved(i), t.n)
     unmark_placed(t)

@@ -7,7 +7,7 @@
 -- claimable again; withdraw(t, i), which does so if the scheduler reserved it for another instance than i;
 -- drop_question(t); and finish(t, status, field, value). A task that waits for a person has its question as `result`.
 local function own_task(t, i)
-  t.owner, t.epoch = i, t.epoch + 1
+  t.owner, t.epoch = i, next_epoch(t)
   redis.call('ZADD', k_held(i), rank(t), t.n)
   redis.call('ZADD', k_own(i), t.n, t.n)
 end
@@ -27,7 +27,7 @@ local function free_task(t)
   if not t.options.placed_ms then t.was_released, t.ready_ms = true, now_ms end
   remove_hold(t)
   if t.owner ~= '' then redis.call('ZREM', k_own(t.owner), t.n) end
-  t.status, t.owner, t.epoch = 'pending', '', t.epoch + 1
+  t.status, t.owner, t.epoch = 'pending', '', next_epoch(t)
   t.queued_ms = math.min(t.queued_ms, now_ms)
   add_ready(t)
   return store_task(t)

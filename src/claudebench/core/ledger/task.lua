@@ -20,11 +20,19 @@ end
 -- while the task waits: it is the time in ms at which the task would reach the priority 100. Its last 11 bits order the
 -- tasks of one ms by number. It stays below 2^53 until 2109.
 local function priority_rank(t) return (100 - t.priority) * 70368744177664 + t.n end
-local aging
+local settings
+local function read_settings() return settings or redis.call('HMGET', k_meta, 'aging', 'floor') end
 local function rank(t)
-  aging = aging or tonumber(redis.call('HGET', k_meta, 'aging') or 0)
+  settings = read_settings()
+  local aging = tonumber(settings[1] or 0)
   if aging == 0 then return priority_rank(t) end
   return math.floor(t.queued_ms + (100 - t.priority) * 60000 / aging) * 2048 + t.n % 2048
+end
+
+-- Defines next_epoch(t). After a loss, the floor puts it above the epochs that the store may have forgotten.
+local function next_epoch(t)
+  settings = read_settings()
+  return math.max(t.epoch + 1, tonumber(settings[2] or 0))
 end
 
 -- Reads and writes the mutable fields of a task.

@@ -14,7 +14,6 @@ import structlog
 from sqlalchemy import Column, Text, select, update
 from sqlalchemy.exc import DBAPIError
 
-from claudebench.core.log.position import parse_position
 from claudebench.core.record.bulk_insert import BulkStatement
 from claudebench.core.record.database import is_data_error
 from claudebench.core.record.rows import decode_text
@@ -25,7 +24,7 @@ if TYPE_CHECKING:
 
     from sqlalchemy import Connection
 
-    from claudebench.core.record.projection import EventApplier, Projection
+    from claudebench.core.record.projection import EventApplier
     from claudebench.core.record.rows import LogEntry
 
 NEEDS_FILL = "fill"  # the gap of a workspace whose rows must be read from the store
@@ -79,17 +78,6 @@ def check_write(connection: Connection, workspace: str) -> None:
 
 def read_all_positions(connection: Connection) -> dict[str, str]:
     return {row.workspace: row.id for row in connection.execute(select(POSITION))}
-
-
-def last_positions(connection: Connection, projections: Sequence[Projection]) -> dict[str, tuple[int, int, int]]:
-    """Return the last recorded position and the highest task number of every workspace."""
-    return {
-        workspace: (
-            *parse_position(id_),
-            max((projection.max_task_number(connection, workspace) for projection in projections), default=0),
-        )
-        for workspace, id_ in read_all_positions(connection).items()
-    }
 
 
 def find_position(connection: Connection, workspace: str) -> tuple[str, str] | None:

@@ -17,10 +17,9 @@ if TYPE_CHECKING:
 
 READ_AFTER = LuaScript(__package__, "read_after")
 READ_BEFORE = LuaScript(__package__, "read_before")
-ADVANCE_PAST = LuaScript(__package__, "advance_past")
 APPEND_ONCE = LuaScript(__package__, "append_once")
 EXPIRABLE = LuaScript(__package__, "expirable")
-SCRIPTS = (READ_AFTER, READ_BEFORE, ADVANCE_PAST, APPEND_ONCE, EXPIRABLE)
+SCRIPTS = (READ_AFTER, READ_BEFORE, APPEND_ONCE, EXPIRABLE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,13 +82,6 @@ class LogReader:
     async def expirable(self, workspace: str) -> StreamId:
         """Return the last position that the log no longer has; START while the clock of the store may be wrong."""
         return parse_position((await self.connection.run(EXPIRABLE, workspace, "")).decode())
-
-    async def advance_past(self, workspace: str, position: StreamId, counter: int, *, is_exact: bool = True) -> bool:
-        """Move the log and the task counter past what is recorded; return whether the log was behind.
-
-        Unless the values are exact, the counter skips numbers that the store may have issued since.
-        """
-        return bool(await self.connection.run(ADVANCE_PAST, workspace, *position, counter, "exact" if is_exact else ""))
 
     async def append_once(self, workspace: str, type_: str, about: str, payload: bytes) -> str:
         """Append an event about the log itself, unless the last one of its type was about the same position.

@@ -61,9 +61,6 @@ class Projection(EventApplier, Protocol):
     def max_task_number(self, connection: Connection, workspace: str) -> int:
         """Return the highest task number ever recorded; 0 for a domain without tasks."""
 
-    def cached_max_task_number(self, workspace: str) -> int:
-        """Return the result of the last `max_task_number`, updated by later batches."""
-
     def roll_back(self, connection: Connection, workspace: str, after: StreamId) -> None:
         """Remove rows that exist only because of events after a position."""
 

@@ -23,7 +23,6 @@ import structlog
 from claudebench.core.log.position import parse_position
 from claudebench.core.record import batch
 from claudebench.core.record.batch import EventBatch, PositionConflict
-from claudebench.core.record.log_reader import ADVANCE_PAST
 from claudebench.core.record.rows import format_position
 from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.core.telemetry.timestamps import iso
@@ -41,8 +40,6 @@ if TYPE_CHECKING:
     from claudebench.core.record.recovery import RecordRecovery
     from claudebench.core.record.store_identity import StoreIdentity
     from claudebench.core.store.lease import RoleLease, RoleLeases
-    from claudebench.core.store.resp import Argument
-    from claudebench.core.store.script import LuaScript
 
 log = structlog.get_logger("claudebench")
 PROJECTOR_ROLE = "projector"
@@ -57,7 +54,6 @@ IDLE_POLL_S = 10.0  # so that an idle server reports a database that is down
 RETRY_MIN_S = 0.2
 RETRY_MAX_S = 2.0
 WAIT_POLL_S = 0.02
-RECOVERY_READ_TIMEOUT_S = 2.0  # the store cannot serve before this read ends
 HEALTHY_LAG_MAX_MS = 10_000
 RELEASE_AFTER_S = 10.0
 MONITORED_WORKSPACES_MAX = 50
@@ -173,30 +169,6 @@ class Projector:
                 with suppress(ClaudeBenchError):
                     await self.leases.release(self.lease)
 
-    async def recovery_commands(self) -> list[tuple[LuaScript, str, tuple[Argument, ...]]]:
-        """Return the commands that move a restarted store past everything already in SQL."""
-        commands = [self.identity.restore_command()] if self.identity.id else []
-        try:
-            async with asyncio.timeout(RECOVERY_READ_TIMEOUT_S):
-                positions = await self.database.read(partial(batch.last_positions, projections=self.projections))
-            exact = "exact"
-        except (ClaudeBenchError, TimeoutError):
-            positions, exact = self._cached_positions(), ""
-        return [*commands, *((ADVANCE_PAST, name, (*position, exact)) for name, position in positions.items())]
-
-    def _cached_positions(self) -> dict[str, tuple[int, int, int]]:
-        """Return the last position and the highest task number of each workspace that this server knows."""
-        positions: dict[str, tuple[int, int, int]] = dict.fromkeys(self.known_workspaces(), (0, 0, 0))
-        for name, progress in self.progress.items():
-            number = max(projection.cached_max_task_number(name) for projection in self.projections)
-            positions[name] = (*parse_position(progress.position), number)
-        return positions
-
-    async def skip_numbers(self) -> None:
-        """Skip task numbers in every workspace, because a store that lost data may reuse numbers."""
-        for name, (ms, seq, number) in self._cached_positions().items():
-            await self.log_reader.advance_past(name, (ms, seq), number, is_exact=False)
-
     async def wait_for(self, workspace: str, position: str, timeout_ms: int) -> None:
         """Wait until an event is recorded.
 
@@ -230,23 +202,18 @@ class Projector:
             progress.next_read_s = min(progress.next_read_s, monotonic() + POLL_MIN_S)
 
     async def recover_store(self) -> None:
-        """Move a store that was rolled back past all recorded positions. With the role, also repair the record.
+        """Find the workspaces that have lost recorded events. With the role, also repair the record.
 
         Raises:
             IncompatibleStore: the record belongs to another store.
             Unavailable: the database or the store does not answer.
         """
         await self._prepare()
-        positions = await self.database.read(partial(batch.last_positions, projections=self.projections))
-        for name, (ms, seq, number) in positions.items():
-            await self.log_reader.advance_past(name, (ms, seq), number)
         self.lease = await self.leases.acquire(NO_WORKSPACE, PROJECTOR_ROLE, self.owner, LEASE_MS)
-        if not self.lease:
-            return
         for workspace, position in (await self.database.read(batch.read_all_positions)).items():
             page = await self.log_reader.read_after(workspace, position, 1)
             if page.is_rolled_back:
-                await self.recovery.recover_from_rollback(workspace, page)
+                await (self.recovery.recover_from_rollback if self.lease else self.recovery.testify)(workspace, page)
 
     async def _prepare(self) -> None:
         if self.database.is_damaged:
@@ -341,7 +308,6 @@ class Projector:
         if new:
             positions = await self.database.write(partial(batch.ensure_positions, workspaces=new))
             for name, (position, gap) in positions.items():
-                await self.recovery.max_task_number(name)  # fills the cache of the projections
                 if gap == batch.NEEDS_FILL:
                     await self.recovery.fill_from_store(name)
                 await self._save_position(name, position)
@@ -370,6 +336,7 @@ class Projector:
         has_work = bool(page.raw_entries) or not page.is_position_known
         progress.set_behind(is_behind=has_work)
         if page.is_rolled_back:
+            await self.identity.restore()
             progress.position = await self.recovery.recover_from_rollback(workspace, page)
         elif page.has_gap:
             progress.position = await self.recovery.recover_from_gap(workspace, page)

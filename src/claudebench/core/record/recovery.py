@@ -1,7 +1,7 @@
 """Repairs the record when the store or the log has lost events.
 
-- The store was rolled back by a power loss or a failover, so the record has events that the log does not have. The log
-  and the task counter are moved past them, `store.rolled_back` lists them, and the rows are read from the store again.
+- The store was rolled back by a power loss or a failover, so the record has events that the log does not have. It is
+  then one more witness for `core/rollback`, and its rows are read from the store again.
 - The log was trimmed before it was recorded. `record.gap` names the range, and the server is unhealthy until the
   record is rebuilt.
 
@@ -22,8 +22,6 @@ from claudebench.core.log.event import EventPayload, EventType
 from claudebench.core.record.batch import NEEDS_FILL, read_gaps
 from claudebench.core.record.rows import START, format_position
 from claudebench.core.record.tables import EVENT_ROWS, POSITION
-from claudebench.core.rollback.losses import REPORT
-from claudebench.core.store.origin import Origin
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -77,14 +75,17 @@ class RecordRecovery:
             ClaudeBenchError: the store or the database does not answer. The next attempt detects the rollback again.
         """
         known = page.after
-        await self.log_reader.advance_past(workspace, known, await self.max_task_number(workspace))
+        await self.testify(workspace, page)
         fork = await self._last_common_position(workspace, known)
-        hole = format_position(fork), format_position(known)
-        await self.log_reader.connection.run(REPORT, workspace, *Origin(workspace).script_arguments, *hole, 1)
-        log.error("the store has lost events that were already recorded", workspace=workspace, after=hole[0])
+        log.error("the store has lost recorded events", workspace=workspace, after=format_position(fork))
         await self.database.write(partial(self._roll_back, workspace=workspace, fork=fork))
         await self.fill_from_store(workspace)
         return format_position(fork)
+
+    async def testify(self, workspace: str, page: RawLogPage) -> None:
+        """Report the loss of a recorded position, and move the store past it and past all recorded task numbers."""
+        number = await self.max_task_number(workspace)
+        await self.log_reader.connection.witness.testify(workspace, format_position(page.after), number)
 
     async def recover_from_gap(self, workspace: str, page: RawLogPage) -> str:
         """Save and report the gap; return the position from which to continue."""

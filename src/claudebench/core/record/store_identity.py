@@ -24,7 +24,6 @@ if TYPE_CHECKING:
 
     from claudebench.core.record.database import Database
     from claudebench.core.store.connection import Connection
-    from claudebench.core.store.resp import Argument
 
 IDENTITY = LuaScript(__package__, "identity")
 SCRIPTS = (IDENTITY,)
@@ -62,9 +61,9 @@ class StoreIdentity:
         if self.id != offered:
             raise IncompatibleStore(_wrong_store_message(offered))
 
-    def restore_command(self) -> tuple[LuaScript, str, tuple[Argument, ...]]:
-        """Return the command that sets the id of a store that restarts empty."""
-        return IDENTITY, NO_WORKSPACE, (self.id,)
+    async def restore(self) -> None:
+        """Set the id of a store that has restarted empty."""
+        await self._read_or_set_id(self.id)
 
     async def _read_or_set_id(self, offered: str) -> str:
         found: bytes = await self.store.run(IDENTITY, NO_WORKSPACE, offered)

@@ -4,7 +4,7 @@
 - If the connection is lost, a call that was sent fails with the outcome `unknown`, any other one with `not_done`.
 - Calls are never retried, except after NOSCRIPT, which means that nothing ran.
 - The first call of a script on a connection sends its text, later ones only the hash.
-- If the store was restarted, it may have lost its latest changes, so `recovery_commands` run before the first call.
+- A store may have lost its latest changes, so `witness` checks a workspace before its first change on a socket.
 - If the oldest call has no reply after `timeout_s`, new calls fail at once until the store replies. After
   `silence_max_s` without a reply, the socket is replaced.
 - It leads only to a primary. If that has become a replica, all sockets of the address are opened again.
@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import hiredis
@@ -23,6 +24,7 @@ from claudebench.core.store.keys import prefix
 from claudebench.core.store.replicas import Confirmations
 from claudebench.core.store.resp import RECONNECT_FIRST_S, RECONNECT_MAX_S, RETRY_AFTER_MS, RespProtocol
 from claudebench.core.store.running_clock import RunningClock
+from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.core.store.script import ScriptError
 from claudebench.core.store.script_check import SCRIPT_CHECK
 from claudebench.core.telemetry.tracing import begin_span
@@ -36,7 +38,7 @@ from claudebench.errors import (
 from claudebench.retry import ExponentialBackoff
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Sequence
+    from collections.abc import Callable, Sequence
 
     from claudebench.core.store.address import StoreAddress
     from claudebench.core.store.origin import Origin
@@ -52,6 +54,22 @@ TIMEOUT_S: Final = 4.5
 PREPARE_EVERY_S: Final = 0.01  # a text takes 1 ms
 CONNECT_ERRORS: Final = (OSError, ClaudeBenchError, hiredis.HiredisError, TimeoutError)
 _CAN_WRITE: Final = "#!lua flags=allow-oom\nreturn 1"  # the store refuses it wherever it would refuse a write
+
+
+class ChangeObserver:
+    """What a connection needs from `core/rollback/witness.py`. This one, for tools, does nothing."""
+
+    def check(self, primary: Connection, workspace: str) -> object:
+        """Send the check of a workspace; when it has run, add the workspace to `primary.checked`."""
+
+    def observe(self, workspace: str, reply: asyncio.Future[Any]) -> None:
+        """Remember the position in the reply to a change."""
+
+    async def reserve(self, workspace: str, number: int = 0) -> None:
+        """Return when a new task number, or in `_` that of a question, can be acknowledged. 0 is the newest task."""
+
+    async def testify(self, workspace: str, position: str, number: int) -> None:
+        """Check a workspace against the last position and task number that the SQL record has."""
 
 
 class Connection:
@@ -76,7 +94,7 @@ class Connection:
         self.is_cluster = False
         self.scripts = tuple(scripts)
         self.version: tuple[int, ...] = ()
-        self._has_connected, self._store_run_id = False, ""
+        self._has_connected = False
         self._timeout_ns = int(timeout_s * 1e9)
         self._silence_max_ns = int(silence_max_s * 1e9)
         self._calls_max = calls_max
@@ -91,9 +109,8 @@ class Connection:
         self.is_disk_low: Callable[[], bool] = lambda: False
         self.on_full_disk: Callable[[], None] = lambda: None
         self.on_change: Callable[[str], object] = str
-        self.recovery_commands: Callable[[], Awaitable[list[tuple[LuaScript, str, tuple[Argument, ...]]]]] = (
-            _no_commands
-        )
+        self.witness = ChangeObserver()
+        self.checked: set[str] = set()  # the workspaces that `witness` has checked on this socket
 
     @property
     def primaries(self) -> list[Connection]:
@@ -204,13 +221,18 @@ class Connection:
         if origin.idempotency and script.keyed:
             text, arguments = script.keyed, (*arguments, *origin.idempotency)
         reply = self._run(script, text, origin.workspace, arguments, origin.span_id)
-        return confirmations.hold(reply, origin.workspace) if confirmations else reply
+        if confirmations:
+            reply = confirmations.hold(reply, origin.workspace)
+        reply.add_done_callback(partial(self.witness.observe, origin.workspace))
+        return reply
 
     def _run(
         self, script: LuaScript, text: ScriptText, workspace: str, arguments: CommandArguments, span_id: int
     ) -> asyncio.Future[Any]:
         if script.grows and self.is_disk_low():
             raise LimitReached("the disk of the store is nearly full; free some space", reason="disk")
+        if workspace not in self.checked and (script.changes or workspace == NO_WORKSPACE) and self.is_up:
+            self.witness.check(self, workspace)  # ahead of each call, until the store has accepted one
         if self.has_checks and (check := SCRIPT_CHECK.get()):
             return self._run_checked(check, text, workspace, arguments, span_id)
         return self._send(text, workspace, arguments, span_id)
@@ -303,6 +325,8 @@ class Connection:
     def _on_error_reply(self, text: str) -> None:
         if text.startswith("MISCONF"):
             self.on_full_disk()
+        elif text.startswith("MOVED"):  # the workspace may come back from another shard
+            self.checked.clear()
         elif text.startswith("READONLY"):  # later, so that the replies that have arrived are still read
             asyncio.get_running_loop().call_soon(self.address.close_sockets)
 
@@ -349,15 +373,11 @@ class Connection:
             )
         for script in self.scripts[:1]:  # fails while the store loads its data, or if the user may not use scripts
             await protocol.load(script.plain)
-        run_id = info.get("run_id", "")
-        if not run_id or run_id != self._store_run_id:
-            for script, workspace, arguments in await self.recovery_commands():
-                await protocol.run(script.plain, (1, prefix(workspace), *arguments))
-            self._store_run_id = run_id
 
     async def _serve(self, protocol: RespProtocol) -> None:
         self._protocol, self._has_connected, self._last_error = protocol, True, ""
         self.generation += 1
+        self.checked.clear()
         self._connected.set()
         try:
             await protocol.closed
@@ -366,10 +386,6 @@ class Connection:
             self._protocol = None
             protocol.abort()
         log.warning("the connection to the store was lost")
-
-
-async def _no_commands() -> list[Any]:
-    return []
 
 
 def create_connection(address: StoreAddress, scripts: Sequence[LuaScript] = (), **options: Any) -> Connection:

@@ -55,7 +55,9 @@ KEYS: dict[str, Key] = {
             "from which a run of a schedule was planned; lockTerm: the last term of a lock; questionSeq, answerSeq: "
             "the last question and remembered answer; answerSalt: of their hashes; batchBytes: size of all batches; "
             "deletedVersion: the highest version of deleted shared state; etcd:KIND: its last revision in the log; "
-            "test: tests can set the clock",
+            "floor: of new epochs, terms and versions; "
+            "run, runMs, fork: the store process, since when, and after which position; raisedRun: the last one that "
+            "skipped numbers; lossFrom, lossCertain: the last reported loss; test: tests can set the clock",
         ),
         Key(
             "loss",
@@ -63,6 +65,9 @@ KEYS: dict[str, Key] = {
             "hash",
             "from a loss of changes until the operator accepts it: certain, 0 for a possible loss; from: the last "
             "position before it; to: the last one known to be lost; atMs: when it was noticed; count: of losses",
+        ),
+        Key(
+            "writers", "writers", "hash", "witness of a server -> `run_id server ms` of its last check, until it stops"
         ),
         Key("fence", "meta6", "string", "`meta` of older schema versions, now a string to fence off their scripts"),
         Key(
@@ -218,6 +223,7 @@ KEYS: dict[str, Key] = {
             "hash",
             "under `_`: workspace whose agents are halted, `*` for all -> `ms reason`; at most 1,000",
         ),
+        Key("haltends", "halt_ends", "hash", "under `_`: workspace or `*` -> ms at which the operator ended its halt"),
         Key(
             "haltevents",
             "halt_events",

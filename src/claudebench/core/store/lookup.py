@@ -38,6 +38,8 @@ async def change_with_number(
             if "above" not in error.data:
                 raise
             number = await connection.run(NEXT_NUMBER, NO_WORKSPACE, counter, str(error.data["above"]))
+            if counter == "question":
+                await connection.witness.reserve(NO_WORKSPACE, number)
     return await connection.change(script, origin, *rest, number)
 
 

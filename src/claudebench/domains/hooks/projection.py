@@ -78,9 +78,6 @@ class DecisionProjection:
     def max_task_number(self, connection: Connection, workspace: str) -> int:  # noqa: ARG002
         return 0
 
-    def cached_max_task_number(self, workspace: str) -> int:  # noqa: ARG002
-        return 0
-
     def roll_back(self, connection: Connection, workspace: str, after: StreamId) -> None:
         later = or_(DECISIONS.c.ms > after[0], and_(DECISIONS.c.ms == after[0], DECISIONS.c.seq > after[1]))
         connection.execute(delete(DECISIONS).where(DECISIONS.c.workspace == workspace, later))

@@ -88,9 +88,6 @@ class InstanceProjection:
     def max_task_number(self, connection: Connection, workspace: str) -> int:  # noqa: ARG002
         return 0
 
-    def cached_max_task_number(self, workspace: str) -> int:  # noqa: ARG002
-        return 0
-
     def roll_back(self, connection: Connection, workspace: str, after: StreamId) -> None:
         is_later = or_(INSTANCES.c.ms > after[0], and_(INSTANCES.c.ms == after[0], INSTANCES.c.seq > after[1]))
         connection.execute(delete(INSTANCES).where(INSTANCES.c.workspace == workspace, is_later))

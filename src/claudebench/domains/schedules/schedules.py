@@ -202,6 +202,7 @@ class ScheduleStore:
         position, n = await self.connection.change(
             TRIGGER, origin, schedule.name, schedule.version, schedule.spec.overlap, *task
         )
+        await self.connection.witness.reserve(origin.workspace, n)
         return Change(position.decode(), f"t-{n}")
 
     async def run(self, origin: Origin, lease: RoleLease, record: ScheduleRecord, plan: RunPlan) -> bool:
@@ -215,6 +216,7 @@ class ScheduleStore:
         run = (schedule.name, schedule.version, _pack(plan._asdict()), schedule.spec.overlap)
         task = self._task_arguments(record, occurrence)
         _, is_handled = await self.connection.change(RUN, origin, lease.owner, lease.term, *run, *task)
+        await self.connection.witness.reserve(origin.workspace)
         return bool(is_handled)
 
     async def replan(self, workspace: str, schedules: Iterable[StoredSchedule], due: DueSchedules) -> int:

@@ -122,6 +122,7 @@ class SessionTaskStore:
     async def add(self, origin: Origin, tasks: Sequence[NewTask]) -> Change[int]:
         """Create all tasks or none, and return the number of the first one."""
         position, first = await self.connection.change(ADD, origin, *pack_tasks(tasks), QUEUE_MAX, self.priority_aging)
+        await self.connection.witness.reserve(origin.workspace, first + len(tasks) - 1)
         return Change(position.decode(), first)
 
     async def finish(self, origin: Origin, n: int | None, outcome: Outcome, summary: str, **facts: Any) -> Change[int]:

@@ -59,6 +59,7 @@ async def import_(request: TaskImportRequest, context: Context, tasks: TaskStore
     except NotFound as error:
         problem = f"it waits for {error.data['id']}, which does not exist; remove the dependency"
         raise line_error(items[int(str(error.data["item"])) - 1], problem) from None
+    await tasks.connection.witness.reserve(context.workspace)
     imported = [
         ImportedItem(item.line, f"t-{n}", state.decode()) for item, (n, state) in zip(items, found, strict=True)
     ]

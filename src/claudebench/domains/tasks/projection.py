@@ -10,7 +10,7 @@ finished tasks.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -225,11 +225,10 @@ def _decode_optional(value: Raw | UnsetType) -> str | None:
 
 @dataclass(frozen=True, slots=True)
 class TaskProjection:
-    """The projection of tasks. `numbers` caches the highest task number of each workspace."""
+    """The projection of tasks."""
 
     store: Store
     name: str = "tasks"
-    numbers: dict[str, int] = field(default_factory=dict)
 
     def apply(self, connection: Connection, workspace: str, events: Sequence[LogEntry]) -> None:
         changes: dict[int, TaskChange] = {}
@@ -242,17 +241,9 @@ class TaskProjection:
         if changes:
             INSERT_HISTORY.run(connection, history)
             _apply_changes(connection, workspace, changes)
-        newest = next((entry for entry in reversed(events) if entry.type == "task.created"), None)
-        if newest:
-            self.numbers[workspace] = max(self.cached_max_task_number(workspace), int(newest.subject[2:]))
 
     def max_task_number(self, connection: Connection, workspace: str) -> int:
-        recorded = connection.scalar(select(func.max(TASKS.c.n)).where(TASKS.c.workspace == workspace)) or 0
-        self.numbers[workspace] = max(self.cached_max_task_number(workspace), recorded)
-        return self.numbers[workspace]
-
-    def cached_max_task_number(self, workspace: str) -> int:
-        return self.numbers.get(workspace, 0)
+        return connection.scalar(select(func.max(TASKS.c.n)).where(TASKS.c.workspace == workspace)) or 0
 
     def roll_back(self, connection: Connection, workspace: str, after: StreamId) -> None:
         for table in (TASKS, HISTORY):

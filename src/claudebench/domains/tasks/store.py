@@ -148,6 +148,7 @@ class TaskStore:
     async def create(self, origin: Origin, task: TaskToCreate) -> Change[model.Task]:
         reply = await self.connection.change(CREATE, origin, *self.creation_arguments(task))
         position, n, row, traceparent = reply
+        await self.connection.witness.reserve(origin.workspace, n)
         created = read_task(n, StoredTask(task.doc.encode(), row))
         created.traceparent = traceparent.decode() or UNSET  # of a repeated call, that of the first one
         return Change(position.decode(), created)
@@ -221,7 +222,9 @@ class TaskStore:
         parent = await self.get(origin.workspace, n)
         inherited = {name: value for name in INHERITED if (value := getattr(parent, name)) is not UNSET}
         new = *pack_tasks(parts, parent_id=parent.id, **inherited), self.queue_max, self.priority_aging
-        return _task_change(await self.connection.change(SPLIT, origin, n, *fence, *new))
+        reply = await self.connection.change(SPLIT, origin, n, *fence, *new)
+        await self.connection.witness.reserve(origin.workspace)
+        return _task_change(reply)
 
     async def cancel(self, origin: Origin, n: int, reason: str) -> Change[model.Task]:
         return _task_change(await self.connection.change(CANCEL, origin, n, _encode(reason)))

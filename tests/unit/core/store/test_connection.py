@@ -510,38 +510,6 @@ async def test_the_handshake() -> None:
     await store.stop()
 
 
-@pytest.mark.parametrize(
-    ("run_ids", "expected"),
-    [(["a", "a", "a"], 1), (["a", "b", "b"], 2), (["", "", ""], 3)],
-    ids=["same", "restarted", "unknown"],
-)
-async def test_recovery_commands_run_after_a_restart(run_ids: list[str], expected: int) -> None:
-    """They run if the store was restarted or has no run id, but not after a mere reconnect."""
-    count = 0
-
-    async def recovery_commands() -> list[Any]:
-        nonlocal count
-        count += 1
-        return []
-
-    def is_connected(times: int) -> bool:
-        return store.connections == times and connection.is_up
-
-    store = FakeStore()
-    connection = Connection(await store.start())
-    connection.recovery_commands = recovery_commands
-    for at, run_id in enumerate(run_ids, 1):
-        store.info = INFO + (f"run_id:{run_id}\r\n".encode() if run_id else b"")
-        if at == 1:
-            await connection.open()
-        else:
-            store.disconnect()
-        await eventually(partial(is_connected, at))
-    assert count == expected
-    await connection.close()
-    await store.stop()
-
-
 async def test_open_waits_for_a_store_that_is_loading() -> None:
     """The handshake is repeated after LOADING."""
     store = FakeStore()

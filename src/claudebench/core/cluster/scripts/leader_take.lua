@@ -2,7 +2,7 @@
 --
 -- flags  allow-oom
 -- uses  clock event
--- KEYS  role
+-- KEYS  role meta
 -- ARGV  given_ms actor meta server lease_ms ...
 -- Returns {leader, term, remaining ms}. Only a new leader gets a new term, and only this appends an event.
 -- If the clock was set back, a lease is shortened to its original duration.
@@ -16,8 +16,9 @@ if not elected and leader ~= '' and leader ~= server and until_ms > now_ms then
   redis.call('HSET', k_role('leader'), 'untilMs', until_ms)
   return {leader, term, until_ms - now_ms}
 end
-local is_new = leader ~= server or (elected or term) > term
-if is_new then term = elected or term + 1 end
+local floor = tonumber(redis.call('HGET', k_meta, 'floor') or 0) -- the store may have lost the terms below it
+local is_new = leader ~= server or (elected or floor) > term
+if is_new then term = elected or math.max(term + 1, floor) end
 redis.call('HSET', k_role('leader'), 'owner', server, 'term', term, 'untilMs', now_ms + lease_ms, 'leaseMs', lease_ms)
 if is_new then
   emit('leader.elected', server,

@@ -2,7 +2,7 @@
 --
 -- flags  allow-oom
 -- uses  clock
--- KEYS  role
+-- KEYS  role meta
 -- ARGV  given_ms role owner lease_ms
 -- Returns the term, or nil if another owner has a valid lease. The current owner keeps its term and extends the lease.
 -- If the clock was set back, a lease is shortened to its original duration.
@@ -11,6 +11,8 @@ local holder, term = kept[1] or '', tonumber(kept[2] or 0)
 local until_ms, longest_ms = tonumber(kept[3] or 0), now_ms + (kept[4] or 0)
 if until_ms > longest_ms then redis.call('HSET', k_role(role), 'untilMs', longest_ms) end
 if holder ~= '' and holder ~= owner and until_ms > now_ms then return nil end
-if holder ~= owner then term = term + 1 end
+local floor = tonumber(redis.call('HGET', k_meta, 'floor') or 0) -- the store may have lost the terms below it
+local is_new = holder ~= owner or term < floor
+if is_new then term = math.max(term + 1, floor) end
 redis.call('HSET', k_role(role), 'owner', owner, 'term', term, 'untilMs', now_ms + lease_ms, 'leaseMs', lease_ms)
 return term

@@ -10,6 +10,10 @@
 local LOCKS_MAX, KEPT_MS = 10000, 86400000
 local lock = load_lock(name)
 local is_mine, is_valid = lock.holder == actor, lock.until_ms > now_ms
+-- Below the floor, the store may have lost a release or a later holder. Only an unbroken lease keeps such a term.
+if is_mine and (term == '' or not is_valid) and lock.term < tonumber(redis.call('HGET', k_meta, 'floor') or 0) then
+  is_mine, is_valid = false, false
+end
 if term ~= '' and not (is_mine and lock.term == tonumber(term)) then return refuse_lost(lock) end
 if not is_mine and (is_valid or is_next == '0') then
   return {'', lock.holder, lock.term, math.max(lock.until_ms - now_ms, 0), is_repeatable = true}

@@ -22,7 +22,7 @@ if version == 0 then
   version = tonumber(redis.call('HGET', k_meta, 'deletedVersion') or 0)
   redis.call('ZADD', k_statekeys, 0, key)
 end
-version = version + 1
+version = math.max(version + 1, tonumber(redis.call('HGET', k_meta, 'floor') or 0))
 redis.call('HSET', k_state(key), 'version', version, 'document', document, 'siblings', siblings)
 return {emit('state.changed', key, cjson.encode({key = key, version = version, siblings = tonumber(siblings)})),
   version}

@@ -58,7 +58,7 @@ local function reopen(t, ...)
   redis.call('ZREM', k_finished, t.n)
   redis.call('SETBIT', k_done, t.n, 0)
   redis.call('HDEL', k_task(t.n), 'result', 'error', 'outputBytes')
-  t.status, t.owner, t.epoch, t.attempts, t.finished_ms = 'pending', '', t.epoch + 1, 0, 0
+  t.status, t.owner, t.epoch, t.attempts, t.finished_ms = 'pending', '', next_epoch(t), 0, 0
   t.dead, t.was_released, t.ready_ms, t.deny = false, true, now_ms, {}
   t.lost, t.releases, t.queued_ms, t.options.split_epoch = 0, 0, now_ms, nil
   count_kind(t)

@@ -1,0 +1,72 @@
+-- check: compares a workspace with what a server has witnessed there, before that server changes it.
+--
+-- flags  allow-oom
+-- uses  clock event position loss
+-- KEYS  meta writers numbers ev evmeta
+-- ARGV  given_ms actor meta writer server run runs servers position number skip wait_ms is_doubted
+-- `run` is the run_id of this store process. `runs` has those of all primaries, and `servers` the names of all running
+-- servers, or is '' while they are unknown. Counters are raised unless it is certain that nothing was lost. Another
+-- writer has `wait_ms` to confirm its position. Safe to repeat.
+-- Returns {position of the log after a report or '', last number, 1 if a later call has to settle a writer}.
+--
+-- The floor of epochs, terms and versions grows faster with the clock than scripts can issue them, so it is above
+-- those that were lost. It stays below 10^14, from which Lua writes numbers with an exponent.
+local ORIGIN_MS, PER_MS, FLOOR_MAX, FLOOR_STEP = 1735689600000, 50, 9e13, 1000000
+local has_log = not string.find(K, '{_}', 1, true)
+local counter_key, counter = has_log and k_meta or k_numbers, has_log and 'seq' or 'question'
+local last_run, raised_run, fork, since_ms, floor =
+  unpack(redis.call('HMGET', k_meta, 'run', 'raisedRun', 'fork', 'runMs', 'floor'))
+local last_number = tonumber(redis.call('HGET', counter_key, counter) or 0)
+
+local function check_writers()
+  local entries, is_missing, is_overdue, is_open = redis.call('HGETALL', k_writers), false, false, false
+  for at = 1, #entries, 2 do
+    local its_run, its_server, listed_ms = string.match(entries[at + 1], '(%S*) (%S+) (%d+)')
+    local is_unconfirmed = not string.find(runs, its_run, 1, true)
+    if entries[at] ~= writer and (is_unconfirmed or not string.find(servers, its_server, 1, true)) then
+      local is_due = math.abs(now_ms - (is_unconfirmed and since_ms or listed_ms)) >= tonumber(wait_ms)
+        and (is_unconfirmed or servers ~= '')
+      if is_due then redis.call('HDEL', k_writers, entries[at]) end
+      is_missing, is_open = is_missing or is_unconfirmed, is_open or not is_due
+      is_overdue = is_overdue or (is_unconfirmed and is_due)
+    end
+  end
+  local own = run .. ' ' .. server .. ' '
+  if string.sub(redis.call('HGET', k_writers, writer) or '', 1, #own) ~= own then
+    redis.call('HSET', k_writers, writer, own .. now_ms)
+  end
+  return is_missing, is_overdue, is_open
+end
+
+local function raise_counters()
+  local is_first, former = raised_run ~= run, tonumber(floor or 0)
+  local latest_ms = math.max(now_ms, tonumber(string.match(position, '%d+') or 0))
+  local by_clock = math.min((latest_ms + 1 - ORIGIN_MS) * PER_MS, FLOOR_MAX)
+  floor = by_clock > former and by_clock or former + (is_first and FLOOR_STEP or 0)
+  last_number = math.max(last_number, tonumber(number)) + (is_first and skip or 0)
+  redis.call('HSET', counter_key, counter, last_number)
+  local lock_term = math.max(floor, tonumber(redis.call('HGET', k_meta, 'lockTerm') or 0))
+  redis.call('HSET', k_meta, 'raisedRun', run, 'floor', floor, 'lockTerm', lock_term)
+end
+
+-- Other servers may have appended later events since the loss, so the log must contain the position itself.
+local function find_hole()
+  if not is_before(redis.call('HGET', k_evmeta, 'trimmed') or '', position) then return nil end
+  local before = redis.call('XREVRANGE', k_ev, position, '-', 'COUNT', 1)[1]
+  if before and before[1] == position then return nil end
+  -- Moves the end of the log, so that no later event gets a lost position. It fails if the log is beyond it.
+  if redis.pcall('XADD', k_ev, position, 'type', '') == position then redis.call('XDEL', k_ev, position) end
+  return before and (is_before(fork, before[1]) and fork or before[1]) or ''
+end
+
+if last_run ~= run then
+  fork, since_ms = last_position(), now_ms
+  redis.call('HSET', k_meta, 'run', run, 'fork', fork, 'runMs', since_ms)
+end
+local is_missing, is_overdue, is_open = check_writers()
+local hole = find_hole()
+local is_lost = hole or (not has_log and tonumber(number) > last_number)
+if is_lost or (last_run ~= run and (is_missing or is_doubted == '1')) then raise_counters() end
+if hole then report_loss(hole, position, true) end
+if is_overdue and has_log then report_loss(fork, '', false) end
+return {(hole or is_overdue) and last_position() or '', last_number, is_open and 1 or 0}

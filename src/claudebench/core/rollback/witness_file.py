@@ -1,0 +1,124 @@
+"""The file in which a server keeps what it has acknowledged, for the next server of its data directory.
+
+It has lines of a fixed length, each written in place: a header, and `workspace position number` for each workspace. A
+line reaches the kernel before its change is acknowledged, so the file is exact unless the machine stops. Numbers are
+reserved ahead. With `must_sync` they are on the disk before they are acknowledged, so they also survive that.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import fcntl
+import os
+import re
+import secrets
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from time import monotonic
+
+from claudebench.core.store.fsync import flush_to_disk
+from claudebench.core.store.schema_version import NO_WORKSPACE
+
+WITNESS_FILE = "witness"
+LINE_BYTES = 128  # divides a sector, so a line is never half written
+BLOCK_MIN, BLOCK_MAX = 10, 5_000
+BUSY_S, QUIET_S = 0.1, 5.0  # the times between two reservations at which a block doubles, and is small again
+EXACT = "exact"
+_LINE = re.compile(rb"([a-z0-9_-]{1,40}) (\d{13}-\d{1,16}|) (\d{1,12}) +\n")
+
+
+@dataclass(slots=True)
+class Testimony:
+    """What a server knows of a workspace: the last position that it acknowledged, and a number above all it issued."""
+
+    workspace: bytes
+    offset: int
+    position: bytes = b""
+    number: int = 0
+    synced_number: int = 0
+    block: int = BLOCK_MIN
+    reserved_s: float = 0.0
+    syncing: asyncio.Future[None] | None = None
+
+
+class WitnessFile:
+    """`writer` stays the same while the file is exact. `is_original` is False for a new or copied file."""
+
+    def __init__(self, path: Path, *, must_sync: bool, is_store_synced: bool = False) -> None:
+        """Open and lock the file. If another server of the directory has it, this one keeps its own in memory."""
+        self._must_sync, self._fd = must_sync, os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
+        self.path: Path | None = path
+        try:
+            fcntl.flock(self._fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except OSError:
+            os.close(self._fd)
+            self._fd, self.path = os.open(os.devnull, os.O_RDWR), None
+        content, self._inode = os.read(self._fd, os.fstat(self._fd).st_size), str(os.fstat(self._fd).st_ino)
+        writer, inode, state, *_ = *content[:LINE_BYTES].decode(errors="replace").split(), "", "", ""
+        self.is_original = inode == self._inode
+        is_exact = self.is_original and state in {EXACT, _boot_id()}
+        self.was_interrupted = bool(content) and not is_exact and state != EXACT
+        self.writer = writer if is_exact else secrets.token_hex(8)
+        self.entries: dict[str, Testimony] = {}
+        self._end = max(LINE_BYTES, len(content) - len(content) % LINE_BYTES)
+        for offset in range(LINE_BYTES, self._end, LINE_BYTES):
+            if line := _LINE.fullmatch(content, offset, offset + LINE_BYTES):
+                self.entries[line[1].decode()] = Testimony(line[1], offset, line[2], int(line[3]), int(line[3]))
+        self._write_header(EXACT if is_store_synced else _boot_id())
+
+    def close(self) -> None:
+        self._sync()  # before the header claims it
+        self._write_header(EXACT)
+        os.close(self._fd)
+        self._fd = -1  # for a reply that is still on its way
+
+    def entry(self, workspace: str) -> Testimony:
+        if (found := self.entries.get(workspace)) is None:
+            found = self.entries[workspace] = Testimony(workspace.encode(), self._end)
+            self._end += LINE_BYTES
+        return found
+
+    def save(self, entry: Testimony) -> None:
+        self._write(b"%b %b %d" % (entry.workspace, entry.position, entry.number), entry.offset)
+
+    async def reserve(self, workspace: str, number: int) -> None:
+        """Return when a number may be acknowledged. The next block is reserved early, so few calls wait."""
+        entry = self.entry(workspace)
+        ahead = 0 if workspace == NO_WORKSPACE else entry.block  # `_` has no log; only its exact number shows a loss
+        if number + ahead // 2 > entry.number:
+            pause_s, entry.reserved_s = monotonic() - entry.reserved_s, monotonic()
+            entry.block = BLOCK_MIN if pause_s > QUIET_S else min(entry.block << (pause_s < BUSY_S), BLOCK_MAX)
+            entry.number = max(entry.number, number + (ahead and entry.block))
+            self.save(entry)
+            entry.syncing = asyncio.create_task(self._sync_number(entry)) if self._must_sync else None
+        if number > entry.synced_number and entry.syncing:
+            await asyncio.shield(entry.syncing)
+
+    async def _sync_number(self, entry: Testimony) -> None:
+        number = entry.number
+        await asyncio.to_thread(self._sync)
+        entry.synced_number = max(entry.synced_number, number)
+
+    def _write_header(self, state: str) -> None:
+        self._write(f"{self.writer} {self._inode} {state}".encode(), 0)
+        self._sync()
+
+    # The change has taken effect, so a full disk must not fail it. `/health` reports the disk.
+    def _write(self, line: bytes, offset: int) -> None:
+        try:  # noqa: SIM105 - `suppress` is slower
+            os.pwrite(self._fd, line.ljust(LINE_BYTES - 1) + b"\n", offset)
+        except OSError:
+            pass
+
+    def _sync(self) -> None:
+        with suppress(OSError):
+            flush_to_disk(self._fd, data_only=True)
+
+
+def _boot_id() -> str:
+    with suppress(OSError):
+        return Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
+    import psutil  # noqa: PLC0415 - 15 ms of CPU, and Linux does not need it
+
+    return str(psutil.boot_time())
