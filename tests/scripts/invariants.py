@@ -63,7 +63,7 @@ PAUSED = 2**63  # instead of the infinite time of a paused schedule
 HASHES = {
     "sigs", "kinds", "role", "evmeta", "groups", "group", "gaps", "dead_events", "dead_events_meta", "retrying",
     "webhook", "webhooks_meta", "component", "places", "lookup", "work", "schedule", "session",
-    "locks", "batch", "partition", "gossip", "gossip_lost", "vote", "voters", "state", "agents",
+    "writers", "loss", "locks", "batch", "partition", "gossip", "gossip_lost", "vote", "voters", "state", "agents",
     "sessions", "subagents", "question", "asked", "answers", "remembered",
 }  # fmt: skip
 _READ = """

@@ -281,7 +281,7 @@ def settled_log_size(server: Server) -> int:
 
 
 async def test_power_loss(server: Server, client: RawClient) -> None:
-    """After a power failure no id is reused, an event lists the lost events, and the record matches the store."""
+    """After a power failure no id is reused, an event names the lost range, and the record matches the store."""
     size, lost = await prepare_rollback(server, client)
     recorded = await rows(server, "SELECT ms, seq, type, subject FROM events ORDER BY ms, seq")
     await lose_power(server, size)
@@ -294,8 +294,7 @@ async def test_power_loss(server: Server, client: RawClient) -> None:
         type_ for _, type_, _ in lost_events
     }
     (event,) = found.of_type("store.rolled_back")
-    assert event.payload["total"] == len(lost_events)
-    assert [(each["id"], each["type"], each["subject"]) for each in event.payload["lost"]] == lost_events
+    assert (event.payload["to"], event.payload["certain"]) == (lost_events[-1][0], True)
     new = (await client.call("task.create", text="new"))["id"]
     assert int(new[2:]) > max(int(id_[2:]) for id_ in lost)
     assert client.position > max(id_ for id_, _, _ in lost_events)
@@ -304,6 +303,7 @@ async def test_power_loss(server: Server, client: RawClient) -> None:
     assert [f"{ms}-{seq}" for ms, seq in marked_lost] == [id_ for id_, _, _ in lost_events]
 
     log_end = max(kept - {event.position}, key=parse_position)
+    assert event.payload["from"] == log_end
     async with open_sse(server, **{"Last-Event-ID": lost_events[-1][0]}) as opened:
         assert await first_frame(opened, "gap") == {"type": "gap", "after": lost_events[-1][0], "logEnd": log_end}
     page = await client.call("event.list", after=lost_events[0][0])

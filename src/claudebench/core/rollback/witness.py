@@ -88,7 +88,7 @@ class Witness(ChangeObserver):
         self._known.add(workspace)
         entry, run, servers = self._file.entries.get(workspace), primary.run_id, self._servers()
         position, number = (entry.position, entry.number) if entry else (b"", 0)
-        is_doubted = monotonic() < self._doubted_until_s.setdefault(run, monotonic() + DOUBT_S * (len(servers) > 1))
+        is_doubted = self._doubted_until_s.setdefault(run, monotonic() + DOUBT_S * (len(servers) > 1)) > monotonic()
         runs = " ".join(each.run_id for each in (primary, *self._connection.primaries))
         arguments = (self._file.writer, self._server, run, runs, " ".join(servers), position, number)
         reply = primary.command(
@@ -146,7 +146,6 @@ class Witness(ChangeObserver):
         self._generations, self._former_servers = generations, servers
         names = [name for name in self._unsettled if self._connection.at(name).is_up]
         for start in range(0, len(names), CHECKS_AT_ONCE):
-            some = names[start : start + CHECKS_AT_ONCE]
-            await asyncio.gather(*(self.check(self._connection.at(name), name) for name in some))
+            await asyncio.wait([self.check(self._connection.at(each), each) for each in names[start:][:CHECKS_AT_ONCE]])
         if self._unsettled:
             self._connection.idle.wake()
