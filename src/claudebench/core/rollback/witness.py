@@ -55,7 +55,7 @@ class Witness(ChangeObserver):
         self._known = {NO_WORKSPACE, *file.entries}
         self._unsettled: set[str] = set()
         self._doubted_until_s: dict[str, float] = {}  # by run_id
-        self._generations: set[tuple[str, int]] = set()
+        self._generation = 0
         self._former_servers: set[str] = set()
 
     async def start(self) -> None:
@@ -67,13 +67,13 @@ class Witness(ChangeObserver):
         self._known.update(each.decode() for each in await self._connection.run(ADD, NO_WORKSPACE, ""))
         for primary in self._connection.primaries:
             self._doubted_until_s[primary.run_id] = monotonic() + DOUBT_S * self._file.was_interrupted
-        self._connection.witness = self
+            primary.witness = self._connection.witness = self
         skip, self._skip = self._skip, self._skip if self._file.is_original else SKIPPED
         await self._check_due()
         self._skip = skip
 
     async def run(self) -> None:
-        """Check the workspaces again after a reconnect and after the end of another server, until cancelled."""
+        """Check the workspaces again after a reconnect, a move, or the end of another server, until cancelled."""
         await every(CHECK_EVERY_S, self._check_due, self._connection.idle.sleep)
 
     async def stop(self) -> None:
@@ -139,11 +139,10 @@ class Witness(ChangeObserver):
                 self._connection.run(ADD, NO_WORKSPACE, workspace).add_done_callback(asyncio.Future.exception)
 
     async def _check_due(self) -> None:
-        generations = {(each.run_id, each.generation) for each in self._connection.primaries}
-        servers = set(self._servers())
-        if generations != self._generations or self._former_servers - servers:
+        generation, servers = self._connection.generation, set(self._servers())
+        if generation != self._generation or self._former_servers - servers:
             self._unsettled.update(self._known)
-        self._generations, self._former_servers = generations, servers
+        self._generation, self._former_servers = generation, servers
         names = [name for name in self._unsettled if self._connection.at(name).is_up]
         for start in range(0, len(names), CHECKS_AT_ONCE):
             await asyncio.wait([self.check(self._connection.at(each), each) for each in names[start:][:CHECKS_AT_ONCE]])

@@ -267,6 +267,8 @@ class ShardRouter(Connection):
         for first, last, node in ranges:
             self._slots[first : last + 1] = [self._shards[node]] * (last + 1 - first)
         self._ranges, self._primaries = ranges, [self._shards[node] for node in primaries]
+        for each in self._primaries:
+            each.witness = self.witness
         self.generation += 1
 
 
