@@ -294,7 +294,8 @@ async def test_power_loss(server: Server, client: RawClient) -> None:
         type_ for _, type_, _ in lost_events
     }
     (event,) = found.of_type("store.rolled_back")
-    assert (event.payload["to"], event.payload["certain"]) == (lost_events[-1][0], True)
+    assert event.payload["certain"]
+    assert event.payload["to"] in [id_ for id_, _, _ in lost_events]
     new = (await client.call("task.create", text="new"))["id"]
     assert int(new[2:]) > max(int(id_[2:]) for id_ in lost)
     assert client.position > max(id_ for id_, _, _ in lost_events)

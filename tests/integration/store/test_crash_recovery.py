@@ -97,8 +97,8 @@ async def test_a_restart_keeps_the_state(server: Server) -> None:
     after = await snapshot(server)
     for found in (before, after):
         del found.hashes["group:record:0"]  # the position of the projection, which follows the log later
-        for key in [key for key in found.hashes if key.endswith(":resilience")]:
-            del found.hashes[key]  # the processes that enforce the limits
+        for key in [key for key in found.hashes if key.endswith((":resilience", "writers"))]:
+            del found.hashes[key]  # the processes that enforce the limits, and those that write
     assert (after.tasks, after.events, after.hashes) == (before.tasks, before.events, before.hashes)
     assert after.instances == before.instances
 

@@ -55,7 +55,7 @@ KEYS: dict[str, Key] = {
             "from which a run of a schedule was planned; lockTerm: the last term of a lock; questionSeq, answerSeq: "
             "the last question and remembered answer; answerSalt: of their hashes; batchBytes: size of all batches; "
             "deletedVersion: the highest version of deleted shared state; etcd:KIND: its last revision in the log; "
-            "floor: of new epochs, terms and versions; "
+            "floor, roleFloor: of new epochs, versions and terms; "
             "run, runMs, fork: the store process, since when, and after which position; raisedRun: the last one that "
             "skipped numbers; lossFrom, lossCertain: the last reported loss; test: tests can set the clock",
         ),

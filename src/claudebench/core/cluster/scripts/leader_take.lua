@@ -16,7 +16,7 @@ if not elected and leader ~= '' and leader ~= server and until_ms > now_ms then
   redis.call('HSET', k_role('leader'), 'untilMs', until_ms)
   return {leader, term, until_ms - now_ms}
 end
-local floor = tonumber(redis.call('HGET', k_meta, 'floor') or 0) -- the store may have lost the terms below it
+local floor = tonumber(redis.call('HGET', k_meta, 'roleFloor') or 0) -- the store may have lost lower terms
 local is_new = leader ~= server or (elected or floor) > term
 if is_new then term = elected or math.max(term + 1, floor) end
 redis.call('HSET', k_role('leader'), 'owner', server, 'term', term, 'untilMs', now_ms + lease_ms, 'leaseMs', lease_ms)

@@ -14,8 +14,7 @@
 local ORIGIN_MS, PER_MS, FLOOR_MAX, FLOOR_STEP = 1735689600000, 50, 9e13, 1000000
 local has_log = not string.find(K, '{_}', 1, true)
 local counter_key, counter = has_log and k_meta or k_numbers, has_log and 'seq' or 'question'
-local last_run, raised_run, fork, since_ms, floor =
-  unpack(redis.call('HMGET', k_meta, 'run', 'raisedRun', 'fork', 'runMs', 'floor'))
+local last_run, raised_run, fork, since_ms = unpack(redis.call('HMGET', k_meta, 'run', 'raisedRun', 'fork', 'runMs'))
 local last_number = tonumber(redis.call('HGET', counter_key, counter) or 0)
 
 local function check_writers()
@@ -38,15 +37,19 @@ local function check_writers()
   return is_missing, is_overdue, is_open
 end
 
-local function raise_counters()
-  local is_first, former = raised_run ~= run, tonumber(floor or 0)
+local function raise_floor(field)
+  local former = tonumber(redis.call('HGET', k_meta, field) or 0)
   local latest_ms = math.max(now_ms, tonumber(string.match(position, '%d+') or 0))
   local by_clock = math.min((latest_ms + 1 - ORIGIN_MS) * PER_MS, FLOOR_MAX)
-  floor = by_clock > former and by_clock or former + (is_first and FLOOR_STEP or 0)
-  last_number = math.max(last_number, tonumber(number)) + (is_first and skip or 0)
+  redis.call('HSET', k_meta, field, by_clock > former and by_clock or former + (last_run ~= run and FLOOR_STEP or 0))
+end
+
+local function raise_counters()
+  last_number = math.max(last_number, tonumber(number)) + (raised_run ~= run and skip or 0)
   redis.call('HSET', counter_key, counter, last_number)
-  local lock_term = math.max(floor, tonumber(redis.call('HGET', k_meta, 'lockTerm') or 0))
-  redis.call('HSET', k_meta, 'raisedRun', run, 'floor', floor, 'lockTerm', lock_term)
+  redis.call('HSET', k_meta, 'raisedRun', run)
+  raise_floor('floor')
+  raise_floor('lockTerm')
 end
 
 -- Other servers may have appended later events since the loss, so the log must contain the position itself.
@@ -63,10 +66,13 @@ if last_run ~= run then
   fork, since_ms = last_position(), now_ms
   redis.call('HSET', k_meta, 'run', run, 'fork', fork, 'runMs', since_ms)
 end
+local was_in_use = redis.call('EXISTS', k_writers) == 1
 local is_missing, is_overdue, is_open = check_writers()
 local hole = find_hole()
 local is_lost = hole or (not has_log and tonumber(number) > last_number)
 if is_lost or (last_run ~= run and (is_missing or is_doubted == '1')) then raise_counters() end
+-- Servers take roles without a position in the reply, so nobody could confirm them.
+if is_lost or (last_run ~= run and (was_in_use or is_doubted == '1')) then raise_floor('roleFloor') end
 if hole then report_loss(hole, position, true) end
 if is_overdue and has_log then report_loss(fork, '', false) end
 return {(hole or is_overdue) and last_position() or '', last_number, is_open and 1 or 0}

@@ -11,7 +11,7 @@ local holder, term = kept[1] or '', tonumber(kept[2] or 0)
 local until_ms, longest_ms = tonumber(kept[3] or 0), now_ms + (kept[4] or 0)
 if until_ms > longest_ms then redis.call('HSET', k_role(role), 'untilMs', longest_ms) end
 if holder ~= '' and holder ~= owner and until_ms > now_ms then return nil end
-local floor = tonumber(redis.call('HGET', k_meta, 'floor') or 0) -- the store may have lost the terms below it
+local floor = tonumber(redis.call('HGET', k_meta, 'roleFloor') or 0) -- the store may have lost lower terms
 local is_new = holder ~= owner or term < floor
 if is_new then term = math.max(term + 1, floor) end
 redis.call('HSET', k_role(role), 'owner', owner, 'term', term, 'untilMs', now_ms + lease_ms, 'leaseMs', lease_ms)
