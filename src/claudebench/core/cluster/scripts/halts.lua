@@ -28,7 +28,8 @@ if step == 'halt' then
     return refuse(LIMIT, 'too many workspaces are halted one by one; halt all of them instead',
       'reason', 'halts', 'limit', HALTS_MAX)
   end
-  local since_ms = former and string.match(former, '^%d+') or string.format('%d', math.max(now_ms, ended_ms(workspace) + 1))
+  local new_ms = math.max(now_ms, ended_ms(workspace) + 1)
+  local since_ms = former and string.match(former, '^%d+') or string.format('%d', new_ms)
   redis.call('HSET', k_halts, workspace, since_ms .. ' ' .. reason)
 elseif step == 'resume' and workspace == '*' then
   redis.call('DEL', k_halts)
