@@ -57,12 +57,17 @@ class Etcd:
         self._idle: list[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = []
 
     def key(self, key: str) -> dict[str, Any]:
-        """Return the field of a request that names a key. If the key ends with `*`, it names all that begin so."""
-        start = (self.prefix + key.removesuffix("*")).encode()
-        return {"key": start, "range_end": start + b"\xff"} if key.endswith("*") else {"key": start}
+        """Return the field of a request that names a key."""
+        return {"key": (self.prefix + key).encode()}
+
+    def keys(self, start: str, after: str = "") -> dict[str, Any]:
+        """Return the fields of a request for the keys that begin with `start`, and are above `start + after`."""
+        return {**self.key(f"{start}{after}\0"), "range_end": (self.prefix + start).encode() + b"\xff"}
 
     def put(self, key: str, value: object, lease: str = "0") -> dict[str, Any]:
-        """Return the operation of a transaction that writes a value as JSON."""
+        """Return the operation of a transaction that writes a value as JSON, or deletes the key for None."""
+        if value is None:
+            return {"request_delete_range": self.key(key)}
         return {"request_put": {**self.key(key), "value": msgspec.json.encode(value), "lease": lease}}
 
     async def read(self, *ranges: dict[str, Any]) -> list[dict[str, Any]]:

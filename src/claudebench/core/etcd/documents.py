@@ -60,21 +60,35 @@ class Documents:
         (found,) = await self.etcd.read(self.etcd.key(f"documents/{workspace}/{key}"))
         return next((each.value["document"] for each in self.etcd.values(found)), None)
 
-    async def list(self, workspace: str, prefix: str, *, limit: int = 0, keys_only: bool = False) -> dict[str, Any]:
-        """Return the documents whose keys begin with `prefix`, sorted by key. With `keys_only`, each is None."""
+    async def list(self, workspace: str, prefix: str) -> dict[str, Any]:
+        """Return the documents whose keys begin with `prefix`, sorted by key."""
         start = f"documents/{workspace}/"
-        (found,) = await self.etcd.read({**self.etcd.key(f"{start}{prefix}*"), "limit": limit, "keys_only": keys_only})
-        return {each.key[len(start) :]: each.value and each.value["document"] for each in self.etcd.values(found)}
+        (found,) = await self.etcd.read(self.etcd.keys(start + prefix))
+        return {each.key[len(start) :]: each.value["document"] for each in self.etcd.values(found)}
+
+    async def summaries(self, kind: str, workspace: str = "", *, after: str = "", limit: int = 0) -> Sequence[Any]:
+        """Return the workspace, name and summary of documents, sorted by name. The default is all workspaces."""
+        start = f"summaries/{kind}/{workspace and workspace + '/'}"
+        (found,) = await self.etcd.read({**self.etcd.keys(start, after), "limit": limit})
+        return [(*each.key.split("/", 3)[2:], each.value) for each in self.etcd.values(found)]
 
     async def change(
-        self, origin: Origin, key: str, decide: Decide, *, keep_s: int = 0, is_lease: bool = False
+        self,
+        origin: Origin,
+        key: str,
+        decide: Decide,
+        *,
+        keep_s: int = 0,
+        is_lease: bool = False,
+        summarise: Callable[[Any], object] | None = None,
     ) -> tuple[Any, str]:
         """Apply `decide(document or None, revision, now_ms) -> (new document or None, events, reply)` atomically.
 
         `decide` can run several times. The revision is higher than that of all earlier changes of the kind. The reply
         is returned as decoded JSON, with the position of the last event: '' if there is none yet. A reply with events
         is kept for the idempotency key. With `keep_s`, etcd deletes the document some time after so many seconds. With
-        `is_lease`, a document counts as missing if etcd has lost changes since it was written.
+        `is_lease`, a document counts as missing if etcd has lost changes since it was written. `summarise` returns
+        the entry of a document in `summaries`, or None. A document with a summary is kept.
 
         Raises:
             LimitReached: the workspace has 10,000 documents of the kind.
@@ -83,7 +97,7 @@ class Documents:
         head_key, outcome = f"heads/{origin.workspace}/{key.partition('/')[0]}", None
         async with self._turns.setdefault(head_key, asyncio.Lock()):  # so only servers race, not calls
             while outcome is None:
-                outcome = await self._try(origin, key, head_key, decide, keep_s=keep_s, is_lease=is_lease)
+                outcome = await self._try(origin, key, head_key, decide, summarise, keep_s=keep_s, is_lease=is_lease)
             reply, head = outcome
             with suppress(ClaudeBenchError):  # the change has taken effect, and `relay` appends its events
                 return reply, await self._append(head_key, head, origin.span_id) if head else ""
@@ -93,7 +107,7 @@ class Documents:
         """Append the events that a server has left in the outboxes, until cancelled."""
 
         async def step() -> None:
-            (found,) = await self.etcd.read({**self.etcd.key("heads/*"), "min_mod_revision": self._relayed + 1})
+            (found,) = await self.etcd.read({**self.etcd.keys("heads/"), "min_mod_revision": self._relayed + 1})
             await check_engine()
             for head in self.etcd.values(found):
                 if head.value["events"]:
@@ -104,7 +118,7 @@ class Documents:
             await every(RELAY_EVERY_S, step)
 
     async def _try(
-        self, origin: Origin, key: str, head_key: str, decide: Decide, *, keep_s: int, is_lease: bool
+        self, origin: Origin, key: str, head_key: str, decide: Decide, summarise: Any, *, keep_s: int, is_lease: bool
     ) -> tuple[Any, dict[str, Any] | None] | None:
         """Return the reply, and the head if it has the events of the call; or None after a lost race."""
         etcd, workspace, kind = self.etcd, origin.workspace, key.partition("/")[0]
@@ -128,7 +142,7 @@ class Documents:
         if not events and msgspec.json.encode(document) == old_text:
             return reply, None
         if not stored:
-            (found,) = await etcd.read({**etcd.key(f"documents/{workspace}/{kind}/*"), "count_only": True})
+            (found,) = await etcd.read({**etcd.keys(f"documents/{workspace}/{kind}/"), "count_only": True})
             if int(found.get("count", 0)) >= DOCUMENTS_MAX:
                 reason = "keys" if kind == "state" else f"{kind}s"
                 raise LimitReached(f"the workspace has too many {reason}", reason=reason, limit=DOCUMENTS_MAX)
@@ -143,10 +157,11 @@ class Documents:
             "meta": origin.meta.decode(),
         }
         try:
-            value = {"document": document, "revision": revision}
-            writes = [etcd.put(head_key, head), {"request_delete_range": etcd.key(keys[1])}]
-            if document is not None:
-                writes[1] = etcd.put(keys[1], value, await self._lease(keep_s))
+            summary = summarise(document) if summarise and document else None
+            value = document and {"document": document, "revision": revision}
+            lease = await self._lease(keep_s if document and not summary else 0)
+            writes = [etcd.put(head_key, head), etcd.put(keys[1], value, lease)]
+            writes.append(etcd.put(f"summaries/{kind}/{workspace}/{key.partition('/')[2]}", summary))
             if once_key and events:
                 value = {"fingerprint": fingerprint, "reply": reply}
                 writes.append(etcd.put(keys[2], value, await self._lease(REPLY_KEPT_S)))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
+from claudebench.core.background import every
 from claudebench.core.cluster.consensus import ConsensusEngine
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
@@ -27,8 +28,11 @@ def _services(server: Services) -> Iterable[object]:
     if server.settings.uses_etcd:
         from claudebench.core.etcd.documents import Documents  # noqa: PLC0415 - few servers need it
         from claudebench.domains.coordination.etcd_locks import EtcdLocks  # noqa: PLC0415
+        from claudebench.domains.coordination.etcd_state import EtcdState  # noqa: PLC0415
+        from claudebench.domains.coordination.etcd_votes import EtcdVotes  # noqa: PLC0415
 
-        lock_table = EtcdLocks(server[Documents])
+        documents = server[Documents]
+        lock_table, vote_box, shared_state = EtcdLocks(documents), EtcdVotes(documents), EtcdState(documents)
     # Handlers name the interfaces, so that another implementation needs no change in them.
     server.by_type.update({locks.LockTable: lock_table, votes.VoteTable: vote_box, state.SharedState: shared_state})
     batch_store = BatchStore(server.connection)
@@ -40,7 +44,9 @@ def _background(server: Services) -> Mapping[str, Loop]:
     loops: dict[str, Loop] = {"batches": server[BatchRunner].run}
     if server.settings.uses_etcd:
         from claudebench.core.etcd.documents import Documents  # noqa: PLC0415 - few servers need it
+        from claudebench.domains.coordination.etcd_votes import SWEEP_EVERY_S, EtcdVotes  # noqa: PLC0415
 
+        loops["votes"] = partial(every, SWEEP_EVERY_S, EtcdVotes(server[Documents]).sweep)
         loops["etcd"] = partial(server[Documents].relay, server[ConsensusEngine].check)
     return loops
 

@@ -1,7 +1,7 @@
 """`state.*`: small values that all instances of a workspace share.
 
-The store is authoritative. Each write names the version that it replaces, so no write is lost unnoticed: if another one
-was faster, the call fails with the current version. Values do not expire.
+The store is authoritative, or etcd. Each write names the version that it replaces, so no write is lost unnoticed: if
+another one was faster, the call fails with the current version. Values do not expire.
 
 Sites that write a key apart, each to its own server, also pass their `site`. A vector clock then orders the writes. To
 copy a value to another site, pass its `data`, `site`, `clock` and `writtenMs` there. Values that were written apart
@@ -69,6 +69,12 @@ class StoredState(NamedTuple):
     now_ms: int
 
 
+def decode_state(now_ms: int, version: int, document: bytes, siblings: int) -> StoredState:
+    if siblings:
+        return StoredState(version, b"", msgspec.json.decode(document, type=list[SiteValue]), now_ms)
+    return StoredState(version, document, [], now_ms)
+
+
 class SharedState(Protocol):
     """Stores versioned keys. A change fails with Stale unless `version` is the current one."""
 
@@ -90,10 +96,7 @@ class StoreState:
     connection: Connection
 
     async def read(self, workspace: str, given_ms: str, key: str) -> StoredState:
-        now_ms, version, document, siblings = await self.connection.run(READ, workspace, given_ms, key)
-        if siblings:
-            return StoredState(version, b"", msgspec.json.decode(document, type=list[SiteValue]), now_ms)
-        return StoredState(version, document, [], now_ms)
+        return decode_state(*await self.connection.run(READ, workspace, given_ms, key))
 
     async def write(self, origin: Origin, key: str, version: int, content: Raw | list[SiteValue]) -> Change[int]:
         siblings = len(content) if isinstance(content, list) else 0

@@ -1,6 +1,6 @@
 """`system.quorum.vote` and `vote.*`: votes, in which instances decide something by a majority.
 
-The store is authoritative. The first voter opens a vote and fixes its voters. A voter cannot change its value.
+The store is authoritative, or etcd. The first voter opens a vote and fixes its voters. A voter cannot change its value.
 
     open -> decided   more than half of all voters have voted for the same value
          -> tied      no value can get a majority any more
@@ -43,7 +43,8 @@ if TYPE_CHECKING:
 VOTE = LuaScript(__package__, "vote")
 READ = LuaScript(__package__, "vote_read")
 LIST = LuaScript(__package__, "vote_list")
-SCRIPTS = (VOTE, READ, LIST)
+ELECTORATE = LuaScript(__package__, "vote_electorate")
+SCRIPTS = (VOTE, READ, LIST, ELECTORATE)
 LISTED_MAX = 1_000
 ENDS = compile_filter(frozenset({"vote.decided", "vote.tied", "vote.expired"}))
 DEADLINE_MS = 600_000
@@ -197,13 +198,13 @@ class StoreVotes:
 
 
 def _state_fields(state: bytes, votes: int, voters: int, value: bytes) -> dict[str, Any]:
-    return {
-        "state": state.decode(),
-        "quorum_reached": 2 * votes > voters,
-        "vote_count": votes,
-        "voters": voters,
-        "final_decision": msgspec.json.decode(value) if value else UNSET,
-    }
+    return state_fields(state.decode(), votes, voters, msgspec.json.decode(value) if value else "")
+
+
+def state_fields(state: str, votes: int, voters: int, value: str) -> dict[str, Any]:
+    """Return the fields of a `VoteState`. `value` is '' without a decision."""
+    counts = {"quorum_reached": 2 * votes > voters, "vote_count": votes, "voters": voters}
+    return {"state": state, **counts, "final_decision": value or UNSET}
 
 
 @handler("system.quorum.vote", consistency=Consistency.AGREED, policy=WAITING, idempotent=True)

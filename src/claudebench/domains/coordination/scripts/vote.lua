@@ -1,39 +1,24 @@
 -- vote: counts the vote of the actor. The first voter opens the vote, and the one that makes a majority decides it.
 -- Assessment: QUORUM_VOTE
 --
--- uses  presence sweep overdue refuse
--- KEYS  votes vote voters openvotes alive offline session
+-- uses  presence sweep overdue refuse electorate
+-- KEYS  votes vote voters openvotes
 -- ARGV  given_ms actor meta decision value electorate deadline_ms
 -- `value` is a JSON string; `electorate` and `deadline_ms` are for a new vote. `electorate` is MessagePack.
 -- Returns {position or '', 1 if the vote counts, state, votes, voters, value of the decision or ''}.
 
 -- Opens a vote for a fixed set of voters.
--- Defines open_vote(decision, voters, deadline_ms) -> error or nil. The actor must be one of the voters. If `voters`
--- is empty, all live workers can vote. Agent sessions cannot: most of them never would, and then nothing is decided.
--- Refusals come before the loop over all instances, so that repeated ones do not delay other calls.
-local VOTES_MAX, VOTERS_MAX = 10000, 1000
-local function is_worker(i)
-  return redis.call('ZSCORE', k_alive, i) and not redis.call('ZSCORE', k_offline, i)
-    and redis.call('EXISTS', k_session(i)) == 0
-end
-
+-- Defines open_vote(decision, voters, deadline_ms) -> error or nil.
+local VOTES_MAX = 10000
 local function open_vote(decision, voters, deadline_ms)
   end_overdue_votes()
-  local is_open_to_all = not voters[1]
-  local can_vote = is_open_to_all and is_worker(actor)
-  for _, i in ipairs(voters) do can_vote = can_vote or i == actor end
-  if is_open_to_all and redis.call('ZCARD', k_alive) > VOTERS_MAX then
-    return refuse(LIMIT, 'too many instances are alive; pass the voters as electorate',
-      'reason', 'voters', 'limit', VOTERS_MAX)
-  elseif not can_vote then
-    return refuse(CONFLICT, actor .. ' is not a voter; register it first, or add it to the `electorate`')
-  elseif redis.call('ZCARD', k_votes) >= VOTES_MAX then
+  local refusal = refuse_electorate(voters)
+  if refusal then return refusal end
+  if redis.call('ZCARD', k_votes) >= VOTES_MAX then
     return refuse(LIMIT, 'the workspace has too many votes; each is deleted a day after its end',
       'reason', 'votes', 'limit', VOTES_MAX)
   end
-  for _, i in ipairs(is_open_to_all and redis.call('ZRANGE', k_alive, 0, -1) or {}) do
-    if is_worker(i) then voters[#voters + 1] = i end
-  end
+  if not voters[1] then voters = live_workers() end
   local votes = {}
   for _, i in ipairs(voters) do votes[#votes + 1], votes[#votes + 2] = i, '' end
   redis.call('HSET', k_voters(decision), unpack(votes))
