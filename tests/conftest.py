@@ -23,6 +23,7 @@ from tests.support.postgres import Postgres, postgres
 
 import claudebench
 from claudebench.testing import RawClient, Server, serve
+from claudebench.testing.engines import EtcdCluster
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator
@@ -103,13 +104,24 @@ async def server(tmp_path: Path) -> AsyncIterator[Server]:
 
 
 @pytest_asyncio.fixture(loop_scope="session", scope="module")
-async def shared(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Server]:
+async def consensus(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[str]:
+    """The URL of an etcd if the test has this engine (`tests/support/consensus.py`), or else ''."""
+    if getattr(request, "param", "store") == "store":
+        yield ""
+        return
+    async with EtcdCluster(tmp_path_factory.mktemp("etcd"), nodes=1) as etcd:
+        yield etcd.url
+
+
+@pytest_asyncio.fixture(loop_scope="session", scope="module")
+async def shared(tmp_path_factory: pytest.TempPathFactory, consensus: str) -> AsyncIterator[Server]:
     """A server for the tests of a file that use only their own workspace.
 
     It ends with the file: a server polls each workspace that was used, and 150 of them take a tenth of a processor.
     """
     allowed = ("--webhook-allowed-hosts", "127.0.0.1,hooks.corp.example")
-    async with serve(tmp_path_factory.mktemp("shared") / "data", *allowed) as running:
+    engine = ("--consensus", consensus) if consensus else ()
+    async with serve(tmp_path_factory.mktemp("shared") / "data", *allowed, *engine) as running:
         yield running
 
 

@@ -14,11 +14,11 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 from tests.model.planted_bugs import PlantedBug
 from tests.model.store_machine import run_on_store
+from tests.support.consensus import BOTH_ENGINES, Decisions
 
 from claudebench.core.log.stream import EventLog
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.origin import Origin
-from claudebench.domains.coordination.votes import StoreVotes
 from claudebench.errors import Conflict, NotFound
 from claudebench.server.app import CATALOGUE
 
@@ -68,10 +68,11 @@ class VoteModel:
 
 
 class VoteMachine(RuleBasedStateMachine):
-    """Takes random steps with the scripts and the model, and compares them."""
+    """Takes random steps with an engine and the model, and compares them."""
 
     connection: ClassVar[Connection]
     runner: ClassVar[asyncio.Runner]
+    consensus: ClassVar[str] = ""
 
     def run(self, call: Any) -> Any:
         """Wait for a call to the store."""
@@ -82,7 +83,8 @@ class VoteMachine(RuleBasedStateMachine):
         """Start without votes."""
         self.now_ms = 1_800_000_000_000
         self.votes: dict[str, VoteModel] = {}
-        self.store = StoreVotes(self.connection)
+        self.engine = Decisions(self.connection, self.consensus, lambda: str(self.now_ms))
+        self.store = self.engine.votes
         self.run(self.connection.command("FLUSHDB"))
         self.run(self.connection.command("HSET", prefix(WORKSPACE) + KEYS["meta"].tail, "test", 1))
 
@@ -127,6 +129,7 @@ class VoteMachine(RuleBasedStateMachine):
 
     def teardown(self) -> None:
         """Each vote has one event for its beginning, one for each voter, and at most one for its end."""
+        self.run(self.engine.close())
         events = self.run(EventLog(self.connection, CATALOGUE).page(WORKSPACE, "", 1_000, ("vote.*",), "")).events
         for decision, model in self.votes.items():
             types = [each.type for each in events if each.subject == decision]
@@ -134,9 +137,11 @@ class VoteMachine(RuleBasedStateMachine):
             assert types[len(model.votes) + 1 :] in ([], [f"vote.{model.end}"])
 
 
-def test_votes_match_their_model(store_socket: str) -> None:
+@BOTH_ENGINES
+def test_votes_match_their_model(store_socket: str, consensus: str) -> None:
     """Votes decide like their model after any sequence of votes and pauses."""
-    run_on_store(VoteMachine, store_socket, 12, phases=[Phase.generate])
+    machine = type("EngineMachine", (VoteMachine,), {"consensus": consensus})
+    run_on_store(machine, store_socket, 60 if consensus else 12, phases=[Phase.generate])
 
 
 @pytest.mark.soak

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 from tests.scripts.private_store import private_store
 from tests.scripts.script_ledger import Ledger
+from tests.support.consensus import Decisions
 from tests.support.stores import chosen_engines, use_engine
 
 from claudebench.core.store.address import StoreAddress
@@ -67,3 +68,11 @@ async def ledger(connection: Connection) -> AsyncIterator[Ledger]:
     await new_ledger.begin()
     yield new_ledger
     await new_ledger.check()
+
+
+@pytest.fixture
+async def decisions(ledger: Ledger, consensus: str) -> AsyncIterator[Decisions]:
+    """Leader, locks, votes and shared state on the clock of the ledger."""
+    engine = Decisions(ledger.connection, consensus, lambda: str(ledger.now_ms))
+    yield engine
+    await engine.close()

@@ -7,14 +7,16 @@ from typing import TYPE_CHECKING, ClassVar
 
 import pytest
 from tests.scripts.script_ledger import HOUR, SECOND
+from tests.support.consensus import BOTH_ENGINES
 
 from claudebench.core.cluster.leadership import LEASE_MS, CurrentLeader, Leadership, StoreElection
 from claudebench.core.store.keys import KEYS, prefix
-from claudebench.domains.coordination.locks import LISTED_MAX, LockOwner, StoreLocks
+from claudebench.domains.coordination.locks import LISTED_MAX, LockOwner, LockTable
 from claudebench.errors import LimitReached, Stale
 
 if TYPE_CHECKING:
     from tests.scripts.script_ledger import Ledger
+    from tests.support.consensus import Decisions
 
 LEASE = 10 * SECOND
 DAY = 24 * HOUR
@@ -24,8 +26,8 @@ LOCKS_MAX = 10_000
 class WorkspaceLocks:
     """The locks of a test's workspace, on the clock of its ledger."""
 
-    def __init__(self, ledger: Ledger) -> None:
-        self.ledger, self.table = ledger, StoreLocks(ledger.connection)
+    def __init__(self, ledger: Ledger, table: LockTable) -> None:
+        self.ledger, self.table = ledger, table
 
     async def acquire(self, who: str, name: str = "deploy", term: int | None = None) -> LockOwner:
         """Try to take a lock, and return its holder."""
@@ -52,10 +54,11 @@ class CountedElection(StoreElection):
 
 
 @pytest.fixture
-def locks(ledger: Ledger) -> WorkspaceLocks:
-    return WorkspaceLocks(ledger)
+def locks(ledger: Ledger, decisions: Decisions) -> WorkspaceLocks:
+    return WorkspaceLocks(ledger, decisions.locks)
 
 
+@BOTH_ENGINES
 async def test_a_lock_has_one_holder_until_its_lease_ends(locks: WorkspaceLocks) -> None:
     """Another instance gets the lock when the lease ends, not a millisecond earlier, and with a higher term."""
     assert await locks.acquire("a") == LockOwner("a", 1, LEASE)
@@ -69,6 +72,7 @@ async def test_a_lock_has_one_holder_until_its_lease_ends(locks: WorkspaceLocks)
     assert [each.payload.get("previousEndMs") for each in events] == [None, locks.ledger.now_ms]
 
 
+@BOTH_ENGINES
 async def test_a_renewal_keeps_the_term(locks: WorkspaceLocks) -> None:
     """The holder extends its lease without a new term or an event, even after the end if nobody took the lock."""
     await locks.acquire("a")
@@ -80,6 +84,7 @@ async def test_a_renewal_keeps_the_term(locks: WorkspaceLocks) -> None:
     assert len((await locks.ledger.read()).of_type("lock.acquired")) == 1
 
 
+@BOTH_ENGINES
 async def test_a_lost_lock_cannot_be_renewed_or_released(locks: WorkspaceLocks) -> None:
     """A former holder is refused, also after the lock is free again, and although it could take it anew."""
     await locks.acquire("a")
@@ -95,7 +100,8 @@ async def test_a_lost_lock_cannot_be_renewed_or_released(locks: WorkspaceLocks) 
         await locks.acquire("a", term=1)
     with pytest.raises(Stale, match="is free"):
         await locks.release("b")
-    assert await locks.acquire("a") == LockOwner("a", 3, LEASE)
+    again = await locks.acquire("a")
+    assert (again.holder, again.term > 2, again.left_ms) == ("a", True, LEASE)
     with pytest.raises(Stale):
         await locks.release("a", term=1)
 
@@ -127,6 +133,7 @@ async def test_at_most_ten_thousand_locks_are_held(locks: WorkspaceLocks) -> Non
     assert (await locks.acquire("b")).holder == "b"
 
 
+@BOTH_ENGINES
 async def test_a_clock_that_was_set_back_does_not_extend_a_lock(locks: WorkspaceLocks) -> None:
     """After the clock was set back, a lock is free after at most the length of its lease."""
     await locks.acquire("a")
@@ -136,9 +143,10 @@ async def test_a_clock_that_was_set_back_does_not_extend_a_lock(locks: Workspace
     assert (await locks.acquire("b")).holder == "b"
 
 
-async def test_a_leader_is_replaced_when_its_lease_ends(ledger: Ledger) -> None:
+@BOTH_ENGINES
+async def test_a_leader_is_replaced_when_its_lease_ends(ledger: Ledger, decisions: Decisions) -> None:
     """Another server leads from the end of the lease on, and not a millisecond earlier, as its event proves."""
-    election = StoreElection(ledger.connection, lambda: str(ledger.now_ms))
+    election = decisions.election
     assert await election.take(ledger.workspace, "a") == ("a", 1, LEASE_MS)
     ledger.now_ms += LEASE_MS - 1
     assert await election.take(ledger.workspace, "b") == ("a", 1, 1)

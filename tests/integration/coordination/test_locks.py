@@ -9,6 +9,7 @@ from uuid import uuid4
 
 import pytest
 from tests.integration.command_line import run_command
+from tests.support.consensus import BOTH_ENGINES
 
 from claudebench.errors import NotFound, Stale
 from claudebench.testing import RawClient, Server, eventually, faults
@@ -16,6 +17,7 @@ from claudebench.testing import RawClient, Server, eventually, faults
 if TYPE_CHECKING:
     from pathlib import Path
 
+pytestmark = BOTH_ENGINES
 CONFLICT = 5
 
 

@@ -6,6 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from tests.support.consensus import BOTH_ENGINES
 
 from claudebench.errors import Conflict, NotFound
 from claudebench.testing import eventually
@@ -13,6 +14,7 @@ from claudebench.testing import eventually
 if TYPE_CHECKING:
     from claudebench.testing import RawClient, Server
 
+pytestmark = BOTH_ENGINES
 VOTERS = ["ada", "bob", "eve"]
 
 
@@ -90,3 +92,15 @@ async def test_a_vote_without_a_majority_expires_by_itself(asking: RawClient) ->
     result = await asking.call("system.quorum.vote", deadlineMs=1_000, timeoutMs=60_000, **vote)
 
     assert (result["state"], result["voteCount"]) == ("expired", 1)
+
+
+async def test_a_vote_that_nobody_reads_has_an_event_for_its_end(asking: RawClient) -> None:
+    """The server ends a vote after its deadline."""
+    await asking.call(
+        "system.quorum.vote", decision="d", value="yes", instanceId="ada", electorate=VOTERS, deadlineMs=1_000
+    )
+
+    async def ends() -> Any:
+        return (await asking.call("event.list", types=["vote.expired"]))["events"]
+
+    assert [each["payload"] for each in await eventually(ends)] == [{"decision": "d", "votes": 1, "voters": 3}]
