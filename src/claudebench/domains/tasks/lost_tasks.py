@@ -224,6 +224,7 @@ async def review(  # noqa: PLR0917 - the services
     code = sha256(repr(seen).encode()).hexdigest()[:8]
     if seen and request.accept not in {"", code}:
         raise Conflict("the losses are not those of this code; to see the present ones, run: claudebench loss")
+    context.has_changed = bool(seen and (request.accept or request.recreate))  # an error can leave a part undone
 
     async def review_one(name: str, loss: OpenLoss) -> WorkspaceLoss:
         found = WorkspaceLoss(name, loss.certain == "1", loss.start)
