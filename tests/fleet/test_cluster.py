@@ -89,7 +89,7 @@ class Team:
     async def work(self, server: Server) -> None:
         """Claim and complete tasks until cancelled."""
         async with server.client(workspace=self.name) as client:
-            await insist(client, "system.register", id="w", deadAfterMs=120_000)
+            await insist(client, "system.register", id="w", roles=[], deadAfterMs=120_000)
             while True:
                 for task in (await insist(client, "task.claim", instanceId="w", waitMs=2_000))["tasks"]:
                     await insist(client, "task.complete", id=task["id"], instanceId="w", epoch=task["epoch"])
@@ -239,7 +239,9 @@ async def test_other_shards_work_while_one_is_down(tmp_path: Path, postgresql: P
     """Commands, streams and the record go on for other workspaces, and `/health` names the shard, with 200."""
     async with (
         ClusterStore(tmp_path, replicas=0) as cluster,
-        serve(tmp_path / "data", "--redis-url", cluster.url, "--database-url", await postgresql.create_database()) as up,
+        serve(
+            tmp_path / "data", "--redis-url", cluster.url, "--database-url", await postgresql.create_database()
+        ) as up,
         up.client(workspace=FIRST) as first,
         up.client(workspace=SECOND, token=up.operator_token) as second,
         open_sse(up, f"/w/{FIRST}/events?types=task.created") as first_stream,

@@ -256,7 +256,7 @@ class Projector:
         try:
             await self._prepare()
             self.gaps = await self.database.read(batch.read_gaps)
-            names = list(self.known_workspaces())[:MONITORED_WORKSPACES_MAX]
+            names = self._reachable(self.known_workspaces())[:MONITORED_WORKSPACES_MAX]
             positions = await self.database.read(partial(batch.read_positions, workspaces=names))
             for name in names:
                 position = positions.get(name, "")
@@ -286,7 +286,7 @@ class Projector:
         try:
             await self._prepare()
             await self._refresh_gaps()
-            names = list(dict.fromkeys((*self.unread, *self.workspaces_to_read())))
+            names = self._reachable(dict.fromkeys((*self.unread, *self.workspaces_to_read())))
             await self._add_workspaces([name for name in names if name not in self.progress])
             for workspace in names:
                 if self.progress[workspace].next_read_s <= monotonic():
@@ -300,9 +300,14 @@ class Projector:
         except Exception as error:
             log.exception("the projector failed with an unexpected error and will retry")
             await self._handle_error(error)
-        due = (self.progress[name].next_read_s for name in self.unread if name in self.progress)
+        due = (self.progress[name].next_read_s for name in self._reachable(self.unread) if name in self.progress)
         pause_s = min(max(0.0, min(due, default=float("inf")) - monotonic()), POLL_MIN_S)
         await self.leases.connection.idle.sleep(pause_s, 0.0 if self.unread or self.last_error else IDLE_POLL_S)
+
+    def _reachable(self, names: Iterable[str]) -> list[str]:
+        """Leave out the workspaces of a shard that is down, whose errors would end each round."""
+        connection = self.leases.connection
+        return [name for name in names if not connection.is_cluster or connection.at(name).is_up]
 
     async def _add_workspaces(self, new: list[str]) -> None:
         if new:
