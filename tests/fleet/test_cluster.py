@@ -227,6 +227,49 @@ async def test_a_frozen_primary_is_left_and_messages_go_on(tmp_path: Path) -> No
             assert seed.port not in {each.address.port for each in connection.primaries}
 
 
+async def test_a_node_can_leave_the_cluster(tmp_path: Path) -> None:
+    """After the only seed has given up its slots and was reset, calls and subscriptions use the other node."""
+    async with ClusterStore(tmp_path, shards=2, replicas=0) as cluster:
+        leaving, staying = cluster.nodes
+        async with connect(f"redis+cluster://:{cluster.password}@127.0.0.1:{leaving.port}") as connection:
+            pubsub, messages = PubSub(connection.address), list[bytes]()
+            connection.address.nodes[:] = [("127.0.0.1", leaving.port)]
+            running = asyncio.create_task(pubsub.run())
+            await pubsub.subscribe("cb:{b}:channel", messages.append)
+            await staying.command("CLUSTER", "FORGET", await leaving.command("CLUSTER", "MYID"))
+            await leaving.command("CLUSTER", "RESET")
+            await staying.command("CLUSTER", "ADDSLOTSRANGE", 0, 8191)
+
+            async def works() -> bool:
+                await connection.run(CHECK_POSITION, FIRST, "")
+                await connection.command("PUBLISH", "cb:{b}:channel", "")
+                return bool(messages)
+
+            await eventually(lambda: fails_softly(works))
+            running.cancel()
+
+
+async def test_a_loss_on_one_shard_is_reported_for_its_workspaces_only(tmp_path: Path) -> None:
+    """A replica that takes over without the latest task causes a loss; a moved slot causes none and skips no id."""
+    async with (
+        ClusterStore(tmp_path) as cluster,
+        serve(tmp_path / "data", "--redis-url", cluster.url) as server,
+        server.client(workspace=FIRST, token=server.operator_token) as first,
+        server.client(workspace=THIRD) as third,
+    ):
+        for number in (1, 2, 3):
+            assert (await insist(third, "task.create", text="moves"))["id"] == f"t-{number}"
+            await cluster.move(THIRD if number < 3 else SECOND)
+        await first.call("task.create", text="kept")
+        await cluster.settle()
+        await cluster.cut_replication(FIRST)
+        lost = await first.call("task.create", text="lost")
+        await cluster.kill_primary(FIRST)
+
+        assert (await insist(first, "task.create", text="later"))["id"] != lost["id"]
+        assert [each["workspace"] for each in (await insist(first, "loss.review"))["losses"]] == [FIRST]
+
+
 async def fails_softly(condition: Any) -> bool:
     """Return False instead of an error of the store."""
     try:

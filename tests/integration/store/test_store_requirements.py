@@ -8,6 +8,7 @@ import pytest
 import pytest_asyncio
 from tests.integration.cli.test_cli_doctor import doctor
 from tests.integration.command_line import run_command
+from tests.integration.stream_clients import open_sse
 from tests.support.tables import for_each_row
 
 from claudebench.core.store.keys import KEYS, prefix
@@ -67,6 +68,9 @@ async def test_a_running_server_reports_what_its_store_lacks_or_loses(tmp_path: 
     ):
         await eventually(lambda: has(store.command("HGETALL", prefix(NO_WORKSPACE) + KEYS["servers"].tail), two.url))
         before = await client.call("system.health")
+        async with open_sse(two, "/w/other/events"), open_sse(two, "/events?types=task.created") as stream:
+            await client.call("task.create", text="streamed without CLIENT ID")
+            await stream.next_event()
         await store.command("ACL", "SETUSER", "app", "-publish")
         halted = await client.call("agent.halt")
         await client.call("agent.resume")

@@ -54,7 +54,7 @@ class StoreAddress:
     ssl_keyfile: str = ""
     sentinel_username: str = ""
     sentinel_password: str = field(default="", repr=False)
-    nodes: list[tuple[str, int]] = field(default_factory=list, init=False, compare=False, repr=False)  # of a Cluster
+    nodes: list[tuple[str, int]] = field(default_factory=list, init=False, compare=False, repr=False)  # the primaries
     _sockets: set[StoreSocket] = field(default_factory=set, init=False, compare=False, repr=False)
 
     @classmethod

@@ -1,7 +1,7 @@
 """A Redis Cluster: routes each call to the `Connection` of the primary that has its workspace.
 
 All keys of a workspace share one hash tag, and so one slot. The topology is read again after `MOVED` or `CLUSTERDOWN`,
-and while a primary is silent. A stale one leads to one of these again, so any node may be asked.
+while a primary is silent, and every 5 s. A stale one leads to one of these again, so any node may be asked.
 
 `ASK` is never followed. A script declares only the prefix of its keys, so the target of a slot migration would run it
 on a half-moved workspace. Such a call fails with `not_done` until the migration has ended.
@@ -11,7 +11,7 @@ See https://redis.io/docs/latest/operate/oss_and_stack/reference/cluster-spec/.
 from __future__ import annotations
 
 import asyncio
-import logging
+import errno
 import random
 from binascii import crc_hqx
 from contextlib import suppress
@@ -34,11 +34,10 @@ if TYPE_CHECKING:
 
     Send = Callable[[Connection], asyncio.Future[Any]]
 
-log = logging.getLogger("claudebench.core.store")
-
 SLOTS: Final = 16_384
 CHECK_EVERY_S: Final = 0.25
-READ_PAUSE_S: Final = 0.02
+READ_EVERY_CHECKS: Final = 20
+READ_PAUSE_S: Final = 0.05
 READ_WITHIN_S: Final = 2.0
 
 
@@ -54,12 +53,9 @@ class Shard(Connection):
 
     async def open(self, timeout_s: float = 10.0) -> None:
         """Keep connected until `close`, and wait for the first connection for up to `timeout_s` seconds."""
-        self.start()
+        self._reconnect_task = asyncio.create_task(self._keep_connected(), name="shard")
         with suppress(TimeoutError):
             await asyncio.wait_for(self._connected.wait(), timeout_s)
-
-    def start(self) -> None:
-        self._reconnect_task = self._reconnect_task or asyncio.create_task(self._keep_connected(), name="shard")
 
     async def problem(self) -> str:
         problem = await super().problem()
@@ -78,7 +74,9 @@ class Shard(Connection):
     def _on_error_reply(self, text: str) -> None:
         super()._on_error_reply(text)
         if text.startswith(("MOVED", "CLUSTERDOWN")):
-            self._router.refresh(self.address if text.startswith("MOVED") else None)
+            self._router.is_stale.set()
+        if text.startswith("MOVED"):
+            self._router.ask_first = self.address  # it knows of the move before the others
             if self._workspace and self._protocol:
                 asyncio.get_running_loop().call_soon(self._protocol.abort)
 
@@ -97,8 +95,8 @@ class ShardRouter(Connection):
         self._numbers = count()
         self._last_calls: dict[int, tuple[int, Connection]] = {}  # by slot
         self._resends: list[Callable[[], None]] = []
-        self._is_stale = asyncio.Event()
-        self._ask_first: StoreAddress | None = None
+        self.is_stale = asyncio.Event()
+        self.ask_first: StoreAddress | None = None
 
     @property
     def primaries(self) -> list[Connection]:
@@ -128,7 +126,7 @@ class ShardRouter(Connection):
         """Connect to all primaries; see `Connection.open`."""
         try:
             async with asyncio.timeout(timeout_s):
-                while not (await self._read_topology() and self._primaries):  # noqa: ASYNC110
+                while not await self._read_topology():  # noqa: ASYNC110
                     await asyncio.sleep(CHECK_EVERY_S)
                 self._reconnect_task = asyncio.create_task(self._follow_topology(), name="topology")
                 while not self.is_up:  # noqa: ASYNC110
@@ -138,7 +136,7 @@ class ShardRouter(Connection):
             await self.close()
             if not isinstance(error, TimeoutError):
                 raise
-            message = f"cannot connect to the Cluster at {self.address}: {reason or 'no node has a slot'}"
+            message = f"cannot connect to the Cluster at {self.address}: {reason}"
             raise Unavailable(message, reason="store") from None
         self.version, self.generation = min(each.version for each in self._primaries), 1
 
@@ -167,11 +165,6 @@ class ShardRouter(Connection):
         reply = next((each for each in (preferred, *self._primaries) if each.is_up), preferred).command(*command)
         return asyncio.ensure_future(_at_least_one(reply)) if key else reply
 
-    def refresh(self, ask_first: StoreAddress | None) -> None:
-        """Read the topology soon."""
-        self._ask_first = ask_first
-        self._is_stale.set()
-
     def _route(self, workspace: str, send: Send) -> asyncio.Future[Any]:
         result = asyncio.get_running_loop().create_future()
         self._attempt(result, send, _slot(workspace), next(self._numbers))
@@ -186,7 +179,7 @@ class ShardRouter(Connection):
                 return
             if isinstance(error, Unavailable) and error.data.get("reason") == "moved":
                 self._resends.append(partial(resend, error))
-                self._is_stale.set()
+                self.is_stale.set()
             elif error:
                 result.set_exception(error)
             else:
@@ -213,31 +206,31 @@ class ShardRouter(Connection):
             resend()
 
     async def _follow_topology(self) -> None:
-        while True:
+        for check in count(1):
             with suppress(TimeoutError):
-                await asyncio.wait_for(self._is_stale.wait(), CHECK_EVERY_S)
-            has_holes = sum(last + 1 - first for first, last, _ in self._ranges) < SLOTS
-            if self._is_stale.is_set() or has_holes or self.is_silent(SILENCE_S):
-                self._is_stale.clear()
-                with suppress(SettingsError):
-                    await self._read_topology()
+                await asyncio.wait_for(self.is_stale.wait(), CHECK_EVERY_S)
+            if self.is_stale.is_set() or not check % READ_EVERY_CHECKS or self.is_silent(SILENCE_S):
+                self.is_stale.clear()
+                await self._read_topology()
                 self._resend_all()
                 await asyncio.sleep(READ_PAUSE_S)
             for address, shard in list(self._shards.items()):
                 if shard not in self._primaries and (not shard.waiting_calls or shard.is_silent(SILENCE_S)):
                     await self._shards.pop(address).close()
                     address.close_sockets()
+                    self.address.close_sockets()  # subscriptions: the node may be about to leave the Cluster
 
     async def _read_topology(self) -> bool:
         """Apply the view of the first node that replies; return False if none does."""
         silent = [each.address for each in self._primaries if each.is_silent(SILENCE_S)]
-        first, self._ask_first = self._ask_first, None
+        first, self.ask_first = self.ask_first, None
         for node in sorted(self._nodes.values(), key=lambda each: (each in silent, each != first, random.random())):  # noqa: S311
             protocol = self._new_protocol()
             try:
                 async with asyncio.timeout(READ_WITHIN_S):
                     await self._open_socket(protocol, node)
-                    reply = await protocol.send(("CLUSTER", "SLOTS"))
+                    if not (reply := await protocol.send(("CLUSTER", "SLOTS"))):  # it is new, or was removed
+                        raise ConnectionError(errno.ENODATA, f"{node} knows of no slots")
             except CONNECT_ERRORS as error:
                 if isinstance(error, SettingsError) and not self._primaries:
                     raise
@@ -255,8 +248,8 @@ class ShardRouter(Connection):
             return self._nodes.setdefault(node, self.address.node(*node))
 
         nodes = [[address(*node) for node in each[2:]] for each in reply]
-        self.address.nodes[:] = {(each.host, each.port) for group in nodes for each in group}
-        self._nodes = {node: self._nodes[node] for node in (*self.address.seeds, *self.address.nodes)}
+        members = [(each.host, each.port) for group in nodes for each in group]
+        self._nodes = {node: self._nodes[node] for node in (*self.address.seeds, *members)}
         ranges = sorted((first, last, group[0]) for (first, last, *_), group in zip(reply, nodes, strict=True))
         if ranges == self._ranges:
             return
@@ -269,6 +262,7 @@ class ShardRouter(Connection):
         self._ranges, self._primaries = ranges, [self._shards[node] for node in primaries]
         for each in self._primaries:
             each.witness = self.witness
+        self.address.nodes[:] = [(each.host, each.port) for each in primaries]
         self.generation += 1
 
 
