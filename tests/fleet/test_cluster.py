@@ -111,7 +111,7 @@ class Team:
         async with server.client(workspace=self.name) as client:
             while page["hasMore"]:
                 page = await client.call("event.list", after=page["nextAfter"], limit=1000)
-                events += page["events"]  # type: ignore[arg-type]
+                events += page["events"]
         return events
 
 
