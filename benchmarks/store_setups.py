@@ -40,7 +40,7 @@ async def measure(setup: str, folder: Path, seconds: float) -> tuple[float, ...]
             url, primary = sentinel.url, await sentinel.primary()
         else:
             cluster = await stack.enter_async_context(ClusterStore(folder / "store"))
-            url, primary = cluster.url, await cluster.primary(WORKSPACE)
+            url, primary = cluster.url, await cluster.primary(f"{WORKSPACE}-0")  # the load adds a number
         options = ("--redis-url", url, "--limits", "off", "--confirm-replicas", str(int("confirmed" in setup)))
         server = await stack.enter_async_context(serve(folder / "data", *options))
         await wait_until_healthy(server)
