@@ -47,10 +47,10 @@ class CountedElection(StoreElection):
 
     calls: ClassVar[Counter[str]] = Counter()
 
-    async def take(self, workspace: str, server: str) -> CurrentLeader:
+    async def take(self, workspace: str, server: str, *elected: int) -> CurrentLeader:
         """Call the store."""
         self.calls[server] += 1
-        return await super().take(workspace, server)
+        return await super().take(workspace, server, *elected)
 
 
 @pytest.fixture

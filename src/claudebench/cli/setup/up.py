@@ -23,7 +23,7 @@ from claudebench.errors import SettingsError
     metavar="N",
     help="Acknowledge a change only when N replicas of the store have it [default: 0].",
 )
-@click.option("--consensus", metavar="URL", help="Decide on leader, locks, votes and state in etcd://HOST:PORT,...")
+@click.option("--consensus", metavar="URL", help="Decide on leader, locks, votes and state in etcd://HOST:PORT.")
 @database_url_option
 @click.option("--workspace", help="Workspace of requests that name none [default: default].")
 @click.option("--durability", help="When writes reach the disk: everysec or always [default: everysec].")

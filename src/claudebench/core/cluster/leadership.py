@@ -76,11 +76,11 @@ class StoreElection:
     connection: Connection
     given_ms: Callable[[], str] = str
 
-    async def take(self, workspace: str, server: str, *elected_term: int) -> CurrentLeader:
-        """With a term from etcd, install it. No leader is returned if the store has a later one."""
+    async def take(self, workspace: str, server: str, *elected: int) -> CurrentLeader:
+        """`elected` installs a term of etcd with the end of its lease. If the store has a later term, nobody leads."""
         origin = Origin(workspace, given_ms=self.given_ms())
         leader, term, left_ms = await self.connection.run(
-            TAKE, workspace, *origin.script_arguments, server, LEASE_MS, *elected_term, confirm=True
+            TAKE, workspace, *origin.script_arguments, server, LEASE_MS, *elected, confirm=True
         )
         return CurrentLeader(leader.decode(), term, left_ms)
 

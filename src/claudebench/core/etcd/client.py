@@ -7,11 +7,11 @@ In the gateway, keys and values are base64, 64-bit numbers are strings, and fiel
 from __future__ import annotations
 
 import asyncio
+import re
 from base64 import b64decode
 from http import HTTPStatus
 from time import monotonic
 from typing import Any, NamedTuple
-from urllib.parse import urlsplit
 
 import msgspec
 
@@ -26,6 +26,7 @@ URL_FORM = (
     "--consensus must be `store`, or look like etcd://HOST:PORT,HOST:PORT with an optional /NAME. For TLS, write "
     f"etcds://, which takes the options {', '.join(TLS_OPTIONS)}; their files must be readable"
 )
+_URL = re.compile(r"\Aetcd(s?)://([^/?@,]+:\d+(?:,[^/?@,]+:\d+)*)/?((?<=/)[\w-]+)?(\?.*)?\Z")
 
 
 class EtcdValue(NamedTuple):
@@ -42,18 +43,13 @@ class Etcd:
     def __init__(self, url: str) -> None:
         """Raise `SettingsError` if the URL is invalid."""
         try:
-            scheme, _, rest = url.partition("://")
-            hosts, query = urlsplit(url.replace("[", "%5B").replace("]", "%5D"))[1::2]
-            name = rest.partition("?")[0].partition("/")[2].strip("/")
-            tls = {"etcd": "", "etcds": "s"}[scheme]
-            address = StoreAddress.from_url(f"redis{tls}+cluster://{hosts}?{query}")  # the same list and options
+            tls, hosts, name, options = _URL.findall(url)[0]
+            address = StoreAddress.from_url(f"redis{tls}+cluster://{hosts}{options}")  # the same list and options
             self._nodes, self._tls = address.seeds, address.tls_context
-        except (KeyError, ValueError, SettingsError):
+        except (IndexError, SettingsError):
             raise SettingsError(URL_FORM) from None
-        if "@" in hosts or "/" in name or not all(host.rpartition(":")[2].isdigit() for host in hosts.split(",")):
-            raise SettingsError(URL_FORM)
         self.prefix, self.problem = f"claudebench/{name or 'default'}/", ""
-        self._node, self._paused_until_s, self._cluster_id = 0, 0.0, ""
+        self._node, self._paused_until_s, self._full = 0, 0.0, ""
         self._idle: list[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = []
 
     def key(self, key: str) -> dict[str, Any]:
@@ -93,16 +89,14 @@ class Etcd:
 
     async def reserve(self, store_id: str) -> str:
         """Reserve the prefix for a store, and return a name for this etcd. Raises `SettingsError` if it is taken."""
-        (found,) = await self.read(self.key("store"))
-        if not self.values(found):
+        while "kvs" not in (found := await self.call("kv/range", self.key("store"))):
             await self.commit({"store": 0}, self.put("store", store_id))
-            (found,) = await self.read(self.key("store"))
         if self.values(found)[0].value != store_id:
             raise SettingsError(
                 "this etcd is used with another store; add another /NAME to --consensus. If this store replaces that "
                 f"one, run `etcdctl del {self.prefix}store`"
             )
-        return f"etcd (cluster {int(self._cluster_id):x}, keys {self.prefix})"
+        return f"etcd (cluster {int(found['header']['cluster_id']):x}, keys {self.prefix})"
 
     async def call(self, path: str, request: dict[str, Any], *, is_write: bool = False) -> dict[str, Any]:
         """Send a request. Raises `Unavailable`, with the outcome `unknown` if a write may have been applied."""
@@ -115,14 +109,19 @@ class Etcd:
                     is_unknown = is_write
                     status, reply = await self._exchange(node, socket, path, body)
                 if status == HTTPStatus.OK:
-                    self.problem, self._cluster_id = "", reply["header"]["cluster_id"]
+                    self._full = "" if is_write else self._full
+                    self.problem = self._full
                     return reply
-                error = reply.get("message")
+                error = str(reply.get("message"))
             except (OSError, msgspec.DecodeError) as failure:
                 error = str(failure) or f"no reply within {TIMEOUT_S:g} s"
+            if "space exceeded" in error:
+                self.problem = self._full = "etcd is full; compact and defragment it, then disarm its alarm"
             if status in {HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND, HTTPStatus.TOO_MANY_REQUESTS}:
                 raise Unavailable(f"etcd refused the request: {error}", retryAfterMs=1000, reason="etcd")
-            self.problem = "etcd does not answer ({}:{}: {})".format(*self._nodes[node], error)
+            self.problem = "etcd does not answer ({}:{}: {}); check that most of its nodes run".format(
+                *self._nodes[node], error
+            )
             if node == self._node:
                 self._node = (node + 1) % len(self._nodes)
                 self.close()
@@ -134,15 +133,15 @@ class Etcd:
 
     def close(self) -> None:
         """Close the sockets that are not in use."""
-        while self._idle:
-            self._idle.pop()[1].transport.abort()
+        for _, writer in self._idle:
+            writer.transport.abort()
+        self._idle.clear()
 
     async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         if any(reader.at_eof() or writer.is_closing() for reader, writer in self._idle):
             self.close()
-        return (
-            self._idle.pop() if self._idle else await asyncio.open_connection(*self._nodes[self._node], ssl=self._tls)
-        )
+        host, port = self._nodes[self._node]
+        return self._idle.pop() if self._idle else await asyncio.open_connection(host, port, ssl=self._tls)
 
     async def _exchange(
         self, node: int, socket: tuple[asyncio.StreamReader, asyncio.StreamWriter], path: str, body: bytes

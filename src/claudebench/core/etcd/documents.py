@@ -18,7 +18,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any
 from weakref import WeakValueDictionary
 
-import msgspec
+from msgspec.json import decode, encode
 
 from claudebench.core.background import every
 from claudebench.core.cluster.consensus import APPEND, BEGIN
@@ -122,12 +122,14 @@ class Documents:
     ) -> tuple[Any, dict[str, Any] | None] | None:
         """Return the reply, and the head if it has the events of the call; or None after a lost race."""
         etcd, workspace, kind = self.etcd, origin.workspace, key.partition("/")[0]
-        # The store is read first. So etcd is behind it only if etcd has lost changes.
-        now_ms, appended, floor = await self.connection.run(BEGIN, workspace, *origin.script_arguments, kind)
         once_key, fingerprint = origin.idempotency or ("", b"")
         keys = (head_key, f"documents/{workspace}/{key}", f"replies/{workspace}/{once_key}/")
         heads, stored, kept = map(etcd.values, await etcd.read(*map(etcd.key, keys)))
         head = heads[0].value if heads else {"revision": 0, "lost": 0, "events": []}
+        # After the document: with an earlier time, its lease would look as if the clock had been set back.
+        now_ms, appended, floor = await self.connection.run(BEGIN, workspace, *origin.script_arguments, kind)
+        if appended > head["revision"] and etcd.values((await etcd.read(etcd.key(head_key)))[0]) != heads:
+            return None  # another server was quicker; otherwise etcd has lost changes
         if head["events"] and head["revision"] > appended:
             await self._append(head_key, head)
         if kept and kept[0].value["fingerprint"] != b64encode(fingerprint).decode():
@@ -136,26 +138,15 @@ class Documents:
             return kept[0].value["reply"], {**head, "revision": 0}  # which only returns the position
         revision, lost = max(head["revision"], floor) + 1, appended if appended > head["revision"] else head["lost"]
         old = stored[0].value["document"] if stored and (stored[0].value["revision"] > lost or not is_lease) else None
-        old_text = msgspec.json.encode(old)
+        old_text = encode(old)
         document, events, reply = decide(old, revision, now_ms)
-        reply = msgspec.json.decode(msgspec.json.encode(reply))
-        if not events and msgspec.json.encode(document) == old_text:
+        reply = decode(encode(reply))
+        if not events and encode(document) == old_text:
             return reply, None
         if not stored:
-            (found,) = await etcd.read({**etcd.keys(f"documents/{workspace}/{kind}/"), "count_only": True})
-            if int(found.get("count", 0)) >= DOCUMENTS_MAX:
-                reason = "keys" if kind == "state" else f"{kind}s"
-                raise LimitReached(f"the workspace has too many {reason}", reason=reason, limit=DOCUMENTS_MAX)
-        fields = [
-            each for type_, subject, data in events for each in (type_, subject, msgspec.json.encode(data).decode())
-        ]
-        head = {
-            "revision": revision,
-            "lost": lost,
-            "events": fields,
-            "actor": origin.actor,
-            "meta": origin.meta.decode(),
-        }
+            await self._check_room(workspace, kind)
+        head = {"revision": revision, "lost": lost, "actor": origin.actor, "meta": origin.meta.decode()}
+        head["events"] = [each for *names, payload in events for each in (*names, encode(payload).decode())]
         try:
             summary = summarise(document) if summarise and document else None
             value = document and {"document": document, "revision": revision}
@@ -170,6 +161,12 @@ class Documents:
             self._leases.clear()  # a restored etcd does not have them
             raise
         return (reply, head if events else None) if is_committed else None
+
+    async def _check_room(self, workspace: str, kind: str) -> None:
+        (found,) = await self.etcd.read({**self.etcd.keys(f"documents/{workspace}/{kind}/"), "count_only": True})
+        if int(found.get("count", 0)) >= DOCUMENTS_MAX:
+            reason = "keys" if kind == "state" else f"{kind}s"
+            raise LimitReached(f"the workspace has too many {reason}", reason=reason, limit=DOCUMENTS_MAX)
 
     async def _append(self, head_key: str, head: dict[str, Any], span_id: int = 0) -> str:
         _, workspace, kind = head_key.split("/")

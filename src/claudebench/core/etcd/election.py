@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from claudebench.core.etcd.documents import Decision, Documents
     from claudebench.core.store.lease import RoleLease
 
-NO_LEADER = {"server": "", "term": 0, "untilMs": 0}
+NO_LEADER: dict[str, Any] = {"server": "", "term": 0, "untilMs": 0}
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,13 +25,12 @@ class EtcdElection:
         refused_term = 0
         while True:
             origin = Origin(workspace, given_ms=self.store.given_ms())
-            elected = CurrentLeader(
-                *(await self.documents.change(origin, ROLE, partial(_take, server, refused_term)))[0]
-            )
+            (leader, left_ms), _ = await self.documents.change(origin, ROLE, partial(_take, server, refused_term))
             # Each renewal installs the term again, because a failover of the store can lose it.
-            if elected.server != server or (await self.store.take(workspace, server, elected.term)).server:
-                return elected
-            refused_term = elected.term  # the store has a higher one: after a rollback, or from an earlier etcd
+            install = partial(self.store.take, workspace, server, leader["term"], leader["untilMs"])
+            if leader["server"] != server or (await install()).server:
+                return CurrentLeader(leader["server"], leader["term"], left_ms)
+            refused_term = leader["term"]  # the store has a higher one, from an earlier etcd
 
     async def show(self, workspace: str) -> CurrentLeader:
         installed = await self.store.show(workspace)
@@ -52,7 +51,8 @@ class EtcdElection:
 def _take(server: str, refused_term: int, leader: Any, revision: int, now_ms: int) -> Decision:
     leader = leader or NO_LEADER
     until_ms = min(leader["untilMs"], now_ms + LEASE_MS)  # in case the clock was set back
-    if leader["server"] != server and until_ms > now_ms:
-        return {**leader, "untilMs": until_ms}, (), (leader["server"], leader["term"], until_ms - now_ms)
-    term = leader["term"] if leader["server"] == server and leader["term"] != refused_term else revision
-    return {"server": server, "term": term, "untilMs": now_ms + LEASE_MS}, (), (server, term, LEASE_MS)
+    if leader["server"] == server or until_ms <= now_ms:
+        is_renewal = leader["server"] == server and leader["term"] != refused_term
+        leader, until_ms = {"server": server, "term": leader["term"] if is_renewal else revision}, now_ms + LEASE_MS
+    leader = {**leader, "untilMs": until_ms}
+    return leader, (), (leader, until_ms - now_ms)

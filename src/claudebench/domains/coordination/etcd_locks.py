@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from claudebench.core.store.origin import Origin
 
 KEPT_S = 2 * 86_400  # a day after the end of the longest lease
-FREE = {"holder": "", "term": 0, "leaseMs": 0, "untilMs": 0}
+FREE: dict[str, Any] = {"holder": "", "term": 0, "leaseMs": 0, "untilMs": 0}
 
 
 @dataclass(frozen=True, slots=True)

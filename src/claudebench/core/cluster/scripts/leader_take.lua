@@ -6,7 +6,7 @@
 -- ARGV  given_ms actor meta server lease_ms ...
 -- Returns {leader, term, remaining ms}. Only a new leader gets a new term, and only this appends an event.
 -- If the clock was set back, a lease is shortened to its original duration.
--- A further argument is the term under which etcd has elected the server. If it is outdated, the leader is ''.
+-- If etcd has elected the server, its term and the end of its lease follow. For an outdated term, the leader is ''.
 local kept = redis.call('HMGET', k_role('leader'), 'owner', 'term', 'untilMs', 'leaseMs')
 local leader, term = kept[1] or '', tonumber(kept[2] or 0)
 local until_ms = math.min(tonumber(kept[3] or 0), now_ms + (kept[4] or 0))
@@ -19,9 +19,10 @@ end
 local floor = tonumber(redis.call('HGET', k_meta, 'roleFloor') or 0) -- the store may have lost lower terms
 local is_new = leader ~= server or (elected or floor) > term
 if is_new then term = elected or math.max(term + 1, floor) end
-redis.call('HSET', k_role('leader'), 'owner', server, 'term', term, 'untilMs', now_ms + lease_ms, 'leaseMs', lease_ms)
+redis.call('HSET', k_role('leader'), 'owner', server, 'term', term, 'untilMs', ARGV[7] or now_ms + lease_ms,
+  'leaseMs', lease_ms)
 if is_new then
   emit('leader.elected', server,
-    cjson.encode({leader = server, term = term, previousEndMs = until_ms > 0 and math.min(until_ms, now_ms) or nil}))
+    cjson.encode({leader = server, term = term, previousEndMs = until_ms > 0 and until_ms or nil}))
 end
 return {server, term, tonumber(lease_ms)}
