@@ -18,7 +18,7 @@ from claudebench.core.rollback.witness_file import WITNESS_FILE, WitnessFile
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection, create_connection
 from claudebench.core.store.disk_reserve import DiskReserve
-from claudebench.core.store.requirements import NO_AOF, describe_loss, find_flaws, read_infos
+from claudebench.core.store.requirements import LATE_STREAMS, NO_AOF, describe_loss, find_flaws, read_infos
 from claudebench.core.store.schema_version import check_schema_version
 from claudebench.core.store.server import EmbeddedStore
 from claudebench.errors import SettingsError
@@ -84,10 +84,10 @@ class ServerStore:
             flaws = await find_flaws(trial, self._settings)
         finally:
             await trial.close()
-        if fatal := [f"{each.problem}; {each.fix}" for each in flaws if each.is_fatal]:
-            raise SettingsError(". Also, ".join(fatal))
-        for each in flaws:
-            log.warning(each.problem, fix=each.fix)
+        if LATE_STREAMS in flaws:
+            log.warning(LATE_STREAMS, fix=flaws.pop(LATE_STREAMS))
+        if flaws:
+            raise SettingsError(". Also, ".join(map("; ".join, flaws.items())))
 
     async def start_witness(self, servers: Servers, closing: AsyncExitStack) -> Witness:
         """Compare the store with what the servers of this directory have acknowledged, and keep doing so."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 from claudebench.core.store.connection import count_replicas, parse_info
 from claudebench.errors import Internal, Unavailable
@@ -17,40 +17,31 @@ EMBEDDED: Final = {
 }
 NO_EVICTION: Final = "set maxmemory-policy to noeviction"
 NO_AOF: Final = "without an append-only file, a restart destroys all changes since the last snapshot"
-
-
-class StoreFlaw(NamedTuple):
-    """Something that a store lacks. A server does not start if it `is_fatal`."""
-
-    problem: str
-    fix: str
-    is_fatal: bool = True
-
-
+LATE_STREAMS: Final = "the store refuses CLIENT ID, so a new event stream can start 0.2 s late"
 TRIALS: Final = {
-    "PUBLISH cb:{_}:trial 1": StoreFlaw("PUBLISH, so servers cannot reach each other", "grant &cb:* and +@pubsub"),
-    "CLIENT ID": StoreFlaw("CLIENT ID, so a new event stream can start 0.2 s late", "grant +client|id", is_fatal=False),
-    "WAIT 0 1": StoreFlaw("WAIT, which --confirm-replicas needs", "grant +wait"),
+    "PUBLISH cb:{_}:trial 1": ("the store refuses PUBLISH, so servers cannot reach each other", "&cb:* +@pubsub"),
+    "CLIENT ID": (LATE_STREAMS, "+client|id"),
+    "WAIT 0 1": ("the store refuses WAIT, which --confirm-replicas needs", "+wait"),
 }
 
 
 async def read_infos(connection: Connection) -> list[dict[str, str]]:
-    """Return the `INFO` of each primary."""
-    return [parse_info(await each.command("INFO")) for each in connection.primaries]
+    command = ("INFO", "server", "memory", "persistence", "stats", "replication")
+    return [parse_info(await each.command(*command)) for each in connection.primaries]
 
 
-async def find_flaws(connection: Connection, settings: Settings) -> list[StoreFlaw]:
-    """Return what any primary lacks, without changing anything."""
-    flaws = [StoreFlaw(problem, NO_EVICTION)] if (problem := find_eviction(await read_infos(connection))) else []
+async def find_flaws(connection: Connection, settings: Settings) -> dict[str, str]:
+    """Return the problems of all primaries with their remedies. A server starts with none but `LATE_STREAMS`."""
+    flaws = {problem: NO_EVICTION} if (problem := find_eviction(await read_infos(connection))) else {}
     is_needed = {"CLIENT ID": not connection.is_cluster, "WAIT 0 1": settings.confirm_replicas > 0}
-    for command, (problem, fix, is_fatal) in TRIALS.items():
+    for command, (problem, rules) in TRIALS.items():
         try:
             for primary in connection.primaries if is_needed.get(command, True) else ():
                 await primary.command(*command.split())
         except (Internal, Unavailable) as error:
             if error.data.get("reason") not in {None, "login"}:  # an unknown command, or a missing permission
                 raise
-            flaws.append(StoreFlaw(f"the store refuses {problem}", f"{fix} to the user in redis_url", is_fatal))
+            flaws[problem] = f"grant {rules} to the user in redis_url"
     return flaws
 
 

@@ -64,7 +64,7 @@ class LimitOverrides:
     async def set(self, workspace: str, command: str, rate: str, burst: int = 0, *, shared: bool = False) -> None:
         """Replace the rate limits of a command in a workspace. `rate` is a text such as `100/m`, or `off` or `default`.
 
-        With `shared`, it applies to all callers together.
+        With `shared`, it applies to all callers together. This server applies it at its next `refresh`.
 
         Raises:
             LimitReached: 10,000 limits are set.

@@ -15,8 +15,7 @@ import msgspec
 import structlog
 from msgspec import UNSET
 
-from claudebench.core.store.connection import parse_info
-from claudebench.core.store.requirements import NO_EVICTION, describe_loss, find_eviction
+from claudebench.core.store.requirements import NO_EVICTION, describe_loss, find_eviction, read_infos
 from claudebench.core.telemetry.histogram import Histogram, HistogramCounts
 from claudebench.domains.system import model
 from claudebench.errors import ClaudeBenchError
@@ -173,9 +172,8 @@ class MetricsCollector:
             ClaudeBenchError: the store does not answer.
         """
         requested_s = monotonic()
-        command = ("INFO", "server", "memory", "persistence", "stats", "replication")
         try:
-            infos = [parse_info(await each.command(*command)) for each in self.connection.primaries]
+            infos = await read_infos(self.connection)
         except ClaudeBenchError:
             self.connection.idle.wake()
             raise

@@ -13,7 +13,7 @@ from claudebench.client.address import find_own_server
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection, create_connection
 from claudebench.core.store.datadir import DataDir
-from claudebench.core.store.requirements import StoreFlaw, describe_loss, find_flaws, read_infos
+from claudebench.core.store.requirements import describe_loss, find_flaws, read_infos
 from claudebench.errors import ClaudeBenchError
 from claudebench.settings import Settings, load
 
@@ -31,7 +31,7 @@ class StoreFacts:
     engine: str
     latency_ms: float
     clock_ahead_s: float
-    flaws: list[StoreFlaw]
+    flaws: dict[str, str]
     durability: str
 
 

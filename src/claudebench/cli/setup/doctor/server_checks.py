@@ -11,7 +11,7 @@ from claudebench.cli.screen.pages import halted_agents, resume_command
 from claudebench.cli.setup.doctor.finding import Finding, error, ok, warning
 from claudebench.cli.setup.doctor.local_checks import quoted_command
 from claudebench.core.store.engine import find_engine
-from claudebench.core.store.requirements import NO_AOF, describe_loss
+from claudebench.core.store.requirements import LATE_STREAMS, NO_AOF, describe_loss
 from claudebench.errors import ClaudeBenchError, Unavailable
 from claudebench.machine.lock_file import describe_old_server
 
@@ -104,8 +104,7 @@ def check_store(installation: Installation) -> Finding:
         fix = "claudebench config show, to check redis_url" if is_external else "restart the server: claudebench up"
         return error(store.message, fix)
     if flaws := store.flaws:
-        report = error if any(each.is_fatal for each in flaws) else warning
-        return report("; ".join(each.problem for each in flaws), "; ".join(each.fix for each in flaws))
+        return (error if flaws.keys() - {LATE_STREAMS} else warning)("; ".join(flaws), "; ".join(flaws.values()))
     return ok(f"{store.engine} answers in {store.latency_ms:.1f} ms")
 
 
