@@ -8,6 +8,7 @@ directory, because a repository could then run code in the server or receive the
 from __future__ import annotations
 
 import os
+from ipaddress import IPv4Network, IPv6Network, ip_network
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal, get_args
 from urllib.parse import urlsplit
@@ -38,6 +39,7 @@ ACCEPTED = {
     "otlp_endpoint": "a URL such as http://127.0.0.1:4318",
     "redis_url": "the URL of a store, or leave it out to use the embedded store",
     "token": "at least 16 characters",
+    "trusted_proxies": "addresses and networks such as 10.0.0.5,10.1.0.0/16",
     "workspace": "1 to 40 characters of a-z, 0-9 and -",
 }
 """The accepted values of settings whose type does not describe them."""
@@ -184,6 +186,9 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     allowed_hosts: Annotated[
         str, Meta(description="additional names, comma-separated, that the Host header may contain")
     ] = ""
+    trusted_proxies: Annotated[
+        str, Meta(description="addresses and networks, comma-separated, whose header X-Forwarded-For names the client")
+    ] = ""
     rules_file: Annotated[Path, Meta(description="file of your own guard rules, reloaded when it changes")] = (
         msgspec.field(default_factory=_default_rules_file)
     )
@@ -328,6 +333,8 @@ def _converted(name: str, value: Any, label: str, directory: Path) -> Any:
         converted = msgspec.convert(value, type_, strict=False, dec_hook=lambda _, path: _absolute(path, directory))
         if name == "advertise":
             _check_url(converted)
+        if name == "trusted_proxies":
+            read_networks(converted)
     except (ValueError, msgspec.ValidationError, RuntimeError):  # RuntimeError: `~name` of an unknown user
         shown = "this value" if name in SECRET_NAMES else repr(value)
         raise SettingsError(f"{label} cannot be {shown}; use {ACCEPTED.get(name) or _accepted(type_)}") from None
@@ -341,6 +348,11 @@ def _check_url(url: str) -> None:
     parts = urlsplit(url)
     if not parts.hostname or parts.port == 0:  # `port` raises ValueError if it is above 65535
         raise ValueError("the URL has no host, or the port 0")
+
+
+def read_networks(text: str) -> list[IPv4Network | IPv6Network]:
+    """Return the networks in a comma-separated list, or raise ValueError."""
+    return [ip_network(each) for each in text.replace(",", " ").split()]
 
 
 def _absolute(path: Any, directory: Path) -> Path:

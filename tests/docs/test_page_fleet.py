@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from claudebench.testing import Server
 
 PAGE = (Path(__file__).parents[2] / "docs" / "how-to" / "fleet.md").read_text()
-COMMAND = re.compile(r"^(?:.*\| `)?claudebench ((?!up|drill|init|stop).*?)(?:` \|)?$", re.MULTILINE)
+COMMAND = re.compile(r"^(?:.*\| `)?claudebench ((?!up|drill|init|stop|open).*?)(?:` \|)?$", re.MULTILINE)
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 

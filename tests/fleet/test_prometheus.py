@@ -7,7 +7,7 @@ import json
 import re
 import subprocess
 from asyncio.subprocess import DEVNULL
-from itertools import count
+from itertools import count, product
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import urlencode
@@ -69,6 +69,9 @@ async def fleet(tmp_path_factory: pytest.TempPathFactory, store_socket: str) -> 
     """The fleet, whose workers have completed tasks on each server. Alerts fire after a second."""
     folder, options = tmp_path_factory.mktemp("fleet"), ("--redis-url", f"unix://{store_socket}")
     env = {"CLAUDEBENCH_TOKEN": TOKEN}
+    for name, file in product("123", ("token", "hook-token")):
+        (folder / name).mkdir(mode=0o700, exist_ok=True)
+        (folder / name / file).write_text(f"the {file} of all servers")
     async with (
         serve(folder / "1", *options, env=env) as one,
         serve(folder / "2", *options, env=env) as two,

@@ -9,6 +9,7 @@ from __future__ import annotations
 import getpass
 import json
 import os
+from math import inf
 from pathlib import Path
 from time import monotonic, sleep
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -39,6 +40,7 @@ T = TypeVar("T")
 SESSION_VARIABLE = "CLAUDE_CODE_SESSION_ID"
 PIDS_MAX = 8
 AGENTS_MAX = 500
+RECONNECT_S, QUIET_S = 0.5, 60.0
 START_WITHIN_S = 60.0  # of the own server; unlike a hook, a command has no agent that gives up
 
 
@@ -100,7 +102,10 @@ def _print_age(age_s: int) -> None:
 
 
 class TerminalClient(client.Client):
-    """A client that can change its workspace and headers."""
+    """A client that can change its workspace and headers. While it `is_following`, calls outlast a server's restart."""
+
+    is_following = False
+    _failed_s = -inf
 
     def __init__(self, url: str, **options: Any) -> None:
         super().__init__(url, **{"workspace": "", "retries": False, "on_degraded": _print_age, **options})
@@ -123,6 +128,17 @@ class TerminalClient(client.Client):
                 return super()._send(body, read, attempts)
             except RateLimited as error:
                 sleep(waiting.next_delay_s(error, was_reached=True))
+            except (Unavailable, TimedOut) as error:
+                self.pause_or_raise(error)
+
+    def pause_or_raise(self, error: Unavailable | TimedOut) -> None:
+        """Pause before the next attempt, or raise the error if the client is not following or never had a reply."""
+        if not (self.is_following and self._was_reached):
+            raise error
+        if monotonic() - self._failed_s > QUIET_S:
+            print_note(f"waiting for the server: {error.message}")
+        self._failed_s = monotonic()
+        sleep(RECONNECT_S)
 
     def stream_events(self, types: Iterable[str], after: str) -> Iterator[dict[str, str]]:
         """Yield server-sent events as dictionaries of their fields, starting after a position ('' for new events only).

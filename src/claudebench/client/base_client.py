@@ -134,8 +134,8 @@ class BaseClient:
         try:
             result = read(response.body)
         except (msgspec.DecodeError, ValueError, TypeError, AttributeError, KeyError):
-            problem = f"this is not a ClaudeBench server (HTTP status {response.status})"
-            raise self._unavailable(problem, outcome="unknown") from None
+            problem = "its proxy got no reply" if response.status in {502, 504} else "this is not a ClaudeBench server"
+            raise self._unavailable(f"{problem} (HTTP status {response.status})", outcome="unknown") from None
         except ClaudeBenchError as error:
             self._was_reached = True
             error.trace_id = response.headers.get(TRACE_HEADER, b"").decode()

@@ -216,6 +216,8 @@ class App:
         self.record = ServerRecord(self.services, database, projections)
         closing.push_async_callback(self.record.close)
         await self.record.reconcile_store()
+        if self.tokens and settings.redis_url and (settings.token or settings.allowed_hosts):  # others can reach it
+            await self.services[Servers].check_tokens(self.tokens.secret(settings))
         background = Background()
         closing.push_async_callback(background.stop)
         self._bind(store, apps, closing)

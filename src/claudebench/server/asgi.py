@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from claudebench.core.cluster.ping import PING_PATH, SERVER_HEADER
 from claudebench.core.cluster.servers import Servers
 from claudebench.core.feed.tailer import Tailer
+from claudebench.core.rpc.context import ClientConnection
 from claudebench.core.rpc.dispatcher import log_internal_error
 from claudebench.core.rpc.event_waits import EventWaits
 from claudebench.core.store.workspaces import Workspaces
@@ -145,6 +146,8 @@ class AsgiApp:
         is_local = self._access_control.is_own_user(scope, headers)
         sessions = app.services[SessionDirectory]
         connection = scope.get("state", {}).get(CONNECTION)
+        if connection and not is_local:
+            connection = ClientConnection(connection.closed, connection.begin_wait, is_direct=False)
         return CallerAccess(app.dispatcher, sessions, workspace, role, client_address(scope), is_local, connection)
 
     async def _respond(self, scope: Scope, receive: Receive) -> HttpResponse:
@@ -172,7 +175,8 @@ class AsgiApp:
         http.require_json(headers)
         workspace, path = _split_workspace(scope["path"])
         if path == SESSION_PATH:
-            return self._access_control.create_login_code(scope, headers)
+            self._ready_app()
+            return await self._access_control.create_login_code(scope, headers)
         role = self._find_role_or_error(scope, headers, path)
         # Callers without access get their error after the body. Their bodies have a limit of their own.
         bodies = self._refused_bodies if isinstance(role, Unauthorized) else self._bodies
@@ -276,7 +280,8 @@ class AsgiApp:
         if path == "/health" and scope["query_string"] == b"live":
             return self._answer_alive(scope, headers)
         if path == "/login" and scope["method"] == "GET":
-            return self._access_control.log_in(scope, headers)
+            self._ready_app()
+            return await self._access_control.log_in(scope, headers)
         if path.startswith(assets.PREFIX):
             return assets.answer(path)
         if path == "/" or _is_page(scope):

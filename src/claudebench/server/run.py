@@ -184,7 +184,8 @@ async def _serve(
         asyncio.get_running_loop().add_signal_handler(number, stop, number)
 
     async def serve() -> None:
-        if settings.log_file and not settings.redis_url:  # early hooks wait; a refusal would block their calls
+        # Early hooks wait, or go to another server; an error would block their calls.
+        if (settings.log_file and not settings.redis_url) or settings.trusted_proxies:
             await asyncio.wait((starting,))
         await server.serve(sockets=[listener])
 
@@ -195,6 +196,7 @@ async def _serve(
         if starting.done():
             await starting
             if not server.should_exit:  # else uvicorn has closed the listener
+                listener.listen(BACKLOG)
                 _tune_gc()
                 url = _url(settings, listener)
                 app.save_url(url)
@@ -283,7 +285,8 @@ def _listen(settings: Settings) -> socket.socket:
     listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     try:
         listener.bind((settings.host, settings.port))
-        listener.listen(BACKLOG)  # until then, another process can bind the same port
+        if not settings.trusted_proxies:  # a load balancer tries another server only if the connection is refused
+            listener.listen(BACKLOG)  # until then, another process can bind the same port
     except OSError as error:
         listener.close()
         if (settings.data_dir / "lock").exists():

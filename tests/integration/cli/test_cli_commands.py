@@ -423,20 +423,30 @@ async def test_tail_starts_after_a_position_and_stops_at_a_count(shell: Shell) -
     assert (result.code, [line.split("\t")[3] for line in result.out.splitlines()]) == (DONE, ["t-2", "t-3"])
 
 
-async def test_tail_prints_the_position_to_resume_from(tmp_path: Path) -> None:
-    """When the server stops, `event tail` ends with exit code 3 and names the position to resume from."""
+async def test_commands_that_follow_outlast_a_restart(tmp_path: Path) -> None:
+    """They report that the server is away, and then print what is new, and nothing twice."""
     async with serve(tmp_path / "data") as own:
         shell = Shell(own, tmp_path, "default")
-        position = (await shell.call("task.create", text="x")) and (await shell.call("event.list"))["nextAfter"]
-        process = await _start(shell, "event", "tail", "--after", "0-0", "--json")
-        assert process.stdout
-        assert process.stderr
-        await process.stdout.readline()
-        await own.stop()
-        said = (await process.stderr.read()).decode()
+        await shell.call("task.create", text="x")
+        await shell.call("approval.request", tool="Bash", params={"command": "a"}, reason="a test")
+        tail = await _start(shell, "event", "tail", "--after", "0-0", "--types", "task.created", "--json")
+        watch = await _start(shell, "approval", "watch", "--json")
+        try:
+            assert tail.stdout and tail.stderr and watch.stdout and watch.stderr  # noqa: PT018
+            lines = [await tail.stdout.readline(), await watch.stdout.readline()]
+            await own.stop()
+            for errors in (tail.stderr, watch.stderr):
+                assert b"waiting for the server" in await errors.readline()
+            await own.start()
+            await shell.call("task.create", text="y")
+            await shell.call("approval.request", tool="Bash", params={"command": "b"}, reason="a test")
+            lines += [await tail.stdout.readline(), await watch.stdout.readline()]
+        finally:
+            for process in (tail, watch):
+                process.kill()
+                await process.communicate()
 
-    assert await process.wait() == UNREACHABLE
-    assert f"--after {position}" in said
+    assert [each.get("subject") or each["id"] for each in map(json.loads, lines)] == ["t-1", "q-1", "t-2", "q-2"]
 
 
 async def _start(shell: Shell, *args: str) -> asyncio.subprocess.Process:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import signal
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
@@ -17,14 +18,19 @@ from claudebench.testing import RawClient, Server, eventually, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator
+    from pathlib import Path
+
+BEHIND_A_PROXY = {"CLAUDEBENCH_ALLOWED_HOSTS": "bench.example", "CLAUDEBENCH_TRUSTED_PROXIES": "127.0.0.0/8"}
 
 
 @pytest_asyncio.fixture(loop_scope="session", scope="module")
 async def servers(tmp_path_factory: pytest.TempPathFactory, store_socket: str) -> AsyncIterator[tuple[Server, Server]]:
     """Two servers of one store."""
     path, options = tmp_path_factory.mktemp("servers"), ("--redis-url", f"unix://{store_socket}")
-    async with serve(path / "one", *options) as one, serve(path / "two", *options) as two:
-        yield one, two
+    async with serve(path / "one", *options, env=BEHIND_A_PROXY) as one:
+        shutil.copytree(one.data_dir, path / "two", ignore=lambda _, names: set(names) - {"token", "hook-token"})
+        async with serve(path / "two", *options) as two:
+            yield one, two
 
 
 @contextmanager
@@ -35,6 +41,35 @@ def paused(server: Server) -> Iterator[None]:
         yield
     finally:
         os.kill(server.process.pid, signal.SIGCONT)
+
+
+async def test_a_login_code_works_once_on_any_server(servers: tuple[Server, Server]) -> None:
+    """Another server accepts a code, and then none does. A new code replaces the oldest of 100."""
+    async with servers[0].client() as one, servers[1].client() as two:
+        oldest, code, *_ = [(await one.post("/session", b"{}")).json["loginCode"] for _ in range(101)]
+        tries = ((one, oldest), (two, code), (two, code), (one, code))
+
+        assert [(await client.get(f"/login?code={each}")).status for client, each in tries] == [401, 200, 401, 401]
+
+
+async def test_only_a_trusted_proxy_names_the_client(servers: tuple[Server, Server]) -> None:
+    """The last entry of X-Forwarded-For is the address of the client, and only on a server that trusts the sender."""
+    async with servers[0].client() as one, servers[1].client() as two:
+        await one.get("/metrics", {"X-Forwarded-For": "203.0.113.1, 203.0.113.2"})
+        await two.get("/metrics", {"X-Forwarded-For": "203.0.113.3"})
+
+        async def callers() -> set[str]:
+            events = (await one.call("event.list", types=["security.access_denied"]))["events"]
+            found = {each["payload"]["caller"] for each in events}
+            return found if len(found) == 2 else set()
+
+        assert await eventually(callers) == {"203.0.113.2", "127.0.0.1"}
+
+
+async def test_a_server_with_other_tokens_does_not_start(servers: tuple[Server, Server], tmp_path: Path) -> None:
+    """Its error names the files to copy."""
+    with pytest.raises(RuntimeError, match="with other tokens; copy the files token and hook-token"):
+        await Server(tmp_path / "three", *servers[0].options, env=BEHIND_A_PROXY).start()
 
 
 async def test_fleet_metrics_add_up_the_servers(servers: tuple[Server, Server]) -> None:

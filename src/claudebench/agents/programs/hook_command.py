@@ -17,7 +17,15 @@ from time import monotonic
 if __name__ == "__main__":  # -I and -S leave only the standard library
     sys.path.append(__file__.rpartition("/claudebench/")[0])
 
-from claudebench.agents.programs.light_http import DEFAULT_URL, EVENT_BYTES_MAX, post, session_headers, workspace_header
+from claudebench.agents.programs.light_http import (
+    CUT_OFF,
+    DEFAULT_URL,
+    EVENT_BYTES_MAX,
+    PROXY_FAILURES,
+    post,
+    session_headers,
+    workspace_header,
+)
 from claudebench.agents.programs.light_json import decode, encode
 
 TYPE_CHECKING = False
@@ -67,6 +75,8 @@ def _ask_server(event: bytes, agent: str, url: str, token_file: str, wait_s: int
         headers |= workspace_header(url)
     path = f"{url}/hooks/{agent}{_ability(agent, headers['claudebench-pids'], event)}"
     status, reply = post(path, event, headers, TIMEOUT_S + wait_s, token_file)
+    if status in PROXY_FAILURES:
+        raise ValueError(CUT_OFF)
     fields = decode(reply)
     if status != OK or not isinstance(fields, dict) or not fields.keys() <= REPLY_FIELDS:
         raise ValueError(f"a reply with the status {status} is none to a hook")
@@ -105,7 +115,7 @@ def _go_on_alone(agent: str, event: bytes, url: str, data_dir: str, *, ask: Call
             return ask()
         except (OSError, ValueError):
             pass
-    away = outage.Outage(starter, url, problem)
+    away = outage.Outage(starter, url, CUT_OFF if error.args == (CUT_OFF,) else problem)
     if reason := away.denial(agent, fields):
         return _deny(agent, reason)
     sys.stdout.buffer.write(encode(away.reply(agent, fields)))

@@ -22,6 +22,7 @@ PING_EVERY_S = 5.0
 PING_WITHIN_S = 5.0
 APPROVAL_WAIT_S = 300
 """How long hooks before a tool call can be held. A person may have to approve the call."""
+PROXY_FAILURES, CUT_OFF = (502, 504), "did not reply through its proxy"
 ANCESTORS_MAX = 8
 ROOT = 0
 EVENT_BYTES_MAX = 1_048_576  # the server accepts no larger one

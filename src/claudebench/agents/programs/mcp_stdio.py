@@ -19,8 +19,10 @@ if __name__ == "__main__":  # -I and -S leave only the standard library
     sys.path.append(__file__.rpartition("/claudebench/")[0])
 
 from claudebench.agents.programs.light_http import (
+    CUT_OFF,
     DEFAULT_URL,
     EVENT_BYTES_MAX,
+    PROXY_FAILURES,
     post,
     quote,
     session_headers,
@@ -191,6 +193,7 @@ class StdioServer:
             status, reply = self._post(f"/hooks/{self._agent}", body, headers, HOOK_WITHIN_S + int(wait_s), request_id)
             if status == 200 and isinstance(decode(reply), dict):  # noqa: PLR2004 - OK
                 return reply.decode()
+            problem = CUT_OFF if status in PROXY_FAILURES else ""
         except _ServerAway as away:
             problem = str(away)
         except (OSError, ValueError):

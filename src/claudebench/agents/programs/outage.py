@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import sys
 
+from claudebench.agents.programs.light_http import CUT_OFF
 from claudebench.agents.programs.server_start import MOVED, ServerStarter, default_data_dir
 from claudebench.known_agents import KNOWN_AGENTS
 
@@ -22,6 +23,7 @@ PROMPT_EVENTS = ("UserPromptSubmit", "BeforeAgent")
 CONTEXT_FIELDS = {"opencode": "context", "copilot": "additionalContext"}  # these show the person only denials
 TOO_LARGE = "This call is too large to be checked. Split it into smaller ones."
 SILENT = "does not answer"
+REPEAT = "A proxy ended this call before it was decided. Repeat exactly this call; a question about it stays open."
 
 
 class Outage:
@@ -36,7 +38,7 @@ class Outage:
     def describe(self) -> str:
         """Return the sentence for the person."""
         start = self._command("up --detach")
-        if self._problem == SILENT:
+        if self._problem in {SILENT, CUT_OFF}:
             start = self._command("restart" if self._is_own else "doctor")
         elif self._problem == MOVED:
             start = self._command("init")
@@ -50,6 +52,8 @@ class Outage:
         """Return why the call in an event must not run, or ''."""
         if event.get("hook_event_name") not in CALL_EVENTS or (is_reading(agent, event) and not self._halt):
             return ""
+        if self._problem == CUT_OFF:
+            return f"{REPEAT} If that fails at once, tell the user to run: {self._command('doctor')}"
         return f"Tell the user, and do not run this command yourself: {self.describe()}"
 
     def reply(self, agent: str, event: dict[str, Any]) -> dict[str, Any]:

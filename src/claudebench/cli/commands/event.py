@@ -11,7 +11,7 @@ from claudebench.cli import output
 from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.options import example, with_creating_client
 from claudebench.cli.parsing.request_options import Pagination, RequestCommand, add_commands
-from claudebench.errors import Unavailable
+from claudebench.errors import TimedOut, Unavailable
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -237,7 +237,7 @@ def tail(client: TerminalClient, after: str | None, types: tuple[str, ...], coun
 
 
 def follow_events(client: TerminalClient, after: str | None, types: list[str]) -> Iterator[dict[str, Any]]:
-    """Yield events without end. The error of a lost connection names the position to resume from."""
+    """Yield events without end. After a lost connection, they continue after the last position."""
     from claudebench.core.log.position import BEGINNING
 
     position = BEGINNING if after == "" else after or ""
@@ -245,6 +245,7 @@ def follow_events(client: TerminalClient, after: str | None, types: list[str]) -
         try:
             for message in client.stream_events(types, position):
                 position = message.get("id", position)
+                client.is_following |= "id" in message  # any web server can reply with 200
                 kind = message.get("event", "")
                 if kind == "lagged":
                     break
@@ -252,11 +253,9 @@ def follow_events(client: TerminalClient, after: str | None, types: list[str]) -
                     output.print_note(f"events are missing: {_gap_message(message['data'])}")
                 elif kind:
                     yield json.loads(message["data"])
-        except Unavailable as error:
+        except (Unavailable, TimedOut) as error:
             error.outcome = "not_done"
-            if position:  # else the server was never reached
-                error.args = (f"{error.message}; resume with --after {position}",)
-            raise
+            client.pause_or_raise(error)
 
 
 def _gap_message(data: str) -> str:

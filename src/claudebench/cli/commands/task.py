@@ -45,7 +45,7 @@ def print_output(client: TerminalClient, id_: str, follow: bool, as_json: bool) 
 
 
 def _read_output(client: TerminalClient, id_: str, *, follow: bool) -> Iterator[str]:
-    after, is_empty = "", True
+    after, is_empty, client.is_following = "", True, follow
     while True:
         page = client.call("task.output", id=id_, after=after)
         if page.get("trimmed"):

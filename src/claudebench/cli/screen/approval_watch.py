@@ -37,6 +37,7 @@ def watch(client: TerminalClient, json: bool) -> None:
         if sys.stdin.isatty() and sys.stdout.isatty() and not json:
             _ask(prompt)
         else:
+            client.is_following = True
             _print_questions(prompt, json=json)
 
 

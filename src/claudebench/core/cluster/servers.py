@@ -10,11 +10,13 @@ server whose reply is missing can be dead, slow or cut off.
 from __future__ import annotations
 
 import asyncio
+import hmac
 from contextlib import suppress
 from dataclasses import dataclass, field
+from hashlib import sha256
 from itertools import count
 from time import monotonic
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Literal, NamedTuple
 
 import msgspec
 
@@ -23,7 +25,7 @@ from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.core.store.script import LuaScript
 from claudebench.core.telemetry.throttled_log import ThrottledLog
-from claudebench.errors import ClaudeBenchError, Unavailable
+from claudebench.errors import ClaudeBenchError, SettingsError, Unavailable
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -33,17 +35,19 @@ if TYPE_CHECKING:
 
 ANNOUNCE = LuaScript(__package__, "announce")
 LEAVE = LuaScript(__package__, "leave")
-SCRIPTS = (ANNOUNCE, LEAVE)
+LOGIN_CODES = LuaScript(__package__, "login_codes")
+SCRIPTS = (ANNOUNCE, LEAVE, LOGIN_CODES)
 ANNOUNCE_EVERY_S = 1.0
 LEASE_MS = 5_000
 _log_failed = ThrottledLog.to_log("error")
 
 
 class ServerInfo(msgspec.Struct, frozen=True):
-    """A running server. `url` is '' until it accepts requests."""
+    """A running server. `url` is '' until it accepts requests. `tokens` is a hash, see `Servers.check_tokens`."""
 
     name: str
     url: str = ""
+    tokens: str = ""
 
 
 class ServerRequest(msgspec.Struct, array_like=True):
@@ -88,6 +92,7 @@ class Servers:
     pubsub: PubSub
     name: str
     url: str = ""
+    tokens: str = ""
     known: dict[str, ServerInfo] = field(default_factory=dict)
     read_at_s: float = field(default_factory=monotonic)
     _handlers: dict[str, Callable[[bytes], Awaitable[bytes]]] = field(default_factory=dict)
@@ -130,10 +135,26 @@ class Servers:
 
     async def refresh(self) -> None:
         """Renew the entry of this server, and read those of the others."""
-        document, began_s = msgspec.json.encode(ServerInfo(self.name, self.url)), monotonic()
+        document, began_s = msgspec.json.encode(ServerInfo(self.name, self.url, self.tokens)), monotonic()
         documents = await self.connection.run(ANNOUNCE, NO_WORKSPACE, "", self.name, document, LEASE_MS)
         infos = [msgspec.json.decode(each, type=ServerInfo) for each in documents]
         self.known, self.read_at_s = {each.name: each for each in infos}, began_s
+
+    async def check_tokens(self, secret: bytes) -> None:
+        """Announce a hash of the tokens of this server, and raise SettingsError if a running server has another."""
+        self.tokens = hmac.digest(secret, b"tokens", "sha256").hex()  # its plain hash would work as the key
+        await self.refresh()
+        if other := next((each for each in self.known.values() if each.tokens not in {"", self.tokens}), None):
+            await self.connection.run(LEAVE, NO_WORKSPACE, self.name)
+            raise SettingsError(
+                f"the server {other.url or other.name} uses this store with other tokens; copy the files token and "
+                "hook-token from its data directory to that of this server, and set the same CLAUDEBENCH_TOKEN. To "
+                "change a token, stop all servers first"
+            )
+
+    async def change_login_codes(self, step: Literal["add", "take"], code: str) -> bool:
+        """Add a code of `claudebench open` for all servers, or take it. Return False if it is not there to take."""
+        return bool(await self.connection.run(LOGIN_CODES, NO_WORKSPACE, step, sha256(code.encode()).hexdigest()))
 
     async def forget_others(self) -> None:
         """Delete the entries of all other servers. One that runs announces itself again."""

@@ -43,11 +43,12 @@ class ClientConnection:
     """The connection of a caller. `closed` is done when the client has closed it.
 
     `begin_wait` returns a context in which the connection does not count towards the limit of connections that are in
-    use. It raises Unavailable if too many calls wait.
+    use. It raises Unavailable if too many calls wait. Unless it `is_direct`, a proxy or the network can close it too.
     """
 
     closed: asyncio.Future[None]
     begin_wait: Callable[[], AbstractContextManager[object]] = nullcontext
+    is_direct: bool = True
 
 
 class BatchTurn:

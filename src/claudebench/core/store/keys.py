@@ -320,6 +320,7 @@ KEYS: dict[str, Key] = {
         Key("state", "state:{key}", "hash", "shared state: version; document: a value, or those of sites; siblings"),
         Key("statekeys", "state_keys", "zset", "key of the shared state -> 0; at most 10,000"),
         Key("servers", "servers", "hash", "under `_`: name of a running server -> its entry (JSON)"),
+        Key("logins", "logins", "list", "under `_`: SHA-256 of the unused codes of `claudebench open`; at most 100"),
         Key("serverage", "servers_age", "zset", "under `_`: name of a running server -> ms at which its entry expires"),
         Key(
             "between",

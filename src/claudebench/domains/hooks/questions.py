@@ -39,6 +39,7 @@ UNATTENDED = (
     "finish_task with question, and name the call. Otherwise go on without it."
 )
 ANSWERED_THERE, STOPPED = "it was answered in the dialog of the agent", "the call was stopped"
+DISCONNECTED = "the connection to the agent has ended, so only its own dialog can answer"
 _encode = msgspec.json.Encoder().encode
 
 
@@ -166,7 +167,10 @@ class CallQuestions:
             raise
         finally:
             self._in_dialog.pop(asked.tool_use_id, "")
-        if answer.state == "open" and (dialog.kind != "none" or context.is_closed):
+        if context.is_closed and context.caller.connection and not context.caller.connection.is_direct:
+            if dialog.kind == "open":  # other agents repeat the call, and find the same question
+                answer = await context.call("approval.close", id=answer.id, reason=DISCONNECTED)
+        elif answer.state == "open" and (dialog.kind != "none" or context.is_closed):
             stopped = ANSWERED_THERE if dialog.kind == "open" else STOPPED
             reason = stopped if context.is_closed else "the agent asks in its own dialog"
             answer = await context.call("approval.close", id=answer.id, reason=reason)

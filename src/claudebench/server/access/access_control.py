@@ -5,16 +5,20 @@ Refused requests are recorded as events of the type `security.access_denied`.
 
 from __future__ import annotations
 
+from contextlib import suppress
+from ipaddress import ip_address
 from secrets import token_bytes
 from typing import TYPE_CHECKING
 from urllib.parse import parse_qsl
 
+from claudebench.core.cluster.servers import Servers
 from claudebench.errors import Unauthorized
 from claudebench.machine.peer_user import PEER_USER
 from claudebench.server.access import sign_in_pages
 from claudebench.server.access.browser_sessions import BrowserSessions, cookie_name
-from claudebench.server.transports.access_policy import AccessPolicy
+from claudebench.server.transports.access_policy import PROXY_HEADERS, AccessPolicy
 from claudebench.server.transports.http import HttpResponse, Refused, encode_json
+from claudebench.settings import read_networks
 
 if TYPE_CHECKING:
     from claudebench.core.rpc.context import Role
@@ -31,13 +35,20 @@ class AccessControl:
         self._app = app
         self._policy = AccessPolicy(app.settings, lambda: app.tokens)
         self._sessions = BrowserSessions(self._session_secret)
+        self._proxies = read_networks(app.settings.trusted_proxies)
 
     def check_headers(self, scope: Scope) -> dict[bytes, bytes]:
-        """Return the headers by name.
+        """Return the headers by name. Behind a trusted proxy, `scope` gets the address of the client.
 
         Raises:
             Refused: the request is malformed, or comes from a page of another site.
         """
+        if self._proxies:
+            with suppress(ValueError):
+                # Clients can send the earlier entries. The loopback address of a proxy is not that of this machine.
+                client = ip_address(dict(scope["headers"]).get(b"x-forwarded-for", b"").decode().split(",")[-1].strip())
+                if not client.is_loopback and any(ip_address(client_address(scope)) in each for each in self._proxies):
+                    scope["client"] = (str(client), 0)
         try:
             return self._policy.check_headers(scope["headers"])
         except Refused as error:
@@ -71,7 +82,7 @@ class AccessControl:
         """Return whether the user of the server sent a request, directly and on loopback."""
         return self._policy.is_own_user(headers, peer_user(scope))
 
-    def create_login_code(self, scope: Scope, headers: dict[bytes, bytes]) -> HttpResponse:
+    async def create_login_code(self, scope: Scope, headers: dict[bytes, bytes]) -> HttpResponse:
         """Return a code for `/login`. A session cannot create one, because it could then extend itself without end."""
         user = peer_user(scope)
         try:
@@ -79,14 +90,16 @@ class AccessControl:
         except Unauthorized as error:
             self.record_denied(error, "token", scope)
             raise
-        return HttpResponse(200, encode_json({"loginCode": self._sessions.create_code(user, role)}))
+        code = self._sessions.create_code(user if PROXY_HEADERS.isdisjoint(headers) else None, role)
+        await self._app.services[Servers].change_login_codes("add", code)
+        return HttpResponse(200, encode_json({"loginCode": code}))
 
-    def log_in(self, scope: Scope, headers: dict[bytes, bytes]) -> HttpResponse:
+    async def log_in(self, scope: Scope, headers: dict[bytes, bytes]) -> HttpResponse:
         """Return the page that starts a browser session, or the reason why the code does not."""
         code = dict(parse_qsl(scope["query_string"].decode("latin-1"))).get("code", "")
-        try:
-            session = self._sessions.start(code, peer_user(scope))
-        except Unauthorized as error:
+        session = self._sessions.start(code, peer_user(scope))
+        if not session or not await self._app.services[Servers].change_login_codes("take", code):
+            error = Unauthorized("this link is valid once, for one minute; create a new one with: claudebench open")
             self.record_denied(error, "token", scope)
             return sign_in_pages.refused_page(headers, "This link has been used or is older than a minute.")
         return sign_in_pages.login_page(cookie_name(headers), session)
@@ -102,9 +115,7 @@ class AccessControl:
     def _session_secret(self) -> bytes:
         """Return the secret that signs browser sessions. It contains the tokens: a new token ends all sessions."""
         tokens = self._app.tokens
-        if not tokens:
-            return token_bytes()  # the server is starting, and no session is valid yet
-        return f"{tokens.operator} {self._app.settings.token}".encode()
+        return tokens.secret(self._app.settings) if tokens else token_bytes()  # while it starts, no session is valid
 
 
 def client_address(scope: Scope) -> str:

@@ -5,8 +5,8 @@ and for a session key. Browsers send cookies to all ports of a host, also to the
 cookie alone is enough to read, and to change what an agent may change. For the commands of the operator, a page also
 sends the session key, which is in the local storage of the browser: only pages of the same port can read that.
 
-Codes are in memory: only the server that created a code accepts it. Cookies and session keys are signatures with the
-tokens of the server. They are valid for all servers with the same tokens, and end when one of these changes.
+Codes, cookies and session keys are signatures with the tokens of the server. They are valid for all servers with the
+same tokens, and end when one of these changes. The store has the hashes of unused codes, so each works once in a fleet.
 """
 
 from __future__ import annotations
@@ -16,27 +16,16 @@ import secrets
 import time
 from typing import TYPE_CHECKING, NamedTuple
 
-from claudebench.errors import Unauthorized
-
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from claudebench.core.rpc.context import Role
 
-CODE_WITHIN_S = 60.0
-CODES_MAX = 100
+CODE_WITHIN_S = 60
 SESSION_S = 12 * 3600
 COOKIE_ATTRIBUTES = f"Path=/; HttpOnly; SameSite=Strict; Max-Age={SESSION_S}"
 KEY_HEADER = b"claudebench-session-key"
 ROOT = 0
-
-
-class LoginCode(NamedTuple):
-    """`user` opened the connection that requested the code, as `find_peer_user` returns it."""
-
-    expires: float
-    user: int | None
-    role: Role
 
 
 class BrowserSession(NamedTuple):
@@ -49,28 +38,16 @@ class BrowserSessions:
         """`secret` signs cookies and session keys. `clock` returns the time in seconds."""
         self._secret = secret
         self._clock = clock
-        self._codes: dict[str, LoginCode] = {}  # the oldest first
 
     def create_code(self, user: int | None, role: Role) -> str:
-        """Return a code that starts one session within 60 s. Of more than 100 codes, the oldest is no longer valid."""
-        if len(self._codes) >= CODES_MAX:
-            del self._codes[next(iter(self._codes))]
-        code = secrets.token_urlsafe(32)
-        self._codes[code] = LoginCode(self._clock() + CODE_WITHIN_S, user, role)
-        return code
+        """Return a code that starts a session within 60 s. `user` requested it; None through a proxy or from afar."""
+        return self._issue("code", CODE_WITHIN_S, user, role)
 
-    def start(self, code: str, user: int | None) -> BrowserSession:
-        """Return a new session.
-
-        Raises:
-            Unauthorized: the code is unknown, used or expired, or another local user requested it.
-        """
-        login = self._codes.get(code)
-        if login is None or login.expires <= self._clock() or not _may_use(user, login.user):
-            raise Unauthorized("this link is valid once, for one minute; create a new one with: claudebench open")
-        del self._codes[code]
-        content = f"{int(self._clock()) + SESSION_S}.{'' if user is None else user}.{login.role}"
-        cookie = f"{content}.{self._sign('cookie', content)}"
+    def start(self, code: str, user: int | None) -> BrowserSession | None:
+        """Return a new session, or None if the code is forged or expired, or another local user requested it."""
+        if not (role := self.read_role(code, user, "code")):
+            return None
+        cookie = self._issue("cookie", SESSION_S, user if code.split(".")[1] else None, role)
         return BrowserSession(cookie, self._sign("key", cookie))
 
     def find_role(self, headers: dict[bytes, bytes], user: int | None, *, is_read: bool) -> Role | None:
@@ -90,15 +67,19 @@ class BrowserSessions:
                 return role if is_read or has_key else "agent"
         return None
 
-    def read_role(self, cookie: str, user: int | None) -> Role | None:
-        """Return the role in a cookie, or None if it is forged or expired, or belongs to another local user."""
-        content, _, signature = cookie.rpartition(".")
-        if not hmac.compare_digest(signature.encode(), self._sign("cookie", content).encode()):
+    def read_role(self, text: str, user: int | None, purpose: str = "cookie") -> Role | None:
+        """Return the role in a cookie or code, or None if it is forged or expired, or belongs to another local user."""
+        content, _, signature = text.rpartition(".")
+        if not hmac.compare_digest(signature.encode(), self._sign(purpose, content).encode()):
             return None
-        expires, owner, role = content.split(".")
+        expires, owner, role, _ = content.split(".")
         if int(expires) <= self._clock() or not _may_use(user, int(owner) if owner else None):
             return None
         return "operator" if role == "operator" else "agent"
+
+    def _issue(self, purpose: str, valid_s: int, user: int | None, role: Role) -> str:
+        content = f"{int(self._clock()) + valid_s}.{'' if user is None else user}.{role}.{secrets.token_hex(8)}"
+        return f"{content}.{self._sign(purpose, content)}"
 
     def _sign(self, purpose: str, content: str) -> str:
         return hmac.digest(self._secret(), f"{purpose} {content}".encode(), "sha256").hex()
@@ -116,5 +97,6 @@ def _may_use(user: int | None, owner: int | None) -> bool:
     Other users of this machine may not: they can read a code in the command line of the browser, and receive cookies on
     their own ports. Other machines (None) and root may, because some programs forward connections as root. Unknown
     users may not: a client could send a request and close the connection before the server determines its user.
+    Without an owner, everybody may: a proxy on this machine connects as a user of its own.
     """
-    return user in {None, ROOT, owner}
+    return owner is None or user in {None, ROOT, owner}

@@ -46,6 +46,10 @@ class ServerTokens(NamedTuple):
     operator: str
     hook: str
 
+    def secret(self, settings: Settings) -> bytes:
+        """Return a key for signatures, which no agent knows and which changes with each token."""
+        return f"{self.operator} {self.hook} {settings.token}".encode()
+
 
 class CallerAccess(NamedTuple):
     """What a caller can use. `is_local` is whether its process ids and directories are valid on this machine."""

@@ -6,12 +6,11 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from claudebench.errors import Unauthorized
 from claudebench.server.access.browser_sessions import (
     CODE_WITHIN_S,
-    CODES_MAX,
     KEY_HEADER,
     SESSION_S,
+    BrowserSession,
     BrowserSessions,
 )
 
@@ -40,6 +39,12 @@ class Fixture:
         self.clock = Clock()
         self.sessions = BrowserSessions(lambda: self.key, self.clock)
 
+    def start(self, code: str, user: int | None) -> BrowserSession:
+        """Return the session of a valid code."""
+        session = self.sessions.start(code, user)
+        assert session
+        return session
+
 
 @pytest.fixture
 def given() -> Fixture:
@@ -47,39 +52,35 @@ def given() -> Fixture:
     return Fixture()
 
 
-def test_a_code_works_once(given: Fixture) -> None:
-    """A code starts one session, and a second use is refused."""
-    code = given.sessions.create_code(OWNER, "agent")
-
-    assert given.sessions.read_role(given.sessions.start(code, OWNER).cookie, OWNER)
-    with pytest.raises(Unauthorized, match="claudebench open"):
-        given.sessions.start(code, OWNER)
-
-
 def test_a_code_expires(given: Fixture) -> None:
     """A code is refused after 60 s."""
     code = given.sessions.create_code(OWNER, "agent")
     given.clock.now += CODE_WITHIN_S
 
-    with pytest.raises(Unauthorized):
-        given.sessions.start(code, OWNER)
+    assert not given.sessions.start(code, OWNER)
 
 
-def test_the_number_of_codes_is_limited(given: Fixture) -> None:
-    """A new code replaces the oldest of 100."""
-    first, *others = [given.sessions.create_code(OWNER, "agent") for _ in range(CODES_MAX + 1)]
+def test_codes_and_cookies_do_not_replace_each_other(given: Fixture) -> None:
+    """A code is no cookie, a cookie is no code, and the role in a code cannot be changed."""
+    code = given.sessions.create_code(OWNER, "agent")
 
-    with pytest.raises(Unauthorized):
-        given.sessions.start(first, OWNER)
-    assert given.sessions.start(others[0], OWNER)
+    assert not given.sessions.read_role(code, OWNER)
+    assert not given.sessions.start(given.start(code, OWNER).cookie, OWNER)
+    assert not given.sessions.start(code.replace("agent", "operator"), OWNER)
+
+
+def test_a_session_through_a_proxy_belongs_to_no_local_user(given: Fixture) -> None:
+    """Its code and its cookie work whichever user the proxy has on the machine of each server."""
+    cookie = given.start(given.sessions.create_code(None, "agent"), OTHER).cookie
+
+    assert all(given.sessions.read_role(cookie, user) for user in (None, OWNER, OTHER))
 
 
 def test_another_local_user_can_use_neither_code_nor_cookie(given: Fixture) -> None:
     """A code or cookie that another local user has seen is refused, and stays valid for its owner."""
     code = given.sessions.create_code(OWNER, "agent")
-    with pytest.raises(Unauthorized):
-        given.sessions.start(code, OTHER)
-    cookie = given.sessions.start(code, OWNER).cookie
+    assert not given.sessions.start(code, OTHER)
+    cookie = given.start(code, OWNER).cookie
 
     assert [given.sessions.read_role(cookie, user) for user in (OWNER, OTHER)] == ["agent", None]
 
@@ -87,14 +88,14 @@ def test_another_local_user_can_use_neither_code_nor_cookie(given: Fixture) -> N
 @pytest.mark.parametrize("role", ["agent", "operator"])
 def test_a_session_has_the_role_of_its_token(given: Fixture, role: Role) -> None:
     """The cookie carries the role of the token that requested the code."""
-    cookie = given.sessions.start(given.sessions.create_code(OWNER, role), OWNER).cookie
+    cookie = given.start(given.sessions.create_code(OWNER, role), OWNER).cookie
 
     assert given.sessions.read_role(cookie, OWNER) == role
 
 
 def test_a_cookie_without_its_key_changes_nothing_as_the_operator(given: Fixture) -> None:
     """A cookie that the server of another port received reads as the operator, and changes as an agent."""
-    session = given.sessions.start(given.sessions.create_code(OWNER, "operator"), OWNER)
+    session = given.start(given.sessions.create_code(OWNER, "operator"), OWNER)
     stolen = {b"host": b"localhost:7420", b"cookie": f"claudebench-session-7420={session.cookie}".encode()}
 
     def roles(headers: dict[bytes, bytes]) -> list[Role | None]:
@@ -107,7 +108,7 @@ def test_a_cookie_without_its_key_changes_nothing_as_the_operator(given: Fixture
 
 def test_a_session_ends(given: Fixture) -> None:
     """A session ends after 12 hours, and when a token of the server changes."""
-    cookie = given.sessions.start(given.sessions.create_code(None, "agent"), None).cookie
+    cookie = given.start(given.sessions.create_code(None, "agent"), None).cookie
     assert given.sessions.read_role(cookie, None)
 
     given.key = b"another token"
