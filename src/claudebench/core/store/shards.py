@@ -55,7 +55,8 @@ class Shard(Connection):
         """Keep connected until `close`, and wait for the first connection for up to `timeout_s` seconds."""
         self._reconnect_task = asyncio.create_task(self._keep_connected(), name="shard")
         with suppress(TimeoutError):
-            await asyncio.wait_for(self._connected.wait(), timeout_s)
+            async with asyncio.timeout(timeout_s):
+                await self._connected.wait()
 
     async def problem(self) -> str:
         problem = await super().problem()
@@ -208,7 +209,8 @@ class ShardRouter(Connection):
     async def _follow_topology(self) -> None:
         for check in count(1):
             with suppress(TimeoutError):
-                await asyncio.wait_for(self.is_stale.wait(), CHECK_EVERY_S)
+                async with asyncio.timeout(CHECK_EVERY_S):  # `wait_for` can swallow a cancellation in Python 3.11
+                    await self.is_stale.wait()
             if self.is_stale.is_set() or not check % READ_EVERY_CHECKS or self.is_silent(SILENCE_S):
                 self.is_stale.clear()
                 await self._read_topology()
