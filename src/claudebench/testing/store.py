@@ -128,6 +128,12 @@ class Store(LocalProcess):
             raise AssertionError(f"{command[0]} on port {self.port}: {reply}")  # noqa: TRY004 - `eventually` repeats it
         return reply
 
+    async def _accepts_connections(self) -> bool:
+        await super()._accepts_connections()
+        _, writer = await asyncio.open_unix_connection(self.socket_path)  # it listens there a moment later
+        writer.close()
+        return True
+
     def _prepare(self) -> list[str | Path]:
         config = CONFIG.format(port=self.port, socket=self.socket_path, password=self.password, folder=self._folder)
         (self._folder / "store.conf").write_text(config + self.config)
