@@ -195,7 +195,8 @@ class Connection:
     ) -> asyncio.Future[Any]:
         """Send a script call and return a future for its reply. `span_id` is the one in the trace of its events.
 
-        With `confirm`, the reply waits for the replicas of `confirm_replicas`.
+        With `confirm`, the reply waits for the replicas of `confirm_replicas`. A read then returns nothing that a
+        failover can take back.
 
         Raises:
             ClaudeBenchError: the script returned an error (raised by the future).
@@ -204,6 +205,8 @@ class Connection:
             TimedOut: no reply within `timeout_s` (`unknown`).
         """
         script.check_arity(len(arguments))
+        if confirm and not script.changes and self._confirmations and self._confirmations.is_short:
+            raise self._confirmations.error("not_done")
         reply = self._run(script, script.plain, workspace, arguments, span_id)
         return self._confirmations.hold(reply, workspace) if confirm and self._confirmations else reply
 
