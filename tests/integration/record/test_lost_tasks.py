@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from importlib.resources import files
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -12,9 +13,9 @@ from tests.integration.record.test_record_faults import lose_power, settled_log_
 from tests.integration.record_checks import check_record, is_caught_up, run_steps
 from tests.scripts.server_load import snapshot, store_of
 
-from claudebench.core.rollback.losses import REPORT
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.origin import Origin
+from claudebench.core.store.script import LuaScript, LuaSource
 from claudebench.domains.tasks.lost_tasks import ACCEPT
 from claudebench.errors import Conflict, Unauthorized
 from claudebench.testing import Server, eventually, serve
@@ -58,8 +59,13 @@ async def reported(server: Server) -> str:
 
 
 async def plant(server: Server, workspace: str, after: str, *, is_certain: bool) -> None:
+    part = (files("claudebench.core.rollback") / "scripts/lib/loss.lua").read_text()
+    text = (
+        f"{part}-- ARGV  given_ms actor meta from certain\n-- Returns nothing.\nreport_loss(from, '', certain == '1')"
+    )
+    script = LuaScript.from_source("test", LuaSource("loss", text))
     async with store_of(server) as store:
-        await store.run(REPORT, workspace, *Origin(workspace).script_arguments, after, "", int(is_certain))
+        await store.change(script, Origin(workspace), after, int(is_certain))
 
 
 async def make_changes_to_lose(client: RawClient) -> None:

@@ -8,5 +8,5 @@ Invariants:
 - A batch is written only if the recorded position is where the batch starts, so no batch is written twice.
 - No command waits for SQL, except reads of the record itself.
 - Each projected row stores the position of the last event that changed it.
-- If the store loses events that were recorded, `store.rolled_back` lists them. They stay in `events`, marked as lost.
+- If the store loses events that were recorded, they stay in `events`, marked as lost.
 """

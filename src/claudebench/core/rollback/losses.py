@@ -5,10 +5,6 @@ from __future__ import annotations
 import msgspec
 
 from claudebench.core.log.event import EventPayload, EventType
-from claudebench.core.store.script import LuaScript
-
-REPORT = LuaScript(__package__, "report")
-SCRIPTS = (REPORT,)
 
 
 class StoreRolledBack(EventPayload):

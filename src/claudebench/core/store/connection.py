@@ -24,7 +24,6 @@ from claudebench.core.store.keys import prefix
 from claudebench.core.store.replicas import Confirmations
 from claudebench.core.store.resp import RECONNECT_FIRST_S, RECONNECT_MAX_S, RETRY_AFTER_MS, RespProtocol
 from claudebench.core.store.running_clock import RunningClock
-from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.core.store.script import ScriptError
 from claudebench.core.store.script_check import SCRIPT_CHECK
 from claudebench.core.telemetry.tracing import begin_span
@@ -234,7 +233,7 @@ class Connection:
     ) -> asyncio.Future[Any]:
         if script.grows and self.is_disk_low():
             raise LimitReached("the disk of the store is nearly full; free some space", reason="disk")
-        if workspace not in self.checked and (script.changes or workspace == NO_WORKSPACE) and self.is_up:
+        if workspace not in self.checked and (script.changes or workspace == "_") and self.is_up:
             self.witness.check(self, workspace)  # ahead of each call, until the store has accepted one
         if self.has_checks and (check := SCRIPT_CHECK.get()):
             return self._run_checked(check, text, workspace, arguments, span_id)
