@@ -24,6 +24,7 @@ from claudebench.core.store.workspaces import ADD
 from claudebench.errors import ClaudeBenchError
 
 if TYPE_CHECKING:
+    from collections import deque
     from collections.abc import Callable, Collection
 
     from claudebench.core.rollback.witness_file import WitnessFile
@@ -98,16 +99,18 @@ class Witness(ChangeObserver):
         reply.add_done_callback(partial(self._on_checked, primary, workspace, position))
         return reply
 
-    def observe(self, workspace: str, reply: asyncio.Future[Any]) -> None:
-        if reply.cancelled() or reply.exception():
-            return
-        result = reply.result()
-        position = result[0] if type(result) is list and result else result
-        if type(position) is bytes and _is_position(position):
-            entry = self._file.entry(workspace)
-            if position[:13] >= entry.position[:13]:  # a repeated call returns the position of the first one
-                entry.position = position
-                self._file.save(entry)
+    def observe(self, changes: deque[tuple[str, asyncio.Future[Any]]]) -> None:
+        changed = {}
+        while changes and changes[0][1].done():
+            workspace, reply = changes.popleft()
+            result = None if reply.cancelled() or reply.exception() else reply.result()
+            position = result[0] if type(result) is list and result else result
+            if type(position) is bytes and _is_position(position):
+                entry = changed[workspace] = self._file.entry(workspace)
+                if position[:13] >= entry.position[:13]:  # a repeated call returns the position of the first one
+                    entry.position = position
+        for entry in changed.values():
+            self._file.save(entry)
 
     async def reserve(self, workspace: str, number: int = 0) -> None:
         if not number:

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from functools import partial
+from collections import deque
 from typing import TYPE_CHECKING, Any, Final
 
 import hiredis
@@ -61,8 +61,9 @@ class ChangeObserver:
     def check(self, primary: Connection, workspace: str) -> object:
         """Send the check of a workspace; when it has run, add the workspace to `primary.checked`."""
 
-    def observe(self, workspace: str, reply: asyncio.Future[Any]) -> None:
-        """Remember the position in the reply to a change."""
+    def observe(self, changes: deque[tuple[str, asyncio.Future[Any]]]) -> None:
+        """Remove the first changes as far as they have a reply, and remember their positions by workspace."""
+        changes.clear()
 
     async def reserve(self, workspace: str, number: int = 0) -> None:
         """Return when a new task number, or in `_` that of a question, can be acknowledged. 0 is the newest task."""
@@ -109,6 +110,7 @@ class Connection:
         self.on_full_disk: Callable[[], None] = lambda: None
         self.on_change: Callable[[str], object] = str
         self.witness = ChangeObserver()
+        self._changes: deque[tuple[str, asyncio.Future[Any]]] = deque()
         self.checked: set[str] = set()  # the workspaces that `witness` has checked on this socket
 
     @property
@@ -225,7 +227,9 @@ class Connection:
         reply = self._run(script, text, origin.workspace, arguments, origin.span_id)
         if confirmations:
             reply = confirmations.hold(reply, origin.workspace)
-        reply.add_done_callback(partial(self.witness.observe, origin.workspace))
+            reply.add_done_callback(lambda held: self.witness.observe(deque([(origin.workspace, held)])))
+        else:  # a callback and a write for each call would cost 5 % of `task.create`
+            self._changes.append((origin.workspace, reply))
         return reply
 
     def _run(
@@ -380,6 +384,7 @@ class Connection:
         self._protocol, self._has_connected, self._last_error = protocol, True, ""
         self.generation += 1
         self.checked.clear()
+        protocol.on_replies = lambda: self._changes and self.witness.observe(self._changes)
         self._connected.set()
         try:
             await protocol.closed

@@ -119,6 +119,7 @@ class RespProtocol(StoreSocket):
         super().__init__()
         self._running, self._idle = running, idle
         self._on_error_reply = on_error_reply
+        self.on_replies: Callable[[], object] = tuple  # runs before the callers of these replies continue
         self.calls: deque[PendingCall] = deque()
         self.is_unresponsive = False
         self._timeout_ns, self._silence_max_ns = timeout_ns, silence_max_ns
@@ -205,6 +206,7 @@ class RespProtocol(StoreSocket):
         try:
             while (reply := self._reader.gets()) is not False:
                 self._settle(self.calls.popleft(), reply, now)
+            self.on_replies()
         except (hiredis.ProtocolError, IndexError) as error:
             log.error("the store sent an invalid reply: %s", error)  # noqa: TRY400 - a traceback would not help
             self.abort()
