@@ -384,7 +384,7 @@ class Connection:
         self._protocol, self._has_connected, self._last_error = protocol, True, ""
         self.generation += 1
         self.checked.clear()
-        protocol.on_replies = lambda: self._changes and self.witness.observe(self._changes)
+        protocol.on_replies = lambda: self.witness.observe(self._changes) if self._changes else None
         self._connected.set()
         try:
             await protocol.closed
