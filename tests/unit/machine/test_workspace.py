@@ -5,7 +5,8 @@ from __future__ import annotations
 import fcntl
 import os
 import subprocess
-import time
+import sys
+from itertools import count
 from typing import TYPE_CHECKING
 
 import pytest
@@ -240,14 +241,19 @@ def test_a_hostile_git_file_is_no_repository(tmp_path: Path, write: Callable[[Pa
 
 @pytest.mark.parametrize("write", CONFIGS)
 def test_a_hostile_configuration_costs_little(tmp_path: Path, write: Callable[[Path], object]) -> None:
-    """No content of `.git/config` makes the search fail, or use more than a fifth of a second."""
+    """No content of `.git/config` makes the search fail, or call more than 250,000 functions."""
     create_repository(tmp_path / "shop")
     (config := tmp_path / "shop" / ".git" / "config").unlink()
     write(config)
-    began = time.process_time()
+    calls, former = count(), sys.getprofile()
+    sys.setprofile(lambda _frame, event, _argument: event.endswith("call") and next(calls))
+    try:
+        name = find_workspace(tmp_path / "shop")
+    finally:
+        sys.setprofile(former)
 
-    assert is_workspace(find_workspace(tmp_path / "shop"))
-    assert time.process_time() - began < 0.2
+    assert is_workspace(name)
+    assert next(calls) < 250_000  # it reads 65,536 lines at most, with three calls for each
 
 
 def test_a_new_origin_is_reported_once(tmp_path: Path) -> None:
