@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from claudebench.core.patterns.label import Consistency
+from claudebench.core.resilience.policy import LONG
 from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.command_docs import CommandDocs
 from claudebench.errors import (
@@ -152,7 +153,7 @@ def _schema_name(ref: Json) -> str:
     return str(ref["$ref"]).rpartition("/")[2]
 
 
-@handler("rpc.discover", consistency=Consistency.DERIVED, changes=False)
+@handler("rpc.discover", consistency=Consistency.DERIVED, changes=False, policy=LONG)
 async def discover(request: Nothing, api: ApiDescription) -> Document:  # noqa: ARG001 - it has no parameters
     """Return the OpenRPC document of the API, the same as `GET /openrpc.json`."""
     return await asyncio.to_thread(lambda: api.document)  # the first time takes 0.1 s of CPU
