@@ -79,7 +79,7 @@ class EtcdVotes:
     async def list_open(self, workspace: str, given_ms: str) -> VoteList:
         found = await self.documents.summaries("vote", workspace)
         now_ms = await self.documents.now_ms(workspace, given_ms)
-        votes = [OpenVote(name, *counts, end_ms - now_ms) for _, name, (end_ms, *counts) in found if end_ms > now_ms]
+        votes = [OpenVote(name, cast, of, end_ms - now_ms) for _, name, (end_ms, cast, of) in found if end_ms > now_ms]
         return VoteList(sorted(votes, key=lambda vote: vote.expires_in_ms)[:LISTED_MAX], len(votes))
 
     async def sweep(self) -> None:
