@@ -303,7 +303,7 @@ def _engine_error(text: str) -> ClaudeBenchError:
         return LimitReached("the store cannot write to its disk; free some space", reason="disk")
     if message := next((message for start, message in _LOGIN_ERRORS.items() if text.startswith(start)), ""):
         return Unavailable(f"{message} ({text})", retryAfterMs=RETRY_AFTER_MS, reason="login")
-    if kind in _RETRYABLE_ERRORS:
+    if kind in _RETRYABLE_ERRORS or text.startswith("ERR WAIT cannot be used with replica"):
         return Unavailable(f"the store is not ready: {text}", retryAfterMs=RETRY_AFTER_MS, reason=kind.lower())
     if kind == "WRONGTYPE":
         message = "the store has the format of another version of ClaudeBench"
