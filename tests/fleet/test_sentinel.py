@@ -10,18 +10,21 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from claudebench import AsyncClient
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection, parse_info
 from claudebench.core.store.pubsub import PubSub
 from claudebench.errors import ClaudeBenchError, SettingsError, Unavailable
 from claudebench.testing import eventually, serve
 from claudebench.testing.engines import SentinelStore
+from claudebench.worker.task_loop import TaskLoop
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
     from pathlib import Path
 
     from claudebench.testing import RawClient
+    from claudebench.worker.job import Job
 
 pytestmark = pytest.mark.fleet
 BASH = (
@@ -158,6 +161,43 @@ async def test_a_stored_reply_and_a_refusal_wait_for_the_replica(tmp_path: Path)
             return_exceptions=True,
         )
         assert [(type(each), each.outcome) for each in errors] == [(Unavailable, "unknown"), (Unavailable, "not_done")]  # type: ignore[union-attr]
+
+
+async def test_a_worker_starts_no_task_whose_claim_is_not_confirmed(tmp_path: Path) -> None:
+    """A failover could take that claim back, and the task would run twice. It starts when the replica is back."""
+    async with (
+        SentinelStore(tmp_path / "store") as store,
+        serve(tmp_path / "a", "--redis-url", store.url) as hasty,
+        serve(tmp_path / "b", "--redis-url", store.url, "--confirm-replicas", "1") as careful,
+        hasty.client() as client,
+        AsyncClient(careful.url, workspace="default") as worker_client,
+    ):
+        started: list[str] = []
+        recoveries: list[object] = []
+
+        class CountingLoop(TaskLoop):
+            async def _recover(self, key: tuple[str, int]) -> None:
+                recoveries.append(key)
+                await super()._recover(key)
+
+        async def execute(job: Job) -> None:
+            started.append(job.id)
+
+        loop = CountingLoop(worker_client, "w", execute)
+        loop.throttle(0)
+        running = asyncio.create_task(loop.run())
+        await client.call("task.create", text="once")
+        await eventually(lambda: succeeds(client, "task.assign", taskId="t-1", instanceId="w"))
+        await store.cut_replication()
+        await client.call("task.claim", instanceId="w")
+        recoveries.clear()
+        await eventually(lambda: started or len(recoveries) > 2)
+        assert not started
+
+        await store.mend_replication()
+        assert await eventually(lambda: started) == ["t-1"]
+        running.cancel()
+        await asyncio.wait([running])
 
 
 async def test_many_changes_share_one_wait(tmp_path: Path) -> None:

@@ -464,7 +464,14 @@ class TaskLoop:
         """Start a task that was claimed by a request whose reply got lost."""
         task = await self._client.call("task.get", timeout_s=HEARTBEAT_TIMEOUT_S, id=key[0])
         is_held = task["status"] == "in_progress" and task["epoch"] == key[1]
-        if is_held and key in self._not_running and len(self._jobs) < self._concurrency and not self.is_stopping:
+
+        def may_start() -> bool:
+            return is_held and key in self._not_running and len(self._jobs) < self._concurrency and not self.is_stopping
+
+        if may_start():  # only a change waits for the replicas, without which a failover could take the claim back
+            report = {"id": key[0], "epoch": key[1], "progress": 0, **self._instance}
+            await self._client.call("task.report", timeout_s=HEARTBEAT_TIMEOUT_S, **report)
+        if may_start():
             log.info("%s was claimed by a request whose reply got lost", key[0])
             self._recovered.add(key)
             asyncio.get_running_loop().call_later(RECOVERED_S, self._recovered.discard, key)
