@@ -7,11 +7,13 @@ import os
 import shutil
 import threading
 from contextlib import AsyncExitStack
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import pytest
 from tests.scripts.server_load import store_of
 
+from claudebench.core.cluster.servers import LEASE_MS, Servers
 from claudebench.core.rollback import witness, witness_file
 from claudebench.core.rollback.witness import SKIPPED, Witness
 from claudebench.core.rollback.witness_file import BLOCK_MIN, WitnessFile
@@ -20,6 +22,7 @@ from claudebench.core.store.connection import Connection
 from claudebench.core.store.keys import prefix
 from claudebench.core.store.lease import RoleLeases
 from claudebench.core.store.origin import Origin
+from claudebench.core.store.pubsub import PubSub
 from claudebench.core.store.script import LuaScript, LuaSource
 from claudebench.errors import ClaudeBenchError, NotFound, Stale
 from claudebench.testing import RawClient, Server, eventually, serve
@@ -304,6 +307,40 @@ async def test_a_workspace_that_is_lost_as_a_whole(fleet: Fleet) -> None:
     lost = await two.create("new")
     await fleet.restart(size)
     assert await one.create("new") > lost
+
+
+async def test_a_promoted_replica_that_knows_no_writer(fleet: Fleet) -> None:
+    """A server that starts alone after a failover issues no number of a server that the replica has never seen."""
+    one = await fleet.join("one")
+    await one.create()
+    await one.witness.stop()
+    await fleet.kill("one")
+    size = fleet.size()
+    lost = await (await fleet.join("unseen")).create()
+    await fleet.kill("unseen")
+    await fleet.restart(size)
+    await fleet.store.command("REPLICAOF", "127.0.0.1", 1)
+    await fleet.store.command("REPLICAOF", "NO", "ONE")
+    assert await (await fleet.join("fresh")).create() > lost
+
+
+async def test_a_server_that_was_paused_is_a_writer_again(fleet: Fleet, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The others take a silent server off the list of writers. If it goes on, its later loss must still be noticed."""
+    paused = await fleet.join("paused")
+    servers = {name: Servers(paused.connection, PubSub(paused.connection.address), name) for name in ("a", "paused")}
+    for each in servers.values():
+        await each.refresh()
+    await paused.witness._check_due()
+    monkeypatch.setattr(witness, "CONFIRM_WITHIN_MS", 0)
+    del fleet.running["paused"]
+    await fleet.join("a")
+    fleet.running["paused"] = paused
+    is_listed = partial(fleet.store.command, "HEXISTS", prefix(SHOP) + "writers", paused.file.writer)
+    assert not await is_listed()
+    servers["paused"].read_at_s -= LEASE_MS / 1000
+    await servers["paused"].refresh()
+    await paused.witness._check_due()
+    assert await is_listed()
 
 
 async def test_only_a_missing_writer_is_a_possible_loss(fleet: Fleet, monkeypatch: pytest.MonkeyPatch) -> None:

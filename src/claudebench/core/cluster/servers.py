@@ -138,6 +138,8 @@ class Servers:
         document, began_s = msgspec.json.encode(ServerInfo(self.name, self.url, self.tokens)), monotonic()
         documents = await self.connection.run(ANNOUNCE, NO_WORKSPACE, "", self.name, document, LEASE_MS)
         infos = [msgspec.json.decode(each, type=ServerInfo) for each in documents]
+        if max(len(self.known), len(infos)) > 1 and monotonic() - self.read_at_s > LEASE_MS / 1000:
+            self.connection.witness.check_again()  # the others may have taken this server off the lists of writers
         self.known, self.read_at_s = {each.name: each for each in infos}, began_s
 
     async def check_tokens(self, secret: bytes) -> None:

@@ -55,7 +55,7 @@ class Witness(ChangeObserver):
         self._wait_ms = 0 if is_embedded else CONFIRM_WITHIN_MS
         self._known = {NO_WORKSPACE, *file.entries}
         self._unsettled: set[str] = set()
-        self._doubted_until_s: dict[str, float] = {}  # by run_id
+        self._doubted_until_s: dict[tuple[str, str], float] = {}  # by run_id and promotion
         self._generation = 0
         self._former_servers: set[str] = set()
 
@@ -67,7 +67,9 @@ class Witness(ChangeObserver):
         """
         self._known.update(each.decode() for each in await self._connection.run(ADD, NO_WORKSPACE, ""))
         for primary in self._connection.primaries:
-            self._doubted_until_s[primary.run_id] = monotonic() + DOUBT_S * self._file.was_interrupted
+            self._doubted_until_s[primary.run_id, primary.promotion] = (
+                monotonic() + DOUBT_S * self._file.was_interrupted
+            )
             primary.witness = self._connection.witness = self
         skip, self._skip = self._skip, self._skip if self._file.is_original else SKIPPED
         await self._check_due()
@@ -89,15 +91,19 @@ class Witness(ChangeObserver):
         self._known.add(workspace)
         entry, run, servers = self._file.entries.get(workspace), primary.run_id, self._servers()
         position, number = (entry.position, entry.number) if entry else (b"", 0)
-        is_doubted = self._doubted_until_s.setdefault(run, monotonic() + DOUBT_S * (len(servers) > 1)) > monotonic()
+        doubt_s = DOUBT_S if len(servers) > 1 or primary.promotion else 0
+        is_doubted = self._doubted_until_s.setdefault((run, primary.promotion), monotonic() + doubt_s) > monotonic()
         runs = " ".join(each.run_id for each in (primary, *self._connection.primaries))
         arguments = (self._file.writer, self._server, run, runs, " ".join(servers), position, number)
         reply = primary.command(
             *("EVAL", CHECK.text, 1, prefix(workspace), *Origin(workspace).script_arguments),  # never NOSCRIPT
-            *(*arguments, self._skip, self._wait_ms, int(is_doubted)),
+            *(*arguments, self._skip, self._wait_ms, int(is_doubted), primary.promotion),
         )
         reply.add_done_callback(partial(self._on_checked, primary, workspace, position))
         return reply
+
+    def check_again(self) -> None:
+        self._unsettled.update(self._known)
 
     def observe(self, changes: deque[tuple[str, asyncio.Future[Any]]]) -> None:
         changed = {}
@@ -144,7 +150,7 @@ class Witness(ChangeObserver):
     async def _check_due(self) -> None:
         generation, servers = self._connection.generation, set(self._servers())
         if generation != self._generation or self._former_servers - servers:
-            self._unsettled.update(self._known)
+            self.check_again()
         self._generation, self._former_servers = generation, servers
         names = [name for name in self._unsettled if self._connection.at(name).is_up]
         for start in range(0, len(names), CHECKS_AT_ONCE):

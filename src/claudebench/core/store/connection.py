@@ -61,6 +61,9 @@ class ChangeObserver:
     def check(self, primary: Connection, workspace: str) -> object:
         """Send the check of a workspace; when it has run, add the workspace to `primary.checked`."""
 
+    def check_again(self) -> None:
+        """Check all workspaces again soon."""
+
     def observe(self, changes: deque[tuple[str, asyncio.Future[Any]]]) -> None:
         """Remove the first changes as far as they have a reply, and remember their positions by workspace."""
         changes.clear()
@@ -90,6 +93,7 @@ class Connection:
         self.confirm_replicas = confirm_replicas
         self._confirmations: Confirmations | None = None
         self.run_id = ""  # of the store process behind the newest socket
+        self.promotion = ""  # its replication offset when it last took over from another primary; '' if it has not
         self.address = address
         self.is_cluster = False
         self.scripts = tuple(scripts)
@@ -315,6 +319,7 @@ class Connection:
             async with asyncio.timeout(self._timeout_ns / 1e9):
                 info = await self._log_in(protocol)
                 self.run_id = info.get("run_id", "")
+                self.promotion = info.get("second_repl_offset", "").removeprefix("-1")
                 if self.confirm_replicas:
                     self._confirmations = await self._open_confirmations(protocol, info)
                 await self._prepare(protocol, info)

@@ -3,10 +3,10 @@
 -- flags  allow-oom
 -- uses  clock event position loss
 -- KEYS  meta writers numbers ev evmeta
--- ARGV  given_ms actor meta writer server run runs servers position number skip wait_ms is_doubted
+-- ARGV  given_ms actor meta writer server run runs servers position number skip wait_ms is_doubted promotion
 -- `run` is the run_id of this store process. `runs` has those of all primaries, and `servers` the names of all running
 -- servers, or is '' while they are unknown. Counters are raised unless it is certain that nothing was lost. Another
--- writer has `wait_ms` to confirm its position. Safe to repeat.
+-- writer has `wait_ms` to confirm its position. `promotion` is '' unless this process was a replica. Safe to repeat.
 -- Returns {position of the log after a report or '', last number, 1 if a later call has to settle a writer}.
 --
 -- The floor of epochs, terms and versions grows faster with the clock than scripts can issue them, so it is above
@@ -30,10 +30,7 @@ local function check_writers()
       is_overdue = is_overdue or (is_unconfirmed and is_due)
     end
   end
-  local own = run .. ' ' .. server .. ' '
-  if string.sub(redis.call('HGET', k_writers, writer) or '', 1, #own) ~= own then
-    redis.call('HSET', k_writers, writer, own .. now_ms)
-  end
+  redis.call('HSET', k_writers, writer, run .. ' ' .. server .. ' ' .. now_ms)
   return is_missing, is_overdue, is_open
 end
 
@@ -70,9 +67,11 @@ local was_in_use = redis.call('EXISTS', k_writers) == 1
 local is_missing, is_overdue, is_open = check_writers()
 local hole = find_hole()
 local is_lost = hole or (not has_log and tonumber(number) > last_number)
-if is_lost or (last_run ~= run and (is_missing or is_doubted == '1')) then raise_counters() end
+-- A replica can lack even the entry of a writer that no other server has seen.
+local is_unsure = is_doubted == '1' or (last_run and promotion ~= '')
+if is_lost or (last_run ~= run and (is_missing or is_unsure)) then raise_counters() end
 -- Servers take roles without a position in the reply, so nobody could confirm them.
-if is_lost or (last_run ~= run and (was_in_use or is_doubted == '1')) then raise_floor('roleFloor') end
+if is_lost or (last_run ~= run and (was_in_use or is_unsure)) then raise_floor('roleFloor') end
 if hole then report_loss(hole, position, true) end
 if is_overdue and has_log then report_loss(fork, '', false) end
 return {(hole or is_overdue) and last_position() or '', last_number, is_open and 1 or 0}
