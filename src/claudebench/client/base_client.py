@@ -165,8 +165,9 @@ class BaseClient:
         return self._unavailable(f"the connection was lost ({error})", outcome="unknown")
 
     def _unavailable(self, problem: str, outcome: Any = "not_done") -> Unavailable:
-        message = f"{self.url}: {problem}; start a server with: claudebench up --detach"
-        return Unavailable(message, outcome=outcome, reason="server")
+        is_proxy = self.url.startswith("https:")  # a server has no TLS, so starting one here would not help
+        fix = "check the proxy and its servers" if is_proxy else "start a server with: claudebench up --detach"
+        return Unavailable(f"{self.url}: {problem}; {fix}", outcome=outcome, reason="server")
 
 
 def _log_degraded(age_s: int) -> None:

@@ -128,3 +128,11 @@ async def test_etcd_protects_only_its_decisions() -> None:
         text
         == "everysec: a power loss can destroy the last 2 s of changes; locks, votes and shared state are safe in etcd"
     )
+
+
+async def test_doctor_reports_missing_replicas(tmp_path: Path) -> None:
+    """A store on which no change succeeds is an error with a fix."""
+    async with Store(tmp_path) as alone:
+        _, found = await doctor(tmp_path, CLAUDEBENCH_REDIS_URL=alone.url(), CLAUDEBENCH_CONFIRM_REPLICAS="1")
+
+    assert (found["durability"]["level"], "missing replica" in found["durability"]["fix"]) == ("error", True)

@@ -17,6 +17,7 @@ EMBEDDED: Final = {
 }
 NO_EVICTION: Final = "set maxmemory-policy to noeviction"
 NO_AOF: Final = "without an append-only file, a restart destroys all changes since the last snapshot"
+FEW_REPLICAS: Final = "No change succeeds, because fewer replicas are connected than --confirm-replicas"
 LATE_STREAMS: Final = "the store refuses CLIENT ID, so a new event stream can start 0.2 s late"
 TRIALS: Final = {
     "PUBLISH cb:{_}:trial 1": ("the store refuses PUBLISH, so servers cannot reach each other", "&cb:* +@pubsub"),
@@ -62,7 +63,7 @@ def describe_loss(settings: Settings, infos: list[dict[str, str]]) -> str:
     restart = "a power loss can destroy the changes that are not yet on disk (appendfsync)" if has_aof else NO_AOF
     counts, confirming = list(map(count_replicas, infos)), settings.confirm_replicas
     if confirming > min(counts):
-        failover = f"No change succeeds, because fewer replicas are connected than --confirm-replicas {confirming}"
+        failover = f"{FEW_REPLICAS} {confirming}"
     elif not min(counts):
         failover = f"{'A shard' if len(counts) > 1 else 'The store'} has no replica to fail over to"
     elif confirming < max(counts):

@@ -11,7 +11,7 @@ from claudebench.cli.screen.pages import halted_agents, resume_command
 from claudebench.cli.setup.doctor.finding import Finding, error, ok, warning
 from claudebench.cli.setup.doctor.local_checks import quoted_command
 from claudebench.core.store.engine import find_engine
-from claudebench.core.store.requirements import LATE_STREAMS, NO_AOF, describe_loss
+from claudebench.core.store.requirements import FEW_REPLICAS, LATE_STREAMS, NO_AOF, describe_loss
 from claudebench.errors import ClaudeBenchError, Unavailable
 from claudebench.machine.lock_file import describe_old_server
 
@@ -116,6 +116,8 @@ def check_durability(installation: Installation) -> Finding:
         if isinstance(store := installation.store, ClaudeBenchError):
             return warning("unknown, because the store does not answer")
         message = store.durability if store else describe_loss(installation.settings, [])
+    if FEW_REPLICAS in message and NO_AOF not in message:
+        return error(message, "start the missing replica, or restart all servers with a lower --confirm-replicas")
     return warning(message, "set appendonly to yes in the store") if NO_AOF in message else ok(message)
 
 
