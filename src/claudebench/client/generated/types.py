@@ -887,7 +887,7 @@ class LostTask(ApiType, kw_only=True):
     text: str
     before: str
     now: str
-    problem: str = ""
+    problem: str
 
 
 class MeasuredServer(ApiType, kw_only=True):
@@ -2108,8 +2108,8 @@ class WorkspaceLoss(ApiType, kw_only=True):
     workspace: str
     certain: bool
     after: str
-    tasks: list[LostTask] = []
-    problem: str = ""
+    tasks: list[LostTask]
+    problem: str
 
 
 class WorkspaceNames(ApiType, kw_only=True):

@@ -200,8 +200,7 @@ class Connection:
     ) -> asyncio.Future[Any]:
         """Send a script call and return a future for its reply. `span_id` is the one in the trace of its events.
 
-        With `confirm`, the reply waits for the replicas of `confirm_replicas`. A read then returns nothing that a
-        failover can take back.
+        With `confirm`, the reply waits for the replicas of `confirm_replicas`. The script runs even without them.
 
         Raises:
             ClaudeBenchError: the script returned an error (raised by the future).
@@ -210,10 +209,15 @@ class Connection:
             TimedOut: no reply within `timeout_s` (`unknown`).
         """
         script.check_arity(len(arguments))
-        if confirm and not script.changes and self._confirmations and self._confirmations.is_short:
-            raise self._confirmations.error("not_done")
         reply = self._run(script, script.plain, workspace, arguments, span_id)
         return self._confirmations.hold(reply, workspace) if confirm and self._confirmations else reply
+
+    def read_confirmed(self, script: LuaScript, workspace: str, *arguments: Argument) -> asyncio.Future[Any]:
+        """Like `run`, for a read that returns nothing that a failover can take back. Without replicas it is refused."""
+        confirmations = self.at(workspace)._confirmations  # noqa: SLF001 - the same class
+        if confirmations and confirmations.is_short:
+            raise confirmations.error("not_done")
+        return self.run(script, workspace, *arguments, confirm=True)
 
     def change(self, script: LuaScript, origin: Origin, *arguments: Argument) -> asyncio.Future[Any]:
         """Send a script call that changes data, like `run`. Calls with the same idempotency key are applied once.

@@ -164,7 +164,7 @@ class StoreLocks:
         return Change(position.decode(), released_term)
 
     async def list(self, workspace: str, given_ms: str) -> LockList:
-        total, *rows = await self.connection.run(LIST, workspace, given_ms, LISTED_MAX, confirm=True)
+        total, *rows = await self.connection.read_confirmed(LIST, workspace, given_ms, LISTED_MAX)
         locks = [HeldLock(name.decode(), holder.decode(), term, left_ms) for name, holder, term, left_ms in rows]
         return LockList(sorted(locks, key=lambda lock: lock.name), total)
 

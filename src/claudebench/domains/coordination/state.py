@@ -96,7 +96,7 @@ class StoreState:
     connection: Connection
 
     async def read(self, workspace: str, given_ms: str, key: str) -> StoredState:
-        return decode_state(*await self.connection.run(READ, workspace, given_ms, key, confirm=True))
+        return decode_state(*await self.connection.read_confirmed(READ, workspace, given_ms, key))
 
     async def write(self, origin: Origin, key: str, version: int, content: Raw | list[SiteValue]) -> Change[int]:
         siblings = len(content) if isinstance(content, list) else 0
@@ -110,7 +110,7 @@ class StoreState:
         return str(position, "ascii")
 
     async def list(self, workspace: str, after: str, limit: int) -> list[StateKey]:
-        fields = await self.connection.run(LIST, workspace, after, limit, confirm=True)
+        fields = await self.connection.read_confirmed(LIST, workspace, after, limit)
         return [StateKey(key.decode(), version) for key, version in zip(fields[::2], fields[1::2], strict=True)]
 
 

@@ -181,7 +181,7 @@ class StoreVotes:
         return Change(position.decode(), VoteResult(**_state_fields(*state), voted=bool(voted)))
 
     async def read(self, workspace: str, given_ms: str, decision: str) -> Vote:
-        left_ms, fields, votes = await self.connection.run(READ, workspace, given_ms, decision, confirm=True)
+        left_ms, fields, votes = await self.connection.read_confirmed(READ, workspace, given_ms, decision)
         found = dict(zip(fields[::2], fields[1::2], strict=True))
         state = _state_fields(found[b"state"], int(found[b"votes"]), int(found[b"voters"]), found.get(b"value", b""))
         return Vote(
@@ -193,7 +193,7 @@ class StoreVotes:
         )
 
     async def list_open(self, workspace: str, given_ms: str) -> VoteList:
-        total, *rows = await self.connection.run(LIST, workspace, given_ms, LISTED_MAX, confirm=True)
+        total, *rows = await self.connection.read_confirmed(LIST, workspace, given_ms, LISTED_MAX)
         return VoteList([OpenVote(name.decode(), *numbers) for name, *numbers in rows], total)
 
 

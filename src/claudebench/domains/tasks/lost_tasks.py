@@ -110,7 +110,7 @@ class LostTask(msgspec.Struct):
     text: str
     before: str
     now: str
-    problem: str = ""
+    problem: str
 
 
 class WorkspaceLoss(msgspec.Struct):
@@ -119,8 +119,8 @@ class WorkspaceLoss(msgspec.Struct):
     workspace: str
     certain: bool
     after: str
-    tasks: list[LostTask] = []
-    problem: str = ""
+    tasks: list[LostTask]
+    problem: str
 
 
 class LossReview(msgspec.Struct):
@@ -156,9 +156,9 @@ class LostWork:
         for id_, change in changes.items():
             before = "deleted" if change.deleted else change.state.status if change.state else ""
             if id_ in kept and (before in ENDED or (id_, "task.reopened") in steps):
-                self.tasks[id_] = LostTask(id_, kept[id_].text, before, kept[id_].status)
+                self.tasks[id_] = LostTask(id_, kept[id_].text, before, kept[id_].status, "")
             elif id_ not in kept and (request := _to_request(change)):
-                self.tasks[id_] = LostTask(id_, request.text, before, self.new_ids.get(id_, "lost"))
+                self.tasks[id_] = LostTask(id_, request.text, before, self.new_ids.get(id_, "lost"), "")
                 if (request.parent_id, "split") in steps:
                     self.tasks[id_].problem = f"it is a part of {request.parent_id}, whose split was lost, too"
                 elif before not in ENDED and id_ not in self.new_ids:
@@ -227,7 +227,7 @@ async def review(  # noqa: PLR0917 - the services
     context.has_changed = bool(seen and (request.accept or request.recreate))  # an error can leave a part undone
 
     async def review_one(name: str, loss: OpenLoss) -> WorkspaceLoss:
-        found = WorkspaceLoss(name, loss.certain == "1", loss.start)
+        found = WorkspaceLoss(name, loss.certain == "1", loss.start, [], "")
         origin = replace(context.origin(), workspace=name, idempotency=None)
         if request.accept:
             await losses.store.run(ACCEPT, name, *origin.script_arguments, " ".join(loss), confirm=True)
