@@ -157,6 +157,16 @@ async def test_a_leader_is_replaced_when_its_lease_ends(ledger: Ledger, decision
     assert [each.payload.get("previousEndMs") for each in elections] == [None, ledger.now_ms]
 
 
+async def test_the_terms_of_one_leader_do_not_overlap(ledger: Ledger) -> None:
+    """If a restart of the store gives the leader a new term, its former lease ends at that moment."""
+    election = StoreElection(ledger.connection, lambda: str(ledger.now_ms))
+    await election.take(ledger.workspace, "a")
+    await ledger.connection.command("HSET", prefix(ledger.workspace) + KEYS["meta"].tail, "roleFloor", 100)
+
+    assert await election.take(ledger.workspace, "a") == ("a", 100, LEASE_MS)
+    assert (await ledger.read()).of_type("leader.elected")[-1].payload["previousEndMs"] == ledger.now_ms
+
+
 async def test_a_server_that_leads_needs_few_calls(ledger: Ledger) -> None:
     """Of several servers that ask all the time, one leads. Each calls the store three times during a lease."""
     election = CountedElection(ledger.connection, lambda: str(ledger.now_ms))

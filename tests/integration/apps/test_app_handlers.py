@@ -85,7 +85,8 @@ async def test_an_app_writes_only_its_own_keys(server: Server, client: RawClient
     found = {key.decode().partition("}:")[2] for key in await store.command("KEYS", f"cb:{{{workspace}}}:*")}
     await store.close()
 
-    of_server = {"ev", "idem", "idemage", "meta6", "meta7", *(each for each in found if each.endswith(":resilience"))}
+    of_server = {"ev", "idem", "idemage", "meta6", "meta7", "writers"}
+    of_server |= {each for each in found if each.endswith(":resilience")}
     assert found - of_server == {"x:shelf:books"}
 
 

@@ -14,6 +14,8 @@ from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
+import structlog
+
 from claudebench.core.background import every
 from claudebench.core.store.connection import ChangeObserver
 from claudebench.core.store.keys import KEYS, prefix
@@ -30,6 +32,7 @@ if TYPE_CHECKING:
     from claudebench.core.rollback.witness_file import WitnessFile
     from claudebench.core.store.connection import Connection
 
+log = structlog.get_logger("claudebench")
 CHECK = LuaScript(__package__, "check")
 SCRIPTS = (CHECK,)
 SKIPPED = 100_000
@@ -143,6 +146,7 @@ class Witness(ChangeObserver):
             entry.position = report if report and entry.position == position else entry.position
             self._file.save(entry)
         if report:
+            log.error("the store has lost changes, or may have; run: claudebench loss", workspace=workspace)
             self._connection.on_change(workspace)
             with suppress(ClaudeBenchError):  # the list of workspaces may have lost this one
                 self._connection.run(ADD, NO_WORKSPACE, workspace).add_done_callback(asyncio.Future.exception)

@@ -70,5 +70,6 @@ def describe_loss(settings: Settings, infos: list[dict[str, str]]) -> str:
         failover = f"Even a planned failover can lose changes, unless --confirm-replicas is {max(counts)}"
     else:
         failover = "A failover loses no acknowledged change of tasks, locks, votes, state, halts or approvals"
+        failover += ", if all servers have this --confirm-replicas"
     kind = settings.redis_url.partition("://")[0].partition("+")[2].title() or "external"
     return f"{kind}: {restart}. {failover}{etcd}"

@@ -33,6 +33,7 @@ def check_server(installation: Installation) -> Finding:
         return Finding("error" if is_expected else "warning", failure.message, "claudebench up --detach")
     if reasons := list(health.get("reasons", {}).values()):
         commands = [installation.client_command(command) for each in reasons if (command := quoted_command(each))]
+        commands = [each for each in commands if not each.startswith("claudebench doctor")]
         return error(" ".join(reasons), "; ".join(commands) or f"curl {url}/health")
     if health.get("paused"):
         return warning(

@@ -22,6 +22,7 @@ if is_new then term = elected or math.max(term + 1, floor) end
 redis.call('HSET', k_role('leader'), 'owner', server, 'term', term, 'untilMs', ARGV[7] or now_ms + lease_ms,
   'leaseMs', lease_ms)
 if is_new then
+  if leader == server then until_ms = math.min(until_ms, now_ms) end -- its former term ends now
   emit('leader.elected', server,
     cjson.encode({leader = server, term = term, previousEndMs = until_ms > 0 and until_ms or nil}))
 end
