@@ -324,6 +324,34 @@ async def test_a_promoted_replica_that_knows_no_writer(fleet: Fleet) -> None:
     assert await (await fleet.join("fresh")).create() > lost
 
 
+async def test_a_promoted_replica_skips_positions(fleet: Fleet) -> None:
+    """The old primary still accepts writes. Readers could not tell its events from others with the same positions."""
+    one = await fleet.join("one")
+    await one.create()
+    await fleet.kill("one")
+    await fleet.restart(fleet.size())
+    await fleet.store.command("REPLICAOF", "127.0.0.1", 1)
+    await fleet.store.command("REPLICAOF", "NO", "ONE")
+    promoted_s, _ = await fleet.store.command("TIME")
+    await fleet.join("fresh")
+    ((last, fields),) = await fleet.store.command("XREVRANGE", prefix(SHOP) + "ev", "+", "-", "COUNT", 1)
+    assert fields[1] == "store.primary_changed"
+    assert int(last[:10]) > int(promoted_s) + 12
+
+
+async def test_a_lost_position_that_another_event_has(fleet: Fleet) -> None:
+    """The loss is noticed although a later event has got the same position."""
+    one, two = await fleet.join("one"), await fleet.join("two")
+    await one.create()
+    size = fleet.size()
+    await two.create()
+    await fleet.restart(size)
+    await one.check()
+    await fleet.store.command("XADD", prefix(SHOP) + "ev", two.file.entries[SHOP].position.decode(), "type", "other")
+    await two.check()
+    assert await fleet.loss() == ["1", "1"]
+
+
 async def test_a_server_that_was_paused_is_a_writer_again(fleet: Fleet, monkeypatch: pytest.MonkeyPatch) -> None:
     """The others take a silent server off the list of writers. If it goes on, its later loss must still be noticed."""
     paused = await fleet.join("paused")

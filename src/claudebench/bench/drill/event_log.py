@@ -7,6 +7,8 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from claudebench.core.telemetry.timestamps import unix_ms
+
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
 
@@ -24,7 +26,7 @@ class LoggedEvent(NamedTuple):
 
     @classmethod
     def from_json(cls, event: dict[str, Any]) -> LoggedEvent:
-        time_s = int(event["id"].partition("-")[0]) / 1000
+        time_s = unix_ms(event["time"]) / 1000
         return cls(time_s, event["type"], event["subject"], event["payload"], event.get("actor", ""))
 
     @property

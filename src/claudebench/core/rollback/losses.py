@@ -15,4 +15,11 @@ class StoreRolledBack(EventPayload):
     certain: bool
 
 
-EVENTS = (EventType("store.rolled_back", "the store went back in time and lost changes, or may have", StoreRolledBack),)
+class PrimaryChanged(EventPayload):
+    """Positions skip 15 seconds here, so that they differ from those that the former primary still issues."""
+
+
+EVENTS = (
+    EventType("store.rolled_back", "the store went back in time and lost changes, or may have", StoreRolledBack),
+    EventType("store.primary_changed", "a former replica of the store has the workspace now", PrimaryChanged),
+)

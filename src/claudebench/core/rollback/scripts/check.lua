@@ -12,6 +12,7 @@
 -- The floor of epochs, terms and versions grows faster with the clock than scripts can issue them, so it is above
 -- those that were lost. It stays below 10^14, from which Lua writes numbers with an exponent.
 local ORIGIN_MS, PER_MS, FLOOR_MAX, FLOOR_STEP = 1735689600000, 50, 9e13, 1000000
+local OVERLAP_MS = 15000 -- after a planned Sentinel failover, the old primary accepts writes for about 10 s
 local has_log = not string.find(K, '{_}', 1, true)
 local counter_key, counter = has_log and k_meta or k_numbers, has_log and 'seq' or 'question'
 local last_run, raised_run, fork, since_ms = unpack(redis.call('HMGET', k_meta, 'run', 'raisedRun', 'fork', 'runMs'))
@@ -49,13 +50,18 @@ local function raise_counters()
   raise_floor('lockTerm')
 end
 
--- Other servers may have appended later events since the loss, so the log must contain the position itself.
-local function find_hole()
+-- No later event gets this position or an earlier one. The caller then emits an event, at which the log ends.
+local function skip_positions(last)
+  if redis.pcall('XADD', k_ev, last, 'type', '') == last then redis.call('XDEL', k_ev, last) end
+end
+
+-- Other servers may have appended later events since the loss, so the log must contain the position itself. If this
+-- writer is listed for a former process, a position after the fork belongs to another event.
+local function find_hole(listed_run)
   if not is_before(redis.call('HGET', k_evmeta, 'trimmed') or '', position) then return nil end
   local before = redis.call('XREVRANGE', k_ev, position, '-', 'COUNT', 1)[1]
-  if before and before[1] == position then return nil end
-  -- Moves the end of the log, so that no later event gets a lost position. It fails if the log is beyond it.
-  if redis.pcall('XADD', k_ev, position, 'type', '') == position then redis.call('XDEL', k_ev, position) end
+  if before and before[1] == position and (listed_run == run or not is_before(fork, position)) then return nil end
+  skip_positions(position)
   return before and (is_before(fork, before[1]) and fork or before[1]) or ''
 end
 
@@ -64,14 +70,18 @@ if last_run ~= run then
   redis.call('HSET', k_meta, 'run', run, 'fork', fork, 'runMs', since_ms)
 end
 local was_in_use = redis.call('EXISTS', k_writers) == 1
+local hole = find_hole(string.match(redis.call('HGET', k_writers, writer) or run, '^%S*'))
 local is_missing, is_overdue, is_open = check_writers()
-local hole = find_hole()
 local is_lost = hole or (not has_log and tonumber(number) > last_number)
 -- A replica can lack even the entry of a writer that no other server has seen.
 local is_unsure = is_doubted == '1' or (last_run and promotion ~= '')
 if is_lost or (last_run ~= run and (is_missing or is_unsure)) then raise_counters() end
 -- Servers take roles without a position in the reply, so nobody could confirm them.
 if is_lost or (last_run ~= run and (was_in_use or is_unsure)) then raise_floor('roleFloor') end
+if has_log and last_run ~= run and is_unsure and promotion ~= '' then
+  skip_positions(string.format('%d-0', now_ms + OVERLAP_MS))
+  emit('store.primary_changed', '-', '{}')
+end
 if hole then report_loss(hole, position, true) end
 if is_overdue and has_log then report_loss(fork, '', false) end
 return {(hole or is_overdue) and last_position() or '', last_number, is_open and 1 or 0}
