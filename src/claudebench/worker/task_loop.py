@@ -469,7 +469,7 @@ class TaskLoop:
             return is_held and key in self._not_running and len(self._jobs) < self._concurrency and not self.is_stopping
 
         if may_start():  # only a change waits for the replicas, without which a failover could take the claim back
-            report = {"id": key[0], "epoch": key[1], "progress": 0, **self._instance}
+            report: dict[str, Any] = {"id": key[0], "epoch": key[1], "progress": 0, **self._instance}
             await self._client.call("task.report", timeout_s=HEARTBEAT_TIMEOUT_S, **report)
         if may_start():
             log.info("%s was claimed by a request whose reply got lost", key[0])
