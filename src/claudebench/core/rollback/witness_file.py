@@ -23,7 +23,7 @@ from claudebench.core.store.schema_version import NO_WORKSPACE
 WITNESS_FILE = "witness"
 LINE_BYTES = 128  # divides a sector, so a line is never half written
 BLOCK_MIN, BLOCK_MAX = 10, 5_000
-BUSY_S, QUIET_S = 0.1, 5.0  # the times between two reservations at which a block doubles, and is small again
+BUSY_S, QUIET_S = 1.0, 5.0  # the times between two reservations at which a block doubles, and is small again
 EXACT = "exact"
 _LINE = re.compile(rb"([a-z0-9_-]{1,40}) (\d{13}-\d{1,16}|) (\d{1,12}) +\n")
 
