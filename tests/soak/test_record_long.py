@@ -112,7 +112,11 @@ async def test_an_outage_until_the_log_is_full(tmp_path: Path, postgresql: Postg
             found = await client.call("event.list", types=["record.gap"], limit=1000)
             return list(found["events"])
 
+        async def is_reported() -> bool:  # the event is written before the gap is saved
+            return "lacks events" in str(await client.call("system.health"))
+
         (gap,) = await eventually(gaps, timeout_s=60)
+        await eventually(is_reported)
         assert (await client.call("system.health"))["status"] == "degraded"
         assert (await client.call("record.status"))["gap"] == gap["payload"]["to"]
         async with server.client(token=server.operator_token) as operator:
