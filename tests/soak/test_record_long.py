@@ -12,6 +12,7 @@ from tests.integration.fleet.test_liveness import elapsed
 from tests.integration.record_checks import check_record, differences, is_caught_up, run_steps
 from tests.scripts.server_load import ServerLoad, store_of
 
+from claudebench.core.log.position import parse_position
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.testing import eventually, serve
 
@@ -118,7 +119,8 @@ async def test_an_outage_until_the_log_is_full(tmp_path: Path, postgresql: Postg
         (gap,) = await eventually(gaps, timeout_s=60)
         await eventually(is_reported)
         assert (await client.call("system.health"))["status"] == "degraded"
-        assert (await client.call("record.status"))["gap"] == gap["payload"]["to"]
+        saved = (await client.call("record.status"))["gap"]  # the event itself can trim the full log further
+        assert parse_position(saved) >= parse_position(gap["payload"]["to"])
         async with server.client(token=server.operator_token) as operator:
             await run_steps(operator, "record.rebuild")
         await eventually(client.is_healthy)
