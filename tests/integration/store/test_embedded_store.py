@@ -391,19 +391,21 @@ async def test_redis_7_0_is_supported(data_path: Path) -> None:
     with pytest.raises(IncompatibleStore, match=r"redis 7\.0\.15"):
         async with running(data_path):
             raise AssertionError("Valkey was given data of Redis")
-    pid = await leave_redis_orphan(data_path)
+    orphan = await leave_redis_orphan(data_path)
     async with running(data_path, engine=REDIS) as store:
-        assert (store.pid, store.engine.name, store.engine.version) == (pid, REDIS.name, REDIS.version)
+        assert (store.pid, store.engine.name, store.engine.version) == (orphan.pid, REDIS.name, REDIS.version)
+    await orphan.wait()  # a child that nobody has waited for would fail a later test with a warning
 
 
-async def leave_redis_orphan(path: Path) -> int:
+async def leave_redis_orphan(path: Path) -> asyncio.subprocess.Process:
     """Leave a Redis running, as a killed server does."""
     with DataDir(path) as data_dir:
         store = EmbeddedStore(data_dir, engine=REDIS)
         await store.start()
         assert store._restart_task
+        assert store._process
         store._restart_task.cancel()
-        return store.pid
+        return store._process
 
 
 async def test_settings_reach_the_store(data_path: Path) -> None:

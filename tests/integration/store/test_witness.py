@@ -254,6 +254,7 @@ class Fleet:
         await self.store.kill()
         os.truncate(append_only_file(self.folder / "store"), size)
         await self.store.start()
+        await eventually(lambda: self.store.command("PING"))  # refused while it loads its data
         await eventually(lambda: all(each.is_up and each.generation > generation for each, generation in former))
 
     async def loss(self) -> list[str | None]:
