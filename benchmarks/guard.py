@@ -20,7 +20,6 @@ import platform
 import subprocess
 import sys
 import tomllib
-from importlib.metadata import version
 from pathlib import Path
 from statistics import fmean, quantiles
 from time import thread_time_ns
@@ -160,11 +159,7 @@ def main() -> None:
         p50, p99, worst = each["p50_us"], each["p99_us"], each["max_us"]
         print(f"{each['what']:<40} p50 {p50:>9,.1f} us  p99 {p99:>9,.1f}  max {worst:>9,.1f}")
     if asked.save:
-        machine = {
-            "python": sys.version.split()[0],
-            "machine": platform.machine(),
-            "tree-sitter": version("tree-sitter"),
-        }
+        machine = {"python": sys.version.split()[0], "machine": platform.machine()}
         asked.save.write_text(json.dumps({"machine": machine, "rows": rows}, indent=1) + "\n")
 
 

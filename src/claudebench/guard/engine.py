@@ -433,13 +433,12 @@ def _remove_wrappers(line: str, script: ShellScript, hits: list[Hit], context: _
 
 
 def _remove_spans(line: str, spans: list[tuple[int, int]]) -> str:
-    source = line.encode("utf-8", "surrogatepass")  # spans count bytes
     kept = []
     position = 0
     for start, end in spans:
-        kept.append(source[position : max(position, start)])
+        kept.append(line[position : max(position, start)])
         position = max(position, end)
-    return b"".join([*kept, source[position:]]).decode("utf-8", "surrogatepass")
+    return "".join([*kept, line[position:]])
 
 
 def _strictest(decisions: list[Decision]) -> Decision:

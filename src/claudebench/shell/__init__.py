@@ -4,14 +4,14 @@
 shells and interpreters (`bash -c`, `eval`, heredocs, `python -c`). It returns the commands and, in `uncertain`, every
 reason why they may be incomplete or wrong.
 
-    parser        entry point; everyday lines take the fast_path, all others a syntax tree
+    parser        entry point
+    syntax/       the parser of bash, and its syntax tree
     visitor       visits the tree and calls the handler that grammar lists for a node or a program
     programs/     handlers of programs that run others, such as `find` and `python`
     languages/    what code in Python, awk, PowerShell and others runs
     bash/         handlers of statements, of the parts of a command, and of wrappers such as `sudo`
     translators/  cmd, fish and nushell, as bash
 
-tree-sitter accepts some text that bash reads differently, so `unparsed` searches the text itself for signs of that.
 Work is bounded by `limits`. Exceeding a limit is a reason for uncertainty, and so is a program name that depends on a
 variable whose value is not certain.
 """

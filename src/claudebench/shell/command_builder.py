@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec.structs import replace
 
-from claudebench.shell.model import EMPTY_RANGE, ByteSpan, IndexRange, Redirect
+from claudebench.shell.model import EMPTY_RANGE, IndexRange, Redirect, TextSpan
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -27,10 +27,9 @@ class Stdin(msgspec.Struct, frozen=True, gc=False):
 
 class ExpandedWord(msgspec.Struct, frozen=True, gc=False):
     text: str
-    start: int = 0  # byte offset in the source
+    start: int = 0  # in the line; negative if the line does not have the word as it is
     sure: bool = True  # False if the text is only likely
     substitutions: IndexRange = EMPTY_RANGE  # the commands whose output is in the word
-    lone_brace: bool = False  # an unquoted `{` or `}`
 
 
 def substitutions_of(words: Iterable[ExpandedWord]) -> tuple[IndexRange, ...]:
@@ -43,7 +42,7 @@ class CommandBuilder(msgspec.Struct):
     redirects: list[Redirect] = []
     stdin: Stdin | None = None
     wrappers: tuple[str, ...] = ()
-    wrapper_spans: tuple[tuple[str, ByteSpan | None], ...] = ()
+    wrapper_spans: tuple[tuple[str, TextSpan | None], ...] = ()
     substitutions: IndexRange = EMPTY_RANGE
     value_sources: tuple[IndexRange, ...] = ()
     environment: tuple[tuple[str, str], ...] | None = ()  # set by its wrappers; None: variables are not inherited

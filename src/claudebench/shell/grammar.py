@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from claudebench.shell.bash import (
     assignments,
@@ -14,12 +14,10 @@ from claudebench.shell.bash import (
     pipelines,
     statements,
     traps,
-    words,
     written_files,
 )
 from claudebench.shell.bash.unwrap import follow_subcommand, follow_wrapper
 from claudebench.shell.bash.wrappers import SUBCOMMAND_PROGRAMS, WRAPPERS
-from claudebench.shell.fast_path import visit_simple_line
 from claudebench.shell.languages.powershell import POWERSHELLS, launch
 from claudebench.shell.programs import other_shells, runners
 from claudebench.shell.programs.data_arguments import DATA_PROGRAMS
@@ -27,61 +25,36 @@ from claudebench.shell.programs.find import find
 from claudebench.shell.programs.git import git
 from claudebench.shell.programs.interpreters import INTERPRETERS, interpret
 from claudebench.shell.programs.xargs import xargs
-from claudebench.shell.visitor import Grammar, Visitor, WordPartExpander
+from claudebench.shell.syntax import nodes
+from claudebench.shell.syntax.statement_parser import DECLARATIONS
+from claudebench.shell.visitor import Grammar, Visitor
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from tree_sitter import Node
-
     from claudebench.shell.command_builder import CommandBuilder
 
-_STATEMENTS: dict[str, Callable[[Visitor, Node], None]] = {
-    "program": Visitor.visit_statements,
-    "command": commands.visit_simple_command,
-    "list": pipelines.visit_list,
-    "pipeline": pipelines.visit_pipeline,
-    "redirected_statement": pipelines.visit_redirected,
-    "file_redirect": pipelines.visit_bare_redirect,
-    "negated_command": statements.visit_negated,
-    "subshell": statements.visit_subshell,
-    "compound_statement": statements.visit_compound,
-    "do_group": Visitor.visit_statements,
-    "if_statement": statements.visit_if,
-    "elif_clause": statements.visit_conditional,
-    "else_clause": statements.visit_conditional,
-    "while_statement": statements.visit_loop,
-    "c_style_for_statement": statements.visit_loop,
-    "for_statement": statements.visit_for,
-    "case_statement": statements.visit_case,
-    "case_item": statements.visit_case_item,
-    "function_definition": functions.define,
-    "variable_assignment": builtins.visit_assignment,
-    "variable_assignments": builtins.visit_assignment,
-    "declaration_command": builtins.visit_declaration,
-    "unset_command": builtins.visit_declaration,
-    "test_command": statements.visit_test,
-    "comment": statements.visit_comment,
-    "ERROR": Visitor.visit_error,
+_STATEMENTS: dict[type, Callable[[Visitor, Any], None]] = {
+    nodes.SimpleCommand: commands.visit_simple_command,
+    nodes.DeclarationCommand: builtins.visit_declaration,
+    nodes.AndOrList: pipelines.visit_list,
+    nodes.ShellPipeline: pipelines.visit_pipeline,
+    nodes.BackgroundJob: pipelines.visit_background_job,
+    nodes.RedirectedStatement: pipelines.visit_redirected,
+    nodes.StatementGroup: statements.visit_group,
+    nodes.IfStatement: statements.visit_if,
+    nodes.CaseStatement: statements.visit_case,
+    nodes.WhileLoop: statements.visit_loop,
+    nodes.ForLoop: statements.visit_for,
+    nodes.ConditionalExpression: statements.visit_conditional,
+    nodes.ArithmeticExpansion: statements.visit_arithmetic,
+    nodes.FunctionDefinition: functions.define,
 }
-_WORD_PARTS: dict[str, WordPartExpander] = {
-    "word": words.expand_plain,
-    "number": words.expand_plain,
-    "concatenation": words.expand_concatenation,
-    "string": words.expand_string,
-    "string_content": words.expand_string_content,
-    "raw_string": words.expand_raw_string,
-    "ansi_c_string": words.expand_ansi_string,
-    "translated_string": words.expand_translated_string,
-    "simple_expansion": expansions.expand_variable,
-    "expansion": expansions.expand_parameter,
-    "arithmetic_expansion": expansions.expand_arithmetic,
-    "command_substitution": expansions.expand_command_substitution,
-    "process_substitution": expansions.expand_process_substitution,
-    "brace_expression": words.expand_plain,
-    "variable_name": words.expand_plain,
-    "regex": words.expand_plain,
-    "extglob_pattern": words.expand_plain,
+_EXPANSIONS: dict[type, Callable[[Visitor, Any], str]] = {
+    nodes.ParameterExpansion: expansions.expand_parameter,
+    nodes.ArithmeticExpansion: expansions.expand_arithmetic,
+    nodes.CommandSubstitution: expansions.expand_command_substitution,
+    nodes.ProcessSubstitution: expansions.expand_process_substitution,
 }
 _PROGRAMS: dict[str, Callable[[Visitor, CommandBuilder], None]] = {
     **dict.fromkeys(WRAPPERS, follow_wrapper),
@@ -116,21 +89,22 @@ _PROGRAMS: dict[str, Callable[[Visitor, CommandBuilder], None]] = {
     "cd": builtins.change_directory,
     "pushd": builtins.change_directory,
     "popd": builtins.pop_directory,
-    **dict.fromkeys(("export", "declare", "typeset", "local", "readonly", "unset"), builtins.declare),
+    **dict.fromkeys(DECLARATIONS, builtins.declare),
+    "unset": assignments.assign_operands,
     "read": assignments.read,
     "mapfile": assignments.assign_lines,
     "readarray": assignments.assign_lines,
     "getopts": assignments.assign_operands,
     "printf": assignments.assign_printed,
     "let": assignments.assign_operands,
-    "test": assignments.check_subscripts,
+    **dict.fromkeys(("test", "["), assignments.check_subscripts),
     "wait": assignments.assign_operands,
     **dict.fromkeys(("hash", "enable", "compgen"), nested_shells.check_rebinding),
     "set": nested_shells.set_arguments,
     "shift": nested_shells.shift,
 }
 _RUNS_SCRIPTS = frozenset({"python", "pypy", "perl", "ruby", "node", "nodejs", "php", "tsx", "ts-node", "bun", "deno"})
-GRAMMAR = Grammar(_STATEMENTS, _WORD_PARTS, _PROGRAMS, visit_simple_line)
+GRAMMAR = Grammar(_STATEMENTS, _EXPANSIONS, _PROGRAMS)
 
 
 def is_known(program: str) -> bool:

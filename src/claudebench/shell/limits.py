@@ -1,24 +1,16 @@
-"""Limits on the work for one line. Exceeding one makes the result uncertain."""
+"""Limits on the work for one line. Exceeding one makes the result uncertain, and most make it partial."""
 
 LINE_BYTES_MAX = 16 * 1024
 SOURCE_BYTES_MAX = 24 * 1024  # the line and all scripts nested in it
 
-# syntax tree: parsing time grows with the square of ambiguous input
-TREE_ROUNDS_MAX = 75  # progress callbacks, one per 100 parser steps: about 2,200 nodes
-ERROR_ROUNDS = 4  # weight of a round in error recovery
-READ_BYTES = 256
-TREE_READS_MAX = 256  # of `READ_BYTES` each: 16 KiB of valid shell need up to 131
-UNBOUND_BYTES_MAX = 256  # shorter text is parsed without limits
-HEREDOCS_MAX = 256
-EXPANSIONS_MAX = 512
-NODES_MAX = 2048  # in all trees of a line
+PARSER_WORK_MAX = 16 * 1024  # steps of the parser in all texts of a line, about three for a word
+CHARS_PER_WORK = 4  # of a text that the parser reads again
 
 COMMANDS_MAX = 256
 DEPTH_MAX = 64  # nested statements
 NESTED_MAX = 8  # nested shells
 WRAPPERS_MAX = 16  # around one command
 RECURSION_MAX = 3  # active calls of one function
-JOINS_MAX = 256  # line continuations
 STEPS_MAX = 1536  # statements, words and parts of words
 WORDS_MAX = 64  # from one brace expansion
 BRACES_MAX = 16  # in one word

@@ -14,7 +14,7 @@ Language = Literal["bash", "powershell", "cmd", "applescript", "fish", "nushell"
 
 IndexRange = tuple[int, int]  # commands[start:end] of a script
 EMPTY_RANGE: IndexRange = (0, 0)
-ByteSpan = tuple[int, int]  # line[start:end] in bytes
+TextSpan = tuple[int, int]  # line[start:end]
 
 
 def has_unknown(text: str) -> bool:
@@ -52,7 +52,7 @@ class ShellCommand(msgspec.Struct, frozen=True, gc=False):
     assignments: tuple[tuple[str, str], ...] = ()
     redirects: tuple[Redirect, ...] = ()
     wrappers: tuple[str, ...] = ()  # programs that run this command, outermost first: `sudo`, `bash`
-    wrapper_spans: tuple[tuple[str, ByteSpan | None], ...] = ()  # the same without shells; None in a nested script
+    wrapper_spans: tuple[tuple[str, TextSpan | None], ...] = ()  # the same without shells; None in a nested script
     directory: str = ""  # working directory, relative to that of the line; "" if unchanged
     stdin: str | None = None  # None if unknown
     has_certain_stdin: bool = True
@@ -77,6 +77,7 @@ class ShellScript(msgspec.Struct, frozen=True, gc=False):
     commands: tuple[ShellCommand, ...]
     uncertain: tuple[str, ...] = ()  # reasons why the commands may be incomplete or wrong
     unchecked: tuple[str, ...] = ()  # parts that run and were not read, such as the code for `julia`
+    is_partial: bool = False  # a limit has ended the work before all commands were read; also uncertain
 
 
 class WrittenFile(msgspec.Struct):

@@ -1,26 +1,20 @@
-"""The entry point of the package.
-
-tree-sitter misreads a word that a line continuation splits. Such a line is parsed twice, the second time with its lines
-joined, and both results must agree. A line of PowerShell in a tool for bash is read in both languages.
-"""
+"""The entry point of the package. A line of PowerShell in a tool for bash is read in both languages."""
 
 from __future__ import annotations
 
+import re
 from functools import lru_cache
 from typing import TYPE_CHECKING
-
-from msgspec.structs import replace
 
 from claudebench.shell.bash.commands import follow_command
 from claudebench.shell.bash.functions import visit_uncalled_functions
 from claudebench.shell.command_builder import CommandBuilder, ExpandedWord, Stdin
 from claudebench.shell.grammar import GRAMMAR
 from claudebench.shell.languages.powershell import is_cmdlet, visit_powershell
-from claudebench.shell.limits import JOINS_MAX, LINE_BYTES_MAX
+from claudebench.shell.limits import LINE_BYTES_MAX
 from claudebench.shell.model import Language, ShellCommand, ShellScript, has_unknown
 from claudebench.shell.programs.other_shells import visit_other_shell
 from claudebench.shell.scope import Scope
-from claudebench.shell.unparsed import has_control, has_split_word, join_lines
 from claudebench.shell.visitor import ParseState, Visitor
 
 if TYPE_CHECKING:
@@ -28,6 +22,7 @@ if TYPE_CHECKING:
 
 CACHED_LINES_MAX = 1_000
 CACHED_CHARS_MAX = 500  # of a line
+_CONTROL = re.compile("[\x00-\x08\x0b-\x1f\x7f]")
 
 
 def parse(line: str, language: Language = "bash") -> ShellScript:
@@ -43,21 +38,15 @@ def _parse(line: str, language: Language) -> ShellScript:
     if len(line) > LINE_BYTES_MAX or (
         not line.isascii() and len(line.encode("utf-8", "surrogatepass")) > LINE_BYTES_MAX
     ):
-        return ShellScript((), (f"it is longer than {LINE_BYTES_MAX} bytes, so put long text into a file",))
-    joins = line.count("\\\n")
-    if joins > JOINS_MAX:
-        return ShellScript((), ("it has too many line continuations",))
+        return ShellScript((), (f"it is longer than {LINE_BYTES_MAX} bytes",), is_partial=True)
     state = ParseState()
+    visitor = Visitor(line, state, Scope(), GRAMMAR)
     if language != "bash":
-        visitor = Visitor(line, state, Scope(), GRAMMAR)
         _visit_to_end(visitor, lambda: visit_other_shell(visitor, line, CommandBuilder(), language))
         return _script_of(state)
-    _visit(line, state)
-    if joins and has_split_word(line):
-        whole = join_lines(line)
-        again = ParseState(nodes=state.nodes, steps=state.steps, chars=state.chars)
-        _visit(whole, again)
-        state = _merge_readings(state, again)
+    if _CONTROL.search(line):
+        state.mark_uncertain("it contains control characters")
+    _visit_to_end(visitor, visitor.visit_script)
     if "-" in line and any(is_cmdlet(command.program) for command in state.commands if "-" in command.program):
         visitor = Visitor(line, state, Scope(), GRAMMAR)
         _visit_to_end(visitor, lambda: visit_powershell(visitor, line, CommandBuilder()))
@@ -82,16 +71,8 @@ _parse_cached = lru_cache(maxsize=CACHED_LINES_MAX)(_parse)
 
 
 def _script_of(state: ParseState) -> ShellScript:
-    return ShellScript(tuple(state.commands), tuple(state.uncertain), tuple(state.unchecked))
-
-
-def _visit(line: str, state: ParseState) -> None:
-    if has_control(line):
-        state.mark_uncertain("it contains control characters")
-        if "\0" in line:
-            return
-    visitor = Visitor(line, state, Scope(), GRAMMAR)
-    _visit_to_end(visitor, visitor.visit_script)
+    is_partial = any(state.uncertain.values())
+    return ShellScript(tuple(state.commands), tuple(state.uncertain), tuple(state.unchecked), is_partial)
 
 
 def _visit_to_end(visitor: Visitor, visit: Callable[[], object]) -> None:
@@ -101,18 +82,6 @@ def _visit_to_end(visitor: Visitor, visit: Callable[[], object]) -> None:
         visitor.run_traps(at_exit=True)
         visit_uncalled_functions(visitor.state)
     except RecursionError:
-        visitor.state.mark_uncertain("it is nested too deeply or runs too many commands")
+        visitor.state.mark_partial("it is nested too deeply or runs too many commands")
     finally:
         visitor.state.functions.clear()  # breaks a reference cycle that keeps the syntax tree alive
-
-
-def _merge_readings(first: ParseState, whole: ParseState) -> ParseState:
-    bare = [[word.replace("\\\n", "") for word in command.words] for command in first.commands]
-    if bare != [list(command.words) for command in whole.commands]:
-        first.mark_uncertain("a line continuation splits a word")
-    first.commands += [
-        replace(c, wrapper_spans=tuple((name, None) for name, _ in c.wrapper_spans)) for c in whole.commands
-    ]
-    first.uncertain.update(whole.uncertain)
-    first.unchecked.update(whole.unchecked)
-    return first

@@ -25,6 +25,7 @@ _WITHOUT_SEPARATORS = {ord(mark): char for char, mark in _SEPARATORS.items()}
 _MARKED_TILDE = _QUOTED["~"]
 _FIELD_END = re.compile("[ \t\n\U0010f102-\U0010f17f]+")
 _ANSI = re.compile(r"\\(x\{|x[0-9A-Fa-f]{1,2}|u[0-9A-Fa-f]{1,4}|U[0-9A-Fa-f]{1,8}|[0-7]{1,3}|c.|.)", re.DOTALL)
+_SUBSTITUTION = re.compile(r"(?<!\\)(?:\\\\)*(?:`|\$\()")
 _ECHO_QUOTE = re.compile(r"""((?<!\\)(?:\\\\)*)\\(['"?])""")
 _ECHO_OCTAL = re.compile(r"((?<!\\)(?:\\\\)*)\\0([0-7]{0,3})")
 _ANSI_NAMED = {"a": "\a", "b": "\b", "e": "\x1b", "E": "\x1b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v"}
@@ -35,6 +36,11 @@ def _replace(text: str, table: Mapping[str, str]) -> str:
     for char, replacement in table.items():
         text = text.replace(char, replacement)
     return text
+
+
+def has_substitution(text: str) -> bool:
+    """Whether a text would run a command if bash expanded it again."""
+    return ("`" in text or "$(" in text) and _SUBSTITUTION.search(text) is not None
 
 
 def mark_quoted(text: str) -> str:

@@ -6,62 +6,49 @@ handlers return to the visitor for nested nodes, and the visitor finds the next 
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
-from tree_sitter import Node
 
 from claudebench.shell.command_builder import CommandBuilder, Stdin
 from claudebench.shell.limits import (
     COMMANDS_MAX,
     DEPTH_MAX,
     LINE_BYTES_MAX,
-    NODES_MAX,
+    PARSER_WORK_MAX,
     SOURCE_BYTES_MAX,
     STEPS_MAX,
     VALUE_SOURCES_MAX,
 )
 from claudebench.shell.model import EMPTY_RANGE, UNKNOWN, IndexRange, ShellCommand, WrittenFile, resolve_directory
-from claudebench.shell.quoting import mark_braces, mark_separators
+from claudebench.shell.quoting import mark_braces, mark_quoted, mark_separators
 from claudebench.shell.scope import UNKNOWN_VALUE, VariableValue
-from claudebench.shell.syntax import find_split_words, insert_braces, parse_tree
-from claudebench.shell.unparsed import has_escaped_blank, has_lone_escaped_blank, has_substitution
+from claudebench.shell.syntax.nodes import FunctionDefinition, LiteralText
+from claudebench.shell.syntax.statement_parser import parse_bash
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping
 
     from claudebench.shell.scope import Scope
-
-_INERT = frozenset({"raw_string", "comment", "ansi_c_string", "`", "$(", "<(", ">(", "heredoc_end", "heredoc_start"})
-_PARTS_WITH_COMMANDS = frozenset(
-    {"command_substitution", "process_substitution", "string", "expansion", "word", "concatenation"}
-)
-
-
-class WordPartExpander(Protocol):
-    """Returns the expanded text of a part of a word, with quoted special characters marked."""
-
-    def __call__(self, visitor: Visitor, node: Node, /, *, quoted: bool) -> str: ...
+    from claudebench.shell.syntax.nodes import Statement, WordPart
 
 
 class Grammar(NamedTuple):
-    statements: Mapping[str, Callable[[Visitor, Node], None]]
-    word_parts: Mapping[str, WordPartExpander]
+    statements: Mapping[type, Callable[[Visitor, Any], None]]
+    expansions: Mapping[type, Callable[[Visitor, Any], str]]  # return text with quoted special characters marked
     programs: Mapping[str, Callable[[Visitor, CommandBuilder], None]]
-    visit_simple_line: Callable[[Visitor], bool]  # returns False if a syntax tree is needed
 
 
 class ParseState(msgspec.Struct):
     """Results and counters of a line, shared with all scripts nested in it."""
 
     commands: list[ShellCommand] = []
-    uncertain: dict[str, None] = {}
+    uncertain: dict[str, bool] = {}  # each reason, and whether it has left commands unread
     unchecked: dict[str, None] = {}
-    functions: dict[str, list[tuple[Visitor, Node]]] = {}
+    functions: dict[str, list[tuple[Visitor, FunctionDefinition]]] = {}
     visited_functions: set[int] = set()
-    nodes: int = 0  # this and the next three are compared with limits
+    parser_work: int = 0  # this and the next three are compared with limits
     steps: int = 0
     chars: int = 0
     bytes: int = 0
@@ -74,7 +61,11 @@ class ParseState(msgspec.Struct):
     active_scripts: list[tuple[str, ...]] = []  # see `follow_written_script`
 
     def mark_uncertain(self, reason: str) -> None:
-        self.uncertain[reason] = None
+        self.uncertain[reason] = False
+
+    def mark_partial(self, reason: str) -> None:
+        """Report that a limit leaves commands unread."""
+        self.uncertain[reason] = True
 
     def mark_unchecked(self, part: str) -> None:
         """Add a part that runs and was not read to `ShellScript.unchecked`."""
@@ -87,12 +78,12 @@ class ParseState(msgspec.Struct):
         If the block exceeds a limit, the rest of the line may still use half of what was left before.
         """
         before, self.uncertain = self.uncertain, {}
-        steps, nodes, size = self.steps, self.nodes, self.bytes
+        steps, work, size = self.steps, self.parser_work, self.bytes
         yield
         if self.uncertain:
             self.mark_unchecked(part)
             self.steps = min(self.steps, (steps + STEPS_MAX) // 2)
-            self.nodes = min(self.nodes, (nodes + NODES_MAX) // 2)
+            self.parser_work = min(self.parser_work, (work + PARSER_WORK_MAX) // 2)
             self.bytes = min(self.bytes, (size + SOURCE_BYTES_MAX - LINE_BYTES_MAX) // 2)
         self.uncertain = before
 
@@ -100,7 +91,7 @@ class ParseState(msgspec.Struct):
         self.steps += 1
         if self.steps <= STEPS_MAX:
             return False
-        self.mark_uncertain("it is too complex")
+        self.mark_partial("it is too complex")
         return True
 
     def commands_since(self, first: int) -> IndexRange:
@@ -130,26 +121,6 @@ class Visitor:
         self.ambiguous_variables: dict[str, VariableValue] = {}  # those used so far that may have another value
         self.conditional_changes: dict[str, VariableValue | None] = {}  # variables set after `&&`, with old values
         self.code = code
-        self.source = b""  # this and the next four are set when a syntax tree is needed
-        self.is_ascii = self.is_multiline = self.has_escaped_blank = self.has_braces = False
-        self.inserted: list[int] = []  # positions of braces that the text did not have
-
-    def _read(self, source: bytes) -> None:
-        self.source = source
-        self.is_ascii = source.isascii()
-        self.has_escaped_blank = has_escaped_blank(source)
-        self.is_multiline = b"\n" in source
-        self.has_braces = b"{" in source or b"}" in source
-        self.code = source.decode("utf-8", "surrogatepass")
-
-    def original_offset(self, offset: int) -> int:
-        """Return the position in the text as it was written."""
-        return offset - bisect_left(self.inserted, offset)
-
-    def text(self, node: Node) -> str:
-        if self.is_ascii:
-            return self.code[node.start_byte : node.end_byte]
-        return self.source[node.start_byte : node.end_byte].decode("utf-8", "surrogatepass")
 
     def stdin_of(self, command: CommandBuilder) -> Stdin:
         """Return what a command reads: its own input, or that of the shell."""
@@ -174,114 +145,42 @@ class Visitor:
         self.ambiguous_variables = before
 
     def visit_script(self) -> None:
-        if not self.grammar.visit_simple_line(self):
-            self._visit_tree()
+        tree = parse_bash(self.code, self.state.parser_work)
+        self.state.parser_work = tree.work
+        if tree.work > PARSER_WORK_MAX:
+            self.state.mark_partial("it is too complex")
+        elif tree.error:
+            self.state.mark_uncertain(f"it cannot be parsed ({tree.error})")
+        self.visit_statements(tree.statements)
 
-    def _visit_tree(self) -> None:
-        self._read(self.code.encode("utf-8", "surrogatepass"))
-        root = parse_tree(self.source)
-        if root is not None and (positions := find_split_words(self.source, root)):
-            self._read(insert_braces(self.source, positions))
-            self.inserted = [position + count for count, position in enumerate(positions)]
-            root = parse_tree(self.source)
-        if root is None:
-            self.state.mark_uncertain("it takes too long to parse")
-            return
-        if self.has_escaped_blank and has_lone_escaped_blank(self.source):
-            self.state.mark_uncertain("a word begins with an escaped space")
-        if root.has_error:
-            self.state.mark_uncertain("it cannot be parsed")
-        self.state.nodes += root.descendant_count
-        if self.state.nodes > NODES_MAX:
-            self.state.mark_uncertain("it is too complex")
-        else:
-            self.visit_statement(root)
-
-    def visit_statement(self, node: Node) -> None:
-        handle = self.grammar.statements.get(node.type)
-        if handle is None:
-            self.state.mark_uncertain(f"it contains an unsupported construct ({node.type})")
-            self.find_commands(node)
-            return
+    def visit_statement(self, node: Statement) -> None:
         if self.state.depth > DEPTH_MAX or len(self.state.commands) > COMMANDS_MAX:
-            self.state.mark_uncertain("it is nested too deeply or runs too many commands")
-            return
-        if self.state.exceeds_step_limit():
-            return
-        self.state.depth += 1
-        handle(self, node)
-        self.state.depth -= 1
+            self.state.mark_partial("it is nested too deeply or runs too many commands")
+        elif not self.state.exceeds_step_limit():
+            self.state.depth += 1
+            self.grammar.statements[type(node)](self, node)
+            self.state.depth -= 1
 
-    def visit_statements(self, node: Node) -> None:
-        children = node.children
-        for index, child in enumerate(children):
-            if len(self.state.commands) > COMMANDS_MAX:
-                self.state.mark_uncertain("it is nested too deeply or runs too many commands")
+    def visit_statements(self, statements: Iterable[Statement]) -> None:
+        for statement in statements:
+            self.visit_statement(statement)
+            if self.conditional_changes:
+                self.mark_changes_uncertain()
+            if self.state.steps > STEPS_MAX or len(self.state.commands) > COMMANDS_MAX:
+                self.state.mark_partial("it is too complex")
                 return
-            if child.is_named:
-                if index + 1 < len(children) and children[index + 1].type == "&":
-                    self._visit_in_background(child)
-                else:
-                    self.visit_statement(child)
-                if self.conditional_changes:
-                    self.mark_changes_uncertain()
-            elif child.is_missing:
-                self._report_missing(child)
 
-    def _visit_in_background(self, node: Node) -> None:
-        with self.subshell():
-            self.scope.background = True
-            self.visit_statement(node)
-
-    def expand_part(self, node: Node, *, quoted: bool) -> str:
-        if self.state.exceeds_step_limit():
-            return UNKNOWN
-        handle = self.grammar.word_parts.get(node.type)
-        if handle is None:
-            self.find_commands(node)
-            if node.is_named or node.is_missing:
-                self.state.mark_uncertain(f"it contains an unsupported construct ({node.type})")
-            return UNKNOWN
-        return handle(self, node, quoted=quoted)
-
-    def find_commands(self, node: Node) -> None:
-        """Find commands in a node whose own value is not needed."""
-        if node.type in _PARTS_WITH_COMMANDS:
-            self.expand_part(node, quoted=True)
-        elif node.type == "ERROR":
-            self.visit_error(node)
-        elif node.type in self.grammar.statements:
-            self.visit_statement(node)
-        elif node.child_count == 0:
-            self._check_leaf(node)
-        else:
-            for child in node.children:
-                self.find_commands(child)
-
-    def find_commands_in_children(self, *nodes: Node) -> None:
-        for node in nodes:
-            for child in node.children or [node]:
-                self.find_commands(child)
-
-    def visit_error(self, node: Node) -> None:
-        self.state.mark_uncertain("it cannot be parsed")
-        for child in node.named_children:
-            self.visit_part(child)
-
-    def visit_part(self, node: Node) -> None:
-        if node.type in self.grammar.statements:
-            self.visit_statement(node)
-        else:
-            self.find_commands(node)
-
-    def _check_leaf(self, node: Node) -> None:
-        if node.is_missing:
-            self._report_missing(node)
-        elif node.type not in _INERT and has_substitution(self.text(node)):
-            self.state.mark_uncertain("it contains a substitution that cannot be parsed")
-
-    def _report_missing(self, node: Node) -> None:
-        self.state.mark_uncertain(f"it is incomplete: {node.type} is missing")
+    def expand_parts(self, parts: Iterable[WordPart]) -> str:
+        """Visit the commands in the parts of a word. Return its text, with quoted special characters marked."""
+        texts = []
+        for part in parts:
+            if self.state.exceeds_step_limit():
+                return UNKNOWN
+            if isinstance(part, LiteralText):
+                texts.append(mark_quoted(part.text) if part.is_quoted else part.text)
+            else:
+                texts.append(self.grammar.expansions[type(part)](self, part))
+        return "".join(texts)
 
     def mark_unquoted(self, value: str) -> str:
         """Mark the result of an unquoted expansion: it is split and globbed, but its braces are not expanded."""

@@ -71,16 +71,12 @@ def test_wrappers_are_removed(line: str) -> None:
 @for_each_row(
     "line",
     [
-        "r\\\nm x", "cat <<E\n`rm x`\nE", "echo ${x:-`rm x`}", "! { rm x; }", "time { rm x; }", "coproc N { rm x; }",
-        "echo `echo \\`rm x\\``", "cat <<E; rm x\nfoo\nE", "cat <<A <<B\na\nA\nb\nB", "exec 3<>x", "((a); (b))",
-        "{rm,-rf,/}", "{declare -x V=a; b; }", "$X a", '"$@"', "a $(", "x='$(rm)'", "cat f | sh", "source <(gen)",
-        'bash -c "a $X"', "/bin/r? x",
-        "echo ${x@P}", "declare -n a=b", 'echo "$ $(rm x)"', "echo \\ #; rm x", "a\0b", "xargs sh -c",
-        "cat <<E\nfoo\\\nE\n'\nE\nrm x #'", "eval $X",
+        "{declare -x V=a; b; }", "$X a", '"$@"', "a $(", "x='$(rm)'", "cat f | sh", "source <(gen)", 'bash -c "a $X"',
+        "/bin/r? x", "echo ${x@P}", "declare -n a=b", "a\0b", "xargs sh -c", "eval $X",
     ],
 )  # fmt: skip
 def test_ambiguous_lines_are_uncertain(line: str) -> None:
-    """Syntax that tree-sitter misreads, unknown programs and unknown code are uncertain."""
+    """Invalid syntax, unknown programs and unknown code are uncertain."""
     assert parse(line).uncertain
 
 
@@ -90,6 +86,7 @@ def test_a_line_over_the_limit_is_not_parsed() -> None:
 
     assert script.commands == ()
     assert script.uncertain
+    assert script.is_partial
 
 
 @pytest.mark.parametrize(
@@ -149,10 +146,10 @@ def test_a_conditional_assignment_is_uncertain() -> None:
 
 
 def test_wrappers_are_located_in_the_text_as_written() -> None:
-    """Braces that the parser inserts do not move the part that a rewrite removes."""
-    line = "a $X-$Y-$Z.b && sudo b"
+    """The part that a rewrite removes is counted in characters, also inside backticks."""
+    line = "a \u20ac && V=`sudo b`"
 
-    assert [line[slice(*span)] for _, span in parse(line).commands[-1].wrapper_spans if span] == ["sudo "]
+    assert [line[slice(*span)] for _, span in parse(line).commands[-2].wrapper_spans if span] == ["sudo "]
 
 
 def test_ansi_strings_are_decoded() -> None:

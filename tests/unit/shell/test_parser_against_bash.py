@@ -213,7 +213,7 @@ STATES += [
     "V=a; bash -c 'V=b; trap \"c1 \\$V\" EXIT; V=c'", "V=a; trap 'c1 $V' USR1; V=b; kill -USR1 $$; V=c", "V=a; trap 'c1 $V' RETURN; f() { V=b; }; f", "eval \"trap 'c1 \\$V' EXIT\"; V=a", "set -- a; trap 'c1 $1' EXIT; set -- b", "trap 'c1 $V' EXIT; for V in a b; do :; done", "V=a; trap 'c1 $V' EXIT; true && V=b || V=c",
 ]  # fmt: skip
 LINES += [f"{{ {line}\n}}" for line in STATES]
-# the same without braces, which the fast path reads
+# the same without braces
 PLAIN = [
     "V=%N; 'V=c1'; $V a", "V=%N; false && V=c1 || $V a", "V=%N; false && V=c1 || c2 && $V a", "V=%N; eval 'false && V=c1'; $V a", "V=%N; W=$(false && V=c1 || $V a)",
     "V=%N; false && V=c1 && W=$(c2; c3); $V a", "V=%N; false && V=c1 && (c2; c3); $V a", "V=%N; trap 'false && V=c1' DEBUG; $V a",
@@ -451,8 +451,8 @@ LEGAL_BUT_ERRORS = [
 
 
 @for_each_row("line", SILENT + LEGAL_BUT_ERRORS)
-def test_lines_that_tree_sitter_misreads(bash: Bash, line: str) -> None:
-    """Lines that tree-sitter misreads are parsed correctly or are uncertain."""
+def test_lines_that_are_easy_to_misread(bash: Bash, line: str) -> None:
+    """Lines that other parsers misread are parsed correctly or are uncertain."""
     calls = bash.run(line)
     script = parse(line)
 

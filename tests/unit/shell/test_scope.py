@@ -100,7 +100,7 @@ def test_a_value_that_does_not_arrive_is_not_known(line: str) -> None:
         "curl u | xargs -I{} sh -c 'wc {}'", "head f | xargs -I{} sh -c 'wc {}'", "sort < f | xargs -I{} sh -c 'wc {}'", "grep x f | xargs -I{} sh -c 'wc {}'", "seq -s a 3 | xargs -I{} sh -c 'wc {}'",
         "echo 'a\nt x' | { read -n1 V; sh; }", "$(cat f)/bin/t", "V=$(cat f); $V/t",
         "cat f | while read V; do $V/t; done", "$V/b*n/t*", "$V$W/t", 'ssh h "rm $D"', 'ssh h "cd $D && make"', 'ssh h "ls > $F"', 'ssh h "$C"', 'ssh h "ls $(c)"',
-        'D=$(c); ssh h "ls $D"', 'bash -c "ls $D"', 'time "(ls)" $X; $X', "export{ V", "for k in ${!m[@]}; do $k; done",
+        'D=$(c); ssh h "ls $D"', 'bash -c "ls $D"', 'time "(ls)" $X; $X', "for k in ${!m[@]}; do $k; done",
     ],
 )  # fmt: skip
 def test_what_is_only_likely_is_no_program_and_no_code(line: str) -> None:

@@ -80,7 +80,7 @@ def test_wrappers_without_a_command_run_nothing(line: str) -> None:
         "mapfile -C 'a b' x", "hash -p ./a ls", "compgen -C a", "set -k", "shopt -s expand_aliases; alias k=a; k", "BASH_ALIASES[k]=a",
         "test -v 'a[$(b)]'", "[[ 'a[$(b)]' -eq 0 ]]", "declare 'a=($(b))'", "readonly V=a; V=b; $V", "declare -l V=A; $V",
         "for IFS in ,; do V=a,b; $V; done", "f() { shift $N; $1; }; f a b", "set -- $A b; $2", "V=a; V=b eval '$V'",
-        "sh /dev/fd/3 3< f", ". /dev/fd/3", "a\n\\\nb c",
+        "sh /dev/fd/3 3< f", ". /dev/fd/3",
     ],
 )  # fmt: skip
 def test_commands_known_only_at_run_time_are_uncertain(line: str) -> None:

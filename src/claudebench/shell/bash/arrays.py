@@ -12,29 +12,24 @@ from claudebench.shell.quoting import mark_quoted_value
 from claudebench.shell.scope import ARGUMENTS, UNKNOWN_VALUE, VariableValue, array_value
 
 if TYPE_CHECKING:
-    from tree_sitter import Node
-
     from claudebench.shell.visitor import Visitor
 
 _LIST = re.compile(r"\$(?:[@*]|\{(?:(\w+)\[[@*]\]|[@*])(?::(\d+)(?::(\d+))?)?\})")
 _ELEMENT = re.compile(r"\$\{(\w+)\[(-?\d+)\]\}")
-_QUOTED_LIST_NODES = 3  # quote, expansion, quote
 
 
-def expand_quoted_array(visitor: Visitor, node: Node) -> list[ExpandedWord] | None:
-    """Return the words of a list that is alone in quotes, such as `"$@"`, or None if it is not one or is unknown."""
-    if node.child_count != _QUOTED_LIST_NODES or "@" not in (text := visitor.text(node)):
-        return None
-    match = _LIST.fullmatch(text[1:-1])
+def expand_quoted_array(visitor: Visitor, source: str) -> tuple[VariableValue, ...] | None:
+    """Return the items of a list that is alone in quotes, such as `"$@"`, or None if it is not one or is unknown."""
+    match = _LIST.fullmatch(source) if "@" in source else None
     items = _items(visitor, match) if match else None
     if items is None:
         return None
     visitor.state.steps += len(items)
     visitor.state.chars += sum(len(item.text) for item in items)
     if visitor.state.chars > EXPANDED_CHARS_MAX or visitor.state.exceeds_step_limit():
-        visitor.state.mark_uncertain("a word becomes too long after expansion")
-        return [ExpandedWord(UNKNOWN, node.start_byte, sure=False)]
-    return [ExpandedWord(item.text, node.start_byte, item.sure) for item in items]
+        visitor.state.mark_partial("a word becomes too long after expansion")
+        return (UNKNOWN_VALUE,)
+    return items
 
 
 def expand_array(visitor: Visitor, text: str, *, quoted: bool) -> str | None:

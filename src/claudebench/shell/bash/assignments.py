@@ -3,28 +3,25 @@
 from __future__ import annotations
 
 import re
-from functools import partial
 from itertools import zip_longest
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
 from claudebench.shell.bash.alternatives import each_alternative
+from claudebench.shell.bash.expansions import expand_twice
 from claudebench.shell.bash.nested_shells import follow_written_script, visit_nested_script, word_values
 from claudebench.shell.bash.stdout import printf_output
 from claudebench.shell.bash.words import expand_unsplit, expand_word
 from claudebench.shell.command_builder import CommandBuilder, ExpandedWord, Stdin, substitutions_of
 from claudebench.shell.limits import ELEMENTS_MAX, READS_MAX, VALUE_SOURCES_MAX
 from claudebench.shell.model import EMPTY_RANGE, UNKNOWN, UNKNOWN_NONEMPTY, has_unknown
+from claudebench.shell.quoting import has_substitution
 from claudebench.shell.scope import UNKNOWN_VALUE, VariableValue, array_value
-from claudebench.shell.unparsed import has_adjacent_words, has_substitution
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from tree_sitter import Node
-
     from claudebench.shell.model import IndexRange
+    from claudebench.shell.syntax.nodes import ShellAssignment, ShellWord
     from claudebench.shell.visitor import Visitor
 
 _COMMAND_VARIABLES = frozenset({  # some program runs their value as a shell command
@@ -43,42 +40,24 @@ _REBINDING_VARIABLES = frozenset({"BASH_ALIASES", "BASH_CMDS"})
 _NAME = re.compile(r"[A-Za-z_]\w*")
 _PLAIN_READ = re.compile(r"read(?: -[ers]+)*((?: [A-Za-z_]\w*)*)")
 _PLAIN_MAPFILE = re.compile(r"(?:mapfile|readarray) -t ([A-Za-z_]\w*)")
-_PLAIN_ELEMENT = re.compile(r"\w+\[(\d{1,3})\]=[\"']?([\w./~:@%+-]+)[\"']?")
+_PLAIN_ELEMENT = re.compile(r"(\d{1,3})\]=([\w./~:@%+-]+)")
 _SUBSCRIPT = re.compile(r"\[.*\]\+?=", re.DOTALL)
 _SUBSCRIPT_SUBSTITUTION = re.compile(r"\[[^\]]*(\$\(|`)")
 
 
-class PendingAssignment(Protocol):
-    """Evaluates an assignment and returns what it sets."""
-
-    def __call__(self) -> list[tuple[str, str]]: ...
-
-
-def assign(visitor: Visitor, node: Node) -> list[tuple[str, str]]:
-    if not node.named_children:
-        visitor.state.mark_uncertain("an assignment cannot be parsed")
-        return []
-    name_node, *values = node.named_children
-    name = visitor.text(name_node)
-    if name_node.type != "variable_name":
-        return _assign_element(visitor, node, name.partition("[")[0])
-    appends = "+=" in (child.type for child in node.children)
-    if values and values[0].type == "array":
-        return _assign_array(visitor, name, values[0], appends=appends)
-    if appends and visitor.scope.variables.get(name, UNKNOWN_VALUE).items is not None:
-        return _assign_element(visitor, node, name)
-    expand = partial(visitor.expand_part, values[0], quoted=False) if values else str
-    return assign_text(visitor, name, expand, appends=appends)
-
-
-def assign_text(
-    visitor: Visitor, name: str, expand: Callable[[], str], *, appends: bool = False
-) -> list[tuple[str, str]]:
-    """Set a variable to the text that `expand` returns with special characters marked."""
+def assign(visitor: Visitor, node: ShellAssignment) -> list[tuple[str, str]]:
+    """Evaluate an assignment and return what it sets."""
+    name, appends = node.name, node.operator == "+="
+    if node.elements is not None:
+        return _assign_array(visitor, name, node.elements, appends=appends)
+    if node.operator == "[" or (appends and visitor.scope.variables.get(name, UNKNOWN_VALUE).items is not None):
+        return _assign_element(visitor, node)
     before, visitor.value_sources = visitor.value_sources, {}
     with visitor.collect_ambiguous() as ambiguous:
-        word = expand_unsplit(visitor, expand)
-    others = [expand_unsplit(visitor, expand).text for _ in each_alternative(visitor, ambiguous)] if ambiguous else []
+        word = expand_unsplit(visitor, node.value)
+    others = (
+        [expand_unsplit(visitor, node.value).text for _ in each_alternative(visitor, ambiguous)] if ambiguous else []
+    )
     sources = visitor.take_value_sources(before) + substitutions_of([word])
     if appends:
         current = visitor.scope.variables.get(name, UNKNOWN_VALUE)
@@ -90,13 +69,13 @@ def assign_text(
     return [(name, word.text)]
 
 
-def _assign_element(visitor: Visitor, node: Node, name: str) -> list[tuple[str, str]]:
+def _assign_element(visitor: Visitor, node: ShellAssignment) -> list[tuple[str, str]]:
     """Evaluate `a[0]=x`. Unless index and value are plain, the whole array is unknown afterwards."""
+    name = node.name
     current = visitor.scope.variables.get(name, array_value(()))
-    for child in node.children:
-        visitor.find_commands(child)
+    expand_twice(visitor, node.value.parts)
     _store(visitor, name, ExpandedWord(UNKNOWN, sure=False), ())
-    plain = _PLAIN_ELEMENT.fullmatch(visitor.text(node))
+    plain = _PLAIN_ELEMENT.fullmatch(node.value.literal or "") if node.operator == "[" else None
     if plain and current.items is not None and int(plain[1]) <= len(current.items) < ELEMENTS_MAX:
         items = list(current.items)
         items[int(plain[1]) : int(plain[1]) + 1] = [VariableValue(plain[2], sure=True)]
@@ -104,10 +83,10 @@ def _assign_element(visitor: Visitor, node: Node, name: str) -> list[tuple[str, 
     return [(name, UNKNOWN)]
 
 
-def _assign_array(visitor: Visitor, name: str, node: Node, *, appends: bool) -> list[tuple[str, str]]:
+def _assign_array(visitor: Visitor, name: str, words: list[ShellWord], *, appends: bool) -> list[tuple[str, str]]:
     before, visitor.value_sources = visitor.value_sources, {}
     with visitor.collect_ambiguous() as ambiguous:
-        elements = _elements(visitor, node)
+        elements = [element for word in words for element in expand_word(visitor, word)]
     if ambiguous:
         elements = [replace(element, sure=False) for element in elements]
     current = visitor.scope.variables.get(name, UNKNOWN_VALUE)
@@ -123,18 +102,6 @@ def _assign_array(visitor: Visitor, name: str, node: Node, *, appends: bool) -> 
     if not is_unknown and len(items) <= ELEMENTS_MAX and (current.items is not None or not appends):
         visitor.scope.set_value(name, array_value(items), sources[:VALUE_SOURCES_MAX])
     return [(name, UNKNOWN)]
-
-
-def _elements(visitor: Visitor, node: Node) -> list[ExpandedWord]:
-    elements: list[ExpandedWord] = []
-    if has_adjacent_words([child for child in node.children if child.type in visitor.grammar.word_parts]):
-        visitor.state.mark_uncertain("the end of a word is unclear")
-    for child in node.children:
-        if child.type in visitor.grammar.word_parts:
-            elements += expand_word(visitor, child)
-        else:
-            visitor.find_commands(child)
-    return elements
 
 
 def _store(visitor: Visitor, name: str, word: ExpandedWord, sources: tuple[IndexRange, ...]) -> None:

@@ -1,26 +1,21 @@
-"""Builtins that change variables or the working directory, and assignments without a command."""
+"""Builtins that change variables or the working directory."""
 
 from __future__ import annotations
 
 import re
-from functools import partial
 from typing import TYPE_CHECKING
 
-from claudebench.shell.bash.assignments import assign, assign_operands, check_subscripts
+from claudebench.shell.bash.assignments import assign, check_subscripts
 from claudebench.shell.bash.commands import add_command
 from claudebench.shell.bash.words import expand_word
 from claudebench.shell.bash.written_files import resolve_link
-from claudebench.shell.command_builder import CommandBuilder, ExpandedWord
+from claudebench.shell.command_builder import CommandBuilder
 from claudebench.shell.model import UNKNOWN, resolve_directory
+from claudebench.shell.quoting import has_substitution
 from claudebench.shell.scope import UNKNOWN_VALUE
-from claudebench.shell.unparsed import has_adjacent_words, has_substitution, spans_lines
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from tree_sitter import Node
-
-    from claudebench.shell.bash.assignments import PendingAssignment
+    from claudebench.shell.syntax.nodes import DeclarationCommand
     from claudebench.shell.visitor import Visitor
 
 _ASSIGNED = re.compile(r"([A-Za-z_]\w*)(?:=(.*))?", re.DOTALL)
@@ -28,43 +23,20 @@ _DECLARES_LOCAL = ("local", "declare", "typeset")
 _VALUE_ATTRIBUTES = re.compile(r"[-+]\w*[rilucn]")
 
 
-def visit_assignment(visitor: Visitor, node: Node) -> None:
-    nodes = node.named_children if node.type == "variable_assignments" else [node]
-    follow_assignments(visitor, [partial(assign, visitor, child) for child in nodes])
-
-
-def follow_assignments(visitor: Visitor, assignments: Iterable[PendingAssignment]) -> None:
-    """Follow assignments without a command, which later commands see."""
+def visit_declaration(visitor: Visitor, node: DeclarationCommand) -> None:
     first = len(visitor.state.commands)
-    command = CommandBuilder(wrappers=visitor.outer.wrappers, wrapper_spans=visitor.outer.wrapper_spans)
-    for each in assignments:
-        command.assignments += each()
+    words = [each for word in node.words for each in expand_word(visitor, word)]
+    if not words:  # beyond a limit
+        return
+    command = CommandBuilder(words, wrappers=visitor.outer.wrappers)
+    if command.name in _DECLARES_LOCAL and all(word.text != "-g" for word in words):
+        for name in [each.name for each in node.assignments] + [word.text.partition("=")[0] for word in words[1:]]:
+            visitor.scope.hide(name)
+    command.assignments = [pair for each in node.assignments for pair in assign(visitor, each)]
     command.substitutions = visitor.state.commands_since(first)
-    add_command(visitor, command)
-
-
-def visit_declaration(visitor: Visitor, node: Node) -> None:
-    first = len(visitor.state.commands)
-    command = CommandBuilder(
-        [ExpandedWord(visitor.text(node.children[0]), node.start_byte)], wrappers=visitor.outer.wrappers
-    )
-    if visitor.is_multiline and spans_lines(visitor.source, node):
-        visitor.state.mark_uncertain("the end of a command is unclear")
-    if has_adjacent_words(node.children):
-        visitor.state.mark_uncertain("the end of a word is unclear")
-    if command.name in _DECLARES_LOCAL and "-g" not in visitor.text(node).split():
-        for child in node.named_children:
-            visitor.scope.hide(visitor.text(child).partition("=")[0].rstrip("+"))
-    for child in node.children[1:]:
-        if child.type == "variable_assignment":
-            command.assignments += assign(visitor, child)
-        elif child.type == "ERROR":
-            visitor.visit_error(child)
-        else:
-            command.words += expand_word(visitor, child)
-    command.substitutions = visitor.state.commands_since(first)
-    if node.type == "unset_command":
-        assign_operands(visitor, command)
+    for quoted in (_ASSIGNED.fullmatch(word.text) for word in words[1:] if "=" in word.text):  # `export "A=b"`
+        if quoted:
+            visitor.scope.assign(quoted[1], quoted[2], sure=False)
     _check_attributes(visitor, command)
     _export(visitor, command)
     add_command(visitor, command)

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import re
-from functools import partial
-from itertools import chain
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -13,9 +11,9 @@ from claudebench.shell.bash.alternatives import each_alternative
 from claudebench.shell.bash.assignments import assign
 from claudebench.shell.bash.functions import call
 from claudebench.shell.bash.nested_shells import SHELLS, code_from, shell
-from claudebench.shell.bash.redirects import REDIRECTS, add_redirect
+from claudebench.shell.bash.redirects import add_redirect
 from claudebench.shell.bash.task_files import follow_tasks
-from claudebench.shell.bash.words import expand_dollar, expand_word, is_plain
+from claudebench.shell.bash.words import expand_word
 from claudebench.shell.bash.written_files import (
     interpreters_of,
     is_program,
@@ -27,27 +25,19 @@ from claudebench.shell.bash.written_files import (
 from claudebench.shell.command_builder import CommandBuilder, ExpandedWord, Stdin, substitutions_of
 from claudebench.shell.limits import COMMANDS_MAX
 from claudebench.shell.model import EMPTY_RANGE, UNKNOWN, UNKNOWN_NONEMPTY, ShellCommand
-from claudebench.shell.unparsed import spans_lines
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from tree_sitter import Node
-
-    from claudebench.shell.bash.assignments import PendingAssignment
-    from claudebench.shell.scope import VariableValue
+    from claudebench.shell.syntax.nodes import SimpleCommand
     from claudebench.shell.visitor import Visitor
 
-_RUN_IN_THIS_SHELL = frozenset(
-    {"eval", ".", "source", "command", "builtin", "time", "trap", "exec", "mapfile", "readarray"}
-)
+_RUN_IN_THIS_SHELL = frozenset({"eval", ".", "source", "command", "builtin", "trap", "exec", "mapfile", "readarray"})
 _VERSIONED = re.compile(r"(python|pypy|perl|ruby|php)[\d.]+")
 _ASSIGNMENT = re.compile(r"[A-Za-z_]\w*(\[.*\])?\+?=")
 _GLOB = re.compile(r"[*?\[]")
 _BUILT_PROGRAM = re.compile(r"(\./)?(build|cmake-build-\w+|target|dist|out|tests?)(/(?!\.\.)[\w.-]+)*/[\w.*?-]+")
-RESERVED = frozenset({
+_RESERVED = frozenset({
     "!", "then", "do", "done", "fi", "else", "elif", "if", "while", "until", "for", "case", "esac", "function",
-    "select", "{", "}", "in", "]]", ";;",
+    "select", "coproc", "{", "}", "in", "[[", "]]", "repeat", "foreach",
 })  # fmt: skip
 _IN_UNKNOWN_DIRECTORY = re.compile(f"[{UNKNOWN}{UNKNOWN_NONEMPTY}](/[A-Za-z0-9_.+-]+)*/[A-Za-z0-9_+-][A-Za-z0-9_.+-]*")
 _PRINTS_DIRECTORY = re.compile(
@@ -60,74 +50,37 @@ _DATABASE_CLIENTS = frozenset({
     "psql", "pgcli", "mysql", "mariadb", "mycli", "sqlite3", "sqlite", "sqlcmd", "sqlplus", "clickhouse-client",
     "duckdb", "cockroach", "snowsql", "isql", "usql", "trino", "presto", "cqlsh", "mongo", "mongosh", "redis-cli",
 })  # fmt: skip
-_SIMPLE_WORDS = frozenset({"word", "command_name", "number"})
 
 
-def visit_simple_command(visitor: Visitor, node: Node, redirects: Sequence[Node] = ()) -> None:
-    if visitor.is_multiline and spans_lines(visitor.source, node):
-        visitor.state.mark_uncertain("the end of a command is unclear")
-    if ambiguous := expand_and_follow(visitor, partial(_expand_children, visitor, node, redirects)):
-        program = next((visitor.text(child) for child in node.children if child.type == "command_name"), "")
-        for _ in each_alternative(visitor, ambiguous, names_program="$" in program):
-            visit_simple_command(visitor, node, redirects)
-
-
-def _expand_children(
-    visitor: Visitor, node: Node, redirects: Sequence[Node], command: CommandBuilder
-) -> list[PendingAssignment]:
-    words = command.words
-    assigned: list[PendingAssignment] = []
-    end = -1
-    for child in chain(node.children, redirects):
-        kind, start = child.type, child.start_byte
-        if start == end and kind not in REDIRECTS:
-            visitor.state.mark_uncertain("the end of a word is unclear")
-        end = child.end_byte if kind not in REDIRECTS and kind != "$" else -1
-        if kind in _SIMPLE_WORDS and not visitor.has_escaped_blank:
-            text = visitor.text(child)
-            if is_plain(text) and not visitor.state.exceeds_step_limit():
-                words.append(ExpandedWord(text, start))
-                continue
-        if kind == "variable_assignment":
-            assigned.append(partial(assign, visitor, child))
-        else:
-            _add_child(visitor, child, command)
-    return assigned
-
-
-def expand_and_follow(
-    visitor: Visitor, expand: Callable[[CommandBuilder], list[PendingAssignment]]
-) -> dict[str, VariableValue]:
-    """Follow a command and return the variables in it that may have another value.
-
-    `expand` adds the words and redirections of the command, and returns the assignments before it. The caller follows
-    the command again for each other value, so the variables that it sets are uncertain.
-    """
+def visit_simple_command(visitor: Visitor, node: SimpleCommand) -> None:
+    """Follow a command, and again for each other value that its variables may have."""
     command = CommandBuilder(wrappers=visitor.outer.wrappers, wrapper_spans=visitor.outer.wrapper_spans)
     with visitor.collect_ambiguous() as ambiguous:
-        _expand_command(visitor, command, expand)
+        _expand_command(visitor, node, command)
     follow = _follow_with_assignments if command.assignments and command.words else follow_command
-    if ambiguous:
-        with visitor.conditional_branch(runs=True):
-            follow(visitor, command)
-    else:
+    if not ambiguous:
         follow(visitor, command)
-    return ambiguous
+        return
+    with visitor.conditional_branch(runs=True):
+        follow(visitor, command)
+    for _ in each_alternative(visitor, ambiguous, names_program=bool(node.words) and node.words[0].literal is None):
+        visit_simple_command(visitor, node)
 
 
-def _expand_command(
-    visitor: Visitor, command: CommandBuilder, expand: Callable[[CommandBuilder], list[PendingAssignment]]
-) -> None:
+def _expand_command(visitor: Visitor, node: SimpleCommand, command: CommandBuilder) -> None:
     """Add the words, redirections and assignments to a command, and the sources of the values in them."""
     first = len(visitor.state.commands)
     sources_before, visitor.value_sources = visitor.value_sources, {}
     unknown_before, visitor.unknown_variables = visitor.unknown_variables, {}
-    assigned = expand(command)
-    if assigned and command.words:
+    for word in node.words:
+        command.words += expand_word(visitor, word)
+    for redirection in node.redirections:
+        add_redirect(visitor, redirection, command)
+    if node.assignments and command.words:
         with visitor.subshell():  # each assignment sees those before it, and all end with the command
-            command.assignments = [pair for each in assigned for pair in each()]
-    else:
-        command.assignments = [pair for each in assigned for pair in each()]
+            command.assignments = [pair for each in node.assignments for pair in assign(visitor, each)]
+    elif node.assignments:
+        command.assignments = [pair for each in node.assignments for pair in assign(visitor, each)]
     command.substitutions = visitor.state.commands_since(first)
     command.value_sources = visitor.outer.value_sources + visitor.take_value_sources(sources_before)
     command.unknown_variables, visitor.unknown_variables = tuple(visitor.unknown_variables), unknown_before
@@ -145,26 +98,9 @@ def _follow_with_assignments(visitor: Visitor, command: CommandBuilder) -> None:
         visitor.scope.set_value(key, previous, visitor.scope.sources_of(key))
 
 
-def _add_child(visitor: Visitor, node: Node, command: CommandBuilder) -> None:
-    kind = node.type
-    if kind in REDIRECTS:
-        add_redirect(visitor, node, command)
-    elif kind == "command_name":
-        for name in node.children or [node]:
-            command.words += expand_word(visitor, name)
-    elif kind == "subshell" and [word.text for word in command.words] == ["time"]:
-        visitor.visit_statement(node)
-    elif kind == "ERROR" or node.is_missing:
-        visitor.visit_error(node)
-    elif kind != "$":
-        command.words += expand_word(visitor, node)
-    elif text := expand_dollar(visitor, node):
-        command.words.append(ExpandedWord(text, node.start_byte))
-
-
 def follow_command(visitor: Visitor, command: CommandBuilder) -> None:
     if len(visitor.state.commands) > COMMANDS_MAX:
-        visitor.state.mark_uncertain("it is nested too deeply or runs too many commands")
+        visitor.state.mark_partial("it is nested too deeply or runs too many commands")
         return
     _check_words(visitor, command)
     add_command(visitor, command)
@@ -225,20 +161,20 @@ def _check_words(visitor: Visitor, command: CommandBuilder) -> None:
     if not command.words:
         return
     name = command.words[0]
-    if _GLOB.search(name.text):
+    if _GLOB.search(name.text) and name.text != "[":
         is_known = bool(_BUILT_PROGRAM.fullmatch(name.text)) and not visitor.scope.directory
     else:
         is_known = name.sure or _has_known_name(visitor, command)
     if not is_known:
         visitor.state.mark_uncertain("a program name is known only at run time")
-    if name.text in RESERVED:
+    if name.text in _RESERVED:
         visitor.state.mark_uncertain(f"the reserved word {name.text!r} is used as a command")
     if "=" in name.text and _ASSIGNMENT.match(name.text):
         visitor.state.mark_uncertain("a program name looks like an assignment")
     if name.text in visitor.state.aliases:
         visitor.state.mark_uncertain("an alias is called")
-    if visitor.has_braces and any(word.lone_brace for word in command.words):
-        visitor.state.mark_uncertain("a command contains an unquoted brace")
+    if name.text.startswith(("{", "=")) and name.text[1:2].isalpha():
+        visitor.state.mark_uncertain("a program name has another meaning in zsh")  # `{rm x}` and `=rm x` run `rm`
 
 
 def _has_known_name(visitor: Visitor, command: CommandBuilder) -> bool:

@@ -3,46 +3,33 @@
 from __future__ import annotations
 
 import re
-from functools import partial
 from typing import TYPE_CHECKING
 
 from claudebench.shell.bash.arrays import expand_array
 from claudebench.shell.bash.stdout import either_output, known_output, likely_output
 from claudebench.shell.command_builder import Stdin
 from claudebench.shell.model import EMPTY_RANGE, UNKNOWN, UNKNOWN_NONEMPTY, has_unknown
-from claudebench.shell.quoting import mark_quoted, mark_quoted_value, remove_marks
+from claudebench.shell.quoting import has_substitution, mark_braces, mark_quoted, mark_quoted_value, remove_marks
 from claudebench.shell.scope import VariableValue
-from claudebench.shell.unparsed import has_brace
+from claudebench.shell.syntax.nodes import AndOrList
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from tree_sitter import Node
-
+    from claudebench.shell.syntax.nodes import (
+        ArithmeticExpansion,
+        CommandSubstitution,
+        ParameterExpansion,
+        ProcessSubstitution,
+        WordPart,
+    )
     from claudebench.shell.visitor import Visitor
 
-_NAME = re.compile(r"\w+|[@*#?$!-]")
-_QUOTED_WHOLE = ("raw_string", "ansi_c_string")
-_NAMES = ("variable_name", "special_variable_name")
-_SUBSCRIPTS = re.compile(r"\$\{!\w+\[[@*]\]\}")
-_LISTS = ("$@", "$*")
+_NAME = re.compile(r"[A-Za-z_]\w*")
+_DEFAULT_OPERATORS = (":-", "-", ":=", "=")
 _STRIP_OPERATORS = ("%", "%%", "#", "##")
 _PATTERN_CHARS = frozenset("*?[]\\\"'$`{}()~!")
 
 
-def expand_variable(visitor: Visitor, node: Node, *, quoted: bool) -> str:
-    text = visitor.text(node).lstrip(" \t\n") if quoted else visitor.text(node)
-    if text in _LISTS:
-        return expand_array(visitor, text, quoted=quoted) or ""
-    name = text[1:]
-    if name.isdigit() and len(name) > 1:
-        return expand_value(visitor, name[0], quoted=quoted) + name[1:]
-    if not _NAME.fullmatch(name):
-        visitor.state.mark_uncertain("a $ cannot be parsed")
-    return expand_value(visitor, name, quoted=quoted)
-
-
-def expand_value(visitor: Visitor, name: str, *, quoted: bool) -> str:
+def _expand_value(visitor: Visitor, name: str, *, quoted: bool) -> str:
     found = visitor.scope.value(name)
     value = found.text
     if UNKNOWN in value:
@@ -54,32 +41,51 @@ def expand_value(visitor: Visitor, name: str, *, quoted: bool) -> str:
     return mark_quoted_value(value) if quoted else visitor.mark_unquoted(value)
 
 
-def expand_parameter(visitor: Visitor, node: Node, *, quoted: bool) -> str:
-    children = node.children[1:-1]
-    names = [child for child in children if child.type in _NAMES]
-    if (array := expand_array(visitor, visitor.text(node).lstrip(" \t\n"), quoted=quoted)) is not None:
+def expand_parameter(visitor: Visitor, node: ParameterExpansion) -> str:
+    name, operator, quoted = node.name, node.operator, node.is_quoted
+    if (array := expand_array(visitor, node.source, quoted=quoted)) is not None:
         return array
-    if len(children) == 1 and names:
-        return expand_value(visitor, visitor.text(names[0]), quoted=quoted)
-    operators = [child.type for child in children if not child.is_named]
-    bare = (child for child in children if child.type not in _QUOTED_WHOLE and not child.child_count)
-    if any(has_brace(visitor.text(child)) for child in bare):
-        visitor.state.mark_uncertain("the end of a ${...} expansion is unclear")
-    others = [child for child in children if child.is_named and child not in names]
-    if ("@" in operators or "!" in operators) and not _SUBSCRIPTS.fullmatch(visitor.text(node).lstrip(" \t\n")):
-        visitor.state.mark_uncertain("a ${...} expansion evaluates the value of a variable")
-    if names and operators[:1] and operators[0] in (":-", "-", ":=", "="):
-        return _with_default(visitor, names[0], operators[0], others, quoted=quoted)
-    for child in others:
-        visitor.find_commands(child)
+    if node.source.endswith("@P}"):
+        visitor.state.mark_uncertain("a ${...} expansion runs the value of a variable")
+    if node.prefix or not name or "[" in name:
+        return _expand_prefixed(visitor, node)
+    if not operator:
+        return _expand_value(visitor, name, quoted=quoted)
+    if operator in _DEFAULT_OPERATORS:
+        return _with_default(visitor, node)
+    _expand_operand(visitor, node)
     visitor.sure = False
-    if names and len(others) == 1 and others[0].type == "regex" and operators[0] in _STRIP_OPERATORS:
-        name, pattern = visitor.text(names[0]), visitor.text(others[0])
-        if visitor.text(node).endswith(f"{name}{operators[0]}{pattern}}}"):  # else tree-sitter has skipped a blank
-            return _expand_stripped(visitor, name, operators[0], pattern, quoted=quoted)
-    if names and operators[:1] and operators[0] in (":?", "?"):
-        return expand_value(visitor, visitor.text(names[0]), quoted=quoted).replace(UNKNOWN, UNKNOWN_NONEMPTY)
-    return UNKNOWN_NONEMPTY if operators[:1] == ["#"] and node.children[1].type == "#" else UNKNOWN
+    if operator in _STRIP_OPERATORS:
+        return _expand_stripped(visitor, name, operator, node.source[len(f"${{{name}{operator}") : -1], quoted=quoted)
+    is_required = operator in (":?", "?")
+    return _expand_value(visitor, name, quoted=quoted).replace(UNKNOWN, UNKNOWN_NONEMPTY) if is_required else UNKNOWN
+
+
+def _expand_prefixed(visitor: Visitor, node: ParameterExpansion) -> str:
+    """Expand a length, an element or an indirection. Flags of zsh only reorder, split or join the likely value."""
+    operand = _expand_operand(visitor, node)
+    visitor.sure = False
+    if node.prefix in ("#", "+"):
+        return UNKNOWN_NONEMPTY
+    name = visitor.scope.value(node.name).text if node.prefix == "!" else node.name
+    if node.prefix == "!" and "=" in node.operator:
+        visitor.state.mark_uncertain("a variable refers to another variable")
+    if _NAME.fullmatch(name) and not node.operator:
+        return _expand_value(visitor, name, quoted=node.is_quoted)
+    return UNKNOWN if node.name else operand
+
+
+def _expand_operand(visitor: Visitor, node: ParameterExpansion) -> str:
+    is_expanded_again = node.operator in (":", "[") or (node.is_quoted and node.operator[-1:] in ("-", "=", "+", "?"))
+    return expand_twice(visitor, node.operand) if is_expanded_again else visitor.expand_parts(node.operand)
+
+
+def expand_twice(visitor: Visitor, parts: list[WordPart]) -> str:
+    """Expand a text in which single quotes do not keep bash from running a substitution, such as arithmetic."""
+    text = visitor.expand_parts(parts)
+    if has_substitution(text):
+        visitor.state.mark_uncertain("an expansion contains a quoted substitution")
+    return text
 
 
 def _expand_stripped(visitor: Visitor, name: str, operator: str, pattern: str, *, quoted: bool) -> str:
@@ -124,16 +130,14 @@ def _strip_home_path(value: str, operator: str, text: str, *, starred: bool) -> 
     return value[:index] if operator == "%" else value[index + len(text) :]
 
 
-def _with_default(visitor: Visitor, node: Node, operator: str, default: Sequence[Node], *, quoted: bool) -> str:
-    name = visitor.text(node)
-    sure = visitor.sure
-    value = expand_value(visitor, name, quoted=quoted)
-    if not visitor.scope.is_assigned(name) and default:
+def _with_default(visitor: Visitor, node: ParameterExpansion) -> str:
+    name, operator, sure = node.name, node.operator, visitor.sure
+    value = _expand_value(visitor, name, quoted=node.is_quoted)
+    if not visitor.scope.is_assigned(name) and node.operand:
         visitor.sure = sure  # a user who sets `PYTHON` for `${PYTHON:-python3}` names a program of the same kind
+    default_text = mark_braces(_expand_operand(visitor, node))
     if visitor.scope.is_assigned(name) and UNKNOWN in value:
-        visitor.find_commands_in_children(*default)
-        default = ()
-    default_text = "".join(visitor.expand_part(child, quoted=quoted) for child in default)
+        default_text = ""
     result = value
     if UNKNOWN in value:
         result = default_text or UNKNOWN
@@ -144,34 +148,27 @@ def _with_default(visitor: Visitor, node: Node, operator: str, default: Sequence
     return result
 
 
-def expand_arithmetic(visitor: Visitor, node: Node, *, quoted: bool) -> str:  # noqa: ARG001 - a number
-    for child in node.named_children:
-        visitor.find_commands(child)
+def expand_arithmetic(visitor: Visitor, node: ArithmeticExpansion) -> str:
+    expand_twice(visitor, node.parts)
     visitor.sure = False
     return UNKNOWN_NONEMPTY
 
 
-def expand_command_substitution(visitor: Visitor, node: Node, *, quoted: bool) -> str:
-    if node.children and node.children[0].type == "`" and "\\" in visitor.text(node):
-        visitor.state.mark_uncertain("a backtick substitution contains a backslash")
-    visit = partial(visitor.visit_statements, node)
-    return substitute(visitor, visitor.text(node), node.start_byte, visit, quoted=quoted)
-
-
-def substitute(visitor: Visitor, code: str, start: int, visit: Callable[[], object], *, quoted: bool) -> str:
-    """Return the output of a substitution at the offset `start`. `visit` visits the commands in it."""
-    choice = f"{id(visitor)}:{start}"  # a variable that `each_alternative` sets
+def expand_command_substitution(visitor: Visitor, node: CommandSubstitution) -> str:
+    quoted = node.is_quoted
+    choice = f":{id(node)}"  # a variable that `each_alternative` sets
     if choice in visitor.scope.variables:
         return visitor.mark_unquoted(visitor.scope.variables[choice].text)
     first = len(visitor.state.commands)
     with visitor.subshell():
         visitor.scope.upstream = EMPTY_RANGE
-        visit()
+        visitor.visit_statements(node.statements)
     commands = visitor.state.commands[first:]
     output = known_output(commands)
     if commands and commands[0].program in visitor.state.functions:
         output = None
-    if not quoted and output is None and "||" in code and (outputs := either_output(commands)):
+    is_either = any(isinstance(each, AndOrList) and each.members[-1][0] == "||" for each in node.statements)
+    if not quoted and output is None and is_either and (outputs := either_output(commands)):
         visitor.ambiguous_variables[choice] = VariableValue(outputs[0], sure=True, others=outputs[1:])
         return visitor.mark_unquoted(outputs[0])
     if output is None:
@@ -181,10 +178,10 @@ def substitute(visitor: Visitor, code: str, start: int, visit: Callable[[], obje
     return mark_quoted(output) if quoted else visitor.mark_unquoted(output)
 
 
-def expand_process_substitution(visitor: Visitor, node: Node, *, quoted: bool) -> str:  # noqa: ARG001 - a file name without special characters
+def expand_process_substitution(visitor: Visitor, node: ProcessSubstitution) -> str:
     with visitor.subshell():
-        if visitor.text(node).startswith(">"):
+        if node.reads_input:
             visitor.scope.stdin = Stdin(unknown=True)
-        visitor.visit_statements(node)
+        visitor.visit_statements(node.statements)
     visitor.sure = False
     return UNKNOWN_NONEMPTY

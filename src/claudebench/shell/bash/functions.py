@@ -11,9 +11,8 @@ from claudebench.shell.limits import RECURSION_MAX
 from claudebench.shell.scope import ARGUMENTS, Scope, VariableValue, array_value
 
 if TYPE_CHECKING:
-    from tree_sitter import Node
-
     from claudebench.shell.command_builder import CommandBuilder
+    from claudebench.shell.syntax.nodes import FunctionDefinition
     from claudebench.shell.visitor import ParseState, Visitor
 
 Arguments = tuple[VariableValue, ...]
@@ -21,10 +20,8 @@ Arguments = tuple[VariableValue, ...]
 _USES_ARGUMENTS = re.compile(r"\$\{?[#!]?[@*\d#]|\b(shift|for)\b")
 
 
-def define(visitor: Visitor, node: Node) -> None:
-    name, *bodies = node.named_children
-    for body in bodies:
-        visitor.state.functions.setdefault(visitor.text(name), []).append((visitor, body))
+def define(visitor: Visitor, function: FunctionDefinition) -> None:
+    visitor.state.functions.setdefault(function.name, []).append((visitor, function))
 
 
 def call(caller: Visitor, name: str, command: CommandBuilder) -> None:
@@ -33,24 +30,24 @@ def call(caller: Visitor, name: str, command: CommandBuilder) -> None:
     exported = {key for key, _ in command.assignments} - caller.scope.exported
     caller.scope.exported |= exported
     stdin, caller.scope.stdin = caller.scope.stdin, command.stdin or caller.scope.stdin
-    for visitor, body in list(caller.state.functions[name]):
-        if _may_follow(visitor, body, arguments):
+    for visitor, function in list(caller.state.functions[name]):
+        if _may_follow(visitor, function, arguments):
             outer, visitor.scope = visitor.scope, caller.scope
             with caller.scope.local_variables():
                 caller.scope.hide(ARGUMENTS)
                 caller.scope.set_value(ARGUMENTS, array_value(arguments), sources)
-                _visit_body(visitor, name, body, arguments)
+                _visit_body(visitor, function, arguments)
             visitor.scope = outer
     caller.scope.stdin = stdin
     caller.scope.exported -= exported
 
 
-def _may_follow(visitor: Visitor, body: Node, arguments: Arguments) -> bool:
+def _may_follow(visitor: Visitor, function: FunctionDefinition, arguments: Arguments) -> bool:
     """Follow a recursive call only if its arguments are new, up to `RECURSION_MAX` levels."""
-    active = [values for node, values in visitor.state.active_calls if node == body.id]
+    active = [values for node, values in visitor.state.active_calls if node == id(function)]
     if not active:
         return True
-    if arguments in active or not _USES_ARGUMENTS.search(visitor.text(body)):
+    if arguments in active or not _USES_ARGUMENTS.search(function.source):
         return False
     if len(active) >= RECURSION_MAX:
         visitor.state.mark_uncertain("a function recurses too deeply")
@@ -60,18 +57,18 @@ def _may_follow(visitor: Visitor, body: Node, arguments: Arguments) -> bool:
 
 def visit_uncalled_functions(state: ParseState) -> None:
     for name in list(state.functions):
-        for visitor, body in state.functions[name]:
-            if body.id not in state.visited_functions:
+        for visitor, function in state.functions[name]:
+            if id(function) not in state.visited_functions:
                 visitor.scope = Scope()
-                _visit_body(visitor, name, body, ())
+                _visit_body(visitor, function, ())
                 visitor.run_traps(at_exit=True)
 
 
-def _visit_body(visitor: Visitor, name: str, body: Node, arguments: Arguments) -> None:
-    visitor.state.visited_functions.add(body.id)
-    visitor.state.active_calls.append((body.id, arguments))
-    visitor.state.call_stack.append(name)
+def _visit_body(visitor: Visitor, function: FunctionDefinition, arguments: Arguments) -> None:
+    visitor.state.visited_functions.add(id(function))
+    visitor.state.active_calls.append((id(function), arguments))
+    visitor.state.call_stack.append(function.name)
     with visitor.conditional_branch(runs=True):
-        visitor.visit_statement(body)
+        visitor.visit_statement(function.body)
     visitor.state.call_stack.pop()
     visitor.state.active_calls.pop()

@@ -75,7 +75,7 @@ def visit_nested_script(
         text = _QUOTED_HOME.sub(r"~\1", text)
     visitor.state.bytes += len(text)
     if visitor.nested >= NESTED_MAX or visitor.state.bytes > SOURCE_BYTES_MAX - LINE_BYTES_MAX:
-        visitor.state.mark_uncertain("shells are nested too deeply")
+        visitor.state.mark_partial("shells are nested too deeply")
         return
     scope = visitor.scope if same_shell else _scope_of(visitor, command, arguments)
     stdin, scope.stdin = scope.stdin, command.stdin or scope.stdin

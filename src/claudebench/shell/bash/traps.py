@@ -49,7 +49,7 @@ class Trap:
         while texts:
             new = set(_WORD.findall(texts.pop())) - names
             names |= new
-            texts += [definer.text(body) for name in new & functions.keys() for definer, body in functions[name]]
+            texts += [function.source for name in new & functions.keys() for _, function in functions[name]]
         return names
 
 

@@ -20,7 +20,7 @@ from claudebench.shell.bash.wrappers import (
     WRAPPERS,
     Wrapper,
 )
-from claudebench.shell.command_builder import CommandBuilder, ExpandedWord, Stdin, substitutions_of
+from claudebench.shell.command_builder import CommandBuilder, ExpandedWord, substitutions_of
 from claudebench.shell.limits import WRAPPERS_MAX
 from claudebench.shell.model import UNKNOWN, UNKNOWN_NONEMPTY, has_unknown
 from claudebench.shell.quoting import insert_variables
@@ -149,9 +149,7 @@ def _follow_operands(
 ) -> None:
     if command.name == "command" and any(word.text in ("-v", "-V") for word in options):
         return  # prints the path of a program
-    if command.name == "coproc":
-        command.stdin = Stdin(unknown=True)
-    elif command.name == "exec" and not rest and command.stdin is not None:
+    if command.name == "exec" and not rest and command.stdin is not None:
         visitor.scope.stdin = command.stdin
     follow_wrapped_command(visitor, command, rest, command.name)
 
@@ -201,16 +199,16 @@ def follow_wrapped_command(visitor: Visitor, command: CommandBuilder, words: Seq
             visitor.state.mark_uncertain("xargs passes a wrapper a command that is known only at run time")
         return
     if len(command.wrappers) >= WRAPPERS_MAX:
-        visitor.state.mark_uncertain("it is nested too deeply or runs too many commands")
+        visitor.state.mark_partial("it is nested too deeply or runs too many commands")
         return
-    span = (visitor.original_offset(command.words[0].start), visitor.original_offset(words[0].start))
+    span = (command.words[0].start, words[0].start)
     inner = replace(
         command,
         words=list(words),
         assignments=[],
         redirects=[],
         wrappers=(*command.wrappers, name),
-        wrapper_spans=(*command.wrapper_spans, (name, None if visitor.nested else span)),
+        wrapper_spans=(*command.wrapper_spans, (name, None if visitor.nested or min(span) < 0 else span)),
         environment=_environment(command, name, len(words)),
     )
     if name in _ACCEPT_ASSIGNMENTS:

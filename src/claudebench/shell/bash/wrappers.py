@@ -58,7 +58,7 @@ _SECRETS = "-p -c --project --config --env --path"
 # wrappers that pass their environment to the command
 INHERITING_WRAPPERS = frozenset({
     "env", "nice", "ionice", "timeout", "time", "nohup", "setsid", "stdbuf", "unbuffer", "command", "builtin", "exec",
-    "coproc", "xargs", "find", "taskset", "chrt", "strace", "ltrace", "caffeinate", "cpulimit", "prlimit", "numactl",
+    "xargs", "find", "taskset", "chrt", "strace", "ltrace", "caffeinate", "cpulimit", "prlimit", "numactl",
     "flock", "setpriv", "eatmydata", "chronic", "systemd-inhibit", "xvfb-run", "busybox",
     "claudebench", "cross-env", "dotenv", "dotenvx", "env-cmd", "infisical", "mise", "yarn", "pnpm", "npm",
     "bun", "gtimeout", "corepack",
@@ -125,7 +125,7 @@ PACKAGE_MANAGERS: dict[str, frozenset[str]] = {
     ),
 }
 WRAPPERS: dict[str, Wrapper] = {
-    **_for_each("nohup, setsid, unbuffer, busybox, toybox, command, builtin, jobs, coproc", _wrapper()),
+    **_for_each("nohup, setsid, unbuffer, busybox, toybox, command, builtin, jobs, noglob, nocorrect", _wrapper()),
     **_for_each("eatmydata, chronic, pkexec, torsocks, torify, dumb-init, tini, rlwrap", _wrapper()),
     **_for_each("gosu, su-exec, setuidgid, s6-setuidgid, taskset, chrt, chroot, faketime", _wrapper(skip=1)),
     **_for_each("proxychains, proxychains4", _wrapper("-f")),

@@ -49,7 +49,7 @@ def parallel(visitor: Visitor, command: CommandBuilder) -> None:
     if separator is not None:
         items = [word for word in words[separator:] if not word.startswith(":::")]
     if len(items) > LOOP_VALUES_MAX:
-        visitor.state.mark_uncertain("parallel runs too many commands")
+        visitor.state.mark_partial("parallel runs too many commands")
     if not line and not items:
         visitor.state.mark_uncertain("parallel runs commands that are known only at run time")
     for item in items[:LOOP_VALUES_MAX]:

@@ -49,7 +49,7 @@ def xargs(visitor: Visitor, command: CommandBuilder) -> None:
     placeholder = _replacement_string(options)
     items = _input_items(options, visitor.stdin_of(command).text, by_line=bool(placeholder))
     if items is not None and len(items) > LOOP_VALUES_MAX:
-        visitor.state.mark_uncertain("xargs runs too many commands")
+        visitor.state.mark_partial("xargs runs too many commands")
     rest = command if any(_READS_FILE.match(option) for option in options) else command.without_input()
     rest = replace(rest, open_ended=items is None and not placeholder)
     if placeholder and items is None and _reads_file_names(visitor, command, options):

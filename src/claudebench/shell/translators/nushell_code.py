@@ -155,7 +155,7 @@ class _NushellReader:
                 lines.append(f'{name}=("${{@:{1 if has_options else index}}}")\n')
             else:
                 self.lists.discard(name)
-                lines.append(f'{name}="${{{index}:-{each["default"] or ""}}}"\n')
+                lines.append(f"{name}=${{{index}:-{each['default'] or ''}}}\n")
         return "".join([*lines, self._body(), "\n}\n"])
 
     def _body(self) -> str:

@@ -39,7 +39,7 @@ def visit_powershell(visitor: Visitor, code: str, command: CommandBuilder) -> No
     if has_unknown(code):
         visitor.state.mark_uncertain("a shell runs text that is known only at run time")
     if visitor.nested >= NESTED_MAX:
-        visitor.state.mark_uncertain("shells are nested too deeply")
+        visitor.state.mark_partial("shells are nested too deeply")
         return
     nested = visitor
     if command.words:

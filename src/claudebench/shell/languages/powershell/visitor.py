@@ -71,7 +71,7 @@ class PowerShellVisitor:
         """Visit code that is text, such as the argument of `Invoke-Expression`."""
         self.state.bytes += len(text)
         if self.calls >= NESTED_MAX or self.state.bytes > SOURCE_BYTES_MAX:
-            self.state.mark_uncertain("shells are nested too deeply")
+            self.state.mark_partial("shells are nested too deeply")
             return UNKNOWN_VALUE
         try:
             script = parse_powershell(text)
@@ -134,7 +134,7 @@ class PowerShellVisitor:
         if self.state.exceeds_step_limit():
             return UNKNOWN_VALUE
         if len(self.state.commands) > COMMANDS_MAX:
-            self.state.mark_uncertain("it is nested too deeply or runs too many commands")
+            self.state.mark_partial("it is nested too deeply or runs too many commands")
             return UNKNOWN_VALUE
         return _STATEMENTS[type(statement)](self, statement)
 

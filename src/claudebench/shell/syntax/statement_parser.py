@@ -1,0 +1,314 @@
+"""A recursive parser for the statements of bash.
+
+It goes on after a syntax error, so that the commands around the error are still judged. It may accept a line that bash
+refuses, since bash then runs fewer commands, but it must never read a command as something else.
+"""
+
+from __future__ import annotations
+
+import re
+
+from claudebench.shell.syntax.nodes import (
+    AndOrList,
+    BackgroundJob,
+    BashTree,
+    CaseItem,
+    CaseStatement,
+    ConditionalExpression,
+    DeclarationCommand,
+    ForLoop,
+    FunctionDefinition,
+    IfStatement,
+    LiteralText,
+    RedirectedStatement,
+    ShellAssignment,
+    ShellPipeline,
+    ShellRedirection,
+    ShellWord,
+    SimpleCommand,
+    Statement,
+    StatementGroup,
+    WhileLoop,
+)
+from claudebench.shell.syntax.word_parser import BashWordParser
+
+DECLARATIONS = frozenset({"export", "declare", "typeset", "local", "readonly"})
+_WORD_END = r"(?=(?:\\\n)*(?:[ \t\n;&|<>()]|\Z))"
+_TOKEN = re.compile(
+    r"&&|\|[|&]?|;;?&?|&(?!>)|[()\n]|(?:if|then|elif|else|fi|while|until|for|select|in|do|done|case|esac|function"
+    rf"|coproc|time|[{{}}!]|\[\[|\]\]){_WORD_END}|"
+)
+_OPENING = frozenset({"(", "{", "[[", "if", "while", "until", "for", "select", "case", "function", "coproc"})
+_BEGINS_PIPELINE = _OPENING | {"", "!", "time"}
+_CASE_ENDS = (";;", ";&", ";;&")
+_BLANKS = re.compile(r"[ \t]*(?:#[^\n]*)?")
+_TIME = re.compile(r"time(?:[ \t]+-p(?=\s))?(?:[ \t]+--(?=\s))?(?![ \t]+-[^p]|[ \t]+-p\s)")
+_COPROCESS_NAME = re.compile(rf"\w+[ \t]*(?=\(|(?<=\s)(?:\{{|\[\[|if|while|until|for|select|case){_WORD_END})")
+_REDIRECTION = re.compile(r"([0-9]{1,9}|\{[A-Za-z_]\w*\}|)(<<[<-]?|<[&>]|>[>&|]|[<>](?!\())|()(&>>?)")
+_ASSIGNMENT = re.compile(r"([A-Za-z_]\w*)(\+?=|\[(?=[^ \t\n;&|]*\]\+?=))", re.ASCII)
+_PARENTHESES = re.compile(r"\([ \t]*\)")
+_TEST_OPERATOR = re.compile(r"&&|\|\||[()]|[<>](?!\()")
+_COMMAND_END = re.compile(rf"[\n;|()]|&(?!>)|\}}{_WORD_END}|\Z")  # for zsh, `}` ends a command as well
+_PLAIN_WORD = re.compile(r"""([^ \t\n;&|<>()'"\\$`#}][^ \t\n;&|<>()'"\\$`]*+)(?![<>('"\\$`])[ \t]*""")
+
+
+def parse_bash(text: str, work: int = 0) -> BashTree:
+    """Return the syntax tree of a text. `work` was already spent on other texts of the same line."""
+    parser = _StatementParser(text, work)
+    statements = parser.read_statements()
+    parser.read_heredocs()
+    return BashTree(statements, parser.error, parser.work)
+
+
+class _StatementParser(BashWordParser):
+    def _skip_blanks(self) -> None:
+        """Skip blanks, line continuations and a comment."""
+        self.index += len(self._run(_BLANKS))
+        while self.text.startswith("\\\n", self.index) and self.spend():
+            self.skip_continuation()
+            self.index += len(self._run(_BLANKS))
+
+    def _peek(self) -> str:
+        """Return the next operator or reserved word, or ""."""
+        self._skip_blanks()
+        return self._run(_TOKEN)
+
+    def _peek_after_newlines(self) -> str:
+        while (token := self._peek()) == "\n" and self.spend():
+            self.index += 1
+            self.read_heredocs()
+        return token if self.index < len(self.text) else ""
+
+    def _take(self, *tokens: str) -> str:
+        """Read and return the next token, if it is one of these."""
+        token = self._peek()
+        return token if token in tokens and self.accept(token) else ""
+
+    def _require(self, token: str) -> None:
+        if not self._take(token):
+            self.fail(f"`{token}` is missing")
+
+    def _require_word(self) -> ShellWord:
+        self._skip_blanks()
+        word = self.read_word()
+        if not word.parts:
+            self.fail("a word is missing")
+        return word
+
+    # -- lists
+
+    def read_statements(self, *ends: str) -> list[Statement]:
+        statements: list[Statement] = []
+        while (token := self._peek_after_newlines()) not in ends and self.spend():
+            if token not in _BEGINS_PIPELINE:
+                self.fail(f"`{token}` is misplaced")
+                self.index += len(token)
+                continue
+            statement = self._read_list()
+            token = self._peek()
+            if token in ("&", ";"):
+                self.index += 1
+            elif token != "\n" and token not in ends and self.index < len(self.text):
+                self.fail(f"`{token}` is misplaced" if token else "a word follows the end of a command")
+            statements.append(BackgroundJob(statement) if token == "&" else statement)
+        return statements
+
+    def _read_block(self, *ends: str) -> list[Statement]:
+        """Read statements, of which there must be one."""
+        statements = self.read_statements(*ends)
+        if not statements:
+            self.fail("a command is missing")
+        return statements
+
+    def _read_list(self) -> Statement:
+        members = [("", self._read_pipeline())]
+        while operator := self._take("&&", "||"):
+            self._peek_after_newlines()
+            members.append((operator, self._read_pipeline()))
+        return AndOrList(members) if len(members) > 1 else members[0][1]
+
+    def _read_pipeline(self) -> Statement:
+        while self.spend() and (token := self._peek()) in ("!", "time"):
+            prefix = self._run(_TIME) if token == "time" else token
+            if not prefix:  # other options are those of the program `time`
+                break
+            self.index += len(prefix)
+        members = [self._read_command()]
+        while self._take("|", "|&"):
+            self._peek_after_newlines()
+            members.append(self._read_command())
+        return ShellPipeline(members) if len(members) > 1 else members[0]
+
+    def _read_command(self) -> Statement:
+        self.depth += 1
+        token = self._peek() if self.spend() else ""
+        statement = self._read_compound(token) if token in _OPENING else self._read_simple_command()
+        self.depth -= 1
+        redirections: list[ShellRedirection] = []
+        while token in _OPENING and self._read_redirection(redirections):
+            pass
+        return RedirectedStatement(statement, redirections) if redirections else statement
+
+    # -- simple commands
+
+    def _read_simple_command(self) -> Statement:
+        command = SimpleCommand([], [], [])
+        words, declares = command.words, False
+        while self.spend():
+            if (declares or not words) and (name := _ASSIGNMENT.match(self.text, self.index)):
+                command.assignments.append(self._read_assignment(name))
+            elif plain := _PLAIN_WORD.match(self.text, self.index):  # most words; `read_word` takes longer
+                start, end, self.index = self.offset + self.index, self.offset + plain.end(1), plain.end()
+                declares = declares or (not words and not command.assignments and plain[1] in DECLARATIONS)
+                words.append(ShellWord([LiteralText(plain[1], start, end)], start, end))
+            elif self.text.startswith((" ", "\t", "#", "\\\n"), self.index):
+                self._skip_blanks()
+            elif _COMMAND_END.match(self.text, self.index):
+                break
+            elif not self._read_redirection(command.redirections):
+                words.append(self.read_word())
+        if len(words) == 1 and not command.assignments and _PARENTHESES.match(self.text, self.index):
+            return self._read_function(words[0])
+        if not (words or command.assignments or command.redirections):
+            self.fail("a command is missing")
+        if not declares:
+            return command
+        declaration = DeclarationCommand(command.assignments, words)
+        return RedirectedStatement(declaration, command.redirections) if command.redirections else declaration
+
+    def _read_assignment(self, name: re.Match[str]) -> ShellAssignment:
+        self.index = name.end()
+        assignment = ShellAssignment(name[1], name[2], self.read_word())
+        if not assignment.value.parts and self.accept("("):
+            assignment.elements = []
+            while self._peek_after_newlines() != ")" and (word := self.read_word()).parts:
+                assignment.elements.append(word)
+            self.expect(")")
+            if self.read_word().parts:
+                self.fail("text follows an array")
+        return assignment
+
+    def _read_redirection(self, redirections: list[ShellRedirection]) -> bool:
+        self._skip_blanks()
+        found = _REDIRECTION.match(self.text, self.index)
+        if found is None:
+            return False
+        self.index = found.end()
+        operator = found[2] or found[4]
+        self._skip_blanks()
+        if operator in ("<&", ">&") and self.text.startswith("-", self.index):  # `>&-rm x` runs `rm x`
+            dash = self._literal("-", self.index + 1, quoted=False)
+            target = ShellWord([dash], dash.start, dash.end)
+        else:
+            target = self._require_word()
+        redirections.append(ShellRedirection(found[1] or "", operator, target))
+        if operator in ("<<", "<<-"):
+            self.heredocs.append(redirections[-1])
+            if target.literal is None:
+                self.fail("the delimiter of a heredoc contains an expansion")
+        return True
+
+    # -- compound commands
+
+    def _read_compound(self, token: str) -> Statement:
+        if arithmetic := self.read_arithmetic():
+            return arithmetic
+        start = self.index
+        self.accept(token)
+        statement: Statement
+        match token:
+            case "(" | "{":
+                statement = StatementGroup(self._read_until(")" if token == "(" else "}"), token == "(")
+            case "if":
+                statement = self._read_if()
+            case "while" | "until":
+                statements = self._read_until("do") + self._read_until("done")
+                statement = WhileLoop(statements, self.text[start : self.index])
+            case "for" | "select":
+                statement = self._read_for(start)
+            case "case":
+                statement = self._read_case()
+            case "[[":
+                statement = self._read_conditional()
+            case "function":
+                statement = self._read_function(self._require_word())
+            case _:
+                self._skip_blanks()
+                if self._peek() not in _OPENING:
+                    self.index += len(self._run(_COPROCESS_NAME))
+                statement = BackgroundJob(self._read_command(), is_coprocess=True)
+        return statement
+
+    def _read_until(self, end: str) -> list[Statement]:
+        statements = self._read_block(end)
+        self._require(end)
+        return statements
+
+    def _read_if(self) -> IfStatement:
+        branches = [(self._read_until("then"), self._read_block("elif", "else", "fi"))]
+        while self._take("elif"):
+            branches.append((self._read_until("then"), self._read_block("elif", "else", "fi")))
+        if self._take("else"):
+            branches.append(([], self._read_block("fi")))
+        self._require("fi")
+        return IfStatement(branches)
+
+    def _read_for(self, start: int) -> Statement:
+        self._skip_blanks()
+        if arithmetic := self.read_arithmetic():
+            statements = [arithmetic, *self._read_loop_body()]
+            return WhileLoop(statements, self.text[start : self.index])
+        name = self._require_word().literal or ""
+        words: list[ShellWord] | None = None
+        if self._peek_after_newlines() == "in" and self.accept("in"):
+            words = []
+            while self._peek() not in (";", "\n") and (word := self.read_word()).parts:
+                words.append(word)
+        statements = self._read_loop_body()
+        return ForLoop(name, words, statements, self.text[start : self.index])
+
+    def _read_loop_body(self) -> list[Statement]:
+        self._take(";")
+        if self._peek_after_newlines() == "{" and self.accept("{"):
+            return self._read_until("}")
+        self._require("do")
+        return self._read_until("done")
+
+    def _read_case(self) -> CaseStatement:
+        statement = CaseStatement(self._require_word(), [])
+        self._peek_after_newlines()
+        self._require("in")
+        while self._peek_after_newlines() != "esac" and self.spend():
+            self._take("(")
+            patterns = [self._require_word()]
+            while self._take("|"):
+                patterns.append(self._require_word())
+            self._require(")")
+            statements = self.read_statements(*_CASE_ENDS, "esac")
+            statement.items.append(CaseItem(patterns, statements, "&" in self._take(*_CASE_ENDS)))
+        self._require("esac")
+        return statement
+
+    def _read_conditional(self) -> ConditionalExpression:
+        words: list[ShellWord] = []
+        is_pattern = False
+        while self._peek_after_newlines() != "]]" and self.spend():
+            if not is_pattern and (operator := self._run(_TEST_OPERATOR)):
+                self.index += len(operator)
+                continue
+            word = self.read_word(is_pattern=is_pattern)
+            if word.end == word.start and not is_pattern:
+                break
+            words.append(word)
+            is_pattern = word.literal in ("=~", "==", "=", "!=") and not word.parts[0].is_quoted
+        self._require("]]")
+        return ConditionalExpression(words)
+
+    def _read_function(self, name: ShellWord) -> FunctionDefinition:
+        self._skip_blanks()
+        self.index += len(self._run(_PARENTHESES))
+        if self._peek_after_newlines() not in _OPENING or name.literal is None:
+            self.fail("a function needs a plain name and a body in braces")
+        start = self.index
+        body = self._read_command()
+        return FunctionDefinition(name.literal or "", body, self.text[start : self.index])
