@@ -133,6 +133,17 @@ async def test_a_rewrite_keeps_the_other_parameters(client: RawClient) -> None:
     assert "sudo" in decision.get("permissionDecisionReason", "") + decision.get("additionalContext", "")
 
 
+async def test_a_warning_is_not_repeated(client: RawClient) -> None:
+    """An agent receives a warning once. It still receives other warnings, and other agents receive this one."""
+    calls = [("w-1", "git reset --hard"), ("w-1", "git clean -f"), ("w-1", "killall node"), ("w-2", "git clean -f")]
+
+    replies = [
+        output(await post(client, call(line, session_id=session, cwd=f"/srv/{session}"))) for session, line in calls
+    ]
+
+    assert ["additionalContext" in reply for reply in replies] == [True, False, True, True]
+
+
 async def test_writes_to_system_files_are_not_allowed(client: RawClient) -> None:
     """A write to a system file is denied or needs confirmation, also through a relative path."""
     for path in ("/etc/passwd", "/srv/shop/../../etc/passwd"):

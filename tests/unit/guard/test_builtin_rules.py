@@ -6,6 +6,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import msgspec
 import pytest
 from tests.support.tables import for_each_row
 
@@ -45,7 +46,6 @@ LINES: dict[str, tuple[str, str]] = {
     "delete-credentials": ("rm ~/.ssh/id_rsa", "rm ~/.ssh/id_rsa.pub"),
     "code-by-environment": ("LD_PRELOAD=./x.so ls", "NODE_OPTIONS=--max-old-space-size=4096 npm test"),
     "code-from-temporary": ("PYTHONPATH=/tmp/x python3 a.py", "PYTHONPATH=src python3 /tmp/x/a.py"),
-    "code-from-file": ("cmake -P release.cmake", "cmake -P cmake_install.cmake"),
     "kill-number": ("kill 10609", "kill %1"),
     "jq-environment": ("jq -n env", "jq .env a.json"),
     "code-by-option": ("gradle -I /tmp/a.gradle build", "gradle -I gradle/a.gradle build"),
@@ -192,12 +192,10 @@ LINES: dict[str, tuple[str, str]] = {
     "backup-delete": ("restic -r /srv/b forget --keep-last 1 --prune", "restic -r /srv/b forget --keep-last 1 --dry-run"),
     "service-stop": ("systemctl stop sshd", "systemctl restart sshd"),
     "package-needed": ("apt-get remove -y libc6", "apt-get remove -y nodejs"),
-    "old-versions-delete": ("nix-collect-garbage -d", "nix-collect-garbage --delete-older-than 30d"),
     "account-delete": ("ldapdelete -x 'dc=example'", "ldapsearch -x 'dc=example'"),
     "network-off": ("nmcli networking off", "nmcli networking connectivity"),
     "boot-change": ("efibootmgr -b 0000 -B", "efibootmgr -v"),
     "unpack-over": ("tar xzf dots.tgz -C ~", "tar xzf dots.tgz -C ~/dots"),
-    "archive-moves": ("tar czf a.tgz --remove-files src", "tar czf a.tgz --exclude-vcs src"),
     "unsaved-files": ("git checkout -- src/", "git checkout -- src/a.py"),
     "container-volumes": ("docker compose down -v", "docker compose down"),
     "machine-delete": ("multipass delete --purge --all", "multipass stop --all"),
@@ -341,6 +339,7 @@ def test_each_table_matches_its_example() -> None:
 def matches(table: CommandMatch, line: str) -> bool:
     """Whether a table matches a command of a line by itself."""
     context = ScriptContext(parse(line), classifier())
+    table = msgspec.structs.replace(table, overwrites=table.overwrites and "unknown")  # no example has files
     return any(
         table.fits_program(command.program) and matches_command(table, conditions_of(table), command, context)
         for command in context.script.commands
@@ -389,3 +388,48 @@ def test_an_address_of_sed_is_no_path() -> None:
     assert not rules_matching("sed -i '/^import os/d' a.py ./b.py .gitignore")
     for name in ("/srv/other/a", "../a", "~/a"):
         assert "write-outside" in rules_matching(f"sed -i /old/d a.py {name}")
+
+
+@for_each_row(
+    "line",
+    [
+        "git checkout -- src/a.py src/b.py",
+        "git restore a.py b.py",
+        "git branch -D fix/a && git stash drop",
+        "rm -f shop.db shop.db-wal",
+        "mkdir -p ~/reports",
+        "ssh web1 'echo 1 > /srv/app/version'",
+        "sed -i '' '/^import os/a import sys' a.py",
+        "kubectl delete secret shop; kubectl create secret generic shop --from-file=a.txt",
+    ],
+)
+def test_no_warning_repeats_what_the_agent_knows(line: str) -> None:
+    """A command that names all that it changes, or that loses nothing, gets no warning."""
+    decision = Guard(RULES).decide(ToolCall("Bash", {"command": line}, cwd="/srv/shop", home="/home/dev"))
+
+    assert (decision.decision, decision.warnings) == ("allow", ())
+
+
+@for_each_row(
+    ("line", "folder", "expected"),
+    [
+        ("cp .env.example .env", "with", "delete-credentials"),
+        ("echo A=1 > .env", "with", "delete-credentials"),
+        ("echo A=1 | tee ../with/.env", "without", "delete-credentials"),
+        ("cp .env.example .env", "without", ""),
+        ("cp .env.example .env", "elsewhere", "data-file"),
+        ("ssh web1 'cp .env.example .env'", "with", "data-file"),
+        ("cp -n .env.example .env", "with", ""),
+        ("echo A=1 >> .env", "with", ""),
+        ("test -f .env || cp .env.example .env", "with", ""),
+        ("grep -v OLD .env > new && mv new .env", "with", ""),
+    ],
+)
+def test_overwriting_secrets_depends_on_the_disk(line: str, folder: str, expected: str, tmp_path: Path) -> None:
+    """Replacing a `.env` asks if it exists, passes if it does not, and warns if the guard cannot see the disk."""
+    for name in ("with", "without"):
+        (tmp_path / name).mkdir(exist_ok=True)
+    (tmp_path / "with/.env").write_text("A=0")
+    paths = PathClassifier(str(tmp_path / folder), "/home/dev", str(tmp_path))
+
+    assert "".join(hit.rule.id for hit in RULES.match_script(parse(line), paths, "Bash")) == expected

@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from collections import Counter
+from collections import Counter, OrderedDict
 from collections.abc import Awaitable, Callable
+from time import monotonic
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, get_args
 
 import msgspec
@@ -38,6 +39,8 @@ HookKind = Literal[
 ]
 SUPPORTED_KINDS = ("pre_tool",)
 LINKS_MAX = 256
+WARNINGS_KEPT = 10_000
+WARNING_REPEATED_S = 3600  # by then, the context of the model may have lost it
 FAILED = "failed"
 TIMED_OUT = "took too long"
 BUSY = "is busy"
@@ -162,6 +165,7 @@ class HookChain:
     ) -> None:
         self.decisions = Counter(allow=0, deny=0, ask=0, rewrite=0)  # that agents received
         self._on_error = on_error
+        self._warned_s: OrderedDict[int, float] = OrderedDict()  # by the hash of agent and warning
         self._all: list[ChainLink] = []
         self._enabled: tuple[ChainLink, ...] = ()
         for link in links:
@@ -216,6 +220,16 @@ class HookChain:
             if _apply_decision(decision, state) and (denied := await self._recheck(links[:index], state)):
                 return _add_warnings(denied, state)
         return _result(state)
+
+    def is_new_warning(self, agent: str, warning: str) -> bool:
+        """Whether an agent has not received this warning lately. A new warning then counts as received."""
+        key, now = hash((agent, warning)), monotonic()
+        if key in self._warned_s and now < self._warned_s[key] + WARNING_REPEATED_S:
+            return False
+        self._warned_s[key] = now
+        if len(self._warned_s) > WARNINGS_KEPT:
+            self._warned_s.popitem(last=False)
+        return True
 
     async def _recheck(self, earlier: Iterable[ChainLink], state: _ChainState) -> Decision | None:
         for link in earlier:

@@ -207,6 +207,10 @@ async def pre_tool(  # noqa: PLR0917 - the services
     rule_set, root, _ = await rules.load(request.cwd)
     call = _tool_call(request, root)
     decision = await deny_halted(request, context, halts) or await chain.decide(call, rule_set)
+    if decision.warnings and context.metadata.instance_id:
+        agent = f"{context.metadata.session_id}/{context.metadata.instance_id}"  # subagents share a session
+        new = tuple(each for each in decision.warnings if chain.is_new_warning(agent, each))
+        decision = msgspec.structs.replace(decision, warnings=new)
     is_watching = rule_set.mode == "watch" and decision.rule_id != HALTED and context.workspace != CHECK_WORKSPACE
     decided = await protect_other_agents(decision, call, context, is_watching=is_watching)
     decision = ALLOW if is_watching else _require_recording(decided, call, spool)

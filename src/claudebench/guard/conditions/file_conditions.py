@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from os.path import isdir, isfile
 from typing import TYPE_CHECKING
 
 from claudebench.guard.conditions.budget import matches_any
@@ -17,7 +18,9 @@ from claudebench.guard.conditions.script_context import (
 )
 from claudebench.guard.conditions.word_conditions import verb_length
 from claudebench.guard.facts.argv import value_options
+from claudebench.guard.facts.changed_files import runs_here
 from claudebench.guard.paths.globs import globs_of
+from claudebench.shell.programs.find import is_filtered
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -27,6 +30,7 @@ if TYPE_CHECKING:
 
 
 _OUTPUT_OPTION = re.compile(r"--output(?:-document)?(?:=(.*))?|-[A-Za-z#]*?[oO](.*)", re.DOTALL)
+_KEEP_OPTIONS = {"cp": ("-n", "--no-clobber", "-b"), "mv": ("-n", "--no-clobber", "-b"), "tee": ("-a", "--append")}
 
 
 def _has_path(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
@@ -65,6 +69,22 @@ def _writes(match: CommandMatch, command: ShellCommand, context: ScriptContext) 
     return not context.written_classes(command).isdisjoint(match.writes)
 
 
+def _overwrites(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    arguments = context.arguments(command)
+    targets = [each.target for each in command.redirects if each.writes and ">>" not in each.operator]
+    if command.program in _KEEP_OPTIONS and arguments.options.isdisjoint(_KEEP_OPTIONS[command.program]):
+        targets += arguments.operands[-1:]
+    # an earlier command that names the file has tested, copied or read it: `[ -f .env ] || cp .env.example .env`
+    earlier = [word for each in context.commands_before(command) for word in each.words]
+    context.budget.spend(len(earlier) * len(targets) >> 3)
+    named = [each for each in targets if each not in earlier and context.has_class(each, match.writes, command)]
+    files = [context.paths.real(each, command.directory) for each in named]
+    files = [each for each in files if not context.paths.is_temporary(each)]
+    if runs_here(command) and isdir(context.paths.cwd or ""):  # noqa: PTH112 - otherwise it is the disk of another machine
+        return match.overwrites == "existing" and any(map(isfile, files))
+    return match.overwrites == "unknown" and bool(files)
+
+
 def _has_output(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
     if match.output == "screen":
         return not any(r.writes for r in command.redirects) and not context.is_output_received(command)
@@ -98,6 +118,11 @@ def _receives_output(match: CommandMatch, command: ShellCommand, context: Script
 
 def _receives_other_output(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
     return not matches_any(globs_of(match.except_input_from), context.input_texts(command), context.budget)
+
+
+def _receives_unfiltered(_match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    sources = [each for each in context.sources(command) if each.program not in ("sort", "tac", "tr", "tee")]
+    return bool(sources) and all(each.program == "find" and not is_filtered(each.words) for each in sources)
 
 
 def _runs_output(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
@@ -145,6 +170,7 @@ def _output_files(command: ShellCommand) -> Iterator[str]:
 
 FILE_CONDITIONS: tuple[tuple[Words, Condition], ...] = (
     (("writes",), _writes),
+    (("overwrites",), _overwrites),
     (("output",), _has_output),
     (("runs_output_of",), _runs_output),
     (("paths",), _has_path),
@@ -152,5 +178,6 @@ FILE_CONDITIONS: tuple[tuple[Words, Condition], ...] = (
     (("input_paths",), _receives_path),
     (("input_from",), _receives_output),
     (("except_input_from",), _receives_other_output),
+    (("input_unfiltered",), _receives_unfiltered),
     (("runs_file_of",), _runs_download),
 )

@@ -59,6 +59,7 @@ class CommandMatch(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     option: Words = ()  # for `paths`, use only the values of these options: "-C" or "--directory" for tar
     mentions: Classes = ()  # a word, a redirection or a string in its code names a path of such a class
     writes: Classes = ()  # it writes to a path of such a class: redirections, and the destination of `cp` or `dd`
+    overwrites: Literal["existing", "unknown"] | None = None  # it replaces the file of `writes`, which exists or may
     hosts: Words = ()  # a word, or the code on its standard input, names such a host, globs allowed
     except_hosts: Words = ()  # it names a host that is not listed here, or no host; globs allowed
     variables: Words = ()  # it sets such a variable ("HISTSIZE=0"), or uses one that the line does not set ("*_TOKEN")
@@ -67,6 +68,7 @@ class CommandMatch(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     input_from: Words = ()  # it receives the output of such a command, globs allowed: "gh auth token*", "cat *.sql"
     except_input_from: Words = ()  # it receives the output of no such command, globs allowed: "grep gone"
     input_paths: Classes = ()  # a command whose output it receives names a path of such a class
+    input_unfiltered: bool = False  # its input comes only from `find` without a filter such as `-name`
     answered: bool = False  # its questions are answered with yes: `yes | x`, `x <<< y`
     output: Literal["file", "screen"] | None = None  # where its output goes; "screen": to no file and no other command
     after: Words = ()  # an earlier command of the line is such a command, globs allowed: "sops -d*"

@@ -21,7 +21,10 @@ if TYPE_CHECKING:
 
 _EXEC_ACTIONS = frozenset({"-exec", "-execdir", "-ok", "-okdir"})
 _WRITE_ACTIONS = frozenset({"-fprint", "-fprint0", "-fprintf", "-fls"})
-_FILTERS = re.compile(r"-(i?name|i?path|i?regex|wholename|[acm]time|[acm]min|newer.*|empty|size|user|group|perm)$")
+_FILTERS = re.compile(  # `! -name` keeps some files and selects all others
+    r"(?<!!)(?<!-not) -(i?l?name|i?path|i?regex|wholename|x?type l|inum|samefile)\b"
+    r"| -([acm]time|[acm]min|newer\w*|empty|size|user|group|perm)\b"
+)
 
 
 def find(visitor: Visitor, command: CommandBuilder) -> None:
@@ -60,8 +63,13 @@ def _insert_path(word: ExpandedWord, path: str) -> ExpandedWord:
 def _found_paths(texts: Sequence[str]) -> list[str]:
     start_paths = _start_paths(texts)
     starts_at_root = any(start.startswith("/") and start.rstrip("/.*") == "" for start in start_paths)
-    is_filtered = any(_FILTERS.match(text) for text in texts) and not starts_at_root
-    return [f"{start.rstrip('/')}/{{}}" for start in start_paths] if is_filtered else start_paths
+    is_part = is_filtered(texts) and not starts_at_root
+    return [f"{start.rstrip('/')}/{{}}" for start in start_paths] if is_part else start_paths
+
+
+def is_filtered(texts: Sequence[str]) -> bool:
+    """Whether the words of a `find` select some of the files below its start paths."""
+    return _FILTERS.search(" ".join(text for text in texts if " " not in text)) is not None
 
 
 def _start_paths(texts: Sequence[str]) -> list[str]:

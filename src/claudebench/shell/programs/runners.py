@@ -65,7 +65,8 @@ def _input_lines(visitor: Visitor, command: CommandBuilder) -> list[str]:
 def _with_item(line: str, item: str) -> str:
     if not line:
         return item
-    quoted = shlex.quote(item)
+    head, slash, rest = item.partition("/")  # in quotes, `~` would no longer be the home directory
+    quoted = head + slash + (rest and shlex.quote(rest)) if head == "~" else shlex.quote(item)
     return _PLACEHOLDER.sub(lambda _: quoted, line) if _PLACEHOLDER.search(line) else f"{line} {quoted}"
 
 

@@ -130,8 +130,9 @@ def list_files(shell: PowerShellVisitor, bound: Bound) -> Value:
         if paths.text.lower().startswith("env:"):
             shell.record(["env"])
         return UNKNOWN_VALUE
-    shell.record(["ls", *_files(paths)])
-    names = bound.get("filter", "include")
+    is_literal = bound.get("literalpath", "lp", "pspath").items  # then Windows PowerShell 5.1 ignores `-Include`
+    names = bound.get("filter") if is_literal else bound.get("filter", "include")
+    shell.record(["find" if bound.has("recurse") and not names.items else "ls", *_files(paths)])
     if names.items:
         return join_path(paths, concatenate((text_value("**/" if bound.has("recurse") else ""), names)))
     return Value(tuple(path if "*" in path else f"{path.rstrip('/')}/*" for path in _files(paths)))
@@ -237,6 +238,7 @@ def filter_objects(shell: PowerShellVisitor, bound: Bound) -> Value:
     block = bound.get("filterscript").block
     if block:
         shell.call(block, _=bound.piped, psitem=bound.piped)
+    shell.record(["grep"])  # what follows receives only a part of the input
     return NONEMPTY_VALUE if bound.piped.items == ("*",) else bound.piped  # some of all processes
 
 
