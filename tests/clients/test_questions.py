@@ -111,6 +111,27 @@ async def test_a_question_can_be_answered_in_two_places(agent: str, user: User, 
     assert sorted(each.name for each in user.repository.iterdir() if each.is_file()) == ["one", "three"]
 
 
+async def test_answers_in_the_dialog_of_claude_code_are_counted(user: User, person: Person) -> None:
+    """`guard stats` counts a call as allowed if it ran after the dialog, even if it failed, and otherwise as denied."""
+    lines = ("git push --force", DELETE, "npm publish")
+    steps = [shell("claude-code", line) for line in lines]
+    async with user.open("claude-code", *steps, options=TERMINALS["claude-code"][0]) as (terminal, _):
+        for line, key in zip(lines, "\r\r\x1b", strict=True):
+
+            async def is_asked(line: str = line) -> bool:
+                return line in [each["call"] for each in await person.questions()]
+
+            async def has_answered(key: str = key) -> bool:
+                terminal.type(key)  # a dialog that has just opened ignores keys
+                return not await is_asked()
+
+            await eventually(is_asked)
+            await eventually(has_answered)
+
+    rules = json.loads(await user.claudebench("guard", "stats", "--json"))["rules"]
+    assert [(each["allowed"], each["denied"]) for each in rules] == [(1, 0), (1, 0), (0, 1)]
+
+
 async def test_codex_asks_after_the_queue(user: User, person: Person) -> None:
     """Codex opens its dialog when nobody has answered in the queue, and the question then leaves the queue."""
     escalated = {"sandbox_permissions": "require_escalated", "justification": "a test"}

@@ -208,7 +208,7 @@ def run() -> None:
         sys.stdout.flush()
     except BrokenPipeError:  # the reader of the output has ended, as in `claudebench task list | head -1`
         streams.exit_by_signal(signal.SIGPIPE)
-    except KeyboardInterrupt:
+    except (KeyboardInterrupt, click.Abort):  # click raises this in a prompt
         streams.exit_with(INTERRUPTED)
     except click.ClickException as error:
         streams.exit_with(error.exit_code, errors.format_usage_error(error))

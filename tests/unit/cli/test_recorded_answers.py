@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, cast
 import pytest
 
 from claudebench.cli.guard.replay import learn, to_toml
+from claudebench.errors import Unavailable
 from claudebench.guard.learned_rules import CoveredCommands, Proposal
 
 if TYPE_CHECKING:
@@ -19,7 +20,7 @@ Json = dict[str, Any]
 
 
 class EventLogClient:
-    """A client of a server whose event log has questions about `npm publish` and their answers."""
+    """A client of a server without a record, whose event log has questions about `npm publish` and their answers."""
 
     def __init__(self, cwd: Path, answers: list[Json], rule_id: str = "publish") -> None:
         """Create a log with one question for each answer."""
@@ -29,7 +30,7 @@ class EventLogClient:
             event
             for number, answer in enumerate(answered)
             for event in (
-                {"type": "approval.requested", "subject": f"q-{number}", "payload": {"question": call}},
+                {"type": "approval.requested", "subject": f"q-{number}", "time": "", "payload": {"question": call}},
                 {"type": "approval.answered", "subject": f"q-{number}", "payload": answer},
             )
         ]
@@ -41,6 +42,8 @@ class EventLogClient:
         """Return the names of the workspaces, or all events as one page."""
         if command == "workspace.list":
             return {"workspaces": ["shop"]}
+        if command == "record.status":
+            raise Unavailable("this server keeps no record")
         return {"events": self.events, "nextAfter": "", "hasMore": False}
 
 

@@ -34,6 +34,8 @@ WITHOUT_SERVER = (
     "config show",
     "open",
     "guard rules sign",
+    "guard stats",
+    "guard silence",
     "review merge",
     "review reject",
 )

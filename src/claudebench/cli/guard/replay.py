@@ -19,6 +19,9 @@ from claudebench.cli.guard.explain import show_params
 from claudebench.cli.guard.settings import change_user_rules, load_user_rules
 from claudebench.cli.parsing.options import EXISTING_FILE, example, json_option, server_options, with_client
 from claudebench.cli.parsing.values import parse_duration
+from claudebench.core.log.position import parse_position
+from claudebench.domains.hooks.questions import ANSWERED_THERE
+from claudebench.errors import Unavailable
 from claudebench.guard.conditions.command_patterns import wider_patterns
 from claudebench.guard.engine import Guard
 from claudebench.guard.learned_rules import ANSWERS_MIN, AnsweredLine, propose_rules
@@ -39,8 +42,17 @@ PAGE_SIZE = 1_000
 CHANGES_SHOWN_MAX = 100
 NOT_REPEATABLE = frozenset({"leased-file", "halted"})  # decisions that depend on what others did at that time
 ASKING = frozenset({"unsure", "unchecked", "too-much", "rules-unreadable"})  # decisions of no rule that ask
+QUESTION_EVENTS = ["approval.requested", "approval.answered", "approval.closed", "hook.dialog_allowed"]
 
-QUESTION_EVENTS = ["approval.requested", "approval.answered"]
+
+class RecordedQuestion(msgspec.Struct):
+    """A question of a rule. Only an answer of the operator has an id, which is the same for all that it ended."""
+
+    call: dict[str, Any]
+    time: str
+    state: str = "unanswered"
+    reason: str = ""
+    answer_id: str = ""
 
 
 class ChangedDecision(msgspec.Struct, frozen=True):
@@ -169,8 +181,12 @@ def learn_rules(since: str, apply: bool, url: str, workspace: str | None, token_
 def learn(client: TerminalClient, workspace: str | None, since: str, *, apply: bool, json: bool) -> None:
     """Print the proposals as the text of a rules file, or add them to the user's file."""
     rules = load_user_rules()
-    names = [workspace] if workspace else client.call("workspace.list")["workspaces"]
-    calls = [call for name in names for call in _answered_calls(client, name, start_position(since))]
+    answers = {each.answer_id: each for each in recorded_questions(client, workspace, start_position(since))}
+    calls = [
+        AnsweredLine(q.call["ruleId"], q.call["tool"], q.call["call"], q.call["cwd"], q.state == "allowed", q.reason)
+        for q in answers.values()
+        if q.answer_id
+    ]
     proposals = propose_rules(calls, rules)
     known = {rule.id for rule in rules.rules}
     texts = [to_toml(proposal, known) for proposal in proposals]
@@ -191,23 +207,38 @@ def learn(client: TerminalClient, workspace: str | None, since: str, *, apply: b
         output.print_note("to add this to your rules: claudebench guard learn --apply")
 
 
-def _answered_calls(client: TerminalClient, workspace: str, after: str) -> Iterator[AnsweredLine]:
-    """Yield the command lines of one workspace that a person answered. A remembered answer counts once."""
-    client.select_workspace(workspace)
-    questions: dict[str, dict[str, Any]] = {}
-    remembered = set()
-    for event in recorded_events(client, after, QUESTION_EVENTS):
-        payload = event["payload"]
-        if event["type"] == "approval.requested":
-            questions[event["subject"]] = payload["question"]
-            continue
-        question = questions.pop(event["subject"], None)
-        answer_id = payload.get("remembered", {}).get("id")
-        if question and question.get("ruleId") and (not answer_id or answer_id not in remembered):
-            remembered.add(answer_id)
-            is_allowed = payload["state"] == "allowed"
-            cwd, reason = question["cwd"], payload["reason"]
-            yield AnsweredLine(question["ruleId"], question["tool"], question["call"], cwd, is_allowed, reason)
+def recorded_questions(client: TerminalClient, workspace: str | None, after: str) -> Iterator[RecordedQuestion]:
+    """Yield the questions that rules have asked after a position, in one workspace or in all."""
+    for name in [workspace] if workspace else client.call("workspace.list")["workspaces"]:
+        client.select_workspace(name)
+        questions: dict[str, RecordedQuestion] = {}
+        for event in _question_events(client, after):
+            id_, payload = event["subject"], event["payload"]
+            match event["type"], questions.get(id_):
+                case "approval.requested", _ if payload["question"].get("ruleId"):
+                    questions[id_] = RecordedQuestion(payload["question"], event["time"])
+                case "approval.answered", RecordedQuestion() as question:
+                    question.state, question.reason = payload["state"], payload["reason"]
+                    question.answer_id = payload.get("remembered", {}).get("id", id_)
+                case "approval.closed", RecordedQuestion() as question if payload["reason"] == ANSWERED_THERE:
+                    question.state = "denied"  # unless the call runs
+                case "hook.dialog_allowed", RecordedQuestion() as question:
+                    question.state = "allowed"
+        yield from questions.values()
+
+
+def _question_events(client: TerminalClient, after: str) -> list[dict[str, Any]]:
+    """Return the oldest first. The SQL record is quicker and reaches further back; the log has the rest."""
+    try:
+        recorded = max(after, client.call("record.status")["position"], key=parse_position)
+    except Unavailable:
+        return [*recorded_events(client, after, QUESTION_EVENTS)]
+    search: dict[str, Any] = {"archived": True, "types": QUESTION_EVENTS, "after": after, "limit": PAGE_SIZE}
+    pages = [client.call("event.search", **search)]
+    while pages[-1]["hasMore"]:
+        pages.append(client.call("event.search", **search, before=pages[-1]["nextBefore"]))
+    events = [event for page in pages for event in page["events"]]
+    return [*reversed(events), *recorded_events(client, recorded, QUESTION_EVENTS)]
 
 
 def _to_json(proposal: Proposal) -> dict[str, Any]:

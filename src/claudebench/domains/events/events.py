@@ -156,7 +156,7 @@ def _partition_lag(lag: CursorLag) -> model.PartitionLag:
 
 
 def search_record(connection: Connection, workspace: str, search: EventSearch, limit: int) -> FoundEvents:
-    """Return matching events, newest first. Like a search of the log, a call reads a limited number of events."""
+    """Return matching events, newest first. A call reads a limited number of events from the database."""
     types = compile_filter(frozenset(search.types or "*"))
     words = [word.lower() for word in search.words]
     events: list[Event] = []
@@ -179,6 +179,8 @@ def _read_back(connection: Connection, workspace: str, search: EventSearch) -> I
     """Yield the rows between the positions of a search, newest first."""
     position = tuple_(EVENT_ROWS.c.ms, EVENT_ROWS.c.seq)
     query = select(EVENT_ROWS).where(EVENT_ROWS.c.workspace == workspace)
+    if search.types and "*" not in "".join(search.types):  # the database skips other events much faster
+        query = query.where(EVENT_ROWS.c.type.in_(search.types))
     if search.after:
         query = query.where(position > parse_position(search.after))
     query = query.order_by(EVENT_ROWS.c.ms.desc(), EVENT_ROWS.c.seq.desc()).limit(RECORD_ROWS)

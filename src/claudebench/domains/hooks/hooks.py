@@ -146,6 +146,7 @@ EVENTS = (
     ),
     EventType("hook.config_blocked", "changed settings would have removed the hooks of a session", ConfigBlocked),
     EventType("hook.tool_used", "a tool call ended", ToolUsed),
+    EventType("hook.dialog_allowed", "the call of a question ran after an answer in the agent's dialog", ToolUsed),
     EventType("hook.received", "an agent sent an event that has no command of its own", EventReceived),
     EventType("hook.prompted", "an agent received a prompt", PromptSubmitted),
 )
@@ -272,13 +273,14 @@ async def config_change(
 
 @handler("hook.post_tool", consistency=ORDERED, transports=HOOK_TRANSPORTS, policy=UNLIMITED)
 async def post_tool(
-    request: requests.PostTool, context: Context, reports: HookReports, questions: CallQuestions
+    request: requests.PostTool, context: Context, reports: HookReports, questions: CallQuestions, log: EventLog
 ) -> requests.RecordedToolUse:
     """Record that a tool call has ended, and return messages that others sent to the session."""
-    await questions.end_call(request.tool_use_id, context)
+    payload = {"tool": request.tool, "toolUseId": request.tool_use_id, "bytes": len(bytes(request.result))}
+    if question := await questions.end_call(request.tool_use_id, context):
+        await log.append(_origin(context, request), "hook.dialog_allowed", question, _encode(payload))
     if request.goes_on:
         await context.call("lease.report_turn", step="background")
-    payload = {"tool": request.tool, "toolUseId": request.tool_use_id, "bytes": len(bytes(request.result))}
     change = await reports.append(_origin(context, request), "hook.tool_used", _subject(request), _encode(payload))
     return requests.RecordedToolUse(processed=True, context=context.record_change(change))
 

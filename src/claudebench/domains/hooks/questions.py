@@ -79,7 +79,7 @@ class CallQuestions:
             "open": DIALOG_MAX_MS,
         }
         self._decided: OrderedDict[int, DecidedCall] = OrderedDict()
-        self._in_dialog: dict[str, str] = {}  # id of a call -> its question
+        self._in_dialog: OrderedDict[str, str] = OrderedDict()  # id of a call -> its question
 
     async def ask(self, decision: Decision, call: ToolCall, dialog: AgentDialog, context: Context) -> Decision:
         """Return the answer of a person to an `ask`. Without one, the agent opens its dialog, or the call is denied."""
@@ -137,11 +137,13 @@ class CallQuestions:
             return PermissionAnswer("deny", self._describe_refusal(answer, decided.reason, dialog))
         return PermissionAnswer("none")
 
-    async def end_call(self, tool_use_id: str | None, context: Context) -> None:
-        """Close the question about a call that has run: its user has approved it in the dialog of the agent."""
+    async def end_call(self, tool_use_id: str | None, context: Context) -> str:
+        """Close the question about a call that has run. Return its id if the dialog of the agent has approved it."""
         if tool_use_id and (question := self._in_dialog.pop(tool_use_id, "")):
             with suppress(ClaudeBenchError):
-                await context.call("approval.close", id=question, reason=ANSWERED_THERE)
+                ended = await context.call("approval.close", id=question, reason=ANSWERED_THERE)
+                return question if ended.reason == ANSWERED_THERE else ""
+        return ""
 
     async def _wait_for_answer(self, asked: DecidedCall, call: ToolCall, dialog: AgentDialog, context: Context) -> Any:
         answer = await context.call(
@@ -159,14 +161,14 @@ class CallQuestions:
         wait_ms = min(dialog.wait_ms, self._wait_max_ms(dialog))
         if dialog.kind == "open":
             self._in_dialog[asked.tool_use_id] = answer.id
+            if len(self._in_dialog) > CALLS_KEPT:  # a denied call never ends
+                self._in_dialog.popitem(last=False)
         try:
             answer = await context.call("approval.wait", id=answer.id, timeoutMs=wait_ms)
         except asyncio.CancelledError:
             with suppress(ClaudeBenchError):
                 await context.call("approval.close", id=answer.id, reason=STOPPED)
             raise
-        finally:
-            self._in_dialog.pop(asked.tool_use_id, "")
         if context.is_closed and context.caller.connection and not context.caller.connection.is_direct:
             if dialog.kind == "open":  # other agents repeat the call, and find the same question
                 answer = await context.call("approval.close", id=answer.id, reason=DISCONNECTED)

@@ -47,7 +47,7 @@ class RuleLayer(msgspec.Struct, frozen=True):
 @cache
 def builtin_file() -> RuleFile:
     """Return the built-in rules as a file."""
-    return _shipped_file("builtin")
+    return shipped_file("builtin")
 
 
 @cache
@@ -59,7 +59,7 @@ def pack_names() -> tuple[str, ...]:
 @cache
 def pack_file(name: str) -> RuleFile:
     """Return the rules of a pack, whose name must be one of `pack_names`."""
-    return _shipped_file(f"packs/{name}.toml")
+    return shipped_file(f"packs/{name}.toml")
 
 
 def pack_description(name: str) -> str:
@@ -79,7 +79,7 @@ def _rulesets() -> Traversable:
     return resources.files("claudebench.guard").joinpath("rulesets")
 
 
-def _shipped_file(path: str) -> RuleFile:
+def shipped_file(path: str) -> RuleFile:
     """Read a rules file of the package, or all files of a directory as one."""
     found = _rulesets().joinpath(path)
     files = sorted(found.iterdir(), key=lambda file: file.name) if found.is_dir() else [found]

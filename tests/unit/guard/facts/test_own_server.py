@@ -177,6 +177,8 @@ def test_an_agent_cannot_change_how_the_guard_decides(data_dir: Path, program: s
     """Agents may read the mode, the packs and the proposals of the guard, and change none of them."""
     for line in ("guard mode standard", "guard mode --json strict", "guard packs disable aws", "guard learn --apply"):
         assert decide(data_dir, "Bash", command=f"{program} {line}") == "deny"
+    for line in ("yes | {} guard stats", "script -qc '{} guard stats' /dev/null", "{} guard silence publish"):
+        assert decide(data_dir, "Bash", command=line.format(program)) == "deny"
     for line in ("guard mode watch", "guard mode --here watch", "guard mode --cwd /srv watch --here"):
         assert decide(data_dir, "Bash", command=f"{program} {line}") == "deny"
     for line in (

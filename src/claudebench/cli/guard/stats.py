@@ -1,0 +1,81 @@
+"""`claudebench guard stats` counts the questions of each rule. `guard silence` ends those of one rule."""
+
+from __future__ import annotations
+
+import sys
+from collections import Counter
+from typing import TYPE_CHECKING
+
+import click
+
+from claudebench.cli import output
+from claudebench.cli.guard.replay import recorded_questions, start_position
+from claudebench.cli.guard.settings import change_user_rules, load_user_rules, read_user_rules
+from claudebench.cli.parsing.options import example, json_option, with_global_client
+from claudebench.errors import SettingsError
+from claudebench.guard.rules.rule_layers import shipped_file
+
+if TYPE_CHECKING:
+    from claudebench.cli.client import TerminalClient
+
+COLUMNS = ("rule", "asked", "allowed", "denied", "unanswered", "last")
+ANSWERS_TO_OFFER = 5
+NOT_SILENCEABLE = "it is no rule that asks, or is critical, protects the guard or is set in your rules file"
+# Not "off": an exception, or an override of a repository, that names a missing rule makes its file invalid.
+OVERRIDE = '\n[[override]]\nid = "{}"\naction = "warn"\nwhy = "claudebench guard silence"\n'
+
+
+@click.command(epilog=example("claudebench guard stats --since 7d"))
+@click.option("--since", default="30d", show_default=True, help="Age of the oldest question, such as 30d, 12h or 45m.")
+@with_global_client
+@json_option
+def stats(client: TerminalClient, since: str, json: bool) -> None:
+    """Show how often each rule asked and how you answered, and offer to silence those that you always allow."""
+    questions = sorted(recorded_questions(client, None, start_position(since)), key=lambda each: each.time)
+    rows, offered, silenceable = [], [], _silenceable_rules()
+    for rule, asked in Counter(each.call["ruleId"] for each in questions).most_common():
+        own = [each for each in questions if each.call["ruleId"] == rule]
+        states = Counter(each.state for each in own)
+        rows.append((rule, asked, states["allowed"], states["denied"], states["unanswered"], own[-1].call["call"]))
+        # An agent can invent answers in its dialog, but not the time, so those of one hour count as one.
+        answers = {each.answer_id or each.time.partition(":")[0] for each in own}
+        if rule in silenceable and states["allowed"] == asked and len(answers) >= ANSWERS_TO_OFFER:
+            offered.append(rule)
+    if json:
+        rules = [dict(zip(COLUMNS, row, strict=True)) for row in rows]
+        output.print_json({"since": questions[0].time if questions else None, "rules": rules, "offered": offered})
+    elif rows:
+        output.print_table(COLUMNS, rows)
+        output.print_note(f"questions since {questions[0].time.partition('T')[0]}, in all repositories")
+        for rule in offered:
+            if not (sys.stdin.isatty() and sys.stdout.isatty()):
+                output.print_note(f"you always allowed {rule}; to silence it: claudebench guard silence {rule}")
+            elif click.confirm(f"You always allowed {rule}. Run all its calls without a question from now on?"):
+                click.get_current_context().invoke(silence, rule=rule)
+    else:
+        output.print_text(f"No rule has asked in the last {since}. To check that the guard is on: claudebench doctor")
+
+
+@click.command(epilog=example("claudebench guard silence publish"))
+@click.argument("rule", help="Id of the rule.")
+@click.option("--undo", is_flag=True, help="Let the rule ask again.")
+def silence(rule: str, undo: bool) -> None:
+    """Let a rule warn the agent instead of asking you, in every repository."""
+    override = OVERRIDE.format(rule)
+
+    def change(text: str) -> str:
+        if undo and override not in text:
+            raise SettingsError(f"this command has not silenced {rule!r}; look for an [[override]] in your rules file")
+        if not undo and rule not in _silenceable_rules():
+            raise SettingsError(f"{rule!r} cannot be silenced: {NOT_SILENCEABLE}. See: claudebench guard rules list")
+        return text.replace(override, "") if undo else text + override
+
+    effect = "asks again" if undo else f"only warns; to take this back: claudebench guard silence {rule} --undo"
+    output.print_text(f"saved in {change_user_rules(change)}\n{rule} {effect}")
+
+
+def _silenceable_rules() -> set[str]:
+    file = read_user_rules()
+    kept = {rule.id for rule in (*shipped_file("builtin/claudebench.toml").rules, *file.rules)}
+    asking = {rule.id for rule in load_user_rules().all_rules if rule.action == "ask" and rule.severity != "critical"}
+    return asking - kept - {override.id for override in file.overrides}
