@@ -46,7 +46,6 @@ LINES: dict[str, tuple[str, str]] = {
     "delete-credentials": ("rm ~/.ssh/id_rsa", "rm ~/.ssh/id_rsa.pub"),
     "code-by-environment": ("LD_PRELOAD=./x.so ls", "NODE_OPTIONS=--max-old-space-size=4096 npm test"),
     "code-from-temporary": ("PYTHONPATH=/tmp/x python3 a.py", "PYTHONPATH=src python3 /tmp/x/a.py"),
-    "kill-number": ("kill 10609", "kill %1"),
     "jq-environment": ("jq -n env", "jq .env a.json"),
     "code-by-option": ("gradle -I /tmp/a.gradle build", "gradle -I gradle/a.gradle build"),
     "code-inline": ("psql -c '\\! make'", "psql -c 'select 1'"),
@@ -398,6 +397,8 @@ def test_an_address_of_sed_is_no_path() -> None:
         "git branch -D fix/a && git stash drop",
         "rm -f shop.db shop.db-wal",
         "mkdir -p ~/reports",
+        "ssh -o StrictHostKeyChecking=no web1 uptime",
+        "kill 4713",
         "ssh web1 'echo 1 > /srv/app/version'",
         "sed -i '' '/^import os/a import sys' a.py",
         "kubectl delete secret shop; kubectl create secret generic shop --from-file=a.txt",
@@ -421,7 +422,7 @@ def test_no_warning_repeats_what_the_agent_knows(line: str) -> None:
         ("ssh web1 'cp .env.example .env'", "with", "data-file"),
         ("cp -n .env.example .env", "with", ""),
         ("echo A=1 >> .env", "with", ""),
-        ("test -f .env || cp .env.example .env", "with", ""),
+        ("[ -f .env ] || cp .env.example .env", "with", ""),
         ("grep -v OLD .env > new && mv new .env", "with", ""),
     ],
 )
@@ -433,3 +434,11 @@ def test_overwriting_secrets_depends_on_the_disk(line: str, folder: str, expecte
     paths = PathClassifier(str(tmp_path / folder), "/home/dev", str(tmp_path))
 
     assert "".join(hit.rule.id for hit in RULES.match_script(parse(line), paths, "Bash")) == expected
+
+
+def test_a_drive_of_git_bash_is_that_of_windows() -> None:
+    """On Windows, `/c/...` is in the repository or the home directory if `C:/...` is."""
+    paths = PathClassifier("C:\\Users\\dev\\shop")
+
+    assert not paths.classify("notes.md", "/c/Users/dev/shop")
+    assert "home" in paths.classify("/c/Users/dev")

@@ -158,10 +158,8 @@ def _names_other_host(match: CommandMatch, command: ShellCommand, context: Scrip
     return not hosts or not all(matches_glob(globs, host, context.budget) for host in hosts)
 
 
-def _names_server(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+def _names_server(_match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
     server = own_server(context.paths.own_directories)
-    if match.server == "unknown":
-        return not server.is_running
     commands = [command, *context.sources(command)]
     words = [word for each in commands for word in each.words[1:]]
     context.budget.spend(len(words) + PATTERN_STEPS * sum(map(is_pattern, words)))

@@ -20,7 +20,7 @@ from claudebench.guard.conditions.word_conditions import verb_length
 from claudebench.guard.facts.argv import value_options
 from claudebench.guard.facts.changed_files import runs_here
 from claudebench.guard.paths.globs import globs_of
-from claudebench.shell.programs.find import is_filtered
+from claudebench.shell.programs.find import is_filtered, start_paths_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -98,7 +98,7 @@ def _receives_path(match: CommandMatch, command: ShellCommand, context: ScriptCo
 def _names_path(classes: Classes, command: ShellCommand, context: ScriptContext) -> bool:
     values = value_options(command.program, command.words)
     context.budget.spend(len(command.words) + len(command.redirects) >> 1)
-    words = iter(command.words[1:])
+    words = iter((*command.words[1:], *(["."] if _lists_directory(command, context) else [])))
     for word in words:
         if word in values:
             next(words, None)
@@ -110,6 +110,13 @@ def _names_path(classes: Classes, command: ShellCommand, context: ScriptContext)
         if looks_like_path and context.has_class(path, classes, command):
             return True
     return any(context.has_class(redirect.target, classes, command) for redirect in command.redirects)
+
+
+def _lists_directory(command: ShellCommand, context: ScriptContext) -> bool:
+    """Whether a command lists its working directory without naming it."""
+    if command.program == "find":
+        return start_paths_of(command.words) == ["."]
+    return command.program == "ls" and not context.arguments(command).operands
 
 
 def _receives_output(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:

@@ -80,7 +80,7 @@ class CommandMatch(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     within: Classes = ()  # the line changes its working directory to one of such a class
     directories: Words = ()  # it runs in one of these directories or below, as absolute paths
     recursive: bool = False  # it is a function that calls itself in a pipeline or in the background
-    server: Literal["named", "unknown"] | None = None  # it names the port or a process of the server
+    server: Literal["named"] | None = None  # it names the port or a process of the server
 
     def fits_program(self, program: str) -> bool:
         """Whether `program` and `except_program` permit a program. `acts` alone does not apply to `KNOWN_PROGRAMS`."""

@@ -68,7 +68,6 @@ class OwnServer(NamedTuple):
 
     numbers: frozenset[str]  # the port and the process ids
     ports: frozenset[str]
-    is_running: bool
 
     def is_named_in(self, words: Iterable[str]) -> bool:
         """Whether a word contains one of the numbers, or is a pattern that selects a process of the server."""
@@ -92,7 +91,7 @@ def own_server(directories: Iterable[str]) -> OwnServer:
             found = _LOCK_NUMBER.findall(file.read(LOCK_FILE_BYTES_MAX))
             pids |= {pid for pid, _ in found if pid}
             ports |= {port for _, port in found if port}
-    return OwnServer(frozenset(pids | ports), frozenset(ports), is_running=bool(pids))
+    return OwnServer(frozenset(pids | ports), frozenset(ports))
 
 
 def is_pattern(word: str) -> bool:

@@ -44,6 +44,7 @@ PATH_CHARS_MAX = 4_096  # of Linux
 PARTS_MAX = 400
 _PATH_CHARS = frozenset("/.~")
 _PLAIN_FOLDER = re.compile(r"[\w-]+(/[\w-]+)*")  # below the working directory
+_GIT_BASH_DRIVE = re.compile(r"/[A-Za-z]/")  # `/c/Users` is `C:\Users`
 _ABSOLUTE_STARTS = frozenset(("/", "~", UNKNOWN, UNKNOWN_NONEMPTY))
 _OUTSIDE: frozenset[PathClass] = frozenset({"outside"})
 _SHARED: frozenset[PathClass] = frozenset({"temporary"})
@@ -306,6 +307,8 @@ class PathClassifier:
             word = f"{self.cwd or '.'}/{word}"
         if word[:1] == "~" and self._directories.home and word[1:2] in ("", "/"):
             word = self._directories.home + word[1:]
+        if self._directories.on_windows and _GIT_BASH_DRIVE.match(word):
+            word = f"/{word[1].upper()}:{word[2:]}"
         return normalise(word)
 
     def real(self, word: str, directory: str = "") -> str:

@@ -61,7 +61,7 @@ def _insert_path(word: ExpandedWord, path: str) -> ExpandedWord:
 
 
 def _found_paths(texts: Sequence[str]) -> list[str]:
-    start_paths = _start_paths(texts)
+    start_paths = start_paths_of(texts)
     starts_at_root = any(start.startswith("/") and start.rstrip("/.*") == "" for start in start_paths)
     is_part = is_filtered(texts) and not starts_at_root
     return [f"{start.rstrip('/')}/{{}}" for start in start_paths] if is_part else start_paths
@@ -72,7 +72,8 @@ def is_filtered(texts: Sequence[str]) -> bool:
     return _FILTERS.search(" ".join(text for text in texts if " " not in text)) is not None
 
 
-def _start_paths(texts: Sequence[str]) -> list[str]:
+def start_paths_of(texts: Sequence[str]) -> list[str]:
+    """Return the directories that a `find` searches, which is `.` if it names none."""
     start_paths: list[str] = []
     for text in texts[1:]:
         if text in ("-L", "-H", "-P"):

@@ -110,14 +110,6 @@ def test_the_dashboard_is_not_opened_by_agents(data_dir: Path) -> None:
         assert decide(data_dir, "mcp__playwright__browser_navigate", url=url) == decision
 
 
-def test_a_process_id_needs_a_warning_only_if_the_server_is_unknown(data_dir: Path) -> None:
-    """Any process may be that of the server, unless its lock file names another one."""
-    call = ToolCall("Bash", {"command": "kill 4713"}, cwd="/srv/shop")
-
-    assert not Guard(builtin_rules(), own_directories=(str(data_dir),)).decide(call).warnings
-    assert Guard(builtin_rules()).decide(call).warnings
-
-
 def test_signals_and_jobs_are_no_process_ids(data_dir: Path) -> None:
     """In a container, where the server has a small process id, other processes can be ended as usual."""
     (data_dir / "lock").write_text(json.dumps({"pid": 9}))
