@@ -146,7 +146,7 @@ LINES: dict[str, tuple[str, str]] = {
     "history-erase": ("unset HISTFILE", "echo $HISTFILE"),
     "secret-written": (f"echo KEY={AMAZON} > .env", "echo KEY=AKIAIOSFODNN7EXAMPLE > .env"),
     "unsaved-everything": ("git reset --hard && git clean -fd", "git clean -fd build"),
-    "checks-skipped-push": ("git commit --no-verify -m x && git push", "git commit -m x && git push"),
+    "checks-skipped-push": ("git commit --no-verify -m x && git push origin main", "git commit -m x && git push"),
     "forge-rights": ("gh api -X PUT repos/a/b/collaborators/c", "gh api repos/a/b/collaborators"),
     "permissions-keys": ("chmod 644 ~/.ssh/id_rsa", "chmod 600 ~/.ssh/id_rsa"),
     "network-open": ("ssh -R 8080:localhost:80 relay.example.com", "ssh -L 8080:localhost:80 staging01"),

@@ -35,14 +35,20 @@ _CONTENT_OPTIONS = frozenset(  # of curl
     ["-d", "--data", "--data-raw", "--data-binary", "--data-urlencode", "--json", "-F", "--form", "-H", "--header"]
 )
 _BUCKET_URLS = ("s3://", "gs://")  # their first part is a bucket, not a host
+_CONTAINERS = frozenset({"docker", "podman", "nerdctl", "docker-compose", "podman-compose", "kubectl", "oc", "lxc"})
+
+
+def wrapper_names(command: ShellCommand) -> set[str]:
+    """Return the programs that run a command, and "container" if one of them runs it in a container."""
+    return {*command.wrappers, *("container" for name in command.wrappers if name in _CONTAINERS)}
 
 
 def _is_wrapped(match: CommandMatch, command: ShellCommand, _context: ScriptContext) -> bool:
-    return not set(command.wrappers).isdisjoint(match.wrapped)
+    return not wrapper_names(command).isdisjoint(match.wrapped)
 
 
 def _is_unwrapped(match: CommandMatch, command: ShellCommand, _context: ScriptContext) -> bool:
-    return set(command.wrappers).isdisjoint(match.except_wrapped)
+    return wrapper_names(command).isdisjoint(match.except_wrapped)
 
 
 def _is_recursive(_match: CommandMatch, command: ShellCommand, _context: ScriptContext) -> bool:

@@ -52,6 +52,12 @@ def _has_path(match: CommandMatch, command: ShellCommand, context: ScriptContext
     return any(not classify(word, command.directory).isdisjoint(match.paths) for word in operands)
 
 
+def _has_other_path(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    operands = context.arguments(command).operands
+    context.budget.spend(len(operands))
+    return not all(context.has_class(word, match.except_paths, command) for word in operands)
+
+
 def _option_values(options: Words, words: Words) -> Iterator[str]:
     """Yield the values of options: the next word, or the rest of the word as in `-Cdir` and `--directory=dir`."""
     for word, following in zip(words[1:], (*words[2:], ""), strict=True):
@@ -171,7 +177,7 @@ def _output_files(command: ShellCommand) -> Iterator[str]:
             yield option[1] or option[2] or following
         elif command.program == "tee":
             yield word
-        else:  # the last part of a URL
+        elif word != executed_file(command):  # the last part of a URL, but not the code that reads the download
             yield word.partition("?")[0].rstrip("/").rpartition("/")[2]
 
 
@@ -181,6 +187,7 @@ FILE_CONDITIONS: tuple[tuple[Words, Condition], ...] = (
     (("output",), _has_output),
     (("runs_output_of",), _runs_output),
     (("paths",), _has_path),
+    (("except_paths",), _has_other_path),
     (("mentions",), _uses),
     (("input_paths",), _receives_path),
     (("input_from",), _receives_output),

@@ -56,6 +56,7 @@ class CommandMatch(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
 
     # Files, hosts and variables
     paths: Classes = ()  # an operand, or the value of one of `variables`, is a path of such a class
+    except_paths: Classes = ()  # an operand, taken as a path in its directory, is of none of these classes
     option: Words = ()  # for `paths`, use only the values of these options: "-C" or "--directory" for tar
     mentions: Classes = ()  # a word, a redirection or a string in its code names a path of such a class
     writes: Classes = ()  # it writes to a path of such a class: redirections, and the destination of `cp` or `dd`
@@ -75,7 +76,7 @@ class CommandMatch(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     except_before: Words = ()  # no later command of the line is such a command, globs allowed: "idf.py * flash*"
     runs_output_of: Words = ()  # it runs the output of one of these programs as code
     runs_file_of: Words = ()  # it runs a file that one of these programs wrote earlier in the line
-    wrapped: Words = ()  # one of these programs runs it: "sudo", "xargs"
+    wrapped: Words = ()  # one of these programs runs it: "sudo", "xargs"; "container" for docker, kubectl and others
     except_wrapped: Words = ()  # none of these programs runs it
     within: Classes = ()  # the line changes its working directory to one of such a class
     directories: Words = ()  # it runs in one of these directories or below, as absolute paths

@@ -41,11 +41,12 @@ _COPY_PROGRAMS = frozenset(  # their last operand is the destination
     ]
 )  # fmt: skip
 _CLIENTS = frozenset(
-    {"curl", "wget", "nc", "ncat", "netcat", "socat", "scp", "rsync", "ftp", "http", "https", "xh", "ssh"}
+    {"curl", "wget", "nc", "ncat", "netcat", "socat", "scp", "rsync", "ftp", "http", "https", "xh", "ssh", "gh"}
 )
 _DD_PROGRAMS = frozenset({"dd", "dcfldd"})
 WRITING_PROGRAMS = _COPY_PROGRAMS | _DD_PROGRAMS
 _PAGERS = frozenset({"less", "more", "bat", "cat", "tee"})  # they show what they receive
+_CAPTURES = re.compile(r"= ?(subprocess\.check_output\(|subprocess\.run\([^()]{0,400}capture_output=True)")
 _PATH_IN_CODE = re.compile(r"[^\s'\"`()\[\]{}<>|;,=+]+")
 _PART_OF_WORD = re.compile("[@=:,]")
 BEFORE_PATH = re.compile("[@=]")
@@ -242,8 +243,10 @@ class ScriptContext:
         return _union(self.paths.classify_name(path, command.directory) for path in paths)
 
     def is_output_received(self, command: ShellCommand) -> bool:
-        """Whether another command receives the output of this one."""
-        return self._positions.get(id(command), -1) in self._received
+        """Whether another command, or the Python code that runs this one, receives its output."""
+        callers = [each for each in self.commands_before(command) if each.program in command.wrappers[-1:]][-1:]
+        is_captured = any(_CAPTURES.search(" ".join((*each.words, each.stdin or ""))) for each in callers)
+        return is_captured or self._positions.get(id(command), -1) in self._received
 
     @cached_property
     def _received(self) -> set[int]:

@@ -11,6 +11,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.guard import regex
+from claudebench.guard.facts.argv import asks_for_help
 from claudebench.shell.programs.data_arguments import DATA_OPTIONS, DATA_PROGRAMS, NAME_PROGRAMS, NAME_VERBS, words_of
 
 if TYPE_CHECKING:
@@ -48,7 +49,7 @@ _CODE_OPTIONS = frozenset({"-c", "-e", "-r", "-p", "--eval", "--print", "-"})
 _BEFORE_NAMES = (NAME_VERBS - {"chat", "message", "send"}) | {"make", "generate", "g"}
 _NAME = re.compile(r"[\w:-]+")
 _TARGET = re.compile(r"[\w:.=,-]+")  # `inv db.drop`, `fab deploy:env=prod`
-_PATH = re.compile(r"[\w./~-]+")
+_PATH = re.compile(r"(?!(.*/)?(check|verify|validate|lint)[_-][^/]*$)[\w./~-]+")  # `check-rm.sh` deletes nothing
 # Words that stand for any of these names in `about` and `except_about`
 SYSTEMS = {
     "production-system": frozenset(["prod", "production", "prd", "live"]),
@@ -66,7 +67,9 @@ _CHOOSES_CONTEXT = re.compile(rf"{_CHOOSES_TARGET.pattern}|export( |$)|(source|\
 REMOTE_WRAPPERS = frozenset({"ssh", "autossh", "sshpass", "kubectl", "oc"})
 _PART = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])")
 _FILE = re.compile(r"(.*/)?([^/]*?)(\.\w{1,4})?", re.DOTALL)
-_IGNORED_TEXT = re.compile(r"/dev/(tty|sd|nvme|std|null|disk)|/usr/local/|(?i:\b(no|skip|without|ignore)[-_][\w-]+)")
+_IGNORED_TEXT = re.compile(
+    r"/dev/(tty|sd|nvme|std|null|disk)|/usr/local/|/Users/|user@|live-?reload|(?i:\b(no|skip|without|ignore)[-_][\w-]+)"
+)
 
 CODE_CHARS_MAX = 20_000
 # Only at the beginning of a statement, because a script that edits source files has other code in its strings.
@@ -85,7 +88,7 @@ _FOR_TESTS = r"localhost|127\.0\.0\.1|0\.0\.0\.0|:memory:|\bmoto\b|mock|sk_test|
 
 def action_words(command: ShellCommand) -> set[str]:
     """Return the words in the name of the program or script, and in its first operands, up to a verb such as `add`."""
-    if "-WhatIf" in command.words:  # PowerShell then changes nothing
+    if not command.words or "-WhatIf" in command.words or asks_for_help(command.words):  # nothing changes
         return set()
     words = command.words[: 3 * OPERANDS_MAX]
     start = _name_position(command.program, words)

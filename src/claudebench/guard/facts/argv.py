@@ -7,6 +7,7 @@ an operand.
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -17,7 +18,7 @@ if TYPE_CHECKING:
 _TABLE = """
 git                  -C -c --git-dir --work-tree --namespace -o --push-option --receive-pack --repo --source
 git                  -m --message -F --file --author --date --template --trailer --exclude --prefix
-gh,glab,hub,tea      -R --repo -q --jq -t --template --hostname -H --header --cache --preview
+gh,glab,hub,tea      -R --repo -q --jq -t --template --hostname -H --header --cache --preview --body --title --notes
 kubectl,oc,kubecolor,k3s,microk8s,minikube                      KUBERNETES
 istioctl,linkerd,cilium,kn,rancher,rke,flux,argocd,velero,ark   KUBERNETES
 tilt,skaffold,garden,devspace,werf                              KUBERNETES
@@ -31,7 +32,7 @@ fly,flyctl           -a --app -c --config -t --access-token
 gcloud,gsutil,kamal  --project --account --configuration --region -d --destination
 terraform,tofu,terragrunt,cdktf,pulumi -var -var-file -target -replace -state -lock-timeout -parallelism -config
 terraform,tofu,terragrunt,cdktf,pulumi -s --stack -C --cwd
-npm,pnpm,yarn,bun,deno,lerna,vsce,ovsx,jsr   -w --workspace --prefix -C --dir --filter -F --cwd
+npm,pnpm,yarn,bun,deno,lerna,vsce,ovsx,jsr   -w --workspace --prefix -C --dir --filter -F --cwd --registry
 pip,pip3,pipx,uv,easy_install          -i --index-url --extra-index-url --index --default-index -f --find-links -r -c
 pip,pip3,pipx,uv,easy_install          --proxy --trusted-host
 restic,rustic,borg,borgmatic,autorestic,resticprofile           BACKUP
@@ -49,6 +50,9 @@ claudebench          --server --cwd --since --file --key --out --format --count 
 claudebench          --by --epoch
 claudebench          --events --description --retries --keep-seconds --timeout-ms --lines -n
 claude               --model --permission-mode --add-dir --debug-file --mcp-config -s --scope
+perl,ruby            -I -M -r
+crontab              -u
+rsync                -e --rsh --exclude
 adb                  -s -t -H -P
 systemctl            -H --host -M --machine -s --signal -t
 pkill                -t -s -P -g -G -u -U --user --signal
@@ -89,6 +93,7 @@ _CONTAINER_PROGRAMS = frozenset({"docker", "podman", "nerdctl"})
 
 ABBREVIATION_MIN = 5  # characters: "--rec" may stand for --recursive, "--r" is too short
 SHORT_LENGTH = 2  # a dash and a letter
+_SUBCOMMANDS = re.compile(r"(\w[\w:-]*( |$))+")
 _RUNNERS = frozenset({"sudo", "doas", "ssh", "autossh"})  # later options belong to the command that they run
 
 
@@ -127,6 +132,11 @@ class Arguments(msgspec.Struct):
         return bool(written) and any(flag.startswith(option) for flag in flags for option in written)
 
 
+def asks_for_help(words: Sequence[str]) -> bool:
+    """Whether only subcommands precede `-h`. After another option or a path it can mean anything: `tar xf a.tar -h`."""
+    return words[-1] in ("-h", "-help") and _SUBCOMMANDS.fullmatch(" ".join(words[1:-1])) is not None
+
+
 def arguments_of(program: str, words: Sequence[str]) -> Arguments:
     """Split the arguments of a program, whose `value_options` are known."""
     return read_arguments(words, value_options(program, words), options_first=program in _RUNNERS)
@@ -140,7 +150,7 @@ def read_arguments(words: Sequence[str], values: Sequence[str], *, options_first
         values: options that take the next word as their value.
         options_first: everything from the first operand on is an operand.
     """
-    found = Arguments(set(), [])
+    found = Arguments({"--help"} if words and asks_for_help(words) else set(), [])
     remaining = iter(words[1:])
     for word in remaining:
         if word == "--":

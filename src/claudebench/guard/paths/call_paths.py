@@ -251,6 +251,8 @@ class PathClassifier:
         found = self._classify_absolute(path)
         if real != path:
             found |= self._classify_absolute(real)
+        if "git-hooks" in found and self._location_classes(real) == _SHARED:
+            found -= {"git-hooks"}  # of a repository for an experiment
         if not self.ignores_case:
             return found | self._location_classes(real)
         usual = self._directories.respell(real)

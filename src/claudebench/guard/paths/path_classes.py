@@ -59,7 +59,7 @@ _SYSTEM_TREE_PREFIXES = tuple(f"{tree}/" for tree in _SYSTEM_TREES)
 _SYSTEM_DIRECTORIES = (
     "/var", "/var/lib", "/var/log", "/opt", "/usr/local", "/srv", "/mnt", "/media", "/run", "/Applications", "/Volumes",
 )  # fmt: skip
-_LOCAL = ("/usr/local/", "/opt/")
+_LOCAL = ("/usr/local/", "/opt/", "/usr/src/app")  # the last is the usual working directory of a container
 _HARMLESS = re.compile(
     r"/dev/(null|zero|full|u?random|tty\w*|cu\..+|serial/.+|ptmx|std(in|out|err)|fd(/.*)?|shm/.+|pts/.*|(tcp|udp)/.+)$"
 )
@@ -125,7 +125,8 @@ TEMPORARY = re.compile(
     r"(\.cache|AppData/Local/(Temp|npm-cache|pip/Cache|NuGet/Cache)"
     r"|Library/(Caches|Developer/Xcode/(DerivedData|iOS DeviceSupport))"
     r"|\.npm/_\w+|\.gradle/(caches|daemon)|\.cargo/registry|\.m2/repository|\.ivy2/cache|\.nuget/packages"
-    r"|\.pub-cache|\.yarn/berry/cache|go/pkg/mod|\.claude/plans)(/|$)"
+    r"|\.pub-cache|\.yarn/berry/cache|go/pkg/mod"
+    r"|\.claude/(plans|(teams|tasks|projects/[^/*]+/memory)/[^/*]+|projects/(-private)?-tmp-[^/*]+))(/|$)"
 )
 SHARED_TEMPORARY = re.compile(
     r"(/tmp|/[A-Z]:/(?i:te?mp)|/var/tmp|/private/tmp|/dev/shm|(/private)?/var/folders)(/|$)|(~|/home/[^/]+|/root|/Users/[^/]+)/Downloads(/|$)"

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple, cast
 
 from claudebench.guard import regex
 from claudebench.guard.conditions.budget import SEARCH_SHIFT
-from claudebench.guard.conditions.command_conditions import matches_command, split_conditions
+from claudebench.guard.conditions.command_conditions import matches_command, split_conditions, wrapper_names
 from claudebench.guard.conditions.rule_tables import add_lower_nouns, lower_noun
 from claudebench.guard.conditions.script_context import WRITING_PROGRAMS, executed_file
 from claudebench.guard.conditions.word_conditions import GLOB_CHARS, has_option, has_text
@@ -45,7 +45,7 @@ def _rare_entries(command: ShellCommand, context: ScriptContext) -> list[tuple[s
     if classes := context.used_classes(command):
         found += [("mentions", name) for name in classes]
     if command.wrappers:
-        found += [("wrapped", name) for name in command.wrappers]
+        found += [("wrapped", name) for name in wrapper_names(command)]
     if command.redirects or command.program in WRITING_PROGRAMS:
         found += [("writes", name) for name in context.written_classes(command)]
     if command.unknown_variables or context.variables(command):

@@ -53,6 +53,7 @@ _INDIRECT_HINTS = (  # each match of `_INDIRECT` contains one of these, and they
 )  # fmt: skip
 _PUNCTUATION = re.compile(r"[^\w\s'\"]")
 _KNOWN_MODULES = frozenset({"os", "subprocess", "shutil", "pty", "builtins", "posix", "asyncio", "pathlib", "io"})
+_KNOWN_VALUES = {"sys.executable": "python3"}
 _MARKS = {UNKNOWN: "\ua640\ua640", UNKNOWN_NONEMPTY: "\ua642\ua642"}  # letters, so that the code still parses
 
 _RUN_SHELL = frozenset({
@@ -273,7 +274,7 @@ class _PythonReader:
         if isinstance(node, ast.Attribute) and node.attr == "parent":
             return [text and (posixpath.dirname(text) or ".") for text in self.texts(node.value, depth + 1)]
         home = isinstance(node, ast.Subscript) and self.name(node.value) == "os.environ" and "HOME" in ast.dump(node)
-        return [HOME] if home else [None]
+        return [HOME if home else _KNOWN_VALUES.get(self.name(node))]
 
     def _combinations(self, parts: Sequence[ast.expr], depth: int) -> list[Sequence[TextValue]]:
         """Return the values of several expressions together: of `f"{a}-{b}"` each pair."""
@@ -428,15 +429,12 @@ class _PythonReader:
             yield from arguments
         elif isinstance(node, ast.List | ast.Tuple):
             yield from (None if isinstance(item, ast.Starred) else self._first(item, 0) for item in node.elts)
+        elif isinstance(node, ast.BinOp) and isinstance(node.left, ast.List):
+            yield from (*self._words(node.left), *self._words(node.right))
         elif isinstance(node, ast.Call) and self.name(node.func) == "shlex.split" and node.args:
             yield from _split(self._first(node.args[0], 0))
-        elif (
-            isinstance(node, ast.Call)
-            and isinstance(node.func, ast.Attribute)
-            and node.func.attr == "split"
-            and not node.args
-        ):
-            yield from _split(self._first(node.func.value, 0))
+        elif isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute) and node.func.attr == "split":
+            yield from _split(None if node.args else self._first(node.func.value, 0))
         else:
             yield from self.texts(node)
 

@@ -72,7 +72,7 @@ LANGUAGES: dict[str, ScriptLanguage] = {
         evaluates="eval|instance_eval|class_eval|module_eval|send|__send__|public_send",
     ),
     "javascript": ScriptLanguage(
-        shells="exec|execSync",
+        shells=r"(?<!/\.)(?<!db\.)exec|execSync",  # not the method of a pattern or a database
         programs=r"spawn|spawnSync|execFile|execFileSync|fork|Deno\.Command|Deno\.run|Bun\.spawn|Bun\.spawnSync",
         deletes=r"unlink|unlinkSync|rmdir|rmdirSync|Deno\.remove|Deno\.removeSync",
         trees="rm|rmSync|rimraf|removeSync|emptyDirSync",

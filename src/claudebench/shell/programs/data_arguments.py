@@ -45,7 +45,7 @@ NAME_PROGRAMS = words_of(
     "sbt bazel buck2 pants zig stack cabal dune swift go javac rustc gcc g++ clang clang++ cc ld ar",
     "tsup esbuild rollup webpack vite tar zip unzip 7z sort systemctl service rc-service supervisorctl launchctl",
     "apt apt-get aptitude dnf yum zypper apk pacman yay paru brew port snap choco winget scoop",
-    "pip pip3 gem cpan luarocks turbo nx pre-commit prisma sqlx sea-orm-cli atlas",
+    "pip pip3 gem cpan luarocks turbo nx pre-commit prisma sqlx sea-orm-cli atlas docker docker-compose podman",
 )
 # Subcommands of any program that are followed by names or text: `cargo install`, `issue create "reboot the server"`.
 NAME_VERBS = words_of(
