@@ -696,6 +696,8 @@ def _rules_page() -> str:
         *(block for name in pack_names() for block in _rule_pack(name)),
         ["## Uncertain commands", "", "The guard returns *ask* with the rule id `unsure` in these cases:"],
         _doubts("mark_uncertain"),
+        ["It denies a line that it has not read to its end, because the rest may have a command that is denied:"],
+        _doubts("mark_partial"),
         ["## Unchecked commands", "", UNCHECKED],
         _doubts("mark_unchecked", "unchecked_if_uncertain"),
     )

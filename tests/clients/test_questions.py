@@ -132,6 +132,24 @@ async def test_answers_in_the_dialog_of_claude_code_are_counted(user: User, pers
     assert [(each["allowed"], each["denied"]) for each in rules] == [(1, 0), (1, 0), (0, 1)]
 
 
+async def test_a_yes_in_the_dialog_covers_the_file(user: User, person: Person) -> None:
+    """The dialog of Claude Code shows the rule. After a yes, the guard no longer asks about the file."""
+    steps = [shell("claude-code", f"{program} /home/dev/.netrc") for program in ("cat", "head")]
+    async with user.open("claude-code", *steps, options="--allowedTools Bash --permission-mode default go") as opened:
+        terminal, api = opened
+        await eventually(person.questions)
+        await terminal.has_shown("keys-read")
+
+        def has_answered() -> bool:
+            terminal.type("\r")  # a dialog that has just opened ignores keys
+            return len(api.results) == 2
+
+        await eventually(has_answered)
+
+    events = (await person.client.call("event.list", types=["hook.decided"]))["events"]
+    assert [each["payload"]["decision"] for each in events] == ["ask", "allow"]
+
+
 async def test_codex_asks_after_the_queue(user: User, person: Person) -> None:
     """Codex opens its dialog when nobody has answered in the queue, and the question then leaves the queue."""
     escalated = {"sandbox_permissions": "require_escalated", "justification": "a test"}

@@ -18,7 +18,8 @@ if TYPE_CHECKING:
 
 PAGE = (Path(__file__).parents[2] / "docs/how-to/agents-together.md").read_text(encoding="utf-8")
 COMMANDS = "".join(re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)).splitlines()
-TABLES = re.findall(r"```text\n(.*?)```", PAGE, re.DOTALL)
+QUESTION = re.findall(r"```text\nq-1: .*?\n(.*?)```", PAGE, re.DOTALL)[0]
+TABLES = re.findall(r"```text\n(?!q-1)(.*?)```", PAGE, re.DOTALL)
 DIFFERS = re.compile(r"\d+ (s|min)|.*\[\.\.\.\]")
 
 
@@ -51,5 +52,6 @@ async def test_the_commands_of_the_page_work(server: Server, tmp_path: Path) -> 
         assert "\t".join(header) in printed
         cells = {cell for row in rows for cell in row if not DIFFERS.fullmatch(cell)}
         assert [cell for cell in cells if cell not in printed] == []
+    assert QUESTION in printed
     assert "Keep the old URL" in told
     assert "Leave the images to me" in told

@@ -7,6 +7,7 @@ import shlex
 import threading
 from collections import OrderedDict
 from contextlib import suppress
+from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -19,7 +20,6 @@ from claudebench.guard.facts.tools import (
     equivalent_lines,
     folder_of,
     is_change,
-    is_quick,
     is_string_list,
     kind_of,
     language_of,
@@ -31,14 +31,14 @@ from claudebench.guard.facts.tools import (
 )
 from claudebench.guard.model import ALLOW, SEVERITIES, STRICTNESS, Decision, FailMode, SharedEffects, ToolCall, Verdict
 from claudebench.guard.paths.call_paths import PATH_CHARS_MAX, PathClassifier, find_missing_directory
-from claudebench.guard.rules.match_reason import describe_call_match, describe_command_match, describe_file_match
-from claudebench.guard.rules.rule_set import Hit
+from claudebench.guard.rules import match_reason
+from claudebench.guard.rules.rule_set import BUDGET_RULE, Hit
 from claudebench.guard.secrets.redaction import hide_secrets, masked, masked_words
 from claudebench.guard.secrets.secret_arguments import find_argument_secrets
 from claudebench.shell import ShellScript, parse
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
+    from collections.abc import Callable, Iterable, Mapping  # noqa: TC004 - a checked text is never decoded
 
     from claudebench.guard.facts.tools import Kind
     from claudebench.guard.rules.rule_set import RuleSet
@@ -49,9 +49,12 @@ CACHED_DECISIONS_MAX = 10_000
 CACHED_PARAMS_BYTES_MAX = 4 * 1024  # calls with larger parameters are rarely repeated
 WARNINGS_MAX = 10  # of one check
 REWRITES_MAX = 4  # of one command line, so that nested wrappers end
+FILE_HITS_MAX = 8  # in a question about one file; each is checked again
 QUOTED_COMMAND_MAX = 120  # characters
 UNCERTAIN = "unsure"
 UNCHECKED = "unchecked"
+LONG = "this line is too large to check completely. Split it, and write long text with a tool for files."
+NOT_REMOVED = "this uses a wrapper such as sudo, which the guard cannot remove here. Write the command without it."
 
 
 class CheckedText(msgspec.Struct, frozen=True):
@@ -59,8 +62,8 @@ class CheckedText(msgspec.Struct, frozen=True):
 
     text: str
     script: ShellScript | None  # None for a path or a tool
-    hits: tuple[Hit, ...]
-    because: tuple[str, ...] = ()  # for each hit, what the rule found
+    hits: list[Hit]
+    describe: Callable[[Hit], str]  # returns what the rule of a hit found
 
 
 class ExplainedDecision(msgspec.Struct, frozen=True):
@@ -128,13 +131,13 @@ class Guard:
         key = _cache_key(call, rules.version)
         if key is not None and (cached := self._find_cached(key)) is not None:
             return cached
-        context = self._context(call, rules)
+        context = self._context(call, rules, [])
         decision = _decide(call, kind, context)
         if key is not None and not context.paths.depends_on_disk:
             self._cache_decision(key, decision)
         return decision
 
-    def _context(self, call: ToolCall, rules: RuleSet, checked: list[CheckedText] | None = None) -> _DecisionContext:
+    def _context(self, call: ToolCall, rules: RuleSet, checked: list[CheckedText]) -> _DecisionContext:
         paths = PathClassifier(folder_of(call), call.home, call.root, self._own_directories)
         return _DecisionContext(rules, paths, call.tool, language_of(call), _EffectsBuilder(paths), checked)
 
@@ -159,33 +162,14 @@ def _cache_key(call: ToolCall, version: str) -> tuple[object, ...] | None:
     return call.tool, params, call.cwd, call.home, call.root, version
 
 
-def with_reason(decision: Decision, call: ToolCall, rules: RuleSet) -> Decision:
-    """Add to an `ask` what its rule found, in words. Calls that take long to check are left as they are."""
-    if decision.decision != "ask" or not (rules.is_quick and is_quick(call)):
-        return decision
-    found = (
-        because
-        for checked in Guard(rules).explain(call).checked_texts
-        for hit, because in zip(checked.hits, checked.because, strict=True)
-        if hit.rule.id == decision.rule_id
-    )
-    return msgspec.structs.replace(decision, because=masked(next(found, "")))
-
-
 class _DecisionContext(NamedTuple):
     rules: RuleSet
     paths: PathClassifier
     tool: str
     language: Language
     effects: _EffectsBuilder
-    checked: list[CheckedText] | None = None  # collected for `Guard.explain` only
+    checked: list[CheckedText]
     rewrites: int = 0  # of the current command line
-
-    def add_checked(
-        self, text: str, hits: Iterable[Hit], describe: Callable[[Hit], str], script: ShellScript | None = None
-    ) -> None:
-        if self.checked is not None:
-            self.checked.append(CheckedText(text, script, tuple(hits), tuple(map(describe, hits))))
 
 
 class _EffectsBuilder:
@@ -238,17 +222,26 @@ def _decide(call: ToolCall, kind: Kind, context: _DecisionContext) -> Decision:
     decision = decide(call, context)
     hits = context.rules.match_call(call, context.paths, other=kind == "other")
     if hits:
-        context.add_checked(call.tool, hits, lambda hit: describe_call_match(hit.rule, call, context.paths))
+        describe = partial(match_reason.describe_call_match, call, context.paths)
+        context.checked.append(CheckedText(call.tool, None, hits, describe))
         decision = _with_hits(decision, context.effects.keep_shared(hits))
     if context.rules.load_error and decision.decision != "deny":
-        decision = _ask_because_of(context.rules.load_error)
+        reason = f"every call needs approval: a rules file cannot be loaded: {context.rules.load_error}. Tell the user."
+        decision = Decision("ask", reason, "rules-unreadable", severity="high")
+    elif decision.decision == "ask":
+        decision = _with_cause(decision, call, context)
     effects = context.effects.build() if decision.decision != "deny" else None
     return msgspec.structs.replace(decision, effects=effects) if effects else decision
 
 
-def _ask_because_of(load_error: str) -> Decision:
-    reason = f"a rules file that applies here cannot be loaded, so every call needs approval: {load_error}"
-    return Decision("ask", reason, "rules-unreadable", severity="high")
+def _with_cause(decision: Decision, call: ToolCall, context: _DecisionContext) -> Decision:
+    """Add to an `ask` what its rule found, and the use of a file if nothing else causes the question."""
+    hits = [(each, hit) for each in context.checked for hit in each.hits if hit.rule.action != "warn"]
+    because = next((each.describe(hit) for each, hit in hits if hit.rule.id == decision.rule_id), "")
+    has_doubts = any(each.script.uncertain or each.script.unchecked for each in context.checked if each.script)
+    hits = [] if has_doubts or len(hits) > FILE_HITS_MAX else hits
+    uses = {(hit.rule.id, match_reason.describe_file_use(call, each.script, context.paths, hit)) for each, hit in hits}
+    return msgspec.structs.replace(decision, because=masked(because), file_use=uses.pop()[1] if len(uses) == 1 else "")
 
 
 def _decide_other(call: ToolCall, context: _DecisionContext) -> Decision:
@@ -354,20 +347,22 @@ def _decide_commands(line: str, context: _DecisionContext) -> Decision:
         return objection
     hits = context.rules.match_script(script, context.paths, context.tool)
     script = context.rules.with_unknown_commands(script)
-    if context.checked is not None:
-        context.add_checked(line, hits, lambda hit: _describe_command_hit(hit, script, context.paths), script)
+    describe = partial(match_reason.describe_command_match, script, context.paths)
+    context.checked.append(CheckedText(line, script, hits, describe))
     if hits:
         hits = context.effects.keep_shared(hits, line)
     for command in script.commands:
         context.effects.changed.add_command(command)
     warnings = _warnings(hits) if hits else ()
+    if script.is_partial:  # the rest may have a command that is denied
+        hits = [*hits, Hit(msgspec.structs.replace(BUDGET_RULE, id=BUDGET_RULE.id if hits else UNCERTAIN, reason=LONG))]
     strictest = _strictest_hit(hits) if hits else None
     if strictest and strictest.rule.action in ("deny", "ask"):
         return _decision_of(strictest, warnings, line)
     if script.unchecked:
         unchecked = f"the guard cannot check {masked(' and '.join(script.unchecked[:3]))}."
         if context.rules.mode == "strict":
-            reason = f"{unchecked} Use commands that it can read. The user must approve this one."
+            reason = f"{unchecked} Use commands that it can read, or the user must approve this one."
             return Decision("ask", reason, UNCHECKED, warnings=warnings, severity="medium")
         warnings = (*warnings, f"{unchecked} Make sure that it changes nothing outside this repository.")
     if script.uncertain:
@@ -387,10 +382,6 @@ def _decide_in_lower_case(line: str, script: ShellScript, context: _DecisionCont
     return decision if decision.decision in ("deny", "ask") else None
 
 
-def _describe_command_hit(hit: Hit, script: ShellScript, paths: PathClassifier) -> str:
-    return describe_command_match(hit.rule, hit.command, script, paths) if hit.command else ""
-
-
 def _strictest_hit(hits: Iterable[Hit]) -> Hit | None:
     return max(hits, key=lambda hit: (STRICTNESS[hit.rule.action], -SEVERITIES.index(hit.rule.severity)), default=None)
 
@@ -398,8 +389,9 @@ def _strictest_hit(hits: Iterable[Hit]) -> Hit | None:
 def _decision_of(hit: Hit, warnings: tuple[str, ...] = (), line: str = "") -> Decision:
     rule = hit.rule
     verdict: Verdict = "deny" if rule.action == "deny" else "ask"
-    command = f" [{_quote_command(hit.command, line)}]" if hit.command else ""
-    return Decision(verdict, f"{rule.reason}{command}", rule.id, warnings=warnings, severity=rule.severity)
+    command = _quote_command(hit.command, line) if hit.command else ""
+    reason = f"{rule.reason} [{command}]" if command else rule.reason
+    return Decision(verdict, reason, rule.id, warnings=warnings, severity=rule.severity, command=command)
 
 
 def _quote_command(command: ShellCommand, line: str) -> str:
@@ -421,8 +413,7 @@ def _remove_wrappers(line: str, script: ShellScript, hits: list[Hit], context: _
     spans = sorted(span for span in found if span is not None)
     rule = rules[0]
     if context.rewrites >= REWRITES_MAX or len(spans) != len(found):  # a wrapper in a nested script has no span
-        reason = f"{rule.reason} The guard cannot remove it inside a nested command: write the command without it."
-        return Decision("ask", reason, rule.id, severity=rule.severity)
+        return Decision("ask", NOT_REMOVED, rule.id, severity=rule.severity)
     remaining = _remove_spans(line, spans)
     decision = _decide_line(remaining, context._replace(rewrites=context.rewrites + 1))
     if not decision.allow:
@@ -446,7 +437,7 @@ def _strictest(decisions: list[Decision]) -> Decision:
         return decisions[0]
     strictest = max(decisions, key=lambda decision: STRICTNESS[decision.decision])
     if strictest.decision == "rewrite":  # `modified` would change only one of several lines
-        return Decision("ask", strictest.reason, strictest.rule_id, severity=strictest.severity)
+        return Decision("ask", NOT_REMOVED, strictest.rule_id, severity=strictest.severity)
     return strictest
 
 
@@ -460,12 +451,9 @@ def _decide_write(call: ToolCall, context: _DecisionContext) -> Decision:
     hits: list[Hit] = []
     files = dict.fromkeys(map(str, paths))
     content = content_of(call.params)
-
-    def describe(hit: Hit) -> str:
-        return describe_file_match(hit.rule, path, content, context.paths)
-
     for path, found in context.rules.match_files(files, content, context.paths, context.tool).items():
-        context.add_checked(path, found, describe)
+        describe = partial(match_reason.describe_file_match, path, content, context.paths)
+        context.checked.append(CheckedText(path, None, found, describe))
         hits += context.effects.keep_shared(found)
     for path in islice(files, FILES_MAX + 1) if is_change(call) else ():
         context.effects.changed.add_file(path)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, Literal
 
 import msgspec
@@ -18,6 +19,7 @@ Mode = Literal["standard", "strict", "watch"]
 
 SEVERITIES: tuple[Severity, ...] = ("critical", "high", "medium", "low")
 STRICTNESS: dict[Action, int] = {"deny": 4, "ask": 3, "rewrite": 2, "warn": 1, "allow": 0}
+_BEFORE_ADVICE = re.compile(r"[a-z].*\.(?= [A-Z])", re.DOTALL)  # greedy: a reason can quote a full stop of the call
 
 
 class ToolCall(msgspec.Struct, frozen=True):
@@ -61,12 +63,21 @@ class Decision(msgspec.Struct, frozen=True):
     severity: Severity | None = None
     fail_mode: FailMode | None = None  # decides an allowed call that cannot be recorded; None: the default of its tool
     effects: SharedEffects | None = None
-    because: str = ""  # what the rule found, for the person who decides on an `ask`; only set by `with_reason`
+    command: str = ""  # the one that the rule matches, as the end of `reason` quotes it
+    because: str = ""  # what the rule found, for the person who decides on an `ask`
+    file_use: str = ""  # such as `changing /home/ada/.zshrc`, if nothing else causes an `ask`
 
     @property
     def allow(self) -> bool:
         """Whether the tool may run, with `modified` as its parameters after a rewrite."""
         return self.decision in ("allow", "rewrite")
+
+    @property
+    def consequence(self) -> str:
+        """The reason for a person. One that begins in lower case loses its last sentence, the advice for the model."""
+        reason = (self.reason or "").removesuffix(f" [{self.command}]")
+        text = found[0] if (found := _BEFORE_ADVICE.match(reason)) else reason
+        return text[:1].upper() + text[1:]
 
 
 class SharedEffects(msgspec.Struct, frozen=True):

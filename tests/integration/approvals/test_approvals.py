@@ -109,6 +109,7 @@ async def test_a_call_waits_for_the_answer_of_a_person(person: Person, decision:
 
     assert (question["call"], question["repository"]) == (PUSH, "shop")
     assert (question["ruleId"], question["because"]) == ("force-push-unnamed", 'it runs "git push", with --force')
+    assert question["reason"] == "This force push names no branch, so it may overwrite a shared one."
     assert reply["decision"] == decision
     assert "use the staging branch" in str(reply)
     assert await person.questions() == []
@@ -237,7 +238,7 @@ async def test_the_dialog_shows_the_reason_of_the_guard(person: Person) -> None:
         (question,) = await eventually(person.questions)
 
     assert asked["decision"] == "ask"
-    assert asked["reason"].startswith(question["reason"])
+    assert asked["reason"] == f"{question['reason']} (ClaudeBench rule: force-push-unnamed)"
 
 
 @pytest.mark.parametrize("dialog", ["none", "open"])
@@ -262,6 +263,35 @@ async def test_an_approved_call_is_not_asked_about_twice(person: Person) -> None
         await call
 
     assert await agent.permission(PUSH, "none") == {"decision": "allow"}
+
+
+@pytest.mark.parametrize("place", ["queue", "dialog"])
+async def test_a_session_is_asked_once_about_a_file(person: Person, place: str) -> None:
+    """An allowed change of a file covers later ones, but no other file, rule or session."""
+    agent, line = Agent(person), "echo a >> /home/dev/.zshrc"
+    if place == "dialog":
+        await agent.run(line, canAsk=True, toolUseId="toolu_1")
+    async with started(agent.run(line) if place == "queue" else agent.permission(line, "open")) as call:
+        (question,) = await eventually(person.questions)
+        assert (await agent.run(line, canAsk=True))["decision"] == "ask"
+        ended = {"tool": "Bash", "toolUseId": "toolu_1", "result": ""}
+        await (person.answer("allow") if place == "queue" else agent.send("hook.post_tool", **ended))
+        await call
+
+    assert question["allowAlso"].endswith("about changing /home/dev/.zshrc.")
+    assert (await agent.run("echo b >> /home/dev/.zshrc", canAsk=True))["decision"] == "allow"
+    for other in ("echo b >> /home/dev/.bashrc", "rm /home/dev/.zshrc", f"{line}; {PUSH}"):
+        assert (await agent.run(other, canAsk=True))["decision"] != "allow"
+    assert (await Agent(person).run(line, canAsk=True))["decision"] == "ask"
+
+
+async def test_a_remembered_answer_covers_no_other_change_of_its_file(person: Person) -> None:
+    """A line that is always allowed does not open its file to every session that runs it."""
+    agent, line = Agent(person, wait_ms=0), "echo a >> /home/dev/.zshrc"
+    await Agent(person, wait_ms=0).run(line)
+    await person.answer("allow", scope="always")
+
+    assert [(await agent.run(each))["decision"] for each in (line, f"{line} b")] == ["allow", "deny"]
 
 
 async def test_an_approval_ends_with_the_next_equal_call(person: Person) -> None:

@@ -3,6 +3,7 @@
 # ruff: noqa: E501 - the rules are a table, a line is a row
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -14,7 +15,7 @@ import claudebench.guard
 from claudebench.guard.conditions.command_conditions import conditions_of, matches_command
 from claudebench.guard.conditions.script_context import ScriptContext
 from claudebench.guard.engine import Guard
-from claudebench.guard.model import ToolCall
+from claudebench.guard.model import Decision, ToolCall
 from claudebench.guard.paths.call_paths import PathClassifier
 from claudebench.guard.rules.rule_file import parse_rule_file, read_shipped_rules
 from claudebench.guard.rules.rule_layers import builtin_rules, pack_file, pack_names, shipped_examples
@@ -343,6 +344,19 @@ def matches(table: CommandMatch, line: str) -> bool:
         table.fits_program(command.program) and matches_command(table, conditions_of(table), command, context)
         for command in context.script.commands
     )
+
+
+def test_a_person_reads_the_first_of_two_sentences() -> None:
+    """Each reason that can be in a question loses its advice, and one sentence remains."""
+    rules = [*RULES.rules, *(rule for name in pack_names() for rule in pack_file(name).rules)]
+    # A rule that denies asks if its command is in the arguments of an unknown program.
+    reasons = {
+        rule.id: rule.reason for rule in rules if rule.action == "ask" or (rule.action == "deny" and rule.command)
+    }
+    shown = {id_: Decision("ask", reason).consequence for id_, reason in reasons.items()}
+
+    wrong = [id_ for id_, text in shown.items() if len(text) == len(reasons[id_]) or re.search(r"\. [A-Z]", text)]
+    assert not wrong, "begin in lower case, and write two sentences: what would happen, and what to do instead"
 
 
 def test_reasons_have_two_parts() -> None:

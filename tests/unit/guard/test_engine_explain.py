@@ -34,7 +34,7 @@ def test_explain_and_decide_agree(guard: Guard, step: int) -> None:
     checked = [text for explanation in explanations for text in explanation.checked_texts]
 
     assert [each.decision for each in explanations] == [guard.decide(bash(line)) for line in LINES[::step]]
-    assert [text.text for text in checked if not all(text.because)] == []
+    assert [text.text for text in checked if not all(map(text.describe, text.hits))] == []
 
 
 def test_explanations_contain_the_commands(guard: Guard) -> None:

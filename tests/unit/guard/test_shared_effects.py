@@ -11,8 +11,9 @@ import pytest
 from tests.support.git import create_repository
 
 from claudebench.guard.engine import Guard
-from claudebench.guard.facts.changed_files import FILES_MAX, GLOBS_MAX
+from claudebench.guard.facts.changed_files import FILES_MAX, GLOBS_MAX, ChangedFiles
 from claudebench.guard.model import SharedEffects, ToolCall
+from claudebench.guard.paths.call_paths import PathClassifier
 from claudebench.guard.rules.rule_file import parse_rule_file
 from claudebench.guard.rules.rule_layers import builtin_rules
 from claudebench.guard.rules.rule_set import RuleSet
@@ -238,10 +239,10 @@ def test_changed_files_are_read_from_the_command(checkout: Path) -> None:
 
 def test_calls_with_many_files_concern_the_whole_directory(checkout: Path) -> None:
     """The number of paths is limited. Beyond it, the leases of all files in the working directory count."""
-    patch = "".join(f"*** Add File: {number}\n+x\n" for number in range(3_000))
-    effects = GUARD.decide(ToolCall("apply_patch", {"input": patch}, cwd=str(checkout))).effects or NOTHING
-    assert len(effects.files) == FILES_MAX
-    assert effects.globs == (str(checkout),)
+    changed = ChangedFiles(PathClassifier(str(checkout)))
+    for number in range(FILES_MAX + 1):
+        changed.add_file(str(number))
+    assert (len(changed.files), list(changed.globs)) == (FILES_MAX, [str(checkout)])
 
     globs = effects_of(f"rm -r {' '.join(map(str, range(50)))}", checkout).globs
     assert globs[-1] == str(checkout)

@@ -28,28 +28,17 @@ app.add_command(lazy("watch", "screen.approval_watch", "Answer each question of 
 def list_(url: str, token_file: Path | None, json: bool) -> None:
     """Show the tool calls that wait for your approval."""
     from claudebench.cli.client import connect
-    from claudebench.core.telemetry.timestamps import format_duration
+    from claudebench.cli.screen.question_prompt import QuestionPrompt
 
-    questions = connect(url, None, token_file).call("approval.list", allWorkspaces=True)["questions"]
+    prompt = QuestionPrompt(connect(url, None, token_file))
+    prompt.refresh()
     if json:
-        output.print_json({"questions": questions})
+        output.print_json({"questions": prompt.questions})
         return
-    rows = (
-        (
-            each["id"],
-            format_duration(each["ageMs"]),
-            each["instanceId"],
-            each["repository"],
-            each["call"],
-            each["reason"],
-        )
-        for each in questions
-    )
-    output.print_table(("id", "waits", "agent", "repository", "call", "reason"), rows, fold=2)
-    if questions:
-        output.print_note(
-            f"answer with: claudebench approval allow {questions[0]['id']}, or: claudebench approval watch"
-        )
+    for index, each in enumerate(prompt.questions):
+        output.print_text(f"{each['id']}: " + "\n".join(prompt.describe_question(index)) + "\n")
+    if prompt.questions:
+        output.print_note("answer with: claudebench approval allow ID, or: claudebench approval watch")
     else:
         output.print_note("no agent waits for your approval")
 

@@ -151,9 +151,9 @@ def _text_to_json(checked: CheckedText) -> dict[str, Any]:
             "shared": hit.rule.shared,
             "command": numbers.get(id(find_outer_command(hit.command, script))) if hit.command and script else None,
             "reason": hit.rule.reason,
-            "because": _printable(masked(because)),
+            "because": _printable(masked(checked.describe(hit))),
         }
-        for hit, because in zip(checked.hits, checked.because, strict=True)
+        for hit in checked.hits
     ]
     return {
         "text": _printable(masked(checked.text)),

@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 PAGE_SIZE = 1_000
 CHANGES_SHOWN_MAX = 100
 NOT_REPEATABLE = frozenset({"leased-file", "halted"})  # decisions that depend on what others did at that time
-ASKING = frozenset({"unsure", "unchecked", "too-much", "rules-unreadable"})  # decisions of no rule that ask
+ASKING = frozenset({"unsure", "unchecked", "rules-unreadable"})  # decisions of no rule that ask
 QUESTION_EVENTS = ["approval.requested", "approval.answered", "approval.closed", "hook.dialog_allowed"]
 
 

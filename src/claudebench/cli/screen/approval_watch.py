@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from claudebench.cli.client import TerminalClient
 
 REFRESH_S = 1.0
-COLUMNS = ("id", "instanceId", "workspace", "call", "reason")
+COLUMNS = ("id", "instanceId", "workspace", "call", "reason", "ruleId")
 ROWS_BELOW = 6
 WAITING = "Waiting for questions of your agents. q ends this."
 
@@ -82,7 +82,6 @@ def _refresh(prompt: QuestionPrompt) -> str:
 
 
 def _print_questions(prompt: QuestionPrompt, *, json: bool) -> None:
-
     printed: set[tuple[str, str]] = set()
     while True:
         prompt.refresh()
@@ -93,6 +92,6 @@ def _print_questions(prompt: QuestionPrompt, *, json: bool) -> None:
             if json:
                 output.print_json(each)
             else:
-                output.print_rows([[each[name] for name in COLUMNS]])
+                output.print_rows([[each.get(name) for name in COLUMNS]])
         printed = set(questions)
         time.sleep(REFRESH_S)

@@ -89,14 +89,15 @@ class QuestionPrompt:
             KEYS[key][1](self)
         return True
 
-    def describe_question(self) -> list[str]:
-        """Return who waits, the call, and the reason why it needs an approval."""
-        question = self.questions[0]
-        count = f" (1 of {len(self.questions)})" if len(self.questions) > 1 else ""
+    def describe_question(self, index: int = 0) -> list[str]:
+        """Return who waits, the call, what it would do, and the rule."""
+        question = self.questions[index]
+        count = f" ({index + 1} of {len(self.questions)})" if len(self.questions) > 1 else ""
         asks = f"{question['instanceId']} in {question['repository']} asks for your approval"
-        call = [f"  {each}" for each in question["call"].splitlines()]
-        because = [f"The rule matches because {question['because']}."] if question.get("because") else []
-        return [f"{asks}, {format_duration(question['ageMs'])}{count}:", *call, question["reason"], *because]
+        call = [f"  {each}" for each in question["call"].split("\n")]
+        rule = ", because ".join(filter(None, (question.get("ruleId"), question.get("because"))))
+        notes = question["reason"], rule and f"Rule: {rule}", question.get("allowAlso")
+        return [f"{asks}, {format_duration(question['ageMs'])}{count}:", *call, *filter(None, notes)]
 
     def describe_answer(self) -> list[str]:
         """Return what an answer will cover and the keys, or the text that the user types."""

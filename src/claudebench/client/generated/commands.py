@@ -97,12 +97,13 @@ class ApprovalCommands(CommandGroup):
 
     def request(
         self, tool: str, params: Any, reason: str, *, cwd: str | None = None, agent: str | None = None,
-        rule_id: str | None = None, because: str | None = None, **options: Unpack[CallOptions],
+        rule_id: str | None = None, because: str | None = None, allow_also: str | None = None,
+        **options: Unpack[CallOptions],
     ) -> Answer:
         """Ask a person whether a tool call may run. The hooks of agents do this, and then call `approval.wait`."""
         return self._run(
             "approval.request", Answer, options, tool=tool, params=params, reason=reason, cwd=cwd, agent=agent,
-            ruleId=rule_id, because=because,
+            ruleId=rule_id, because=because, allowAlso=allow_also,
         )
 
     def revoke(self, id: str, **options: Unpack[CallOptions]) -> RevokedAnswer:

@@ -697,7 +697,7 @@ class HeldTask(ApiType, kw_only=True):
 class HookDecision(ApiType, kw_only=True):
     """The decision on a tool call. `recorded` is true if its event was stored before the reply was sent.
 
-    With `stop`, the agent must end its turn if it supports that; the text explains this to its user.
+    The `reason` of `ask` is for a person. With `stop`, the agent must end its turn, and shows its user the text.
     """
 
     allow: bool
@@ -1057,18 +1057,20 @@ class Question(ApiType, kw_only=True):
 
     agent: str
     repository: str
-    """Name of the repository, or of the directory outside of one"""
+    """The directory in its repository, such as shop/web, or its name"""
     cwd: str
     tool: str
     call: str
-    """The command line, or the tool and its files or parameters"""
+    """The whole command line, or the tool and its parameters in lines"""
     reason: str
-    """Why it needs an approval"""
+    """What the call would do, without advice for the model"""
     covers: Covers
     rule_id: str | None = None
     """The rule of the guard that asks"""
     because: str | None = None
     """What the rule found in the call"""
+    allow_also: str | None = None
+    """What else it means to allow the call"""
     id: str
     workspace: str
     instance_id: str

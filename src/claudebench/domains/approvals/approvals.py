@@ -26,7 +26,7 @@ from claudebench.core.store.script import LuaScript
 from claudebench.core.store.workspaces import Workspaces
 from claudebench.core.threads import ThreadsBusy
 from claudebench.domains.approvals import model
-from claudebench.domains.approvals.coverage import describe_call, describe_options, find_coverage
+from claudebench.domains.approvals.coverage import describe_call, find_coverage, show_directory
 from claudebench.domains.approvals.model import AskedCall, QuestionState, RememberedAnswer, Scope
 from claudebench.errors import Conflict, LimitReached, NotFound, Unavailable
 from claudebench.guard.facts.tools import folder_of, paths_of
@@ -233,17 +233,17 @@ async def request_(
     # An agent could otherwise ask with a reason of its own before it runs the call.
     rule_id = f"request {request.rule_id}" if context.caller.transport else request.rule_id
     covered = find_coverage(call, rule_id, directory, located)
-    shown = describe_call(call)
     question = model.AskedCall(
         agent=request.agent,
-        repository=directory.name or posixpath.basename(directory.path) or "/",
+        repository=show_directory(directory) if directory.name else posixpath.basename(directory.path) or "/",
         cwd=folder,
         tool=request.tool,
-        call=shown + describe_options(call),
-        reason=masked(request.reason).removesuffix(f" [{shown}]"),  # rules repeat the call for the agent
+        call=describe_call(call),
+        reason=masked(request.reason),
         covers=covered.covers,
         rule_id=UNSET if context.caller.transport else request.rule_id or UNSET,
         because=masked(request.because) or UNSET,
+        allow_also=masked(request.allow_also) or UNSET,
     )
     return context.record_change(await questions.request(context.origin(), question, covered))
 

@@ -15,9 +15,10 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 
 from claudebench.domains.approvals.model import Covers
-from claudebench.guard.facts.tools import ARGUMENT_FIELDS, FOLDER_FIELDS, LINE_FIELDS, kind_of, lines_of
-from claudebench.guard.secrets.call_summary import NOTE_FIELDS, TEXT_MAX, identify_call, mask_start, summarise_call
-from claudebench.guard.secrets.redaction import mask_json
+from claudebench.errors import LimitReached
+from claudebench.guard.facts.tools import FOLDER_FIELDS, LINE_FIELDS, kind_of, lines_of, paths_of
+from claudebench.guard.secrets.call_summary import NOTE_FIELDS, identify_call, mask_start
+from claudebench.guard.secrets.redaction import mask_json, masked
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
     from claudebench.core.checkouts import FileLocation
     from claudebench.guard.model import ToolCall
 
+CALL_MAX = 32_768  # characters: twice the longest line that the guard reads
 COVERED_TEXT_MAX = 200  # characters
 BY_ALL = ", by every agent"
 _encode = msgspec.json.Encoder(order="sorted").encode
@@ -62,10 +64,8 @@ def find_coverage(call: ToolCall, rule_id: str, directory: FileLocation, files: 
         always = digest(call.tool, places)
         names = _shorten(", ".join(sorted({each.path for each in files})))
         if directory.name and all(each.checkout == directory.checkout for each in files):
-            in_session, in_checkout = (
-                digest(call.tool, directory.checkout),
-                f"{call.tool} of all files in {directory.name}",
-            )
+            in_session = digest(call.tool, directory.checkout)
+            in_checkout = f"{call.tool} of all files in {directory.name}"
         else:
             in_session, in_checkout = always, f"{call.tool} of {names}"
         covers = Covers(in_checkout, f"{call.tool} of {names} in {show_directory(directory)}{BY_ALL}")
@@ -81,24 +81,40 @@ def show_directory(location: FileLocation) -> str:
 
 
 def describe_call(call: ToolCall) -> str:
-    """Return a call for the person who decides about it, with secrets masked. The text states if a part is missing."""
-    summary: dict[str, Any] = summarise_call(call)
-    if "paths" in summary:
-        return " ".join((call.tool, *summary["paths"]))
-    text = summary["command"] if "command" in summary else f"{call.tool} {summary['input']}"
-    length = len("\n".join(lines_of(call.params))) if "command" in summary else len(_encode(call.params))
-    return text if length <= TEXT_MAX else f"{text}... (the first {TEXT_MAX} of {length} characters)"
+    """Return a whole call for the person who decides about it, with secrets masked and control characters escaped.
+
+    Raises:
+        LimitReached: the call is too long. Nobody may approve it from a part.
+    """
+    if len(_encode(call.params)) > CALL_MAX or len(text := _escape_controls(_describe(call))) > CALL_MAX:
+        raise LimitReached(f"a question shows at most {CALL_MAX} characters; split the call", reason="call")
+    return text
 
 
-def describe_options(call: ToolCall) -> str:
-    """Return the parameters that change what a command line does, such as its environment, with secrets masked."""
-    if not isinstance(call.params, dict) or kind_of(call.tool, call.params) != "shell":
-        return ""
-    known = {*LINE_FIELDS, *ARGUMENT_FIELDS, *FOLDER_FIELDS, *NOTE_FIELDS}
-    options = {name: value for name, value in call.params.items() if name not in known}
-    return f" (with {_shorten(_encode(mask_json(options)).decode())})" if options else ""
+def _describe(call: ToolCall) -> str:
+    params = call.params if isinstance(call.params, dict) else {"input": call.params}
+    if kind_of(call.tool, call.params) == "shell" and (lines := lines_of(call.params)):
+        known = {*LINE_FIELDS, *FOLDER_FIELDS, *NOTE_FIELDS}
+        options = {name: value for name, value in params.items() if name not in known and [value] != lines}
+        return "\n".join(map(masked, lines)) + (f" (with{_list_values(mask_json(options))})" if options else "")
+    paths = [path for path in paths_of(call) if isinstance(path, str)]
+    others = {name: value for name, value in params.items() if [value] != paths}
+    return " ".join((call.tool, *map(masked, paths))) + _list_values(mask_json(others))
+
+
+def _list_values(value: Any) -> str:
+    """Return what follows the name of a JSON value: its text, or an indented line `name: value` for each member."""
+    if isinstance(value, (dict, list)):
+        members = value.items() if isinstance(value, dict) else enumerate(value, 1)
+        return "".join(f"\n{name}:{_list_values(each)}" for name, each in members).replace("\n", "\n  ")
+    text = value if isinstance(value, str) else _encode(value).decode()
+    return f"\n{text}".replace("\n", "\n  ") if "\n" in text else f" {text}"
+
+
+def _escape_controls(text: str) -> str:
+    return "".join(each if each.isprintable() or each in "\n\t" else repr(each)[1:-1] for each in text)
 
 
 def _shorten(text: str) -> str:
-    shown = mask_start(text)
+    shown = _escape_controls(mask_start(text))
     return shown if len(shown) <= COVERED_TEXT_MAX else f"{shown[:COVERED_TEXT_MAX]}..."

@@ -36,6 +36,7 @@ class RequestApproval(EmptyRequest):
         Meta(max_length=256, description="Rule that asks; an answer never covers a call that another rule asks about"),
     ] = ""
     because: Annotated[str, Meta(max_length=4096, description="What the rule found in the call")] = ""
+    allow_also: Annotated[str, Meta(max_length=8192, description="What else it means to allow the call")] = ""
 
 
 class WaitForAnswer(EmptyRequest):
@@ -63,14 +64,15 @@ class AskedCall(msgspec.Struct, rename="camel", kw_only=True):
     """A tool call that waits for an approval, with secrets masked."""
 
     agent: str
-    repository: Annotated[str, Meta(description="Name of the repository, or of the directory outside of one")]
+    repository: Annotated[str, Meta(description="The directory in its repository, such as shop/web, or its name")]
     cwd: str
     tool: str
-    call: Annotated[str, Meta(description="The command line, or the tool and its files or parameters")]
-    reason: Annotated[str, Meta(description="Why it needs an approval")]
+    call: Annotated[str, Meta(description="The whole command line, or the tool and its parameters in lines")]
+    reason: Annotated[str, Meta(description="What the call would do, without advice for the model")]
     covers: Covers
     rule_id: Annotated[str | UnsetType, Meta(description="The rule of the guard that asks")] = UNSET
     because: Annotated[str | UnsetType, Meta(description="What the rule found in the call")] = UNSET
+    allow_also: Annotated[str | UnsetType, Meta(description="What else it means to allow the call")] = UNSET
 
 
 class Answer(msgspec.Struct, rename="camel"):

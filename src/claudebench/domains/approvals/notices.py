@@ -67,7 +67,9 @@ def describe_questions(questions: list[Question]) -> tuple[str, str]:
     title = f"{first.instance_id} in {first.repository} asks for your approval"
     if len(questions) > 1:
         title = f"{len(questions)} calls of agents wait for your approval"
-    return title, f"{first.call[:CALL_SHOWN]}\nclaudebench approval list"
+    call = " ".join(first.call.split())  # further lines would push the reason out of the notification
+    call = f"{call[:CALL_SHOWN]}... (cut off)" if call[CALL_SHOWN:] else call
+    return title, f"{call}\n{first.reason}\nclaudebench approval list"
 
 
 async def show_notification(title: str, text: str) -> None:

@@ -300,8 +300,9 @@ def _apply_decision(decision: Decision, state: _ChainState) -> bool:
     """Merge a decision into the state; return whether it rewrote the parameters."""
     state.warnings += [warning for warning in decision.warnings if warning not in state.warnings]
     state.effects = decision.effects or state.effects
-    if decision.decision == "ask" and state.strictest.decision != "ask":
-        state.strictest = decision
+    if decision.decision == "ask":  # with a second one, the question is about more than a file
+        first = state.strictest
+        state.strictest = decision if first is ALLOW else msgspec.structs.replace(first, file_use="")
     if decision.decision == "rewrite":
         state.call = state.call.with_params(decision.modified)
         state.rewrite = decision

@@ -27,11 +27,10 @@ from claudebench.core.telemetry.tracing import current_span
 from claudebench.domains.hooks import model as requests
 from claudebench.domains.hooks.chain import HookChain
 from claudebench.domains.hooks.config_change import HookSettingsChecker
-from claudebench.domains.hooks.questions import AgentDialog, CallQuestions
+from claudebench.domains.hooks.questions import AgentDialog, CallQuestions, describe_for_dialog
 from claudebench.domains.leases.model import GIVE_BACK, NOT_CHECKED, WAIT
 from claudebench.domains.tasks.model import task_number
 from claudebench.errors import ClaudeBenchError, join_names
-from claudebench.guard.engine import with_reason
 from claudebench.guard.facts.tools import kind_of
 from claudebench.guard.model import ALLOW, STRICTNESS, Decision, ToolCall
 from claudebench.guard.rules.rule_loader import RuleLoader
@@ -207,7 +206,7 @@ async def pre_tool(  # noqa: PLR0917 - the services
         span.add(tool=request.tool, toolUse=request.tool_use_id, session=context.metadata.session_id)
     rule_set, root, _ = await rules.load(request.cwd)
     call = _tool_call(request, root)
-    decision = await deny_halted(request, context, halts) or await chain.decide(call, rule_set)
+    decision = await deny_halted(request, context, halts) or questions.recall(await chain.decide(call, rule_set), call)
     if decision.warnings and context.metadata.instance_id:
         agent = f"{context.metadata.session_id}/{context.metadata.instance_id}"  # subagents share a session
         new = tuple(each for each in decision.warnings if chain.is_new_warning(agent, each))
@@ -219,7 +218,6 @@ async def pre_tool(  # noqa: PLR0917 - the services
     dialog = AgentDialog(
         request.dialog if request.can_ask else "none", request.wait_ms, request.worker_task is not None
     )
-    decision = with_reason(decision, call, rule_set)
     if request.worker_task and decision.reason:  # the end of its turn is the end of its program
         decision = msgspec.structs.replace(decision, reason=decision.reason.replace(WAIT, GIVE_BACK))
     must_ask = decision.decision == "ask" and dialog.kind != "open"  # an open dialog sends `hook.permission_request`
@@ -391,13 +389,14 @@ def _stop_waiting(stored: asyncio.Future[bool]) -> None:
 
 
 def _decision_reply(decision: Decision, rules_version: str, *, recorded: bool) -> requests.HookDecision:
+    reason = describe_for_dialog(decision) if decision.decision == "ask" else decision.reason
     return requests.HookDecision(
         allow=decision.allow,
         decision=decision.decision,
         recorded=recorded,
         rules_version=rules_version,
         warnings=list(decision.warnings),
-        reason=UNSET if decision.reason is None else decision.reason,
+        reason=UNSET if reason is None else reason,
         rule_id=UNSET if decision.rule_id is None else decision.rule_id,
         modified=UNSET if decision.modified is None else decision.modified,
     )
@@ -463,13 +462,10 @@ async def protect_other_agents(
         decision = _in_shared_checkout(decision, effects, answer.others)
     if not answer.question or decision.decision == "deny":
         return decision
+    reason = answer.question
     if decision.decision == "ask":  # with its own rule id, a remembered answer would also cover this
-        return msgspec.structs.replace(
-            decision, reason=f"{answer.question} Also: {decision.reason}", rule_id=UNCOMMITTED
-        )
-    return msgspec.structs.replace(
-        decision, decision="ask", reason=answer.question, rule_id=UNCOMMITTED, severity="high"
-    )
+        reason = f"{reason.rpartition('. ')[0]}, and {decision.reason}"
+    return Decision("ask", reason, UNCOMMITTED, decision.modified, decision.warnings, "high", command=decision.command)
 
 
 def _in_shared_checkout(decision: Decision, effects: SharedEffects, others: Sequence[str]) -> Decision:

@@ -111,7 +111,7 @@ class ReceivedEvent(HookRequest):
 class HookDecision(msgspec.Struct, rename="camel", kw_only=True):
     """The decision on a tool call. `recorded` is true if its event was stored before the reply was sent.
 
-    With `stop`, the agent must end its turn if it supports that; the text explains this to its user.
+    The `reason` of `ask` is for a person. With `stop`, the agent must end its turn, and shows its user the text.
     """
 
     allow: bool

@@ -9,7 +9,7 @@ session ends.
 from __future__ import annotations
 
 import asyncio
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from contextlib import suppress
 from time import monotonic
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 CALLS_KEPT = 10_000
 APPROVED_S = 60.0  # a dialog follows at once; another server may have decided on a later call
 DIALOG_MAX_MS = 3_600_000
-AGENT_RULE = "the permission settings of the agent require it"
+AGENT_RULE = Decision("ask", "the permission settings of the agent require an approval.")
 DENIED = "do not try it in another way; go on with other work, or ask the user what to do instead."
 LATER = "Go on with other work. You get a message when the user has answered; then repeat exactly this call."
 UNATTENDED_WAIT_MS = 60_000  # the task can wait for a person without a worker
@@ -58,9 +58,7 @@ class DecidedCall(NamedTuple):
     """The id of a call, what the guard has asked about it, and until when an approval answers its dialog."""
 
     tool_use_id: str = ""
-    reason: str = AGENT_RULE
-    rule_id: str = ""
-    because: str = ""
+    decision: Decision = AGENT_RULE
     approved_until_s: float = 0.0
 
 
@@ -79,16 +77,24 @@ class CallQuestions:
             "open": DIALOG_MAX_MS,
         }
         self._decided: OrderedDict[int, DecidedCall] = OrderedDict()
-        self._in_dialog: OrderedDict[str, str] = OrderedDict()  # id of a call -> its question
+        self._in_dialog: OrderedDict[str, tuple[str, object]] = OrderedDict()  # id of a call -> question, file
+        self._allowed_files: deque[object] = deque(maxlen=CALLS_KEPT)
+
+    def recall(self, decision: Decision, call: ToolCall) -> Decision:
+        """Turn an `ask` into `allow` if a person has allowed this use of the file, for this session and rule."""
+        if decision.file_use and call.session_id and _identify_file(decision, call) in self._allowed_files:
+            return msgspec.structs.replace(decision, decision="allow", reason="this file was approved in this session")
+        return decision
 
     async def ask(self, decision: Decision, call: ToolCall, dialog: AgentDialog, context: Context) -> Decision:
         """Return the answer of a person to an `ask`. Without one, the agent opens its dialog, or the call is denied."""
-        asked = DecidedCall("", decision.reason or "", decision.rule_id or "", decision.because)
         try:
-            answer = await self._wait_for_answer(asked, _rewritten(call, decision), dialog, context)
+            answer = await self._wait_for_answer(DecidedCall("", decision), _rewritten(call, decision), dialog, context)
         except ClaudeBenchError:
             return decision
         if answer.state == "allowed":
+            if answer.id.startswith("q-"):  # a remembered answer covers only what it states
+                self._allowed_files.append(_identify_file(decision, call))
             notes = (f"The user approved this call: {answer.reason}",) if answer.reason else ()
             return msgspec.structs.replace(
                 decision,
@@ -98,7 +104,7 @@ class CallQuestions:
             )
         if answer.state != "denied" and dialog.kind != "none":
             return decision
-        reason = self._describe_refusal(answer, asked.reason, dialog)
+        reason = self._describe_refusal(answer, decision, dialog)
         return Decision("deny", reason, decision.rule_id, severity=decision.severity)
 
     def remember(self, call: ToolCall, tool_use_id: str | None, decision: Decision, *, is_approved: bool) -> None:
@@ -107,12 +113,8 @@ class CallQuestions:
         self._decided.pop(key, None)
         if not tool_use_id or decision.decision == "deny":
             return
-        decided = DecidedCall(tool_use_id, approved_until_s=monotonic() + APPROVED_S if is_approved else 0.0)
-        if decision.decision == "ask":
-            decided = decided._replace(
-                reason=decision.reason or "", rule_id=decision.rule_id or "", because=decision.because
-            )
-        self._decided[key] = decided
+        asked = decision if decision.decision == "ask" else AGENT_RULE
+        self._decided[key] = DecidedCall(tool_use_id, asked, monotonic() + APPROVED_S if is_approved else 0.0)
         if len(self._decided) > CALLS_KEPT:
             self._decided.popitem(last=False)
 
@@ -127,21 +129,24 @@ class CallQuestions:
         if monotonic() < decided.approved_until_s:
             return PermissionAnswer("allow")
         if in_script:
-            if decided.reason == AGENT_RULE:
+            if decided.decision is AGENT_RULE:
                 return PermissionAnswer("none")
             dialog = dialog._replace(wait_ms=min(dialog.wait_ms, self._waits_ms["none"]))
         answer = await self._wait_for_answer(decided, call, dialog, context)
         if answer.state == "allowed":
             return PermissionAnswer("allow")
         if answer.state == "denied" or dialog.kind == "none":
-            return PermissionAnswer("deny", self._describe_refusal(answer, decided.reason, dialog))
+            return PermissionAnswer("deny", self._describe_refusal(answer, decided.decision, dialog))
         return PermissionAnswer("none")
 
     async def end_call(self, tool_use_id: str | None, context: Context) -> str:
         """Close the question about a call that has run. Return its id if the dialog of the agent has approved it."""
-        if tool_use_id and (question := self._in_dialog.pop(tool_use_id, "")):
+        if tool_use_id and tool_use_id in self._in_dialog:
+            question, file = self._in_dialog.pop(tool_use_id)
             with suppress(ClaudeBenchError):
                 ended = await context.call("approval.close", id=question, reason=ANSWERED_THERE)
+                if ended.state != "denied":
+                    self._allowed_files.append(file)
                 return question if ended.reason == ANSWERED_THERE else ""
         return ""
 
@@ -152,15 +157,16 @@ class CallQuestions:
             params=call.params,
             cwd=call.cwd or "",
             agent=call.agent or "",
-            reason=asked.reason,
-            ruleId=asked.rule_id,
-            because=asked.because,
+            reason=asked.decision.consequence,
+            ruleId=asked.decision.rule_id or "",
+            because=asked.decision.because,
+            allowAlso=_describe_also(asked.decision),
         )
         if answer.state != "open":
             return answer
         wait_ms = min(dialog.wait_ms, self._wait_max_ms(dialog))
         if dialog.kind == "open":
-            self._in_dialog[asked.tool_use_id] = answer.id
+            self._in_dialog[asked.tool_use_id] = answer.id, _identify_file(asked.decision, call)
             if len(self._in_dialog) > CALLS_KEPT:  # a denied call never ends
                 self._in_dialog.popitem(last=False)
         try:
@@ -182,10 +188,10 @@ class CallQuestions:
         wait_ms = self._waits_ms[dialog.kind]
         return min(wait_ms, UNATTENDED_WAIT_MS) if dialog.is_unattended else wait_ms
 
-    def _describe_refusal(self, answer: Any, reason: str, dialog: AgentDialog) -> str:
+    def _describe_refusal(self, answer: Any, asked: Decision, dialog: AgentDialog) -> str:
         if answer.state == "denied":
             return f"The user denied this call: {answer.reason or DENIED}"
-        because = f"{reason.rstrip('.')}."
+        because = f"{(asked.reason or '').rstrip('.')}."
         if answer.state == "closed":
             return f"{because} The question about it was closed: {answer.reason}. Repeat the call to ask again."
         seconds = answer.age_ms // 1000
@@ -198,6 +204,20 @@ class CallQuestions:
             f"{because} The user has not approved this call{waited} (question {answer.id}). {advice} The user can "
             f"type: claudebench approval allow {answer.id}"
         )
+
+
+def describe_for_dialog(asked: Decision) -> str:
+    """Return the text that a person reads in the permission dialog of an agent, beside the call."""
+    rule = asked.rule_id and f"(ClaudeBench rule: {asked.rule_id})"
+    return " ".join(filter(None, (asked.consequence, rule, _describe_also(asked))))
+
+
+def _describe_also(asked: Decision) -> str:
+    return asked.file_use and f"If you allow it, this rule no longer asks this session about {asked.file_use}."
+
+
+def _identify_file(asked: Decision, call: ToolCall) -> object:
+    return call.session_id, asked.rule_id, asked.file_use
 
 
 def _rewritten(call: ToolCall, decision: Decision) -> ToolCall:

@@ -94,10 +94,8 @@ def describe_deadlock(deadlock: Deadlock, session: str, denied: HeldFile | None 
 def describe_discarded(files: Sequence[AuthoredFile]) -> str:
     """Return the question about a call that discards the changes of others."""
     authors, paths = _name_some(each.author for each in files), _name_some(each.location.path for each in files)
-    return (
-        f"This discards uncommitted changes that {authors} made to {paths}. To keep them, commit them first. "
-        "To undo only your own changes, edit the file."
-    )
+    advice = "To keep them, commit them first; to undo only your own changes, edit the file."
+    return f"this discards uncommitted changes that {authors} made to {paths}. {advice}"
 
 
 def _name_some(names: Iterable[str]) -> str:

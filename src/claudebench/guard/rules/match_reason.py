@@ -14,6 +14,7 @@ from claudebench.guard.conditions.script_context import ScriptContext, executed_
 from claudebench.guard.facts.action_words import SYSTEMS
 from claudebench.guard.facts.argv import arguments_of
 from claudebench.guard.facts.hosts import hosts_in
+from claudebench.guard.facts.tools import is_change, kind_of, paths_of, words_in_tool_name
 from claudebench.guard.paths.globs import globs_of
 
 if TYPE_CHECKING:
@@ -25,11 +26,15 @@ if TYPE_CHECKING:
     from claudebench.guard.paths.call_paths import PathClassifier
     from claudebench.guard.paths.path_classes import PathClass
     from claudebench.guard.rules.rule import Rule
+    from claudebench.guard.rules.rule_set import Hit
     from claudebench.shell import ShellCommand, ShellScript
 
 QUOTED_MAX = 60  # characters
 WITHOUT_MAX = 2  # options whose absence is mentioned
 UNUSUAL_OPTIONS = frozenset({"--help", "--version", "--list", "--show-current-patch"})  # their absence explains nothing
+FILE_PROGRAMS = frozenset({"cat", "head", "tail", "echo", "printf", "tee", "sed"})  # they send a file nowhere
+# Each change of such a file can switch the guard off.
+GUARD_CLASSES = frozenset({"agent-settings", "agent-plugins", "claudebench-data", "claudebench-secrets"})
 CLASS_DESCRIPTIONS: dict[PathClass, str] = {
     "root": "the whole file system",
     "home": "a whole home directory",
@@ -67,11 +72,11 @@ SQL_DESCRIPTIONS: dict[SqlEffect, str] = {
 }
 
 
-def describe_command_match(rule: Rule, command: ShellCommand, script: ShellScript, paths: PathClassifier) -> str:
+def describe_command_match(script: ShellScript, paths: PathClassifier, hit: Hit) -> str:
     """Return why a rule matches a command, such as `npx runs "prisma migrate reset"`."""
     context = ScriptContext(script, paths)
     with suppress(BudgetExceeded):
-        if match := _find_match(rule, command, context):
+        if (command := hit.command) and (match := _find_match(hit.rule, command, context)):
             return ", ".join([_name_command(match, command, script), *_command_details(match, command, context)])
     return ""
 
@@ -231,9 +236,9 @@ def _first_match(globs: Sequence[str], texts: Iterable[str]) -> str:
     return _shorten(next((text for text in texts if compiled.match(text)), ""))
 
 
-def describe_file_match(rule: Rule, path: str, content: str, paths: PathClassifier) -> str:
+def describe_file_match(path: str, content: str, paths: PathClassifier, hit: Hit) -> str:
     """Return why a rule matches a file that a tool would write."""
-    for match in rule.file:
+    for match in hit.rule.file:
         if not matches_file(match, path, content, paths, DecisionBudget()):
             continue
         found = paths.classify(path)
@@ -246,9 +251,9 @@ def describe_file_match(rule: Rule, path: str, content: str, paths: PathClassifi
     return ""
 
 
-def describe_call_match(rule: Rule, call: ToolCall, paths: PathClassifier) -> str:
+def describe_call_match(call: ToolCall, paths: PathClassifier, hit: Hit) -> str:
     """Return why a rule matches the name or the parameters of a tool."""
-    context = ToolCallContext(call, paths)
+    rule, context = hit.rule, ToolCallContext(call, paths)
     for match in rule.call:
         if not matches_call(match, context):
             continue
@@ -265,6 +270,25 @@ def describe_call_match(rule: Rule, call: ToolCall, paths: PathClassifier) -> st
             reasons += [f"it uses {_shorten(text)} ({_describe_class(class_)})" for text, class_ in used][:1]
         return ", and ".join(reasons)
     return f"its name matches {_first_tool(rule, call.tool)}" if rule.matches_every_call else ""
+
+
+def describe_file_use(call: ToolCall, script: ShellScript | None, paths: PathClassifier, hit: Hit) -> str:
+    """Return `reading PATH` or `changing PATH` if a rule matches only because of this file, else ''."""
+    if (command := hit.command) and script:
+        is_local = command.program in FILE_PROGRAMS and not command.wrappers and command in script.commands
+        if not (is_local and (match := _find_match(hit.rule, command, ScriptContext(script, paths)))):
+            return ""
+        words, classes = (*command.words[1:], *(each.target for each in command.redirects)), match.paths + match.writes
+        files = [word for word in words if paths.classify(word, command.directory).intersection(classes)]
+        changes = bool(match.writes) or command.program in ("tee", "sed")
+    else:
+        files, changes = list(map(str, paths_of(call))), kind_of(call.tool) == "write" and is_change(call)
+        reads = "read" in words_in_tool_name(call.tool) and call.texts == files
+        if not (reads or (changes and not any(match.text for match in hit.rule.file))):
+            return ""
+    path = paths.real(files[0], command.directory if command else "") if len(files) == 1 else ""
+    is_plain = path.startswith("/") and path.isprintable() and GUARD_CLASSES.isdisjoint(paths.classify(path))
+    return f"{'changing' if changes else 'reading'} {path}" if is_plain else ""
 
 
 def _first_tool(rule: Rule, name: str) -> str:

@@ -44,7 +44,7 @@ class Hit(msgspec.Struct, frozen=True):
 BUDGET_RULE = Rule(
     id="too-much",
     severity="medium",
-    action="ask",
+    action="deny",  # a rule that was not checked may deny the call
     reason="checking this call against all rules takes too long. Split it into several calls.",
 )
 

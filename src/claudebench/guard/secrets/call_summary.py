@@ -84,7 +84,7 @@ def identify_call(call: ToolCall) -> object:
     """Return a JSON value that is equal for calls that do the same, such as a command line with another description."""
     if not isinstance(call.params, dict) or kind_of(call.tool, call.params) != "shell":
         return call.params
-    ignored = {*NOTE_FIELDS, *LINE_FIELDS, *ARGUMENT_FIELDS}
+    ignored = {*NOTE_FIELDS, *LINE_FIELDS}
     return [lines_of(call.params), {name: value for name, value in call.params.items() if name not in ignored}]
 
 

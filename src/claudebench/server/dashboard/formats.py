@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -11,6 +12,7 @@ if TYPE_CHECKING:
 
 EXACT_MAX = 10_000
 VALUE_CHARACTERS = 1000
+JSON_TOKEN = re.compile(r'"((?:[^"\\]|\\.)*)"?|([:,])|[{}]')
 
 
 def format_count(count: int) -> str:
@@ -26,6 +28,11 @@ def begin_sentence(text: str) -> str:
 def describe_json(value: Raw) -> str:
     """Return the error or the result of a task in one line."""
     return describe_value(msgspec.json.decode(value))
+
+
+def describe_input(text: str) -> str:
+    """Return the parameters of a tool call, JSON that may be cut off, as `name: value, name: value`."""
+    return JSON_TOKEN.sub(lambda found: f"{found[2]} " if found[2] else found[1] or "", text)
 
 
 def describe_value(value: Any) -> str:

@@ -5,9 +5,11 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from tests.support.tables import for_each_row
 
 from claudebench.core.checkouts import FileLocation
-from claudebench.domains.approvals.coverage import Coverage, describe_call, describe_options, find_coverage
+from claudebench.domains.approvals.coverage import CALL_MAX, Coverage, describe_call, find_coverage
+from claudebench.errors import LimitReached
 from claudebench.guard.model import ToolCall
 
 
@@ -38,6 +40,7 @@ def test_an_answer_covers_equal_command_lines(equal: Coverage) -> None:
     [
         shell("git push", shop("web")),
         shell("git push --force", shop()),
+        shell("git push", shop(), arguments="--force"),
         shell("git push", shop(), rule="another-agent"),
         shell("git push", shop(), dangerouslyDisableSandbox=True),
     ],
@@ -65,18 +68,29 @@ def test_a_file_outside_the_checkout_is_covered_alone() -> None:
     assert asked.session == asked.always != edit("a.py").session
 
 
-def test_a_person_sees_what_else_changes_a_command() -> None:
-    """An environment or a disabled sandbox is part of the question. A description and the folder are not."""
-    options = {"description": "harmless", "workdir": "web", "env": {"PATH": "/tmp/tools"}}
+@for_each_row(
+    ("tool", "params", "shown"),
+    [
+        ("Bash", {"command": "make", "description": "harmless", "workdir": "web"}, "make"),
+        ("Bash", {"command": "make", "env": {"PATH": "/tmp"}}, "make (with\n  env:\n    PATH: /tmp)"),
+        ("Bash", {"command": f"echo {'x' * 16_000}; touch a"}, f"echo {'x' * 16_000}; touch a"),
+        ("Bash", {"command": "export API_TOKEN=hunter2secret; make"}, "export API_TOKEN=***; make"),
+        ("Bash", {"command": "ls\r#; a\u00a0#\u202e\x1b[2K\nb"}, "ls\\r#; a\\xa0#\\u202e\\x1b[2K\nb"),
+        ("shell", {"command": ["git", "push"]}, "git push"),
+        ("Read", {"file_path": "/srv/a"}, "Read /srv/a"),
+        ("Write", {"file_path": "a", "content": "b\nc"}, "Write a\n  content:\n    b\n    c"),
+        ("apply_patch", "*** Delete File: a", "apply_patch a\n  input: *** Delete File: a"),
+        ("WebFetch", {"url": "https://a.example", "token": "abc"}, "WebFetch\n  url: https://a.example\n  token: ***"),
+        ("mcp__db__drop", {"ids": [7], "all": True}, "mcp__db__drop\n  ids:\n    1: 7\n  all: true"),
+    ],
+)
+def test_a_person_sees_the_whole_call(tool: str, params: object, shown: str) -> None:
+    """Everything that changes what a call does is shown in plain lines, without secrets and control characters."""
+    assert describe_call(ToolCall(tool, params)) == shown
 
-    assert describe_options(ToolCall("Bash", {"command": "make", **options})) == ' (with {"env":{"PATH":"/tmp/tools"}})'
-    assert describe_options(ToolCall("Bash", {"command": "make", "description": "harmless"})) == ""
 
-
-def test_a_person_sees_how_much_of_a_call_is_missing() -> None:
-    """A long call is cut off with its length, and secrets are masked."""
-    call = ToolCall("Bash", {"command": f"export API_TOKEN=hunter2secret; {'x' * 3_000}"})
-    shown = describe_call(call)
-
-    assert "hunter2secret" not in shown
-    assert shown.endswith("(the first 2048 of 3032 characters)")
+@pytest.mark.parametrize("content", ["x" * CALL_MAX, "\u202e" * (CALL_MAX // 4)], ids=["long", "long when escaped"])
+def test_a_call_that_cannot_be_shown_is_no_question(content: str) -> None:
+    """A call is never cut off."""
+    with pytest.raises(LimitReached, match="split the call"):
+        describe_call(ToolCall("Write", {"file_path": "a", "content": content}))

@@ -40,7 +40,7 @@ def test_the_reason_quotes_what_the_rule_found(line: str, rule: str, because: st
     """The reason names the program, its verb, options and paths as they are written, and who runs it."""
     (checked,) = explain("Bash", {"command": line}).checked_texts
 
-    assert because in {text for hit, text in zip(checked.hits, checked.because, strict=True) if hit.rule.id == rule}
+    assert because in {checked.describe(hit) for hit in checked.hits if hit.rule.id == rule}
 
 
 def test_files_and_parameters_are_explained() -> None:
@@ -49,9 +49,9 @@ def test_files_and_parameters_are_explained() -> None:
     (fetched,) = explain("WebFetch", {"url": "http://169.254.169.254/latest"}).checked_texts
     (read,) = explain("Read", {"file_path": "~/.local/share/claudebench/token"}).checked_texts
 
-    assert written.because[0] == "the file is part of the operating system"
-    assert fetched.because == ("it names the host 169.254.169.254",)
-    assert read.because == ("it uses ~/.local/share/claudebench/token (secrets of ClaudeBench)",)
+    assert written.describe(written.hits[0]) == "the file is part of the operating system"
+    assert fetched.describe(*fetched.hits) == "it names the host 169.254.169.254"
+    assert read.describe(*read.hits) == "it uses ~/.local/share/claudebench/token (secrets of ClaudeBench)"
 
 
 def test_unchecked_parts_warn_or_ask(monkeypatch: pytest.MonkeyPatch) -> None:

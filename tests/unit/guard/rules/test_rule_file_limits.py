@@ -102,8 +102,8 @@ def test_globs_match_like_fnmatch() -> None:
         ('flags = ["--xNN"]\nwithout = ["--NN"]', 1_000, "; ".join(["echo -a -b -c -d"] * 240)),
     ],
 )
-def test_expensive_lines_ask(table: str, count: int, line: str) -> None:
-    """Many rules and a long line exceed the budget at the same step each time, and the decision is `ask`."""
+def test_expensive_lines_are_denied(table: str, count: int, line: str) -> None:
+    """Many rules and a long line exceed the budget at the same step each time, and the decision is `deny`."""
     rules = with_builtin_rules(table, count)
     script = parse(line)
 
@@ -112,7 +112,7 @@ def test_expensive_lines_ask(table: str, count: int, line: str) -> None:
     assert first == second
     assert first[-1] == "too-much"
     decision = Guard(rules).decide(ToolCall("Bash", {"command": f"{line} # x"}))
-    assert decision.decision == "ask"
+    assert decision.decision == "deny"
 
 
 def test_hits_before_the_limit_count() -> None:
@@ -124,7 +124,7 @@ def test_hits_before_the_limit_count() -> None:
     assert (decision.decision, decision.rule_id) == ("deny", "delete-whole")
 
 
-def test_expensive_writes_and_calls_ask() -> None:
+def test_expensive_writes_and_calls_are_denied() -> None:
     """The budget also limits searches in file contents and in the parameters of other tools."""
     text = "x" * 1_000_000
     files = Guard(with_builtin_rules('text = "needleNN"', 100, "file"))
@@ -133,11 +133,11 @@ def test_expensive_writes_and_calls_ask() -> None:
     written = files.decide(ToolCall("Write", {"file_path": "/srv/a", "content": text}, cwd="/srv"))
     called = calls.decide(ToolCall("Fetch", {"body": text}))
 
-    assert (written.decision, written.rule_id) == ("ask", "too-much")
-    assert (called.decision, called.rule_id) == ("ask", "too-much")
+    assert (written.decision, written.rule_id) == ("deny", "too-much")
+    assert (called.decision, called.rule_id) == ("deny", "too-much")
 
 
-def test_a_patch_of_many_files_asks() -> None:
+def test_a_patch_of_many_files_is_denied() -> None:
     """All files of one call share a budget, so the cost of a patch does not grow with its files."""
     guard = Guard(RuleSet(builtin_file().rules))
     small, large = ("".join(f"*** Add File: a{number}\n+x\n" for number in range(count)) for count in (50, 50_000))

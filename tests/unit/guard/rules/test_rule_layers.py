@@ -170,8 +170,9 @@ async def test_expensive_rules_of_a_repository_do_not_prevent_others(repository:
     rules = "".join(rule(f"r{n}", "x").partition("[[rule.command]]")[0] + table.replace("NN", str(n)) for n in range(9))
     repository.write(repository.rules_file, rules)
 
-    assert await repository.decide(f"echo {'ab' * 2_000}; rm -rf /") == "deny"
-    assert await repository.decide(f"echo {'ab' * 2_000}; ls") == "ask"
+    for command, rule_id in (("rm -rf /", "delete-whole"), ("ls", "too-much")):
+        decision = await repository.decide_call("Bash", {"command": f"echo {'ab' * 2_000}; {command}"})
+        assert (decision.decision, decision.rule_id) == ("deny", rule_id)
 
 
 async def test_an_unclear_command_line_does_not_hide_a_rule(repository: Repository) -> None:

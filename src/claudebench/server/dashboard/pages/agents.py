@@ -15,6 +15,7 @@ from claudebench.domains.hooks.hooks import HookDecided
 from claudebench.domains.sessions.model import SessionInfo, SessionTask
 from claudebench.errors import NotFound
 from claudebench.server.dashboard.agent_rows import AgentRow, read_agents_and_questions
+from claudebench.server.dashboard.formats import describe_input
 from claudebench.server.dashboard.page import PageContent
 
 if TYPE_CHECKING:
@@ -226,7 +227,7 @@ def _describe(event: Event) -> AgentCall:
     call = msgspec.json.decode(event.payload, type=HookDecided)
     paths = [path.removeprefix(f"{call.cwd}/") for path in call.paths or ()]
     verb = "Run" if call.command else call.tool
-    object_ = call.command or " ".join(paths) or (call.input or "")[:INPUT_CHARACTERS]
+    object_ = call.command or " ".join(paths) or describe_input(call.input or "")[:INPUT_CHARACTERS]
     if stopped := STOPPED.get(call.decision):
         verb, object_ = stopped, object_ if call.command else f"{call.tool} {object_}"
     reason = (

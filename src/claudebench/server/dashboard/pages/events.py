@@ -25,7 +25,7 @@ from claudebench.domains.hooks.hooks import HookDecided
 from claudebench.domains.traces.summary import trace_id_of
 from claudebench.errors import InvalidParams, NotFound
 from claudebench.machine.workspace import is_workspace
-from claudebench.server.dashboard.formats import begin_sentence, describe_value
+from claudebench.server.dashboard.formats import begin_sentence, describe_input, describe_value
 from claudebench.server.dashboard.page import PageContent
 from claudebench.server.dashboard.search_text import parse_search
 
@@ -100,7 +100,7 @@ def explain_command(event: Event) -> str:
 
 def _describe_decision(call: HookDecided) -> EventText:
     paths = " ".join(path.removeprefix(f"{call.cwd}/") for path in call.paths or ())
-    what = describe_value(call.command or f"{call.tool} {paths or call.input or ''}")
+    what = describe_value(call.command or f"{call.tool} {paths or describe_input(call.input or '')}")
     return EventText(
         WOULD_BE[call.would_be] if call.would_be else DECISIONS[call.decision], what, describe_value(call.reason or "")
     )
