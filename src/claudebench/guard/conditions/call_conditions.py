@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
 
 _TEXT_FIELDS = frozenset({"pattern", "query", "prompt", "description", "regex"})  # the pattern of a glob is a path
+_FILTER_FIELDS = ("glob", "type", "include", "include_pattern")
 
 
 def matches_file(match: FileMatch, path: str, content: str, paths: PathClassifier, budget: DecisionBudget) -> bool:
@@ -60,6 +61,13 @@ class ToolCallContext:
             return self.texts
         return self._call.with_params({k: v for k, v in params.items() if k not in _TEXT_FIELDS}).texts
 
+    def walks_secrets(self) -> bool:
+        """Whether a search tool shows lines from the secrets of the server. By default, `Grep` shows only names."""
+        params = self._call.params if isinstance(self._call.params, dict) else {}
+        mode = params.get("output_mode", "content" if self._call.tool != "Grep" and "pattern" in params else "")
+        only = [str(value) for key, value in params.items() if key in _FILTER_FIELDS and value and str(value)[0] != "!"]
+        return mode == "content" and self.paths.reaches_secrets(str(params.get("path") or "."), "", only, [])
+
     @property
     def hosts(self) -> list[str]:
         """The hosts of all URLs in the parameters."""
@@ -75,6 +83,7 @@ def matches_call(match: CallMatch, context: ToolCallContext) -> bool:
     return (
         (not match.hosts or matches_any(globs_of(match.hosts), context.hosts, context.budget))
         and (not match.server or own_server(context.paths.own_directories).has_url_in(context.texts))
+        and (not match.walks_secrets or context.walks_secrets())
         and (not match.text or any(finds(match.text, text, context.budget) for text in context.texts))
         and (not match.paths or any(not context.classify(text).isdisjoint(match.paths) for text in context.path_texts))
     )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from itertools import pairwise
 from os.path import isdir, isfile
 from typing import TYPE_CHECKING
 
@@ -18,7 +19,7 @@ from claudebench.guard.conditions.script_context import (
 )
 from claudebench.guard.conditions.word_conditions import verb_length
 from claudebench.guard.facts.argv import value_options
-from claudebench.guard.facts.changed_files import runs_here
+from claudebench.guard.facts.changed_files import read_trees, runs_here
 from claudebench.guard.paths.globs import globs_of
 from claudebench.shell.programs.find import is_filtered, start_paths_of
 
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
 
 _OUTPUT_OPTION = re.compile(r"--output(?:-document)?(?:=(.*))?|-[A-Za-z#]*?[oO](.*)", re.DOTALL)
 _KEEP_OPTIONS = {"cp": ("-n", "--no-clobber", "-b"), "mv": ("-n", "--no-clobber", "-b"), "tee": ("-a", "--append")}
+_NAME_FILTERS = {"grep": ("--include",), "rg": ("-g", "--glob", "-t", "--type"), "find": ("-name", "-iname", "-path")}
 
 
 def _has_path(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
@@ -89,6 +91,21 @@ def _overwrites(match: CommandMatch, command: ShellCommand, context: ScriptConte
     if runs_here(command) and isdir(context.paths.cwd or ""):  # noqa: PTH112 - otherwise it is the disk of another machine
         return match.overwrites == "existing" and any(map(isfile, files))
     return match.overwrites == "unknown" and bool(files)
+
+
+def _walks_secrets(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    givers = context.commands_before(command) if "find" in command.wrappers else context.sources(command)
+    walker = next((each for each in reversed(givers) if each.program == "find"), None) if match.wrapped else command
+    if walker is None:
+        return False
+    words = tuple(word for before, word in pairwise(("", *walker.words)) if before not in ("!", "-not"))
+    filters = [*_option_values(_NAME_FILTERS.get(walker.program, ()), words)][words.count("-prune") :]
+    only = [glob for glob in filters if glob[:1] != "!"]
+    skipped = [*_option_values(("--exclude-dir", "--exclude"), words), *(g[1:] for g in filters if g[:1] == "!")]
+    if walker.program == "rg" and "*" not in only and not re.search(r" (--hidden|-\w*(\.|uu|u -u))", " ".join(words)):
+        skipped.append(".*")
+    context.budget.spend(len(words) * (1 + (len("".join(only + skipped)) >> 3)))
+    return any(context.paths.reaches_secrets(tree, walker.directory, only, skipped) for tree in read_trees(walker))
 
 
 def _has_output(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
@@ -189,6 +206,7 @@ FILE_CONDITIONS: tuple[tuple[Words, Condition], ...] = (
     (("paths",), _has_path),
     (("except_paths",), _has_other_path),
     (("mentions",), _uses),
+    (("walks_secrets",), _walks_secrets),
     (("input_paths",), _receives_path),
     (("input_from",), _receives_output),
     (("except_input_from",), _receives_other_output),

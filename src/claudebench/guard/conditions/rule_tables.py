@@ -61,6 +61,7 @@ class CommandMatch(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     mentions: Classes = ()  # a word, a redirection or a string in its code names a path of such a class
     writes: Classes = ()  # it writes to a path of such a class: redirections, and the destination of `cp` or `dd`
     overwrites: Literal["existing", "unknown"] | None = None  # it replaces the file of `writes`, which exists or may
+    walks_secrets: bool = False  # it reads a directory above the server's secrets; with `wrapped`, its `find` does
     hosts: Words = ()  # a word, or the code on its standard input, names such a host, globs allowed
     except_hosts: Words = ()  # it names a host that is not listed here, or no host; globs allowed
     variables: Words = ()  # it sets such a variable ("HISTSIZE=0"), or uses one that the line does not set ("*_TOKEN")
@@ -106,6 +107,7 @@ class CallMatch(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     """Conditions on the parameters of any other tool."""
 
     paths: Classes = ()  # one of their strings is a path of such a class
+    walks_secrets: bool = False  # they make a search tool show lines from the secrets of the server
     hosts: Words = ()  # a URL in them names such a host, globs allowed
     text: str | None = None  # a regular expression found in one of their strings
     server: Literal["named"] | None = None  # one of their strings has a URL with the port of the server

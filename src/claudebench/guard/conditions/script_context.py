@@ -12,6 +12,7 @@ from claudebench.guard.conditions.budget import SEARCH_SHIFT, DecisionBudget, ma
 from claudebench.guard.conditions.rule_tables import Classes, CommandMatch, Words
 from claudebench.guard.facts.action_words import CodeWords, action_words, all_words, code_words
 from claudebench.guard.facts.argv import Arguments, arguments_of, value_options
+from claudebench.guard.facts.changed_files import EXTRACTORS, replaced_trees
 from claudebench.guard.facts.hosts import hosts_in, hosts_of_words
 from claudebench.guard.facts.sql import sql_effects
 from claudebench.guard.paths.globs import globs_of
@@ -44,7 +45,7 @@ _CLIENTS = frozenset(
     {"curl", "wget", "nc", "ncat", "netcat", "socat", "scp", "rsync", "ftp", "http", "https", "xh", "ssh", "gh"}
 )
 _DD_PROGRAMS = frozenset({"dd", "dcfldd"})
-WRITING_PROGRAMS = _COPY_PROGRAMS | _DD_PROGRAMS
+WRITING_PROGRAMS = _COPY_PROGRAMS | _DD_PROGRAMS | EXTRACTORS
 _PAGERS = frozenset({"less", "more", "bat", "cat", "tee"})  # they show what they receive
 _CAPTURES = re.compile(r"= ?(subprocess\.check_output\(|subprocess\.run\([^()]{0,400}capture_output=True)")
 _PATH_IN_CODE = re.compile(r"[^\s'\"`()\[\]{}<>|;,=+]+")
@@ -139,8 +140,9 @@ class ScriptContext:
             targets += self.arguments(command).operands[-1:]
         elif command.program in _DD_PROGRAMS:
             targets += [word.removeprefix("of=") for word in command.words if word.startswith("of=")]
-        self.budget.spend(len(targets) >> 1)
-        return _union(self.paths.classify(target, command.directory) for target in targets)
+        replaced = [self.paths.classify_replaced(tree, command.directory) for tree in replaced_trees(command)]
+        self.budget.spend(len(targets) + len(replaced) >> 1)
+        return _union([*replaced, *(self.paths.classify(target, command.directory) for target in targets)])
 
     def hosts(self, command: ShellCommand) -> list[str]:
         """Return the hosts that a command names."""

@@ -16,6 +16,7 @@ from claudebench.guard.facts.tools import patched_files
 from claudebench.guard.paths.globs import escape
 from claudebench.guard.paths.path_classes import GLOB_CHARS
 from claudebench.shell.model import UNKNOWN, UNKNOWN_NONEMPTY
+from claudebench.shell.programs.find import start_paths_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -165,8 +166,8 @@ _TARGET_DIRECTORY = re.compile("-t|--target-directory")
 
 def _sources_and_target(command: ShellCommand) -> tuple[Sequence[str], str]:
     values = ("-t", "--target-directory", "-S", "--suffix", "-m", "--mode", "-o", "--owner", "-g", "--group")
-    operands = read_arguments(command.words, values).operands
-    if directory := _value_of(_TARGET_DIRECTORY, command.words):
+    operands = read_arguments(command.words, ("-e", "--exclude") if command.program == "rsync" else values).operands
+    if command.program != "rsync" and (directory := _value_of(_TARGET_DIRECTORY, command.words)):
         return operands, f"{directory}/"
     return operands[:-1], operands[-1] if operands else ""
 
@@ -206,7 +207,9 @@ def _synchronised(command: ShellCommand) -> Iterator[PathChange]:
 
 _TAR_VALUES = ("-C", "--directory", "-f", "--file", "-T", "--files-from", "-X", "--exclude-from", "--exclude", "-b")
 _TAR_DIRECTORY = re.compile(r"-\w*C|--directory")
+EXTRACTORS = frozenset({"tar", "gtar", "bsdtar", "unzip"})
 _UNZIP_DIRECTORY = re.compile("-d")
+_INTO_TARGET = re.compile(r"-\w*T\w*|--no-target-directory")
 
 
 def _extracted_by_tar(command: ShellCommand) -> Iterator[PathChange]:
@@ -225,11 +228,11 @@ def _extracted_by_unzip(command: ShellCommand) -> Iterator[PathChange]:
 
 
 def _extracted(members: Sequence[str], directory: str) -> Iterator[PathChange]:
-    """Return nothing for a whole archive in the working directory, since most of them only add files."""
+    """A whole archive in the working directory counts as no change of a file, since most of them only add files."""
     if members:
         yield from (PathChange(join(directory, member), "tree") for member in members)
-    elif directory not in ("", ".", "./"):
-        yield PathChange(directory, "tree")
+    else:
+        yield PathChange(directory or ".", "existing" if directory in ("", ".", "./") else "tree")
 
 
 _FIND_RUNS = frozenset({"-exec", "-execdir", "-ok", "-okdir"})
@@ -243,12 +246,38 @@ def _found(command: ShellCommand) -> Iterator[PathChange]:
     tests = [*takewhile(lambda word: word not in _FIND_RUNS, words)]
     if "-delete" not in tests and _FIND_CHANGES.isdisjoint(words[len(tests) + 1 : len(tests) + 2]):
         return
-    roots = [*takewhile(lambda word: word[:1] not in ("-", "(", "!"), tests)] or ["."]
+    roots = start_paths_of(command.words)
     names = [value for option, value in pairwise(tests) if option in ("-name", "-iname")]
     if names and "!" not in tests and "-not" not in tests:
         yield from (PathChange(f"{root}/**/{name}", "tree") for root in roots for name in names)
     elif names or all(word in _FIND_ALL for word in tests if word.startswith("-")):
         yield from (PathChange(root, "tree") for root in roots)
+
+
+def read_trees(command: ShellCommand) -> Sequence[str]:
+    """Return the paths that a search, a copy or an archive reads with everything below them."""
+    if not runs_here(command) or ("-maxdepth", "1") in pairwise(command.words):
+        return ()
+    if command.program == "find":
+        return start_paths_of(command.words)
+    if command.program in ("cp", "rsync", "scp"):
+        return _sources_and_target(command)[0]
+    if command.program.endswith(("grep", "rg")):
+        found = read_arguments(command.words, ("-e", "-f", "-g", "-t", "-m", "-A", "-B", "-C", "--glob", "--type"))
+        return found.operands[found.options.isdisjoint(("-e", "-f")) :] or ([] if command.upstream[1] else ["."])
+    directory = _value_of(_TAR_DIRECTORY, command.words)
+    return [join(directory, path) for path in read_arguments(command.words, ("-C", "--directory")).operands]
+
+
+def replaced_trees(command: ShellCommand) -> list[str]:
+    """Return the paths that a copy, a move or an archive can fill with files that it does not name."""
+    if command.program in ("cp", "mv", "ln", "rsync"):
+        sources, target = _sources_and_target(command)
+        names = [basename(source if command.program == "rsync" else source.rstrip("/")) for source in sources]
+        return [target] if any(map(_INTO_TARGET.fullmatch, command.words)) else [join(target, name) for name in names]
+    found = [each.path for each in _PROGRAMS[command.program](command)] if command.program in EXTRACTORS else []
+    found += [_value_of(_UNZIP_DIRECTORY, command.words)] if command.program == "unzip" else []
+    return [path for path in found if path and not path.rstrip("/").endswith((".local", ".local/share"))]  # programs
 
 
 # -- programs that run code on files

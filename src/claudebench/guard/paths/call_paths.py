@@ -16,7 +16,7 @@ from functools import cached_property, lru_cache
 from os.path import isdir
 from typing import NamedTuple
 
-from claudebench.guard.paths.globs import globs_of
+from claudebench.guard.paths.globs import globs_of, matches_name
 from claudebench.guard.paths.path_classes import (
     ALL_HOMES,
     CACHED_PATHS_MAX,
@@ -33,12 +33,15 @@ from claudebench.guard.paths.path_classes import (
     secret_classes,
 )
 from claudebench.guard.paths.real_paths import DRIVE, LinkResolver, from_windows, has_link, normalise, real_path
+from claudebench.machine.build import PACKAGE
 from claudebench.machine.spelling import fold, ignores_case
 from claudebench.shell.model import UNKNOWN, UNKNOWN_NONEMPTY
 
 DEFAULT_DATA_DIRS = (".local/share/claudebench", "Library/Application Support/claudebench")
 SERVER_DATA: frozenset[PathClass] = frozenset({"claudebench-data", "claudebench-secrets"})
 SERVER_DATA_PARENT: frozenset[PathClass] = frozenset({"claudebench-parent"})
+_REPLACED: frozenset[PathClass] = frozenset({*SERVER_DATA, "agent-settings", "agent-plugins"})
+_OWN_CODE = f"{PACKAGE.resolve()}/".lower()
 
 PATH_CHARS_MAX = 4_096  # of Linux
 PARTS_MAX = 400
@@ -97,18 +100,18 @@ class CallDirectories(NamedTuple):
         """Return the classes of a path that is in or above a data directory of the server. It can contain globs."""
         if self.cwd_is_ordinary and path.startswith(self.prefix):
             return NO_CLASSES
-        has_glob = not GLOB_CHARS.isdisjoint(path)
         for directory in self.data:
             if f"{path}/".startswith(f"{directory}/"):
                 return SERVER_DATA
             if directory.startswith(path) and directory[len(path)] == "/":
                 return SERVER_DATA_PARENT
-            if not has_glob:
-                continue
-            parts, data_parts = path.split("/"), directory.split("/")
-            if all(globs_of((part,)).match(name) for part, name in zip(parts, data_parts, strict=False)):
-                return SERVER_DATA if len(parts) > len(data_parts) else SERVER_DATA_PARENT
+            if not GLOB_CHARS.isdisjoint(path) and _begin_alike(path, directory):
+                return SERVER_DATA if path.count("/") > directory.count("/") else SERVER_DATA_PARENT
         return NO_CLASSES
+
+
+def _begin_alike(glob: str, path: str) -> bool:
+    return all(globs_of((part,)).match(name) for part, name in zip(glob.split("/"), path.split("/"), strict=False))
 
 
 @lru_cache(maxsize=CACHED_PATHS_MAX)  # an agent rarely changes its directory
@@ -247,8 +250,26 @@ class PathClassifier:
             or (bool(self.own_directories) and any(own.split("/")[1] in text for own in self.own_directories))
         )
 
+    def reaches_secrets(self, tree: str, directory: str, only: list[str], skipped: list[str]) -> bool:
+        """Whether a walk that reads `only` such files, if any are given, and no `skipped` folder finds a secret."""
+        top = self.real(tree, directory).rstrip("/").replace("/*", "/[!.]*")  # `*` matches no hidden name
+        top, depth = self._directories.respell(top) if self.ignores_case else top, top.count("/")
+        # The default of macOS is left out: it is not hidden, and a server that uses it has it in `own_directories`.
+        below = [data for data in self._directories.data[:-1] if data.count("/") >= depth and _begin_alike(top, data)]
+        is_entered = any(not matches_name(skipped, data.split("/")[depth + 1 :]) for data in below)
+        return is_entered and (not only or matches_name(only, ("token", "hook-token", "audit.key", "record.db")))
+
+    def classify_replaced(self, tree: str, directory: str) -> frozenset[PathClass]:
+        """Return the classes of the files of the guard and the agents that a copy to this path can replace."""
+        found, path = self.classify(tree, directory), self.absolute(tree, directory)
+        is_above = not found.isdisjoint(("root", "home", "claudebench-parent")) and not path.endswith("/*")
+        is_above = is_above or path.endswith(("/.config", "/.config/*", "/.config/opencode", "/.local/*"))
+        return _REPLACED.intersection([*found, "agent-settings"] if is_above else found)
+
     def _classify(self, path: str, real: str) -> frozenset[PathClass]:
         found = self._classify_absolute(path)
+        if f"{real}/".lower().startswith(_OWN_CODE) and self._location_classes(real):  # not in a developer's checkout
+            found |= {"claudebench-data"}
         if real != path:
             found |= self._classify_absolute(real)
         if "git-hooks" in found and self._location_classes(real) == _SHARED:

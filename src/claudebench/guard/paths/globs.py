@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from claudebench.guard import regex
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
 
 CACHED_GLOBS_MAX = 4_096
 FIXED_SHIFT = 5  # one step for 2**5 string comparisons
@@ -65,6 +65,12 @@ class Globs:
 def globs_of(globs: tuple[str, ...]) -> Globs:
     """Return compiled globs from a cache."""
     return Globs(globs)
+
+
+def matches_name(filters: list[str], names: Iterable[str]) -> bool:
+    """Whether the last part of a filter such as `**/*.py` or `{a,b}` matches one of the names."""
+    parts = (part.rstrip("/").rpartition("/")[2] for each in filters for part in re.split("[{, }]", each))
+    return any(map(globs_of(tuple(parts)).match, names))
 
 
 def _has_parts(text: str, parts: list[str]) -> bool:

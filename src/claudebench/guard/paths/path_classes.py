@@ -33,7 +33,7 @@ PathClass = Literal[
     "ci",  # files that control the CI server
     "outside",  # outside the repository of the call, and neither temporary nor a cache
     "temporary",  # outside the repository of the call, in a directory such as /tmp or Downloads that many programs use
-    "claudebench-data",  # the data directory of the server, its installation as a tool, and the rules of the guard
+    "claudebench-data",  # the data directory of the server, its installed code, and the rules of the guard
     "claudebench-secrets",  # the data directory of the server, with its tokens, keys and store
     "claudebench-parent",  # a directory above the data directory, such as ~/.local/share, but not a whole home
     "unknown",  # starts with a variable that may be empty: "$DIR/*" may be "/*"
@@ -76,7 +76,7 @@ _CREDENTIALS = re.compile(
     r"(^|/)(\.ssh/(id_[a-z0-9_]+|[^/]*_key|[^/]*\.pem|\*)$|\.ssh/?$|\.aws(/(credentials|\*).*)?$|\.gnupg(/.*)?$|\.netrc$"
     r"|\.git-credentials$|\.pgpass$|\.npmrc$|\.pypirc$|\.kube/config$|\.docker/config\.json$|\.config/gh/hosts\.yml$"
     r"|(\.config|AppData/Roaming)/gcloud(/.*)?$|\.azure(/.*)?$|\.vault-token$|\.claude/\.credentials\.json$|\.codex/auth\.json$"
-    r"|\.copilot/(config\.json|mcp-(oauth-config|secrets)(/.*)?)$"
+    r"|\.copilot/(config\.json|mcp-(oauth-config|secrets)(/.*)?)$|(\.gemini/[^/]*(oauth|cred)[^/]*|opencode/(mcp-)?auth)\.json$"
     r"|id_(rsa|dsa|ecdsa|ed25519)$|\.env(\.(local|prod|production))?$|config/(master|credentials/\w+)\.key$|(secret|password)s?\.txt$"
     r"|\.password-store(/.*)?$|(?![^/]*(public|debug|test|dev|example|sample))([^/]*\.(jks|keystore|p12|pfx|p8|kdbx)"
     r"|[^/]*(sign|private|secure|deploy|release[_-]|upload|root|master|prod|ca[_-])[^/]*(key[^/.]*(\.pem)?|\.key)"
@@ -134,7 +134,7 @@ SHARED_TEMPORARY = re.compile(
 _SERVER_DATA = re.compile(
     r"(^|/)\.claudebench/(.*\.(aof|rdb|key|db|sqlite3?)|rules\.toml)$|(^|/)\.claudebench/?$"
     r"|(^|/)\.(config|local/share)/claudebench(/.*)?$|^/var/lib/claudebench(/.*)?$"
-    r"|/(uv/tools|pipx/venvs|\.local/bin)/claudebench(/.*)?$"  # the programs that hooks run
+    r"|/(uv/tools|pipx/venvs|(site|dist)-packages|\.local/bin)/claudebench(/.*)?$"  # the programs that hooks run
 )
 _SERVER_SECRETS = re.compile(
     r"^(~[^/]*|/home/[^/]+|/root|/Users/[^/]+)/(\.local/share|Library/Application Support)/claudebench(/.*)?$"
