@@ -1,4 +1,4 @@
-"""The entry point of the package. A line of PowerShell in a tool for bash is read in both languages."""
+"""The entry point of the package. A line of PowerShell or fish in a tool for bash is read in both languages."""
 
 from __future__ import annotations
 
@@ -15,13 +15,14 @@ from claudebench.shell.limits import LINE_BYTES_MAX
 from claudebench.shell.model import Language, ShellCommand, ShellScript, has_unknown
 from claudebench.shell.programs.other_shells import visit_other_shell
 from claudebench.shell.scope import Scope
-from claudebench.shell.visitor import ParseState, Visitor
+from claudebench.shell.visitor import SYNTAX_ERROR, ParseState, Visitor
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
 CACHED_LINES_MAX = 1_000
 CACHED_CHARS_MAX = 500  # of a line
+_FISH = re.compile(r"(?:^|[;&\n])\s*(?:set (?:-\w+ )*\w+ \(|end\s*(?:[;\n]|$))")
 _CONTROL = re.compile("[\x00-\x08\x0b-\x1f\x7f]")
 
 
@@ -47,6 +48,9 @@ def _parse(line: str, language: Language) -> ShellScript:
     if _CONTROL.search(line):
         state.mark_uncertain("it contains control characters")
     _visit_to_end(visitor, visitor.visit_script)
+    if state.uncertain and _FISH.search(line):  # agents write fish if that is the login shell of their user
+        state.uncertain = {why: limit for why, limit in state.uncertain.items() if not why.startswith(SYNTAX_ERROR)}
+        _visit_to_end(visitor, lambda: visit_other_shell(visitor, line, CommandBuilder(), "fish"))
     if "-" in line and any(is_cmdlet(command.program) for command in state.commands if "-" in command.program):
         visitor = Visitor(line, state, Scope(), GRAMMAR)
         _visit_to_end(visitor, lambda: visit_powershell(visitor, line, CommandBuilder()))

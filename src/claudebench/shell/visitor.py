@@ -15,6 +15,7 @@ from claudebench.shell.command_builder import CommandBuilder, Stdin
 from claudebench.shell.limits import (
     COMMANDS_MAX,
     DEPTH_MAX,
+    EXPANDED_CHARS_MAX,
     LINE_BYTES_MAX,
     PARSER_WORK_MAX,
     SOURCE_BYTES_MAX,
@@ -32,6 +33,8 @@ if TYPE_CHECKING:
 
     from claudebench.shell.scope import Scope
     from claudebench.shell.syntax.nodes import Statement, WordPart
+
+SYNTAX_ERROR = "it cannot be parsed"
 
 
 class Grammar(NamedTuple):
@@ -88,8 +91,9 @@ class ParseState(msgspec.Struct):
         self.uncertain = before
 
     def exceeds_step_limit(self) -> bool:
+        """Count a step, and return whether the line has used up its work."""
         self.steps += 1
-        if self.steps <= STEPS_MAX:
+        if self.steps <= STEPS_MAX and self.chars <= EXPANDED_CHARS_MAX and len(self.commands) <= COMMANDS_MAX:
             return False
         self.mark_partial("it is too complex")
         return True
@@ -150,25 +154,26 @@ class Visitor:
         if tree.work > PARSER_WORK_MAX:
             self.state.mark_partial("it is too complex")
         elif tree.error:
-            self.state.mark_uncertain(f"it cannot be parsed ({tree.error})")
+            self.state.mark_uncertain(f"{SYNTAX_ERROR} ({tree.error})")
         self.visit_statements(tree.statements)
 
-    def visit_statement(self, node: Statement) -> None:
-        if self.state.depth > DEPTH_MAX or len(self.state.commands) > COMMANDS_MAX:
-            self.state.mark_partial("it is nested too deeply or runs too many commands")
-        elif not self.state.exceeds_step_limit():
-            self.state.depth += 1
-            self.grammar.statements[type(node)](self, node)
-            self.state.depth -= 1
+    def visit_statement(self, node: Statement) -> bool:
+        """Visit a statement, or return False if the line has reached a limit."""
+        if self.state.depth > DEPTH_MAX:
+            self.state.mark_partial("it is nested too deeply")
+        if self.state.exceeds_step_limit() or self.state.depth > DEPTH_MAX:
+            return False
+        self.state.depth += 1
+        self.grammar.statements[type(node)](self, node)
+        self.state.depth -= 1
+        return True
 
     def visit_statements(self, statements: Iterable[Statement]) -> None:
         for statement in statements:
-            self.visit_statement(statement)
+            if not self.visit_statement(statement):
+                return
             if self.conditional_changes:
                 self.mark_changes_uncertain()
-            if self.state.steps > STEPS_MAX or len(self.state.commands) > COMMANDS_MAX:
-                self.state.mark_partial("it is too complex")
-                return
 
     def expand_parts(self, parts: Iterable[WordPart]) -> str:
         """Visit the commands in the parts of a word. Return its text, with quoted special characters marked."""

@@ -26,7 +26,7 @@ def words(line: str) -> list[tuple[str, ...]]:
         ('x "$(a $(b))" `c` <(d) > >(e)', ["b", "a", "c", "d", "e", "x"]),
         ("cat <<X\n$(a)\nX\nb", ["a", "cat", "b"]),
         ("cat <<X | b && c\ntext\nX", ["cat", "b", "c"]),
-        ("x=$(a) y=(1 $(b)); [[ -n $(c) ]] && echo $((1 + $(d)))", ["a", "b", "c", "d", "echo"]),
+        ("x=$(a) y=(1 $(b)); [[ -n $(c) ]] && echo $((1 + $(d)))", ["a", "b", "c", "[", "d", "echo"]),
     ],
 )
 def test_every_command_is_found(line: str, expected: list[str]) -> None:

@@ -7,12 +7,14 @@ program outside that PATH, so only stubs can run.
 # ruff: noqa: E501 - the grammar is a table, a line is a row
 from __future__ import annotations
 
+import json
 import os
 import re
 import shlex
 import shutil
 import signal
 import subprocess
+from collections import Counter
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -23,8 +25,11 @@ from tests.support.tables import for_each_row
 
 from claudebench.shell import ShellCommand, parse
 from claudebench.shell.model import UNKNOWN, UNKNOWN_NONEMPTY
+from claudebench.shell.syntax.nodes import DeclarationCommand, SimpleCommand, SyntaxNode
+from claudebench.shell.syntax.statement_parser import parse_bash
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
     from pathlib import Path
 
 BASH = shutil.which("bash")
@@ -436,6 +441,17 @@ SILENT = [
     "[ a | rm x ]",
     "[ a ==\nrm x ]",
     "[ -f a ]\n[ -n a\n] || rm x",
+    "sh <<E && cat <<E\nrm x\nE\nc1\nE",
+    "c1 $(cat <<E\na\nE) && rm x",
+    "cat <<E $(c1\nc2)\n'\nE\nrm x #'",
+    ">&-rm x",
+    "c1 \"${V:-'$(rm x)'}\"",
+    "c1 ${V:-<(rm x)}; wait",
+    "export a[ ; rm x ; ]=1",
+    "[[ a =~ ( ]] #) ]]; rm x",
+    "c1 $\\\n(rm x)",
+    "c1 <\\\n<E\n'\nE\nrm x #'",
+    "V=c1; export 'V=rm'; $V x",
 ]
 
 
@@ -490,3 +506,36 @@ def missed(bash: Bash, line: str) -> tuple[str, list[list[str]]] | None:
     ran = (call for call in bash.run(line) if call[0] in STUBS)  # a sourced stub reports itself as bash
     calls = [call for call in ran if not saw(call, script.commands)]
     return (line, calls) if calls else None
+
+
+def programs(node: object) -> Iterator[str | None]:
+    """Yield the first word of each simple command in our syntax tree."""
+    if isinstance(node, (SimpleCommand, DeclarationCommand)) and node.words:
+        yield node.words[0].literal
+    children = [getattr(node, name) for name in node.__struct_fields__] if isinstance(node, SyntaxNode) else node
+    for child in children if isinstance(children, (list, tuple)) else ():
+        yield from programs(child)
+
+
+def programs_of_shfmt(node: object) -> Iterator[str]:
+    """Yield the stubs that are the first word of a simple command in the syntax tree of shfmt."""
+    if isinstance(node, dict) and node.get("Type") == "CallExpr" and node.get("Args"):
+        first, *more = node["Args"][0]["Parts"]
+        if first["Type"] == "Lit" and first["Value"] in STUBS and not more:
+            yield first["Value"]
+    for child in node.values() if isinstance(node, dict) else node if isinstance(node, list) else ():
+        yield from programs_of_shfmt(child)
+
+
+@pytest.mark.soak
+@settings(max_examples=3_000, deadline=None, suppress_health_check=list(HealthCheck))
+@given(line=lines())
+def test_shfmt_finds_no_other_command(line: str) -> None:
+    """A valid line has no syntax error, and each command that shfmt finds in it, also in a branch that does not run."""
+    other = subprocess.run(["shfmt", "--to-json", "-ln=bash"], input=line, capture_output=True, text=True, check=False)
+    if other.returncode or subprocess.run([BASH or "bash", "-n", "-c", line], capture_output=True, check=False).stderr:
+        return
+    tree = parse_bash(line)
+
+    assert not tree.error
+    assert Counter(programs_of_shfmt(json.loads(other.stdout))) <= Counter(programs(tree.statements))

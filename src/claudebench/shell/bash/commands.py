@@ -37,7 +37,7 @@ _GLOB = re.compile(r"[*?\[]")
 _BUILT_PROGRAM = re.compile(r"(\./)?(build|cmake-build-\w+|target|dist|out|tests?)(/(?!\.\.)[\w.-]+)*/[\w.*?-]+")
 _RESERVED = frozenset({
     "!", "then", "do", "done", "fi", "else", "elif", "if", "while", "until", "for", "case", "esac", "function",
-    "select", "coproc", "{", "}", "in", "[[", "]]", "repeat", "foreach",
+    "select", "coproc", "{", "}", "in", "[[", "]]",
 })  # fmt: skip
 _IN_UNKNOWN_DIRECTORY = re.compile(f"[{UNKNOWN}{UNKNOWN_NONEMPTY}](/[A-Za-z0-9_.+-]+)*/[A-Za-z0-9_+-][A-Za-z0-9_.+-]*")
 _PRINTS_DIRECTORY = re.compile(
@@ -55,6 +55,9 @@ _DATABASE_CLIENTS = frozenset({
 def visit_simple_command(visitor: Visitor, node: SimpleCommand) -> None:
     """Follow a command, and again for each other value that its variables may have."""
     command = CommandBuilder(wrappers=visitor.outer.wrappers, wrapper_spans=visitor.outer.wrapper_spans)
+    if _add_plain_words(visitor, node, command):
+        follow_command(visitor, command)
+        return
     with visitor.collect_ambiguous() as ambiguous:
         _expand_command(visitor, node, command)
     follow = _follow_with_assignments if command.assignments and command.words else follow_command
@@ -65,6 +68,19 @@ def visit_simple_command(visitor: Visitor, node: SimpleCommand) -> None:
         follow(visitor, command)
     for _ in each_alternative(visitor, ambiguous, names_program=bool(node.words) and node.words[0].literal is None):
         visit_simple_command(visitor, node)
+
+
+def _add_plain_words(visitor: Visitor, node: SimpleCommand, command: CommandBuilder) -> bool:
+    """Fill a command without variables and substitutions, in less time. Return False for any other."""
+    words = [ExpandedWord(word.plain, word.start) for word in node.words if word.plain is not None]
+    if len(words) < len(node.words) or node.assignments or any(each.target.plain is None for each in node.redirections):
+        return False
+    visitor.state.steps += len(words)
+    visitor.state.chars += node.words[-1].end - node.words[0].start if words else 0
+    command.words, command.value_sources = words, visitor.outer.value_sources
+    for redirection in node.redirections:
+        add_redirect(visitor, redirection, command)
+    return True
 
 
 def _expand_command(visitor: Visitor, node: SimpleCommand, command: CommandBuilder) -> None:

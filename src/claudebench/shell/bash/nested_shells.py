@@ -37,6 +37,9 @@ _SET_FLAGS = re.compile(r"[-+]([abefhkmnptuvxBCEHPT]+o?|o)")
 _READ_ONLY_PROGRAMS = frozenset(
     {"cd", "ls", "cat", "echo", "head", "tail", "grep", "wc", "du", "df", "stat", "test", "[", "uptime"}
 )
+_PRINTS_WORD = re.compile(
+    r"date( -u)? \+(%[^nt\W]|[\w.:-])+|whoami|id -[ug]n?|hostname|nproc|git rev-parse( --short)? HEAD"
+)
 _DESCRIPTORS = ("/dev/fd/", "/proc/self/fd/", "/proc/thread-self/fd/")
 _PRINT_SETUP_CODE = frozenset({
     "ssh-agent", "direnv", "pyenv", "rbenv", "nodenv", "goenv", "jenv", "brew", "conda", "mamba", "micromamba",
@@ -69,7 +72,8 @@ def visit_nested_script(
     first_command, is_unclear = len(visitor.state.commands), has_unknown(text)
     if is_unclear:
         text = insert_variables(text)
-        if not lenient:
+        is_unclear = not _has_harmless_values(visitor, command)
+        if is_unclear and not lenient:
             visitor.state.mark_uncertain("a shell runs text that is known only at run time")
     if "~" in text and "HOME" in visitor.code:
         text = _QUOTED_HOME.sub(r"~\1", text)
@@ -92,6 +96,13 @@ def visit_nested_script(
     scope.stdin = stdin
     if is_unclear and lenient and not all(map(_is_read_only, visitor.state.commands[first_command:])):
         visitor.state.mark_uncertain("a shell runs text that is known only at run time")
+
+
+def _has_harmless_values(visitor: Visitor, command: CommandBuilder) -> bool:
+    """Whether all unknown text in a command is a word without shell syntax, as in `ssh h "cp a a.$(date +%F)"`."""
+    ranges = (*command.value_sources, command.substitutions)
+    sources = [" ".join(each.words) for start, end in ranges for each in visitor.state.commands[start:end]]
+    return bool(sources) and not command.unknown_variables and all(map(_PRINTS_WORD.fullmatch, sources))
 
 
 def _is_read_only(command: ShellCommand) -> bool:
@@ -179,9 +190,10 @@ def _short_option(word: ExpandedWord) -> list[ExpandedWord]:
 def _follow_code(
     visitor: Visitor, word: ExpandedWord, command: CommandBuilder, arguments: Sequence[ExpandedWord]
 ) -> None:
-    if not word.sure:
+    is_unknown = word.text in (UNKNOWN, UNKNOWN_NONEMPTY)
+    if not word.sure and (is_unknown or not _has_harmless_values(visitor, command)):
         _check_generated_code(visitor, word.substitutions)
-    if word.sure or word.text not in (UNKNOWN, UNKNOWN_NONEMPTY):
+    if not is_unknown:
         visit_nested_script(visitor, word.text, command, arguments=arguments)
 
 

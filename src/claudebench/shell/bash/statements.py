@@ -5,15 +5,15 @@ A variable that is set in a branch is uncertain afterwards, because the branch m
 
 from __future__ import annotations
 
-import re
 from contextlib import nullcontext
 from typing import TYPE_CHECKING
 
 from claudebench.shell.bash.alternatives import each_alternative
 from claudebench.shell.bash.arrays import arguments
+from claudebench.shell.bash.commands import follow_command
 from claudebench.shell.bash.expansions import expand_arithmetic
 from claudebench.shell.bash.words import expand_unsplit, expand_word
-from claudebench.shell.command_builder import ExpandedWord, substitutions_of
+from claudebench.shell.command_builder import CommandBuilder, ExpandedWord, substitutions_of
 from claudebench.shell.limits import LOOP_VALUES_MAX
 from claudebench.shell.model import UNKNOWN, UNKNOWN_NONEMPTY
 from claudebench.shell.scope import UNKNOWN_VALUE
@@ -36,13 +36,13 @@ if TYPE_CHECKING:
     from claudebench.shell.visitor import Visitor
 
 _CONSUMED = ("", ())
-_QUOTED_SUBSCRIPT = re.compile(r"\w\[[^\]]*(\$\(|`)")
 
 
 def visit_conditional(visitor: Visitor, node: ConditionalExpression) -> None:
-    for word in node.words:
-        if _QUOTED_SUBSCRIPT.search(expand_unsplit(visitor, word).text):
-            visitor.state.mark_uncertain("an array subscript contains a quoted substitution")
+    """Record `[[` as `[`, so that rules know which files the line has tested."""
+    words = [expand_unsplit(visitor, word) for word in node.words]
+    command = CommandBuilder([ExpandedWord("["), *words], wrappers=visitor.outer.wrappers)
+    follow_command(visitor, command)
 
 
 def visit_arithmetic(visitor: Visitor, node: ArithmeticExpansion) -> None:

@@ -195,7 +195,7 @@ def _entrypoint(options: Sequence[ExpandedWord], name: str) -> list[ExpandedWord
 
 def follow_wrapped_command(visitor: Visitor, command: CommandBuilder, words: Sequence[ExpandedWord], name: str) -> None:
     if not words:
-        if "xargs" in command.wrappers:
+        if command.open_ended and not (name in WRAPPERS and WRAPPERS[name].anywhere):
             visitor.state.mark_uncertain("xargs passes a wrapper a command that is known only at run time")
         return
     if len(command.wrappers) >= WRAPPERS_MAX:

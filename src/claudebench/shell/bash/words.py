@@ -11,7 +11,7 @@ from claudebench.shell.command_builder import ExpandedWord
 from claudebench.shell.limits import BRACES_MAX, EXPANDED_CHARS_MAX, WORD_CHARS_MAX, WORDS_MAX
 from claudebench.shell.model import UNKNOWN, UNKNOWN_NONEMPTY, has_unknown
 from claudebench.shell.quoting import remove_marks, split_fields
-from claudebench.shell.syntax.nodes import LiteralText, ParameterExpansion
+from claudebench.shell.syntax.nodes import ParameterExpansion
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     from claudebench.shell.syntax.nodes import ShellWord
     from claudebench.shell.visitor import Visitor
 
-_NEEDS_EXPANSION = re.compile(f"^~|[{{{UNKNOWN}{UNKNOWN_NONEMPTY}]")
 _NUMBERS = re.compile(r"-?\d+\.\.-?\d+(\.\.-?\d+)?")
 _LETTERS = re.compile(r"\w\.\.\w(\.\.-?\d+)?")
 
@@ -28,10 +27,13 @@ def expand_word(visitor: Visitor, word: ShellWord) -> list[ExpandedWord]:
     """Expand a word and split the result into words. An empty word disappears unless it has quotes."""
     if visitor.state.exceeds_step_limit():
         return []
-    match word.parts:
-        case [LiteralText(text)] if not _NEEDS_EXPANSION.search(text):
-            return [ExpandedWord(text, word.start)] if _fits(visitor, text) else [ExpandedWord(UNKNOWN, sure=False)]
-        case [ParameterExpansion(source, True)] if (listed := expand_quoted_array(visitor, source)) is not None:
+    if word.plain is not None:
+        visitor.state.chars += len(word.plain)
+        return [ExpandedWord(word.plain, word.start)]
+    part = word.parts[0] if len(word.parts) == 1 else None
+    if isinstance(part, ParameterExpansion) and part.is_quoted:
+        listed = expand_quoted_array(visitor, part.source)
+        if listed is not None:
             return [ExpandedWord(item.text, word.start, item.sure) for item in listed]
     first = len(visitor.state.commands)
     raw, sure = _resolve(visitor, word)
@@ -97,12 +99,8 @@ def _resolve(visitor: Visitor, word: ShellWord) -> tuple[str, bool]:
     before, visitor.sure = visitor.sure, True
     raw = visitor.expand_parts(word.parts)
     sure, visitor.sure = visitor.sure, before
-    return (raw, sure) if _fits(visitor, raw) else (UNKNOWN, False)
-
-
-def _fits(visitor: Visitor, text: str) -> bool:
-    visitor.state.chars += len(text)
-    if len(text) <= WORD_CHARS_MAX and visitor.state.chars <= EXPANDED_CHARS_MAX:
-        return True
-    visitor.state.mark_partial("a word becomes too long after expansion")
-    return False
+    visitor.state.chars += len(raw)
+    if len(raw) > WORD_CHARS_MAX or visitor.state.chars > EXPANDED_CHARS_MAX:
+        visitor.state.mark_partial("a word becomes too long after expansion")
+        return UNKNOWN, False
+    return raw, sure

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from claudebench.shell.bash.nested_shells import follow_stdin_script, visit_nested_script
 from claudebench.shell.bash.unwrap import first_operand, follow_subcommand, follow_wrapped_command, follow_wrapper
 from claudebench.shell.command_builder import Stdin
-from claudebench.shell.limits import LOOP_VALUES_MAX
+from claudebench.shell.limits import COMMANDS_MAX
 from claudebench.shell.model import UNKNOWN
 from claudebench.shell.programs.interpreters import interpret
 
@@ -48,11 +48,9 @@ def parallel(visitor: Visitor, command: CommandBuilder) -> None:
     items = _input_lines(visitor, command)
     if separator is not None:
         items = [word for word in words[separator:] if not word.startswith(":::")]
-    if len(items) > LOOP_VALUES_MAX:
-        visitor.state.mark_partial("parallel runs too many commands")
     if not line and not items:
         visitor.state.mark_uncertain("parallel runs commands that are known only at run time")
-    for item in items[:LOOP_VALUES_MAX]:
+    for item in items[: COMMANDS_MAX + 1]:
         visit_nested_script(visitor, _with_item(line, item), command.without_input())
     if not items and line:
         visit_nested_script(visitor, line, command.without_input())

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from claudebench.shell.bash.nested_shells import SHELLS
 from claudebench.shell.bash.unwrap import first_operand, follow_wrapped_command
 from claudebench.shell.command_builder import CommandBuilder, ExpandedWord
-from claudebench.shell.limits import LOOP_VALUES_MAX
+from claudebench.shell.limits import COMMANDS_MAX
 from claudebench.shell.model import UNKNOWN_NONEMPTY
 
 if TYPE_CHECKING:
@@ -24,7 +24,7 @@ _DELIMITER = re.compile(r"-[0rtxpo]*d|--delimiter")
 _NUL = re.compile(r"-[rtxpo]*0[rtxpo]*|--null")
 _QUOTED = re.compile(r"""'[^'\n]*'|"[^"\n]*"|\\.""", re.DOTALL)
 _LISTS_FILES = re.compile(
-    r"(ls|fd|fdfind|git ls-files|find(?! .*-(exec|printf|fprint))|(grep|rg) -\w*l)( |$)"
+    r"(ls|fd|fdfind|git ls-files|find(?! .*-(exec|printf|fprint))|(grep|rg) -\w*[lc]|wc)( |$)"
     r"|seq( \d+)+$|(sort|uniq|head|tail)( -\S+| \d+)*$"
     r"|e?grep( -[ivEFPwx]+)* [^-\s]\S*$",  # with a pattern only: it selects lines of its input
     re.DOTALL,
@@ -48,14 +48,12 @@ def xargs(visitor: Visitor, command: CommandBuilder) -> None:
         return
     placeholder = _replacement_string(options)
     items = _input_items(options, visitor.stdin_of(command).text, by_line=bool(placeholder))
-    if items is not None and len(items) > LOOP_VALUES_MAX:
-        visitor.state.mark_partial("xargs runs too many commands")
     rest = command if any(_READS_FILE.match(option) for option in options) else command.without_input()
     rest = replace(rest, open_ended=items is None and not placeholder)
     if placeholder and items is None and _reads_file_names(visitor, command, options):
         _follow_with_file_name(visitor, rest, words, placeholder)
     elif placeholder:
-        for item in items[:LOOP_VALUES_MAX] if items is not None else [None]:
+        for item in items[: COMMANDS_MAX + 1] if items is not None else [None]:
             follow_wrapped_command(
                 visitor, rest, [_insert_item(word, placeholder, item, words[0].text) for word in words], "xargs"
             )

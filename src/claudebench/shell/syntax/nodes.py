@@ -56,6 +56,7 @@ class ShellWord(SyntaxNode):
     parts: list[WordPart]
     start: int
     end: int
+    plain: str | None = None  # the text of most words that need no expansion, which saves time
 
     @property
     def literal(self) -> str | None:

@@ -19,7 +19,6 @@ from claudebench.shell.syntax.nodes import (
     ForLoop,
     FunctionDefinition,
     IfStatement,
-    LiteralText,
     RedirectedStatement,
     ShellAssignment,
     ShellPipeline,
@@ -35,13 +34,12 @@ from claudebench.shell.syntax.word_parser import BashWordParser
 DECLARATIONS = frozenset({"export", "declare", "typeset", "local", "readonly"})
 _WORD_END = r"(?=(?:\\\n)*(?:[ \t\n;&|<>()]|\Z))"
 _TOKEN = re.compile(
-    r"&&|\|[|&]?|;;?&?|&(?!>)|[()\n]|(?:if|then|elif|else|fi|while|until|for|select|in|do|done|case|esac|function"
-    rf"|coproc|time|[{{}}!]|\[\[|\]\]){_WORD_END}|"
+    r"[ \t]*(?:#[^\n]*)?(\\\n|&&|\|[|&]?|;;?&?|&(?!>)|[()\n]|(?:if|then|elif|else|fi|while|until|for|select|in|do|done"
+    rf"|case|esac|function|coproc|time|[{{}}!]|\[\[|\]\]){_WORD_END}|)"
 )
 _OPENING = frozenset({"(", "{", "[[", "if", "while", "until", "for", "select", "case", "function", "coproc"})
 _BEGINS_PIPELINE = _OPENING | {"", "!", "time"}
 _CASE_ENDS = (";;", ";&", ";;&")
-_BLANKS = re.compile(r"[ \t]*(?:#[^\n]*)?")
 _TIME = re.compile(r"time(?:[ \t]+-p(?=\s))?(?:[ \t]+--(?=\s))?(?![ \t]+-[^p]|[ \t]+-p\s)")
 _COPROCESS_NAME = re.compile(rf"\w+[ \t]*(?=\(|(?<=\s)(?:\{{|\[\[|if|while|until|for|select|case){_WORD_END})")
 _REDIRECTION = re.compile(r"([0-9]{1,9}|\{[A-Za-z_]\w*\}|)(<<[<-]?|<[&>]|>[>&|]|[<>](?!\())|()(&>>?)")
@@ -49,7 +47,6 @@ _ASSIGNMENT = re.compile(r"([A-Za-z_]\w*)(\+?=|\[(?=[^ \t\n;&|]*\]\+?=))", re.AS
 _PARENTHESES = re.compile(r"\([ \t]*\)")
 _TEST_OPERATOR = re.compile(r"&&|\|\||[()]|[<>](?!\()")
 _COMMAND_END = re.compile(rf"[\n;|()]|&(?!>)|\}}{_WORD_END}|\Z")  # for zsh, `}` ends a command as well
-_PLAIN_WORD = re.compile(r"""([^ \t\n;&|<>()'"\\$`#}][^ \t\n;&|<>()'"\\$`]*+)(?![<>('"\\$`])[ \t]*""")
 
 
 def parse_bash(text: str, work: int = 0) -> BashTree:
@@ -61,17 +58,14 @@ def parse_bash(text: str, work: int = 0) -> BashTree:
 
 
 class _StatementParser(BashWordParser):
-    def _skip_blanks(self) -> None:
-        """Skip blanks, line continuations and a comment."""
-        self.index += len(self._run(_BLANKS))
-        while self.text.startswith("\\\n", self.index) and self.spend():
-            self.skip_continuation()
-            self.index += len(self._run(_BLANKS))
-
     def _peek(self) -> str:
-        """Return the next operator or reserved word, or ""."""
-        self._skip_blanks()
-        return self._run(_TOKEN)
+        """Skip blanks, line continuations and a comment. Return the operator or reserved word that follows, or ""."""
+        while found := _TOKEN.match(self.text, self.index):
+            self.index = found.start(1)
+            if found[1] != "\\\n":
+                return found[1]
+            self.skip_continuation()
+        return ""
 
     def _peek_after_newlines(self) -> str:
         while (token := self._peek()) == "\n" and self.spend():
@@ -89,7 +83,7 @@ class _StatementParser(BashWordParser):
             self.fail(f"`{token}` is missing")
 
     def _require_word(self) -> ShellWord:
-        self._skip_blanks()
+        self._peek()
         word = self.read_word()
         if not word.parts:
             self.fail("a word is missing")
@@ -104,8 +98,7 @@ class _StatementParser(BashWordParser):
                 self.fail(f"`{token}` is misplaced")
                 self.index += len(token)
                 continue
-            statement = self._read_list()
-            token = self._peek()
+            statement, token = self._read_list(token)
             if token in ("&", ";"):
                 self.index += 1
             elif token != "\n" and token not in ends and self.index < len(self.text):
@@ -120,32 +113,36 @@ class _StatementParser(BashWordParser):
             self.fail("a command is missing")
         return statements
 
-    def _read_list(self) -> Statement:
-        members = [("", self._read_pipeline())]
-        while operator := self._take("&&", "||"):
-            self._peek_after_newlines()
-            members.append((operator, self._read_pipeline()))
-        return AndOrList(members) if len(members) > 1 else members[0][1]
+    def _read_list(self, token: str) -> tuple[Statement, str]:
+        """Read pipelines, beginning at `token`. Also return the token after them."""
+        members: list[tuple[str, Statement]] = []
+        operator = ""
+        while True:
+            pipeline, token = self._read_pipeline(token)
+            members.append((operator, pipeline))
+            if token not in ("&&", "||"):
+                return AndOrList(members) if operator else pipeline, token
+            self.index += len(token)
+            operator, token = token, self._peek_after_newlines()
 
-    def _read_pipeline(self) -> Statement:
-        while self.spend() and (token := self._peek()) in ("!", "time"):
-            prefix = self._run(_TIME) if token == "time" else token
-            if not prefix:  # other options are those of the program `time`
-                break
-            self.index += len(prefix)
-        members = [self._read_command()]
-        while self._take("|", "|&"):
-            self._peek_after_newlines()
-            members.append(self._read_command())
-        return ShellPipeline(members) if len(members) > 1 else members[0]
+    def _read_pipeline(self, token: str) -> tuple[Statement, str]:
+        while token == "!" or (token == "time" and self._run(_TIME)):  # with other options, `time` is the program
+            self.index += len(self._run(_TIME) or token)
+            token = self._peek() if self.spend() else ""
+        members = [self._read_command(token)]
+        while (token := self._peek()) in ("|", "|&"):
+            self.index += len(token)
+            members.append(self._read_command(self._peek_after_newlines()))
+        return ShellPipeline(members) if len(members) > 1 else members[0], token
 
-    def _read_command(self) -> Statement:
+    def _read_command(self, token: str) -> Statement:
+        if token not in _OPENING:
+            return self._read_simple_command()
         self.depth += 1
-        token = self._peek() if self.spend() else ""
-        statement = self._read_compound(token) if token in _OPENING else self._read_simple_command()
+        statement = self._read_compound(token) if self.spend() else StatementGroup([])
         self.depth -= 1
         redirections: list[ShellRedirection] = []
-        while token in _OPENING and self._read_redirection(redirections):
+        while self.spend() and not self._peek() and self._read_redirection(redirections):
             pass
         return RedirectedStatement(statement, redirections) if redirections else statement
 
@@ -157,14 +154,13 @@ class _StatementParser(BashWordParser):
         while self.spend():
             if (declares or not words) and (name := _ASSIGNMENT.match(self.text, self.index)):
                 command.assignments.append(self._read_assignment(name))
-            elif plain := _PLAIN_WORD.match(self.text, self.index):  # most words; `read_word` takes longer
-                start, end, self.index = self.offset + self.index, self.offset + plain.end(1), plain.end()
-                declares = declares or (not words and not command.assignments and plain[1] in DECLARATIONS)
-                words.append(ShellWord([LiteralText(plain[1], start, end)], start, end))
-            elif self.text.startswith((" ", "\t", "#", "\\\n"), self.index):
-                self._skip_blanks()
+            elif word := self.read_plain_word():
+                declares = declares if words else word.plain in DECLARATIONS and not command.assignments
+                words.append(word)
             elif _COMMAND_END.match(self.text, self.index):
                 break
+            elif self.text.startswith((" ", "\t", "#", "\\\n"), self.index):
+                self._peek()
             elif not self._read_redirection(command.redirections):
                 words.append(self.read_word())
         if len(words) == 1 and not command.assignments and _PARENTHESES.match(self.text, self.index):
@@ -189,13 +185,12 @@ class _StatementParser(BashWordParser):
         return assignment
 
     def _read_redirection(self, redirections: list[ShellRedirection]) -> bool:
-        self._skip_blanks()
         found = _REDIRECTION.match(self.text, self.index)
         if found is None:
             return False
         self.index = found.end()
         operator = found[2] or found[4]
-        self._skip_blanks()
+        self._peek()
         if operator in ("<&", ">&") and self.text.startswith("-", self.index):  # `>&-rm x` runs `rm x`
             dash = self._literal("-", self.index + 1, quoted=False)
             target = ShellWord([dash], dash.start, dash.end)
@@ -233,10 +228,9 @@ class _StatementParser(BashWordParser):
             case "function":
                 statement = self._read_function(self._require_word())
             case _:
-                self._skip_blanks()
                 if self._peek() not in _OPENING:
                     self.index += len(self._run(_COPROCESS_NAME))
-                statement = BackgroundJob(self._read_command(), is_coprocess=True)
+                statement = BackgroundJob(self._read_command(self._peek()), is_coprocess=True)
         return statement
 
     def _read_until(self, end: str) -> list[Statement]:
@@ -254,7 +248,7 @@ class _StatementParser(BashWordParser):
         return IfStatement(branches)
 
     def _read_for(self, start: int) -> Statement:
-        self._skip_blanks()
+        self._peek()
         if arithmetic := self.read_arithmetic():
             statements = [arithmetic, *self._read_loop_body()]
             return WhileLoop(statements, self.text[start : self.index])
@@ -305,10 +299,12 @@ class _StatementParser(BashWordParser):
         return ConditionalExpression(words)
 
     def _read_function(self, name: ShellWord) -> FunctionDefinition:
-        self._skip_blanks()
+        self._peek()
         self.index += len(self._run(_PARENTHESES))
         if self._peek_after_newlines() not in _OPENING or name.literal is None:
             self.fail("a function needs a plain name and a body in braces")
         start = self.index
-        body = self._read_command()
+        self.depth += 1
+        body = self._read_command(self._peek()) if self.spend() else StatementGroup([])
+        self.depth -= 1
         return FunctionDefinition(name.literal or "", body, self.text[start : self.index])

@@ -57,6 +57,10 @@ _PARAMETER = re.compile(
     """,
     re.VERBOSE | re.ASCII,
 )
+_PLAIN_WORD = re.compile(
+    r"""(?:(?!#)([^\s;&|<>()'"\\$`{}\x00\x01]++)|'(?!~)([^'\x00\x01]*+)'|"(?!~)([^"\\$`\x00\x01]*+)")"""
+    r"""(?:[ \t]+|(?=[\n;&|)]|\Z))"""
+)
 _GLOB_QUALIFIERS = re.compile(
     r"(?<!=)\((?:[ND.@/*^,-]|[oO][nmLac]|[maL][Mwhmsk]?[-+]?\d+|\[-?\d+(?:,-?\d+)?\]|:t)+\)(?![^ \t\n;&|<>)])"
 )
@@ -105,6 +109,7 @@ class BashWordParser(ABC):
         if _SPLIT_OPERATOR.match(self.text, self.index):
             self.fail("a line continuation splits an operator")
         self.index += 2
+        self.spend()
 
     @contextmanager
     def _reading(self, text: str, start: int, end: int) -> Iterator[None]:
@@ -118,8 +123,20 @@ class BashWordParser(ABC):
 
     # -- words
 
+    def read_plain_word(self) -> ShellWord | None:
+        """Read a word that needs no expansion and the blanks after it, if one follows. Most words are like that."""
+        found = _PLAIN_WORD.match(self.text, self.index)
+        if found is None:
+            return None
+        group, start, self.index = found.lastindex or 0, self.offset + self.index, found.end()
+        text, quotes = found[group], int(group > 1)
+        end = start + len(text) + 2 * quotes
+        return ShellWord([LiteralText(text, start + quotes, end - quotes, group > 1)], start, end, text)
+
     def read_word(self, *, is_pattern: bool = False) -> ShellWord:
         """Return the next word, which has no parts if there is none. A pattern of `[[` may contain `|` and groups."""
+        if not is_pattern and (word := self.read_plain_word()):
+            return word
         start = self.index
         parts: list[WordPart] = []
         self._read_unquoted(parts, _IN_WORD)
