@@ -33,16 +33,15 @@ from claudebench.guard.model import ALLOW, SEVERITIES, STRICTNESS, Decision, Fai
 from claudebench.guard.paths.call_paths import PATH_CHARS_MAX, PathClassifier, find_missing_directory
 from claudebench.guard.rules import match_reason
 from claudebench.guard.rules.rule_set import BUDGET_RULE, Hit
-from claudebench.guard.secrets.redaction import hide_secrets, masked, masked_words
-from claudebench.guard.secrets.secret_arguments import find_argument_secrets
-from claudebench.shell import ShellScript, parse
+from claudebench.guard.secrets.redaction import find_hidden_secrets, hide_secrets, masked, masked_words
+from claudebench.shell import Language, ShellScript, parse
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping  # noqa: TC004 - a checked text is never decoded
 
     from claudebench.guard.facts.tools import Kind
     from claudebench.guard.rules.rule_set import RuleSet
-    from claudebench.shell import Language, ShellCommand
+    from claudebench.shell import ShellCommand
 
 _NAME = re.compile(r"[\w.+-]+")
 CACHED_DECISIONS_MAX = 10_000
@@ -72,6 +71,7 @@ class ExplainedDecision(msgspec.Struct, frozen=True):
     kind: str
     checked_texts: tuple[CheckedText, ...]  # a rewritten line follows the original
     decision: Decision
+    language: Language
 
 
 class Guard:
@@ -115,7 +115,7 @@ class Guard:
             decision = _decide(call, kind, self._context(call, self.rules, checked))
         except Exception as error:  # noqa: BLE001 - as in `decide`
             decision = self._deny_after_error(call, error)
-        return ExplainedDecision(kind, tuple(checked), decision)
+        return ExplainedDecision(kind, tuple(checked), decision, language_of(call))
 
     def _deny_after_error(self, call: ToolCall, error: Exception) -> Decision:
         if self._on_error is not None:
@@ -263,7 +263,7 @@ def _decide_in_bash(lines: list[str], context: _DecisionContext) -> list[Decisio
     return [_decide_line(line, context._replace(language="bash")) for line in lines]
 
 
-def _with_hits(decision: Decision, hits: list[Hit], line: str = "") -> Decision:
+def _with_hits(decision: Decision, hits: list[Hit], line: str = "", language: Language = "bash") -> Decision:
     """Return the stricter of a decision and the rules that matched. The reason hides the secrets of `line`."""
     strictest = _strictest_hit(hits) if hits else None
     if strictest is None:
@@ -271,7 +271,7 @@ def _with_hits(decision: Decision, hits: list[Hit], line: str = "") -> Decision:
     warnings = tuple(dict.fromkeys((*decision.warnings, *_warnings(hits))))
     action = strictest.rule.action
     if action != "warn" and STRICTNESS[action] > STRICTNESS[decision.decision]:
-        return _decision_of(strictest, warnings, line)
+        return _decision_of(strictest, warnings, line, language)
     return msgspec.structs.replace(decision, warnings=warnings, fail_mode=_fail_mode(hits) or decision.fail_mode)
 
 
@@ -358,7 +358,7 @@ def _decide_commands(line: str, context: _DecisionContext) -> Decision:
         hits = [*hits, Hit(msgspec.structs.replace(BUDGET_RULE, id=BUDGET_RULE.id if hits else UNCERTAIN, reason=LONG))]
     strictest = _strictest_hit(hits) if hits else None
     if strictest and strictest.rule.action in ("deny", "ask"):
-        return _decision_of(strictest, warnings, line)
+        return _decision_of(strictest, warnings, line, context.language)
     if script.unchecked:
         unchecked = f"the guard cannot check {masked(' and '.join(script.unchecked[:3]))}."
         if context.rules.mode == "strict":
@@ -386,22 +386,22 @@ def _strictest_hit(hits: Iterable[Hit]) -> Hit | None:
     return max(hits, key=lambda hit: (STRICTNESS[hit.rule.action], -SEVERITIES.index(hit.rule.severity)), default=None)
 
 
-def _decision_of(hit: Hit, warnings: tuple[str, ...] = (), line: str = "") -> Decision:
+def _decision_of(hit: Hit, warnings: tuple[str, ...] = (), line: str = "", language: Language = "bash") -> Decision:
     rule = hit.rule
     verdict: Verdict = "deny" if rule.action == "deny" else "ask"
-    command = _quote_command(hit.command, line) if hit.command else ""
+    command = _quote_command(hit.command, find_hidden_secrets(line, language)) if hit.command else ""
     reason = f"{rule.reason} [{command}]" if command else rule.reason
     return Decision(verdict, reason, rule.id, warnings=warnings, severity=rule.severity, command=command)
 
 
-def _quote_command(command: ShellCommand, line: str) -> str:
+def _quote_command(command: ShellCommand, secrets: set[str]) -> str:
     """Return a short printable form. Secrets are masked before the text is cut, so no part of one remains."""
     text = (
-        masked(command.written)
+        masked(command.written, "bash")
         or " ".join(masked_words(command.words))
         or " ".join(f"{r.operator} {r.target}" for r in command.redirects)
     )
-    text = "".join(char if char.isprintable() else "?" for char in hide_secrets(text, find_argument_secrets(line)))
+    text = "".join(char if char.isprintable() else "?" for char in hide_secrets(text, secrets))
     return text if len(text) <= QUOTED_COMMAND_MAX else text[: QUOTED_COMMAND_MAX - 3] + "..."
 
 

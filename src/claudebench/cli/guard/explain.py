@@ -23,8 +23,7 @@ from claudebench.guard.facts.tools import SHELL_TOOLS, WRITE_TOOLS, kind_of
 from claudebench.guard.model import SEVERITIES, STRICTNESS, ToolCall
 from claudebench.guard.rules.match_reason import find_outer_command
 from claudebench.guard.rules.rule_loader import read_rule_text
-from claudebench.guard.secrets.redaction import hide_secrets, mask_json, masked, masked_words
-from claudebench.guard.secrets.secret_arguments import find_argument_secrets
+from claudebench.guard.secrets.redaction import find_hidden_secrets, hide_secrets, mask_json, masked, masked_words
 from claudebench.settings import load
 
 if TYPE_CHECKING:
@@ -36,7 +35,7 @@ if TYPE_CHECKING:
     from claudebench.guard.facts.tools import Kind
     from claudebench.guard.model import Action
     from claudebench.guard.rules.rule_file import RuleFile
-    from claudebench.shell import ShellCommand
+    from claudebench.shell import Language, ShellCommand
 
 UNKNOWN_CHAR = "?"  # for text that is only known when the command runs
 COMMAND_SHOWN_MAX = 160  # characters
@@ -122,7 +121,7 @@ def explanation_to_json(explanation: ExplainedDecision) -> dict[str, Any]:
     decision = explanation.decision
     explained = {
         "kind": explanation.kind,
-        "texts": [_text_to_json(text) for text in explanation.checked_texts],
+        "texts": [_text_to_json(text, explanation.language) for text in explanation.checked_texts],
         "decision": {
             "decision": decision.decision,
             "ruleId": decision.rule_id,
@@ -135,11 +134,12 @@ def explanation_to_json(explanation: ExplainedDecision) -> dict[str, Any]:
         "unsigned": [],  # rules files that would loosen these rules if they were signed
         "changes": [*decision.effects.files, *decision.effects.globs] if decision.effects else [],
     }
-    secrets = set[str]().union(*(find_argument_secrets(checked.text) for checked in explanation.checked_texts))
+    lines = [checked.text for checked in explanation.checked_texts if checked.script]
+    secrets = set[str]().union(*(find_hidden_secrets(line, explanation.language) for line in lines))
     return cast("dict[str, Any]", _hide(explained, secrets))
 
 
-def _text_to_json(checked: CheckedText) -> dict[str, Any]:
+def _text_to_json(checked: CheckedText, language: Language) -> dict[str, Any]:
     script = checked.script
     commands = script.commands if script else ()
     numbers = {id(command): number for number, command in enumerate(commands, 1)}
@@ -156,7 +156,7 @@ def _text_to_json(checked: CheckedText) -> dict[str, Any]:
         for hit in checked.hits
     ]
     return {
-        "text": _printable(masked(checked.text)),
+        "text": _printable(masked(checked.text, language if script else None)),
         "commands": [
             _command_to_json(command, number) | {"decision": _strictest_action(hits, {number})}
             for number, command in enumerate(commands, 1)
@@ -186,13 +186,13 @@ def _command_to_json(command: ShellCommand, number: int) -> dict[str, Any]:
     return {
         "number": number,
         "program": _printable(command.program),
-        "written": _printable(masked(command.written)),
+        "written": _printable(masked(command.written, "bash")),
         "words": [_printable(word) for word in masked_words(command.words)],
         "assignments": [_printable(word) for word in masked_words(("", *assigned))][1:],
         "wrappers": list(command.wrappers),
         "redirects": [f"{each.operator} {_printable(masked(each.target))}" for each in command.redirects],
         "directory": _printable(command.directory),
-        "stdin": None if command.stdin is None else _printable(masked(command.stdin)),
+        "stdin": None if command.stdin is None else _printable(masked(command.stdin, "bash")),
         "readsOutputOf": _command_numbers(command.upstream),
         "runsOutputOf": _command_numbers(command.code_from),
         "substitutes": _command_numbers(command.substitutions),
@@ -324,7 +324,7 @@ def _find_failure(guard: Guard, expected: ExpectedDecision) -> dict[str, Any] | 
     if decision.decision in expected.accepted:
         return None
     return {
-        "line": masked(case.line),
+        "line": masked(case.line, "bash"),
         "why": case.why,
         "expected": list(expected.accepted),
         "decision": decision.decision,

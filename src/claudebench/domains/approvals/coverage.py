@@ -16,7 +16,7 @@ import msgspec
 
 from claudebench.domains.approvals.model import Covers
 from claudebench.errors import LimitReached
-from claudebench.guard.facts.tools import FOLDER_FIELDS, LINE_FIELDS, kind_of, lines_of, paths_of
+from claudebench.guard.facts.tools import FOLDER_FIELDS, LINE_FIELDS, kind_of, language_of, lines_of, paths_of
 from claudebench.guard.secrets.call_summary import NOTE_FIELDS, identify_call, mask_start
 from claudebench.guard.secrets.redaction import mask_json, masked
 
@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 
     from claudebench.core.checkouts import FileLocation
     from claudebench.guard.model import ToolCall
+    from claudebench.shell import Language
 
 CALL_MAX = 32_768  # characters: twice the longest line that the guard reads
 COVERED_TEXT_MAX = 200  # characters
@@ -57,7 +58,9 @@ def find_coverage(call: ToolCall, rule_id: str, directory: FileLocation, files: 
 
     if kind == "shell":
         in_session = always = digest(directory.repository, directory.path, exact)
-        line = f"exactly `{_shorten('; '.join(lines_of(call.params)))}` in {show_directory(directory)}"
+        line = (
+            f"exactly `{_shorten('; '.join(lines_of(call.params)), language_of(call))}` in {show_directory(directory)}"
+        )
         covers = Covers(line, line + BY_ALL)
     elif kind == "write" and files:
         places = sorted({(each.repository, each.path) for each in files})
@@ -96,10 +99,11 @@ def _describe(call: ToolCall) -> str:
     if kind_of(call.tool, call.params) == "shell" and (lines := lines_of(call.params)):
         known = {*LINE_FIELDS, *FOLDER_FIELDS, *NOTE_FIELDS}
         options = {name: value for name, value in params.items() if name not in known and [value] != lines}
-        return "\n".join(map(masked, lines)) + (f" (with{_list_values(mask_json(options))})" if options else "")
+        text = "\n".join(masked(line, language_of(call)) for line in lines)
+        return f"{text} (with{_list_values(mask_json(options, 'unknown'))})" if options else text
     paths = [path for path in paths_of(call) if isinstance(path, str)]
     others = {name: value for name, value in params.items() if [value] != paths}
-    return " ".join((call.tool, *map(masked, paths))) + _list_values(mask_json(others))
+    return " ".join((call.tool, *mask_json(paths, "unknown"))) + _list_values(mask_json(others, "unknown"))
 
 
 def _list_values(value: Any) -> str:
@@ -115,6 +119,6 @@ def _escape_controls(text: str) -> str:
     return "".join(each if each.isprintable() or each in "\n\t" else repr(each)[1:-1] for each in text)
 
 
-def _shorten(text: str) -> str:
-    shown = _escape_controls(mask_start(text))
+def _shorten(text: str, language: Language | None = None) -> str:
+    shown = _escape_controls(mask_start(text, language))
     return shown if len(shown) <= COVERED_TEXT_MAX else f"{shown[:COVERED_TEXT_MAX]}..."

@@ -14,6 +14,7 @@ from claudebench.guard.facts.tools import (
     PATCH_FIELDS,
     PATH_FIELDS,
     kind_of,
+    language_of,
     lines_of,
     paths_of,
 )
@@ -22,6 +23,8 @@ from claudebench.guard.secrets.redaction import mask_json, masked
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
+
+    from claudebench.shell import Language
 
 TEXT_MAX = 2_048  # characters
 MASKING_MARGIN = 1_024  # characters after the end that are masked too, so that no secret is cut before it is found
@@ -45,7 +48,7 @@ def summarise_call(call: ToolCall) -> dict[str, Any]:
     short = _shorten(call)
     kind = kind_of(call.tool, short.params)
     if kind == "shell" and (lines := lines_of(short.params)):
-        return {"command": mask_start("\n".join(lines))}
+        return {"command": mask_start("\n".join(lines), language_of(call))}
     if kind == "write" and (paths := paths_of(short)):
         return {"paths": [mask_start(str(path)) for path in paths[:PATHS_MAX]]}
     params = _cut(call.params)
@@ -105,9 +108,9 @@ def call_from_summary(payload: Mapping[str, Any]) -> ToolCall | None:
         return None
 
 
-def mask_start(text: str) -> str:
+def mask_start(text: str, language: Language | None = None) -> str:
     """Return the first 2,048 characters of a text, with secrets masked."""
-    shown = _cached_masked(text[: TEXT_MAX + MASKING_MARGIN])
+    shown = _cached_masked(text[: TEXT_MAX + MASKING_MARGIN], language)
     if len(text) > TEXT_MAX + MASKING_MARGIN:
         shown = shown[:-MASKING_MARGIN]  # may end with the beginning of a secret
     return shown[:TEXT_MAX]

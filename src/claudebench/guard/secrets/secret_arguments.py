@@ -3,24 +3,28 @@
 from __future__ import annotations
 
 import re
+from itertools import dropwhile, pairwise
+from posixpath import basename
 from typing import TYPE_CHECKING, NamedTuple
 
-from claudebench.core.telemetry.secret_names import is_secret_name
-from claudebench.guard import regex
+from msgspec.structs import astuple
+
+from claudebench.core.telemetry.secret_names import is_secret_name, may_contain_secret
+from claudebench.shell.limits import PARSER_WORK_MAX
+from claudebench.shell.syntax import nodes as syntax
+from claudebench.shell.syntax.statement_parser import parse_bash
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
+    from claudebench.shell.model import TextSpan
+
 PROGRAMS_MAX = 8  # in one command: `sudo sshpass mysql`
 NESTED_MAX = 3  # command lines in the quotes of other command lines
-HEREDOCS_MAX = 16
 VARIABLES_MAX = 16
 PRINTERS = frozenset({"echo", "printf"})
-_TOKEN = re.compile(
-    r"""(?P<word>(?>(?:[^\s"'\\;|&<>()`]++|\\.|"(?>(?:[^"\\]++|\\.)*)(?:"|\\?\Z)|'[^']*+(?:'|\Z)|\\\Z)+))"""
-    r"""|<<-?\s*+["']?(?P<heredoc>\w++)["']?|(?P<redirect><<<|[<>]&?|&>)|(?P<operator>\|\|?|&&?|[;()`\n])""",
-    re.DOTALL,
-)
+_WORD_ENDS = str.maketrans(dict.fromkeys(";|&<>()`\"'\\/#", " "))
+_COMMENT = re.compile(r"(?<!\S)#(.+)")
 _QUOTED = re.compile(r""""((?>(?:[^"\\]++|\\.)*))|'([^']*+)""", re.DOTALL)
 _SEPARATOR = re.compile(r"[:%,=]")  # between the name and the secret of a pair
 _SHORT_OPTIONS = re.compile(r"-[a-zA-Z]{2,4}")
@@ -124,49 +128,24 @@ _BY_PROGRAMS: dict[str, tuple[SecretArguments, ...]] = {
 }
 PROGRAMS = {name: arguments for names, arguments in _BY_PROGRAMS.items() for name in names.split()}
 
-# A command that contains all words of one of these reads a secret from its standard input. The rarest word comes first.
+# A command that contains all words of one of these reads a secret from its standard input.
 READ_FROM_STDIN = (
-    "--password-stdin",
-    "--with-token",
-    "--passphrase-fd",
-    "-S sudo",
-    "--stdin sudo",
-    "--stdin passwd",
-    "chpasswd",
-    "cryptsetup",
-    "secret set gh",
-    "secret create docker",
-    "secret put wrangler",
-    "smbpasswd -s",
-    "htpasswd -i",
-    "kinit",
-    "insert pass",
-    "--data-file=- secrets",
-)
+    "--password-stdin", "--with-token", "--passphrase-fd", "sudo -S", "sudo --stdin", "passwd --stdin", "chpasswd",
+    "cryptsetup", "gh secret set", "docker secret create", "wrangler secret put", "smbpasswd -s", "htpasswd -i",
+    "kinit", "pass insert", "secrets --data-file=-",
+)  # fmt: skip
 _READ_FROM_STDIN = tuple(frozenset(line.split()) for line in READ_FROM_STDIN)
-_STDIN_WORDS = frozenset(line.split()[0] for line in READ_FROM_STDIN)
-_NAMES = "|".join(map(re.escape, sorted({*PROGRAMS, *_STDIN_WORDS})))
-_HINT = rf"(?:^|[^\w.-])(?:{_NAMES})(?:[\s;|&<>()`\"']|$)"  # matches every line with a secret that this module finds
 
 
-def program_name(word: str) -> str:
-    """Return a program without its directory."""
-    return word.rpartition("/")[2]
+def _reads_secret(words: set[str]) -> bool:
+    return any(required <= words for required in _READ_FROM_STDIN)
 
 
-def reads_secret(words: Sequence[str]) -> bool:
-    """Whether a command reads a secret from its standard input."""
-    if _STDIN_WORDS.isdisjoint(words):
-        return False
-    names = {program_name(word) for word in words}
-    return any(required <= names for required in _READ_FROM_STDIN)
-
-
-def find_secrets(words: Sequence[str]) -> Iterator[tuple[int, int]]:
+def _find_in_words(words: Sequence[str]) -> Iterator[tuple[int, int]]:
     """Yield the index of each word with a secret, and the position in the word where the secret begins."""
     seen: set[str] = set()
     for index, word in enumerate(words):
-        name = program_name(word)
+        name = basename(word)
         if name in PROGRAMS and name not in seen and len(seen) < PROGRAMS_MAX:
             seen.add(name)
             for arguments in PROGRAMS[name]:
@@ -228,106 +207,76 @@ def _names_secret(word: str) -> bool:
     return not word.startswith("-") and any(map(is_secret_name, _NAME_PARTS.split(word)))
 
 
-class _Argument(NamedTuple):
-    text: str  # without its outer quotes
-    start: int
-    end: int
+def find_argument_secrets(line: str) -> list[TextSpan]:
+    """Return the secrets in the arguments and inputs of all commands, and the values of variables that hold one.
 
-
-class _TextCommand(NamedTuple):
-    words: list[_Argument]
-    inputs: list[_Argument]  # here-strings and heredocs
-    is_piped: bool
-
-
-def find_argument_secrets(line: str) -> set[str]:
-    """Return the secrets in the arguments and inputs of all commands of a line."""
-    return {line[start:end] for start, end in _all_spans(line)}
-
-
-def mask_arguments(line: str, mask: str) -> str:
-    """Replace the secrets in the arguments and inputs of all commands of a line."""
-    parts, position = [], 0
-    for start, end in _all_spans(line):
-        if start >= position:
-            parts += [line[position:start], mask]
-            position = end
-    return "".join([*parts, line[position:]])
-
-
-def _all_spans(line: str) -> list[tuple[int, int]]:
-    """Return the positions of all secrets, and of the values of variables that hold one."""
-    spans = [(start, end) for start, end in _secret_spans(line) if end > start]
-    variables = {found[1] for start, end in spans if (found := _VARIABLE.fullmatch(line, start, end))}
-    if variables:
+    Quoted text, heredocs and comments are read as commands too. The search ends at the work limit of the parser.
+    """
+    spans: list[TextSpan] = []
+    texts, work = [(0, line, 1)], 0
+    for offset, text, depth in texts:  # the list grows
+        if work > PARSER_WORK_MAX or not _needs_parser(text):
+            continue
+        tree = parse_bash(text, work)
+        nodes, work = _list_nodes(tree), tree.work
+        spans += [(offset + start, offset + end) for start, end in _find_in_nodes(nodes, text) if 0 <= start < end]
+        if depth < NESTED_MAX:
+            texts += [(offset + start, text[start:end], depth + 1) for start, end in _nested_texts(nodes, text)]
+    if variables := {found[1] for start, end in spans if (found := _VARIABLE.fullmatch(line, start, end))}:
         names = "|".join(sorted(variables)[:VARIABLES_MAX])
         assigned = re.finditer(rf"""(?<!\w)(?:{names})=(["']?)((?<=")[^"]+|(?<=')[^']+|(?<==)[^\s;|&"']+)""", line)
         spans += [found.span(2) for found in assigned]
-    return sorted(spans)
+    return spans
 
 
-def _secret_spans(line: str, offset: int = 0, depth: int = 1) -> Iterator[tuple[int, int]]:
-    if not regex.search(_HINT, line):
-        return
-    upstream = _TextCommand([], [], is_piped=False)
-    for command in _read_commands(line):
-        texts = [word.text for word in command.words]
-        secrets = [
-            (command.words[index].start + start, command.words[index].end) for index, start in find_secrets(texts)
-        ]
-        if reads_secret(texts):
-            inputs = [*command.inputs, *(_printed_by(upstream) if command.is_piped else ())]
-            secrets += [(word.start, word.end) for word in inputs]
-        yield from ((offset + start, offset + end) for start, end in secrets)
-        upstream = command
-    if depth < NESTED_MAX:
-        for quoted in _QUOTED.finditer(line):
-            start = quoted.start(quoted.lastindex or 0)
-            if " " in (text := quoted[quoted.lastindex or 0]):
-                yield from _secret_spans(text, offset + start, depth + 1)
+def _needs_parser(text: str) -> bool:
+    # Most lines with `npm` or `gh` lack the subcommand that takes a secret.
+    words = {*text.translate(_WORD_ENDS).split()}
+    known = (arguments for name in words & PROGRAMS.keys() for arguments in PROGRAMS[name])
+    return _reads_secret(words) or any(
+        words.issuperset(each.subcommands) and (not each.after_name or may_contain_secret(text.encode(errors="ignore")))
+        for each in known
+    )
 
 
-def _printed_by(command: _TextCommand) -> list[_Argument]:
-    """Return the words that `echo` and the like write to their output."""
-    printer = next((at for at, word in enumerate(command.words) if program_name(word.text) in PRINTERS), None)
-    words = [] if printer is None else [word for word in command.words[printer + 1 :] if word.text[:1] != "-"]
-    return [*command.inputs, *words]
+def _list_nodes(tree: syntax.SyntaxNode) -> list[object]:
+    nodes: list[object] = [tree]
+    for node in nodes:  # the list grows
+        if isinstance(node, (list, tuple, syntax.SyntaxNode)) and not isinstance(node, syntax.LiteralText):
+            nodes += astuple(node) if isinstance(node, syntax.SyntaxNode) else node
+    return nodes
 
 
-def _read_commands(line: str) -> list[_TextCommand]:
-    commands, redirect, heredocs = [_TextCommand([], [], is_piped=False)], "", 0
-    for token in _TOKEN.finditer(line):
-        if token["operator"]:
-            commands.append(_TextCommand([], [], token[0] == "|"))
-        elif token["redirect"]:
-            redirect = token[0]
-            continue
-        elif token["heredoc"] and heredocs < HEREDOCS_MAX:
-            heredocs += 1
-            commands[-1].inputs.append(_heredoc(line, token.end(), token["heredoc"]))
-        elif token["word"] and token[0] != "\\\n":
-            target = {"": commands[-1].words, "<<<": commands[-1].inputs}.get(redirect)
-            if target is not None:
-                target.append(_without_quotes(token))
-        redirect = ""
-    return commands
+def _nested_texts(nodes: list[object], line: str) -> list[TextSpan]:
+    spans = {found.span(1) for found in _COMMENT.finditer(line)}
+    for node in nodes:
+        if isinstance(node, syntax.ShellRedirection) and node.operator in ("<<", "<<-"):
+            spans.add((node.target.start, node.target.end))
+        elif isinstance(node, syntax.ShellWord) and node.start >= 0 and " " in line[node.start : node.end]:
+            spans.update(found.span(found.lastindex or 0) for found in _QUOTED.finditer(line, node.start, node.end))
+    return sorted((start, end) for start, end in spans if " " in line[start:end])
 
 
-def _heredoc(line: str, position: int, delimiter: str) -> _Argument:
-    start = line.find("\n", position) + 1 or len(line)
-    end = line.find(f"\n{delimiter}", start)
-    return _Argument("", start, len(line) if end < 0 else end)
+def _find_in_nodes(nodes: list[object], line: str) -> Iterator[TextSpan]:
+    pipelines = (node.members for node in nodes if isinstance(node, syntax.ShellPipeline))
+    upstream = {id(reader): writer for members in pipelines for writer, reader in pairwise(members)}
+    for command in (node for node in nodes if isinstance(node, syntax.SimpleCommand)):
+        spans = [_without_quotes(word, line) for word in command.words]
+        words = [line[start:end] for start, end in spans]
+        yield from ((spans[index][0] + start, spans[index][1]) for index, start in _find_in_words(words))
+        if _reads_secret(set(map(basename, words))):
+            sources = [each for each in (command, upstream.get(id(command))) if isinstance(each, syntax.SimpleCommand)]
+            yield from (_without_quotes(word, line) for source in sources for word in _inputs_of(source))
 
 
-def _without_quotes(token: re.Match[str]) -> _Argument:
-    text, start, end = token[0], token.start(), token.end()
-    if '"' not in text and "'" not in text:
-        return _Argument(text, start, end)
-    for quote in ('"', "'", '\\"'):
-        if text.startswith(quote):
-            start += len(quote)
-            end -= len(quote) if text.endswith(quote) and len(text) > len(quote) else 0
-            break
-    else:
-        end -= 2 if text.endswith('\\"') else 0
-    return _Argument(token.string[start:end], start, end)
+def _inputs_of(command: syntax.SimpleCommand) -> list[syntax.ShellWord]:
+    """Return the heredocs and here-strings of a command, and the words that it prints if it is `echo` or the like."""
+    printed = dropwhile(lambda word: basename(word.literal or "") not in PRINTERS, command.words)
+    words = [word for word in printed if not (word.literal or "").startswith("-")]
+    return [each.target for each in command.redirections if each.operator.startswith("<<")] + words[1:]
+
+
+def _without_quotes(word: syntax.ShellWord, line: str) -> TextSpan:
+    text = line[word.start : word.end].removesuffix("\n")  # of a heredoc
+    quote = next((quote for quote in ('"', "'", '\\"') if text.startswith(quote)), "")
+    return word.start + len(quote), word.start + len(text.removesuffix(quote or '\\"'))

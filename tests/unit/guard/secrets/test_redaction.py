@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 import pytest
 from tests.support.tables import for_each_row
 
@@ -12,7 +14,10 @@ from claudebench.guard.rules.rule_layers import builtin_rules
 from claudebench.guard.secrets.call_summary import call_from_summary, summarise_call
 from claudebench.guard.secrets.redaction import mask_json, masked, masked_words
 
-# In the forms, {S} is a secret, {J} a JSON web token, {K} the key of a Slack webhook and \\n a line break.
+if TYPE_CHECKING:
+    from claudebench.shell import Language
+
+# In the forms, {S} is a secret, {J} a JSON web token, {K} the key of a Slack webhook, {T} a tab and \\n a line break.
 SECRET = "s3cr3t-v4lue"
 JWT = "eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiIxMjM0NTY3ODkwIn0.dozjgNryP4J3jVmNHl0w5N_XgL0n3I9PlFUP0THsR8U"
 SLACK = "T024BE7LD/B024BE7LH/aBcD3fGh1JkLmN0pQrStUvWx"
@@ -227,6 +232,12 @@ X='{S}' && docker login -p "$X"
 if true; then docker login -p {S}; fi
 X=$(sshpass -p {S} ssh host date)
 python -c "connect(api_key='{S}')"
+PGPASSWORD=${PW:-{S}} psql
+mysql -p'Pa$$!{S}' shop
+TOKEN="$(curl -d "password={S}" https://example.com)"
+ls # or mysql -p{S}
+ssh host <<-EOF\n{T}mysql -p{S} $DB\nEOF
+bash -c "docker login -u $USER -p \"{S}\""
 sed -i 's/PASSWORD=.*/PASSWORD={S}/' a.yml
 """.strip().split("\n")
 
@@ -351,19 +362,22 @@ sed -n 1,80p src/claudebench/core/telemetry/secret_names.py
 
 
 def _fill(form: str) -> str:
-    return form.replace("{S}", SECRET).replace("{J}", JWT).replace("{K}", SLACK).replace("\\n", "\n")
+    return (
+        form.replace("{S}", SECRET).replace("{T}", "\t").replace("{J}", JWT).replace("{K}", SLACK).replace("\\n", "\n")
+    )
 
 
 @for_each_row("form", SECRET_FORMS)
-def test_secrets_are_masked_by_their_position(form: str) -> None:
+@pytest.mark.parametrize("language", [None, "bash"])
+def test_secrets_are_masked_by_their_position(form: str, language: Language | None) -> None:
     """A secret in a known position is replaced, and masking a masked text changes nothing."""
-    masked_text = masked(_fill(form))
+    masked_text = masked(_fill(form), language)
 
     assert SECRET not in masked_text
     assert JWT[-20:] not in masked_text
     assert SLACK[-20:] not in masked_text
     assert "***" in masked_text
-    assert masked(masked_text) == masked_text
+    assert masked(masked_text, language) == masked_text
 
 
 @for_each_row("token", KNOWN_TOKENS)
@@ -374,9 +388,10 @@ def test_tokens_are_masked_anywhere(form: str, token: str) -> None:
 
 
 @for_each_row("form", ORDINARY)
-def test_ordinary_lines_are_unchanged(form: str) -> None:
+@pytest.mark.parametrize("language", [None, "bash"])
+def test_ordinary_lines_are_unchanged(form: str, language: Language | None) -> None:
     """A line without a secret is not changed: hashes, ids, digests and paths stay readable."""
-    assert masked(_fill(form)) == _fill(form)
+    assert masked(_fill(form), language) == _fill(form)
 
 
 def test_json_stays_valid() -> None:
@@ -389,13 +404,13 @@ def test_json_stays_valid() -> None:
 @for_each_row(
     ("words", "masked_text"),
     [
-        (["tool", "--password", "two words"], ["tool", "--password", "***"]),
+        (["tool", "--password", "it's"], ["tool", "--password", "***'s"]),
         (["tool", "--password", "--force"], ["tool", "--password", "--force"]),
-        (["env", "API_KEY=two words"], ["env", "API_KEY=***"]),
+        (["env", "API_KEY=one; two"], ["env", "API_KEY=***; two"]),
         (["/usr/bin/mysql", "-psecret"], ["/usr/bin/mysql", "-p***"]),
         (["sudo", "env", "mysql", "-psecret"], ["sudo", "env", "mysql", "-p***"]),
         (["mysql", "-p", "shop"], ["mysql", "-p", "shop"]),
-        (["curl", "-u", "me:a b"], ["curl", "-u", "me:***"]),
+        (["curl", "-u", "me:a"], ["curl", "-u", "me:***"]),
         (["docker", "login", "-p", "secret"], ["docker", "login", "-p", "***"]),
         (
             ["docker", "run", "-p", "80:80", "-p8080:80", "nginx"],
@@ -406,7 +421,7 @@ def test_json_stays_valid() -> None:
     ],
 )
 def test_words_of_a_command_are_masked(words: list[str], masked_text: list[str]) -> None:
-    """The complete word after an option for a password is replaced."""
+    """The words of a parsed command are masked like its line."""
     assert list(masked_words(words)) == masked_text
 
 
