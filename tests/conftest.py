@@ -47,7 +47,11 @@ def pytest_configure(config: pytest.Config) -> None:
     _configure_hypothesis(is_soak=not config.option.markexpr.startswith("not soak"))
     _log_plain_tracebacks()
     sys.dont_write_bytecode = False  # for the tests, which pytest compiles
-    if not hasattr(config, "workerinput"):
+    if hasattr(config, "workerinput"):
+        # Tests suspend processes. If whatever started the run exits meanwhile, the kernel sends SIGHUP and SIGCONT to
+        # their whole process group. It never does so in a group that is alone in its session.
+        os.setsid()
+    else:
         folder = TemporaryDirectory(prefix="claudebench-config-")
         config.add_cleanup(folder.cleanup)
         os.environ["XDG_CONFIG_HOME"] = folder.name

@@ -83,7 +83,7 @@ class ForkedProcess:
             ProcessLookupError: the process has ended.
         """
         if self.returncode is not None:
-            raise ProcessLookupError
+            raise ProcessLookupError(f"process {self.pid} has ended with {self.returncode}")
         os.kill(self.pid, number)
 
     def terminate(self) -> None:

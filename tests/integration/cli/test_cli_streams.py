@@ -150,6 +150,16 @@ async def test_a_terminated_demo_stops_its_server(tmp_path: Path, number: signal
     await eventually(lambda: not list(tmp_path.glob("claudebench-demo-*")))
 
 
+async def test_a_server_under_nohup_ignores_a_hangup(tmp_path: Path) -> None:
+    """A server that `nohup` has started survives the end of its terminal."""
+    async with serve(tmp_path / "data", program=("nohup", sys.executable, "-P", "-m", "claudebench")) as server:
+        server.process.send_signal(signal.SIGHUP)
+
+        for _ in range(3):  # a server that has received the signal still serves the first requests
+            async with server.client() as client:
+                assert await client.is_healthy()
+
+
 def test_a_user_without_home_directory(tmp_path: Path) -> None:
     """A user without a home directory can run commands, and `up` asks for a data directory."""
     program = "import pwd; pwd.getpwuid = {}.__getitem__; from claudebench.cli.main import run; run()"
