@@ -54,6 +54,17 @@ def check_clients(agents: Iterable[Agent], home: Path) -> Iterator[AgentCheck]:
     return _run_all(_check_client, agents, home)
 
 
+def check_sandbox(agent: Agent, home: Path) -> AgentCheck | None:
+    """Report the own sandbox of an agent that is set up. One that is off is the user's choice, and no warning."""
+    if not (program := agent.find_program()) or _check_files(agent, agent.user_files(home, ServerLink())):
+        return None
+    try:
+        state = agent.describe_sandbox(program, home)
+    except (OSError, ValueError, KeyError, SettingsError) as error:
+        state = f"unknown: {error}"
+    return AgentCheck(f"{agent.program} sandbox", "warning" if state.startswith(("unknown", "broken")) else "ok", state)
+
+
 def _run_all(check: Callable[[Agent, Path], AgentCheck], agents: Iterable[Agent], home: Path) -> Iterator[AgentCheck]:
     """Run the checks at the same time, because clients take seconds to start."""
     with ThreadPoolExecutor() as threads:

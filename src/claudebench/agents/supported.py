@@ -30,12 +30,14 @@ class Agent(NamedTuple):
         program: the name of its program.
         user_files: returns the settings files of a home.
         project_files: returns the settings files of a repository.
+        describe_sandbox: returns the state of its own sandbox in the working directory, given its program and a home.
     """
 
     name: str
     program: str
     user_files: Callable[[Path, ServerLink], list[SettingsFile]]
     project_files: Callable[[Path, ServerLink], list[SettingsFile]]
+    describe_sandbox: Callable[[str, Path], str]
 
     def find_program(self) -> str | None:
         """Return the path of the program. Installers often use a folder that is not yet in PATH."""
@@ -48,7 +50,7 @@ class Agent(NamedTuple):
 
 def _load(known: KnownAgent) -> Agent:
     settings = import_module(f"{known.package}.settings")
-    return Agent(known.name, known.program, settings.user_files, settings.project_files)
+    return Agent(known.name, known.program, settings.user_files, settings.project_files, settings.describe_sandbox)
 
 
 AGENTS = {name: _load(known) for name, known in KNOWN_AGENTS.items()}

@@ -24,7 +24,7 @@ def find_overruling_mods(program: str) -> list[str]:
     Raises:
         OSError, ValueError: the client does not list its plugins.
     """
-    plugins = json.loads(_run_plugin_command(program, "list"))
+    plugins = json.loads(run_claude(program, "plugin", "list", "--json"))
     # A plugin of a local marketplace is loaded from there, not from its installed copy.
     folders = {each["id"]: each.get("readFromFolder") or each.get("installPath") for each in plugins if each["enabled"]}
     return [name for name, folder in folders.items() if folder and _can_overrule(program, Path(folder))]
@@ -36,17 +36,17 @@ def _can_overrule(program: str, folder: Path) -> bool:
     ):
         return False  # saves a start of the client for most plugins
     manifest = folder / ".claude-plugin/plugin.json"  # the folder can also be a marketplace
-    report = _run_plugin_command(program, "validate", str(manifest if manifest.exists() else folder))
+    report = run_claude(program, "plugin", "validate", str(manifest if manifest.exists() else folder), "--json")
     return _DECIDING_HANDLER.search(report) is not None
 
 
-def _run_plugin_command(program: str, *words: str) -> str:
-    command = (program, "plugin", *words, "--json")
+def run_claude(*command: str) -> str:
+    """Return the output of a subcommand of Claude Code. Raises OSError if it does not start or end."""
     quiet = {**os.environ, "CLAUDE_CODE_DISABLE_NONESSENTIAL_TRAFFIC": "1"}
     try:
         done = subprocess.run(  # noqa: S603 - the user's own program
             command, env=quiet, input="", capture_output=True, text=True, timeout=TIMEOUT_S, check=False
         )
     except subprocess.TimeoutExpired:
-        raise TimeoutError(f"`claude plugin {words[0]}` did not end within {TIMEOUT_S} s") from None
+        raise TimeoutError(f"`{' '.join(command)}` did not end within {TIMEOUT_S} s") from None
     return done.stdout

@@ -14,6 +14,7 @@ from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from claudebench.agents.claude_code.mods import run_claude
 from claudebench.agents.claude_code.settings_check import CURL, MANAGED_SETTINGS
 from claudebench.agents.programs.wake_hook import WAKE
 from claudebench.agents.setup.json_settings import add_entry, add_hooks, read_object, remove_all, remove_server
@@ -169,3 +170,13 @@ def add_server(text: str, link: ServerLink) -> str:
     command, *args = link.mcp_command(AGENT)
     server = {"type": "stdio", "command": command, "args": args, "alwaysLoad": True}
     return update(text, add_entry(read_object(text), "mcpServers", server))
+
+
+def describe_sandbox(program: str, _home: Path) -> str:
+    # A version without this subcommand would send it to the model as a prompt. The invalid id prevents that.
+    if not (status := read_object(run_claude(program, "--session-id=none", "sandbox", "status"))):
+        return "unknown: this version does not report it; enter /sandbox in a session"
+    if reason := status.get("unavailableReason"):
+        return f"broken: {reason}"
+    state = "on" if status["enabled"] else "off; to switch it on, set sandbox.enabled to true in settings.json"
+    return f"{state}; in a sandbox, the hooks need the host and port of the server in sandbox.network.allowedDomains"

@@ -11,6 +11,7 @@ import signal
 import subprocess
 from contextlib import suppress
 from functools import partial
+from pathlib import Path
 from threading import Timer
 from typing import IO, TYPE_CHECKING, Any
 
@@ -23,8 +24,6 @@ from claudebench.agents.setup.settings_files import UTF8, UTF8_BOM, SettingsFile
 from claudebench.known_agents import KNOWN_AGENTS
 
 if TYPE_CHECKING:
-    from pathlib import Path
-
     from claudebench.agents.setup.json_settings import HookGroups, Json
     from claudebench.agents.setup.server_link import ServerLink
 
@@ -122,6 +121,22 @@ def is_trusted(program: str, config: Path, directory: Path) -> bool:
     """
     if not config.exists() or "hooks.state" not in config.read_text(encoding="utf-8"):
         return False  # no decision yet. Starting Codex would create files in a new home
+    entries = _request(program, directory, "hooks/list", cwds=[str(directory)])["data"]
+    ours = [hook for entry in entries for hook in entry["hooks"] if hook.get("server") == NAME]
+    if not ours:
+        raise ValueError("Codex does not list the hooks")
+    return all(hook["trustStatus"] in TRUSTED and hook["enabled"] for hook in ours)
+
+
+def describe_sandbox(program: str, home: Path) -> str:
+    """Let Codex run a command, which tests whether it could write to the folder of the settings."""
+    probe = ["sh", "-c", 'test -w "$0"; echo $?', str(user_folder(AGENT, home))]
+    result = _request(program, Path.cwd() if Path.cwd().name else home, "command/exec", command=probe)  # / includes it
+    states = {"1\n": "on", "0\n": 'off; to switch it on, set sandbox_mode = "workspace-write" in config.toml'}
+    return states.get(result["stdout"], f"broken: {result['stderr'].strip()}")
+
+
+def _request(program: str, directory: Path, method: str, **params: Any) -> Any:
     process = subprocess.Popen(  # noqa: S603 - the user's own program
         (program, "app-server"),
         cwd=directory,
@@ -138,31 +153,21 @@ def is_trusted(program: str, config: Path, directory: Path) -> bool:
             assert process.stdout
             _send(process.stdin, id=1, method="initialize", params={"clientInfo": {"name": NAME, "version": "1"}})
             _send(process.stdin, method="initialized")
-            _send(process.stdin, id=2, method="hooks/list", params={"cwds": [str(directory)]})
-            hooks = _read_hooks(process.stdout)
+            _send(process.stdin, id=2, method=method, params=params)
+            messages = map(json.loads, process.stdout)
+            reply: Json = next((each for each in messages if each.get("id") == 2), {})  # noqa: PLR2004 - the request
             _kill(process)
     finally:
         timer.cancel()
-    ours = [hook for hook in hooks if hook.get("server") == NAME]
-    if not ours:
-        raise ValueError("Codex does not list the hooks")
-    return all(hook["trustStatus"] in TRUSTED and hook["enabled"] for hook in ours)
+    if "result" not in reply:
+        raise ValueError(f"{method} failed in Codex: {reply.get('error', {}).get('message', 'it ended first')[:200]}")
+    return reply["result"]
 
 
 def _send(stream: IO[bytes], **message: Any) -> None:
     with suppress(BrokenPipeError):  # reading reports that the process has ended
         stream.write(json.dumps(message).encode() + b"\n")
         stream.flush()
-
-
-def _read_hooks(stream: IO[bytes]) -> list[dict[str, Any]]:
-    for line in stream:
-        message = json.loads(line)
-        if message.get("id") == 2:  # noqa: PLR2004 - the request above
-            if "result" not in message:
-                raise ValueError("this version of Codex does not report its hooks")
-            return [hook for entry in message["result"]["data"] for hook in entry["hooks"]]
-    raise ValueError("Codex ended before it reported its hooks")
 
 
 def _kill(process: subprocess.Popen[bytes]) -> None:

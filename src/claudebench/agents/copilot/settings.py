@@ -5,16 +5,15 @@ from __future__ import annotations
 import json
 import shlex
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from claudebench.agents.programs.light_http import APPROVAL_WAIT_S
 from claudebench.agents.setup.json_settings import NAME, add_entry, read_object, remove_server
 from claudebench.agents.setup.json_text import update
-from claudebench.agents.setup.settings_files import UTF8, UTF8_BOM, SettingsFile, user_folder
+from claudebench.agents.setup.settings_files import UTF8, UTF8_BOM, SettingsFile, read_setting, user_folder
 
 if TYPE_CHECKING:
-    from pathlib import Path
-
     from claudebench.agents.setup.json_settings import Json
     from claudebench.agents.setup.server_link import ServerLink
 
@@ -73,3 +72,11 @@ def _add_server(text: str, link: ServerLink) -> str:
     if not is_user and "mcpServers" not in settings and any(isinstance(each, dict) for each in settings.values()):
         return update(text, settings | {NAME: server})  # the key `mcpServers` would hide the servers at the top
     return update(text, add_entry(settings, "mcpServers", server))
+
+
+def describe_sandbox(_program: str, home: Path) -> str:
+    """A repository cannot change this setting, and an administrator can only switch it on."""
+    files = (Path("/etc/github-copilot/managed-settings.json"), user_folder(AGENT, home) / "settings.json")
+    if any(read_setting([file], "sandbox", "enabled") is True for file in files):
+        return "broken: it is on and confines the hooks, which can block every call; set sandbox.enabled to false"
+    return "off; sandbox.enabled switches it on, but it confines the hooks too, which can block every call"

@@ -5,23 +5,25 @@ Without `trust`, the tools of an MCP server do not exist in a session without a 
 
 from __future__ import annotations
 
+import os
+import shutil
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from claudebench.agents.programs.light_http import APPROVAL_WAIT_S
 from claudebench.agents.setup.json_settings import add_entry, add_hooks, read_object, remove_all
 from claudebench.agents.setup.json_text import update
-from claudebench.agents.setup.settings_files import SettingsFile, user_folder
+from claudebench.agents.setup.settings_files import SettingsFile, read_setting, user_folder
 from claudebench.known_agents import KNOWN_AGENTS
 
 if TYPE_CHECKING:
-    from pathlib import Path
-
     from claudebench.agents.setup.json_settings import Json
     from claudebench.agents.setup.server_link import ServerLink
 
 AGENT = "gemini"
 FOLDER = KNOWN_AGENTS[AGENT].project_folder
+SYSTEM_FOLDERS = ("/etc/gemini-cli", "/Library/Application Support/GeminiCli")
 TIMEOUT_MS = 30_000  # Gemini runs the call when this time is over, so the hook must decide first
 DECIDING_EVENT = "BeforeTool"
 EVENTS = ("SessionStart", "BeforeAgent", "BeforeTool", "AfterTool", "AfterAgent", "SessionEnd")
@@ -46,3 +48,15 @@ def add(text: str, link: ServerLink) -> str:
 def _hook(event: str, link: ServerLink) -> Json:
     wait_s = APPROVAL_WAIT_S if event == DECIDING_EVENT else 0
     return {"type": "command", "command": link.hook_line(AGENT, wait_s), "timeout": TIMEOUT_MS + wait_s * 1000}
+
+
+def describe_sandbox(_program: str, home: Path) -> str:
+    """Gemini can confine each tool, or run in a container as a whole. The working directory counts as trusted."""
+    files = [Path(folder, "settings.json") for folder in (*SYSTEM_FOLDERS, FOLDER, user_folder(AGENT, home))]
+    files += [Path(folder, "system-defaults.json") for folder in SYSTEM_FOLDERS]
+    whole = os.environ.get("GEMINI_SANDBOX") or read_setting(files, "tools", "sandbox")
+    if str(whole.get("enabled") if isinstance(whole, dict) else whole).lower() not in ("none", "false", "0", ""):
+        return "on for the whole program; in a container, its hooks may not reach the guard"
+    if not read_setting(files, "security", "toolSandboxing"):
+        return "off; to switch it on, set security.toolSandboxing to true in settings.json"
+    return "on" if shutil.which("bwrap") or shutil.which("sandbox-exec") else "broken: install bubblewrap"

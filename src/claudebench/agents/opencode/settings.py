@@ -49,3 +49,7 @@ def add(_text: str, link: ServerLink) -> str:
 def remove(text: str) -> str:
     """Return '' for the plugin of claudebench, so that the whole file is deleted."""
     return "" if MARK in text else text
+
+
+def describe_sandbox(_program: str, _home: Path) -> str:
+    return "this agent has none"

@@ -16,11 +16,11 @@ import os
 import stat
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
-from claudebench.agents.setup.json_settings import NAME
+from claudebench.agents.setup.json_settings import NAME, read_object, section
 from claudebench.agents.setup.tracked_files import find_tracking_repository
 from claudebench.errors import SettingsError
 from claudebench.known_agents import KNOWN_AGENTS
@@ -53,6 +53,17 @@ def encoding_of(data: bytes) -> str:
 def decode(data: bytes, errors: str = "surrogateescape") -> str:
     """Return the text of a settings file. By default, bytes such as those of Latin-1 can be written back unchanged."""
     return data.decode(encoding_of(data), errors)
+
+
+def read_setting(files: Iterable[Path], part: str, name: str) -> Any:
+    """Return a setting from the first of these JSON files that has it, or None. Raises ValueError for a broken file."""
+    for file in filter(Path.exists, files):
+        try:
+            if name in (found := section(read_object(decode(_read(file)[0]), comments=True, commas=True), part)):
+                return found[name]
+        except (OSError, ValueError, RecursionError) as error:
+            raise ValueError(f"{file} cannot be read: {error}") from error
+    return None
 
 
 class SettingsFile(NamedTuple):

@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from claudebench.agents.checks import check_installed
+from claudebench.agents.checks import check_installed, check_sandbox
+from claudebench.agents.supported import AGENTS
 from claudebench.cli import output
 from claudebench.cli.parsing.options import example, json_option, token_file_option, url_option
 from claudebench.cli.setup.doctor import local_checks as local
@@ -72,7 +73,7 @@ def doctor(url: str, token_file: Path | None, json: bool) -> int:
     """Check the installation and suggest fixes.
 
     Checks settings, data, disk, port, server, store, clock and packages, and tries the guard in each installed agent.
-    Nothing is changed. Exits with 1 if a check fails, or if an installed agent could not be checked.
+    Shows their own sandboxes. Changes nothing. Exits with 1 if a check fails, or if an agent could not be checked.
     """
     logging.disable(logging.CRITICAL)
     if not json and sys.stdout.isatty():
@@ -111,6 +112,8 @@ def run_checks(url: str, token_file: Path | None) -> list[DoctorCheck]:
         DoctorCheck(each.level, each.agent, each.message, "it shows what the guard enforces in this agent", each.fix)
         for each in check_installed(Path.home())
     ]
+    sandboxes = filter(None, (check_sandbox(agent, Path.home()) for agent in AGENTS.values()))
+    agents += [DoctorCheck(each.level, each.agent, each.message, "it covers what no rule can") for each in sandboxes]
     of_installation = [_run_check(name, partial(check, installation), why) for name, check, why in INSTALLATION_CHECKS]
     return [*of_installation, *agents, *of_machine]
 
