@@ -23,7 +23,7 @@ PROGRAMS_MAX = 8  # in one command: `sudo sshpass mysql`
 NESTED_MAX = 3  # command lines in the quotes of other command lines
 VARIABLES_MAX = 16
 PRINTERS = frozenset({"echo", "printf"})
-_WORD_ENDS = str.maketrans(dict.fromkeys(";|&<>()`\"'\\/#", " "))
+_WORD_ENDS = bytes.maketrans(b";|&<>()`\"'\\/#", b" " * 13)
 _COMMENT = re.compile(r"(?<!\S)#(.+)")
 _QUOTED = re.compile(r""""((?>(?:[^"\\]++|\\.)*))|'([^']*+)""", re.DOTALL)
 _SEPARATOR = re.compile(r"[:%,=]")  # between the name and the secret of a pair
@@ -138,7 +138,7 @@ _READ_FROM_STDIN = tuple(frozenset(line.split()) for line in READ_FROM_STDIN)
 
 
 def _reads_secret(words: set[str]) -> bool:
-    return any(required <= words for required in _READ_FROM_STDIN)
+    return any(map(words.issuperset, _READ_FROM_STDIN))
 
 
 def _find_in_words(words: Sequence[str]) -> Iterator[tuple[int, int]]:
@@ -187,15 +187,10 @@ def _find_in_option(arguments: SecretArguments, index: int, word: str, unused: s
             unused.discard(option)
             yield index, len(option)
             return
-    for option in (*arguments.pairs, *arguments.next_word):
-        is_long = option.startswith("--")
-        prefix = f"{option}=" if is_long else option
-        if word.startswith(prefix) and word != option and (is_long or option in arguments.pairs):
-            if option in arguments.pairs:
-                yield from _second_of_pair(index, word, len(prefix))
-            else:
-                yield index, len(prefix)
-            return
+    for option in arguments.pairs:
+        if word.startswith(prefix := f"{option}=" if option.startswith("--") else option):
+            yield from _second_of_pair(index, word, len(prefix))
+    yield from ((index, len(option) + 1) for option in arguments.next_word if word.startswith(f"{option}="))
 
 
 def _second_of_pair(index: int, word: str, start: int) -> Iterator[tuple[int, int]]:
@@ -230,13 +225,17 @@ def find_argument_secrets(line: str) -> list[TextSpan]:
 
 
 def _needs_parser(text: str) -> bool:
-    # Most lines with `npm` or `gh` lack the subcommand that takes a secret.
-    words = {*text.translate(_WORD_ENDS).split()}
-    known = (arguments for name in words & PROGRAMS.keys() for arguments in PROGRAMS[name])
-    return _reads_secret(words) or any(
-        words.issuperset(each.subcommands) and (not each.after_name or may_contain_secret(text.encode(errors="ignore")))
-        for each in known
-    )
+    # Most lines with `gh` or `curl` lack the subcommand or the option that takes a secret.
+    words = set(text.encode(errors="ignore").translate(_WORD_ENDS).decode().split())
+    for each in (arguments for name in PROGRAMS.keys() & words for arguments in PROGRAMS[name]):
+        options = (*each.next_word, *each.same_word, *each.pairs)
+        if words.issuperset(each.subcommands) and (
+            each.operands_from is not None
+            or (each.after_name and may_contain_secret(text.encode(errors="ignore")))
+            or any(word.startswith(options) or _last_option(word) in options for word in words if word[0] == "-")
+        ):
+            return True
+    return _reads_secret(words)
 
 
 def _list_nodes(tree: syntax.SyntaxNode) -> list[object]:
