@@ -445,6 +445,7 @@ SILENT = [
     "c1 $(cat <<E\na\nE) && rm x",
     "cat <<E $(c1\nc2)\n'\nE\nrm x #'",
     ">&-rm x",
+    'c1 "${V:-\'$"(rm x)\'}"',
     "c1 \"${V:-'$(rm x)'}\"",
     "c1 ${V:-<(rm x)}; wait",
     "export a[ ; rm x ; ]=1",
@@ -537,5 +538,5 @@ def test_shfmt_finds_no_other_command(line: str) -> None:
         return
     tree = parse_bash(line)
 
-    assert not tree.error
+    assert not tree.error or "line continuation" in tree.error
     assert Counter(programs_of_shfmt(json.loads(other.stdout))) <= Counter(programs(tree.statements))

@@ -40,6 +40,7 @@ _IN_BACKTICKS = re.compile(r"(?:[^`\\]+|\\.)*", re.DOTALL)
 
 _ESCAPE_IN_QUOTES = re.compile(r'\\([$`"\\])|\\\n')
 _ESCAPE = re.compile(r"\\([$`\\])|\\\n")
+_ACTIVE_IN_QUOTES = re.compile(r"[}`]|\$.", re.DOTALL)
 _CONTINUATION = re.compile(r"(\\[^\n])|\\\n")
 _SPLIT_OPERATOR = re.compile(r"(?<=[&|;<>()}0-9])(?:\\\n)+[&|;<>()]|(?<=[<&])(?:\\\n)+-")
 _SPLIT_EXPANSION = re.compile(r"(?<=\w)(?:\\\n)+\w|(?<=\$)(?:\\\n)+\S")
@@ -182,8 +183,8 @@ class BashWordParser(ABC):
             return
         self.index += 1
         text = self._run(_IN_ANSI_QUOTES if has_dollar else _IN_SINGLE_QUOTES)
-        if quoted and "}" in text:
-            self.fail("shells differ on the end of a ${...} expansion")
+        if quoted and _ACTIVE_IN_QUOTES.search(text):
+            self.fail('single quotes in "${...}" do not protect their text')
         value = decode_ansi(text) if has_dollar else f"'{text}'" if quoted else text
         parts.append(self._literal(value, self.index + len(text)))
         self.expect("'")
