@@ -21,7 +21,8 @@ GUARD = Guard(builtin_rules())
 def decide(case: dict[str, Any]) -> str:
     """Return the decision on a case, or `warn` for a call that is allowed with a warning."""
     params = json.loads(json.dumps(case["input"]).replace("DATA_DIR", DATA_DIR).replace("{port}", PORT))
-    found: Decision = GUARD.decide(ToolCall(case["tool"], params, "/home/dev/shop", "/home/dev", root="/home/dev/shop"))
+    cwd = case.get("cwd", "/home/dev/shop")
+    found: Decision = GUARD.decide(ToolCall(case["tool"], params, cwd, "/home/dev", root=cwd))
     return "warn" if found.decision == "allow" and found.warnings else found.decision
 
 
