@@ -113,6 +113,8 @@ class RunningCalls:
         elif hook.command in _CALL_ENDS:
             if (began := calls.pop(str(hook.params.get("toolUseId")), None)) and hook.exited:
                 self._add_ended((session.workspace, instance), *hook.exited, *began[1:])
+        elif hook.command == "hook.permission_request" and hook.is_denied:  # has no id, and no end follows
+            calls = {key: each for key, each in calls.items() if each[:2] != (session.instance_id, hook.call)}
         elif not subagent and (hook.command in _BETWEEN_CALLS or hook.params.get("event") in ABORTS):
             calls.clear()  # an interrupted call has no end
         if calls:

@@ -85,6 +85,18 @@ def test_a_parallel_call_is_still_shown() -> None:
     assert activity.text == "running make all"
 
 
+def test_a_call_that_a_person_has_denied_does_not_run() -> None:
+    """The denial in a dialog has no id, and ends only the call with its parameters."""
+    session, calls = Session("w", "claude-1", "s", "claude-code"), RunningCalls()
+    allowed, denied = use("Bash", command="make all"), use("Bash", command="git push --force")
+    for id_, hook in (("a", allowed), ("b", denied)):
+        calls.update(session, hook._replace(params=hook.params | {"toolUseId": id_}))
+
+    calls.update(session, ObservedHook("hook.permission_request", denied.params, {"decision": "deny"}))
+
+    assert calls.find_latest(session) == allowed.call
+
+
 def test_an_interrupted_agent_waits_for_its_user() -> None:
     """It is not working, so it cannot become silent."""
     activity = describe_activity([use("Bash", command="ls"), ObservedHook("hook.event", {"event": "Interrupt"}, {})])
