@@ -84,6 +84,7 @@ async def test_a_silenced_rule_warns_until_that_is_taken_back(tmp_path: Path) ->
     file.write_text(OWN_RULES)
 
     await run_command(tmp_path, "guard", "silence", "publish")
+    assert "only warns" in (await run_command(tmp_path, "guard", "silence", "publish")).out
     guard = Guard(RuleLoader(file).load_sync(None).rules)
     await run_command(tmp_path, "guard", "silence", "publish", "--undo")
 

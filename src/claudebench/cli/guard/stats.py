@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 COLUMNS = ("rule", "asked", "allowed", "denied", "unanswered", "last")
 ANSWERS_TO_OFFER = 5
-NOT_SILENCEABLE = "it is no rule that asks, or is critical, protects the guard or is set in your rules file"
+NOT_SILENCEABLE = "it is unknown, does not ask, is critical, protects the guard, or is set in your rules file"
 # Not "off": an exception, or an override of a repository, that names a missing rule makes its file invalid.
 OVERRIDE = '\n[[override]]\nid = "{}"\naction = "warn"\nwhy = "claudebench guard silence"\n'
 
@@ -66,6 +66,8 @@ def silence(rule: str, undo: bool) -> None:
     def change(text: str) -> str:
         if undo and override not in text:
             raise SettingsError(f"this command has not silenced {rule!r}; look for an [[override]] in your rules file")
+        if not undo and override in text:
+            return text
         if not undo and rule not in _silenceable_rules():
             raise SettingsError(f"{rule!r} cannot be silenced: {NOT_SILENCEABLE}. See: claudebench guard rules list")
         return text.replace(override, "") if undo else text + override

@@ -95,7 +95,7 @@ def _session_row(session: dict[str, Any], workspace: str, *, has_question: bool)
         f"{describe_activity(session)}, {format_duration(session['activeMs'])}" if session["guarded"] else NOT_GUARDED
     )
     if has_question:
-        activity = f"{activity}; {HAS_QUESTION}"
+        activity = f"{HAS_QUESTION}: {activity}"
     work = [_describe_task(session)] if task else []
     work += [f"({session['plan']})"] if "plan" in session else []
     return session["instanceId"], workspace, " ".join(work) or "-", activity

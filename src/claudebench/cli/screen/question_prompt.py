@@ -106,7 +106,8 @@ class QuestionPrompt:
         if not self.questions:
             return []
         scope = SCOPES[self._scope]
-        covered = [] if scope == "once" else [f"Your answer covers {self.questions[0]['covers'][scope]}."]
+        period = "For the rest of this session" if scope == "session" else "From now on"
+        covered = [] if scope == "once" else [f"{period}, your answer covers {self.questions[0]['covers'][scope]}."]
         return [*covered, "  ".join(f"{key} {name}" for key, (name, _) in KEYS.items())]
 
     def allow(self) -> None:
