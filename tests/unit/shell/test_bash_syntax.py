@@ -38,6 +38,7 @@ PIECES = (
         ("a \\\n x; b\\\nc; \\\nd # e \\\nf", "a bc d f"),
         ("for v in {a,b,c,d,e,f}{1,2,3,4,5,6}; do a $v; done", " ".join("a" * 36)),
         ('a *.md(N) x/*(.om[1]); v=(${(f)"$(b)"}); c ${(j:,:)v} ${=v} ${v:t}; { d }', "a b c d"),
+        ("v=$(command -v a); $v x", "command a"),
         ("set v (a x); b $v", "set a b fish a b"),
         ('ssh h "a x.$(date +%F)"', "date ssh a"),
     ],

@@ -242,7 +242,7 @@ def describe_file_match(path: str, content: str, paths: PathClassifier, hit: Hit
         if not matches_file(match, path, content, paths, DecisionBudget()):
             continue
         found = paths.classify(path)
-        reasons = [f"the file is {_describe_class(each)}" for each in match.paths if each in found][:1]
+        reasons = [f"this path is {_describe_class(each)}" for each in match.paths if each in found][:1]
         if like := next((glob for glob in match.like if globs_of((glob,)).match(paths.absolute(path))), ""):
             reasons.append(f"its path matches {like}")
         if match.text:

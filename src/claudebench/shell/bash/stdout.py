@@ -76,8 +76,8 @@ def printed_text(command: ShellCommand) -> str | None:
         return printf_output(words)
     if program == "cat" and command.stdin is not None and set(words) <= {"-"}:
         return command.stdin
-    if program == "which" and len(words) == 1:  # the name is enough to recognise the program
-        return words[0]
+    if command.words[:-1] in (("which",), ("command", "-v")):  # the name is enough to recognise the program
+        return words[-1]
     return "." if program == "pwd" else None
 
 

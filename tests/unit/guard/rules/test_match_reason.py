@@ -49,7 +49,7 @@ def test_files_and_parameters_are_explained() -> None:
     (fetched,) = explain("WebFetch", {"url": "http://169.254.169.254/latest"}).checked_texts
     (read,) = explain("Read", {"file_path": "~/.local/share/claudebench/token"}).checked_texts
 
-    assert written.describe(written.hits[0]) == "the file is part of the operating system"
+    assert written.describe(written.hits[0]) == "this path is part of the operating system"
     assert fetched.describe(*fetched.hits) == "it names the host 169.254.169.254"
     assert read.describe(*read.hits) == "it uses ~/.local/share/claudebench/token (secrets of ClaudeBench)"
 
