@@ -156,6 +156,8 @@ def _check_client(agent: Agent, home: Path) -> AgentCheck:
     if not program:  # its folder is often left from an earlier installation
         return AgentCheck(agent.program, "warning", "set up, not checked: the program is not installed")
     try:
+        if agent.name == "copilot" and (state := agent.describe_sandbox(program, home)).startswith("broken: "):
+            return AgentCheck(agent.program, "error", state, "claudebench uninstall --agent copilot")
         return (check and check(program, home)) or _check_canary(agent, program, home)
     except (OSError, ValueError, KeyError, SettingsError) as error:
         return AgentCheck(agent.program, "unchecked", f"set up, not checked: {error}", "claudebench doctor")

@@ -7,7 +7,10 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from claudebench.agents.claude_code.settings import add_guard
 from claudebench.agents.claude_code.settings_check import find_problem
+from claudebench.agents.setup.json_settings import remove_all
+from claudebench.agents.setup.server_link import ServerLink
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -86,3 +89,20 @@ def test_hooks_in_an_ignored_file_do_not_count(tmp_path: Path, start: str) -> No
     file.write_text(start + json.dumps(settings(hook()))[1:])
 
     assert find_problem([str(file)], SERVER) == f"{file} cannot be read as settings"
+
+
+def test_the_sandbox_has_entries_for_the_present_server_only(tmp_path: Path) -> None:
+    """The sandbox allows one port and hides the token. It is not switched on, and the user's own entries stay."""
+    local, remote = ServerLink(data_dir=tmp_path), ServerLink("https://bench.example")
+    ours = {"network": {"allowedDomains": [SERVER]}, "filesystem": {"denyRead": [f"{tmp_path}/./token"]}}
+    own = {"enabled": True, "network": {"allowedDomains": ["pypi.org"]}, "filesystem": {"denyRead": ["~/hub/token"]}}
+    assert json.loads(add_guard("", local))["sandbox"] == ours
+    assert json.loads(remove_all(add_guard("", local))) == {}
+    assert "sandbox" not in add_guard("", local._replace(scope="project"))
+
+    text = add_guard(json.dumps({"sandbox": own}), local)
+    moved = json.loads(add_guard(text, remote))["sandbox"]
+
+    assert add_guard(text, local) == text
+    assert moved == own | {"network": {"allowedDomains": ["pypi.org", "bench.example:443"]}}
+    assert json.loads(remove_all(text)) == {"sandbox": own}

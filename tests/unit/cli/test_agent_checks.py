@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from typing import TYPE_CHECKING
 
 import pytest
@@ -118,7 +119,12 @@ SANDBOXES = (
     ("gemini", GEMINI, '{"tools": 1}', "warning unknown: .gemini/settings.json cannot be read"),
     ("gemini", GEMINI, "[" * 100_000, "warning unknown: .gemini/settings.json cannot be read"),
     ("copilot", COPILOT, "{}", "ok off; "),
-    ("copilot", COPILOT, '{"sandbox": {"enabled": true}}', "warning broken: it is on"),
+    (
+        "copilot",
+        COPILOT,
+        '{"sandbox": {"enabled": true}}',
+        f"warning {'broken' if sys.platform == 'linux' else 'unknown'}",
+    ),
     ("opencode", OUTPUT, "", "ok this agent has none"),
     ("opencode", ".config/opencode/plugins/claudebench.js", "", "no line"),
 )

@@ -98,12 +98,10 @@ def add_guard(text: str, link: ServerLink) -> str:
     """Return settings with the hooks."""
     wanted = hooks(link)
     if link.scope == "project":
-        del wanted[
-            "PermissionRequest"
-        ]  # if it exists, Copilot ignores other hooks that allow the tool of an MCP server
+        del wanted["PermissionRequest"]  # with it, Copilot ignores other hooks that allow the tool of an MCP server
         for group in chain.from_iterable(wanted.values()):
             group["hooks"] = [_hidden_from_copilot(hook) for hook in group["hooks"]]
-    return update(text, add_hooks(read_object(text), wanted))
+    return update(text, add_hooks(read_object(text), wanted, str(link.data_dir or "") if link.scope == "user" else ""))
 
 
 def _hidden_from_copilot(hook: Json) -> Json:
@@ -178,5 +176,5 @@ def describe_sandbox(program: str, _home: Path) -> str:
         return "unknown: this version does not report it; enter /sandbox in a session"
     if reason := status.get("unavailableReason"):
         return f"broken: {reason}"
-    state = "on" if status["enabled"] else "off; to switch it on, set sandbox.enabled to true in settings.json"
-    return f"{state}; in a sandbox, the hooks need the host and port of the server in sandbox.network.allowedDomains"
+    on = "on; if it blocks the hooks with HTTP 403, run: claudebench init"
+    return on if status["enabled"] else "off; to switch it on, set sandbox.enabled to true in settings.json"

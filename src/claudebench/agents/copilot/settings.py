@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shlex
+import sys
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -78,5 +79,7 @@ def describe_sandbox(_program: str, home: Path) -> str:
     """A repository cannot change this setting, and an administrator can only switch it on."""
     files = (Path("/etc/github-copilot/managed-settings.json"), user_folder(AGENT, home) / "settings.json")
     if any(read_setting([file], "sandbox", "enabled") is True for file in files):
-        return "broken: it is on and confines the hooks, which can block every call; set sandbox.enabled to false"
+        fix = "set sandbox.enabled to false, or run: claudebench uninstall --agent copilot"
+        state = "broken: its sandbox blocks" if sys.platform == "linux" else "unknown: its sandbox may block"
+        return f"{state} the hooks, and thus every tool call; {fix}"
     return "off; sandbox.enabled switches it on, but it confines the hooks too, which can block every call"

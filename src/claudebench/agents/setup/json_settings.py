@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import re
 from typing import Any
+from urllib.parse import urlsplit
 
 from claudebench.agents.setup.json_text import to_strict, update
 
@@ -16,6 +17,8 @@ Json = dict[str, Any]
 HookGroups = dict[str, list[Json]]
 NAME = "claudebench"
 """The name of the MCP server in all settings."""
+_DEFAULT_PORTS = {"http": ":80", "https": ":443"}  # a host alone would allow all its ports
+_OUR_TOKEN = "/./token"  # noqa: S105 - the end of a path, in which the dot marks an entry as ours
 _OUR_URL = re.compile(r"/hooks/[a-z-]+\?by=")
 _OUR_COMMAND = re.compile(r"claudebench[./]agents[./]programs[./](hook_command|wake_hook)\b|(^|\|\| )claudebench hook ")
 
@@ -89,7 +92,7 @@ def _without_name(entries: Json) -> Json:
     return {name: each for name, each in entries.items() if name != NAME}
 
 
-def add_hooks(settings: Json, wanted: HookGroups) -> Json:
+def add_hooks(settings: Json, wanted: HookGroups, data_dir: str = "") -> Json:
     """Return settings with the wanted groups, which replace all earlier hooks of claudebench."""
     hooks = section(settings, "hooks")
     changed = dict(hooks)
@@ -99,14 +102,30 @@ def add_hooks(settings: Json, wanted: HookGroups) -> Json:
         is_current = ours == wanted.get(event, [])
         at = groups.index(ours[0]) if ours else len(groups)  # Codex trusts the user's hooks by their positions
         changed[event] = groups if is_current else groups[:at] + wanted.get(event, []) + _without_ours(groups[at:])
-    return with_section(settings, "hooks", _without_emptied(changed, hooks))
+    return _with_hooks(settings, _without_emptied(changed, hooks), data_dir and data_dir + _OUR_TOKEN)
 
 
 def remove_hooks(settings: Json) -> Json:
     """Return settings without the hooks of claudebench."""
     hooks = section(settings, "hooks")
     changed = hooks | {event: _without_ours(hooks[event]) for event in _events(hooks)}
-    return with_section(settings, "hooks", _without_emptied(changed, hooks))
+    return _with_hooks(settings, _without_emptied(changed, hooks))
+
+
+def _with_hooks(settings: Json, hooks: HookGroups, token: str = "") -> Json:
+    """Let http hooks pass the sandbox of Claude Code. Commands can then reach the server too, so hide its token."""
+    changed = with_section(settings, "hooks", hooks)
+    urls = (urlsplit(find_hook_url(each)) for each in (settings, changed))
+    former, server = (url.netloc + ("" if url.port else _DEFAULT_PORTS.get(url.scheme, "")) for url in urls)
+    if not former and not server:
+        return changed
+    sandbox = section(settings, "sandbox")
+    for part, name, entry in (("network", "allowedDomains", server), ("filesystem", "denyRead", token)):
+        found = section(section(sandbox, part), name, list)
+        kept = [each for each in found if each == entry or not (each == former or str(each).endswith(_OUR_TOKEN))]
+        entries = [*kept, entry] if entry and entry not in kept else kept
+        sandbox = with_section(sandbox, part, with_section(section(sandbox, part), name, entries))
+    return with_section(changed, "sandbox", sandbox)
 
 
 def our_entries(settings: Json, *switches: str) -> Json:
@@ -124,8 +143,8 @@ def find_hook_url(settings: Json) -> str:
 
 def _our_groups(settings: Json) -> HookGroups:
     hooks, found = section(settings, "hooks"), HookGroups()
-    for event in hooks:
-        for group in section(hooks, event, list):
+    for event in _events(hooks):
+        for group in hooks[event]:
             if ours := list(filter(is_ours, _hooks_of(group))):
                 found.setdefault(event, []).append({**group, "hooks": ours})
     return found
