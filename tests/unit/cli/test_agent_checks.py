@@ -87,7 +87,7 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         for file in agent.user_files(tmp_path, ServerLink()):
             file.path.parent.mkdir(parents=True, exist_ok=True)
             file.path.write_text(file.add(""))
-        (tmp_path / agent.program).write_text("#!/bin/sh\n/bin/cat output\n")
+        (tmp_path / agent.program).write_text("#!/bin/sh\nread a; read b; read c  # the requests\n/bin/cat output\n")
         (tmp_path / agent.program).chmod(0o700)
     (tmp_path / "shop/.gemini").mkdir(parents=True)
     monkeypatch.chdir(tmp_path / "shop")
