@@ -9,9 +9,11 @@ from typing import TYPE_CHECKING
 
 import pytest
 import pytest_asyncio
+from tests.support.tables import for_each_row
 
 from claudebench.errors import SettingsError
 from claudebench.guard.engine import Guard
+from claudebench.guard.facts.tools import is_quick
 from claudebench.guard.model import ToolCall
 from claudebench.guard.process import WAITING_PER_SESSION_MAX, GuardProcess
 from claudebench.guard.rules.rule_file import parse_rule_file
@@ -53,6 +55,12 @@ async def test_expensive_calls_are_decided_in_the_process(process: GuardProcess)
 
     assert (await decide(process, bash(f"rm -rf / {LONG}"))).rule_id == "delete-whole"
     assert (await decide(process, bash(f"ls {LONG}"))).decision == "allow"
+
+
+@for_each_row("line", ["for a in b c; do rm $a; done", "parallel rm ::: a b", "echo a b | xargs -I@ rm @"])
+def test_loops_are_not_decided_in_the_server(line: str) -> None:
+    """A short line can run hundreds of commands, and other agents would wait for its decision."""
+    assert not is_quick(bash(line))
 
 
 async def test_paths_on_other_drives_are_checked_in_the_process(process: GuardProcess) -> None:

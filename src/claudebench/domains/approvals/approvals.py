@@ -24,7 +24,7 @@ from claudebench.core.rpc.event_waits import AwaitedState, EventWaits
 from claudebench.core.store.lookup import change_with_number
 from claudebench.core.store.script import LuaScript
 from claudebench.core.store.workspaces import Workspaces
-from claudebench.core.threads import ThreadsBusy
+from claudebench.core.threads import ThreadedFunction, ThreadsBusy
 from claudebench.domains.approvals import model
 from claudebench.domains.approvals.coverage import describe_call, find_coverage, show_directory
 from claudebench.domains.approvals.model import AskedCall, QuestionState, RememberedAnswer, Scope
@@ -52,6 +52,7 @@ SCRIPTS = (REQUEST, TAKE, ANSWER, CLOSE, LIST, REVOKE, REMEMBERED, ANSWERED)
 FILES_MAX = 1000  # of one call
 ANSWERS = compile_filter(frozenset({"approval.answered", "approval.closed"}))
 _encode = msgspec.json.Encoder().encode
+_describe_in_thread = ThreadedFunction(describe_call, "questions").call  # masking many lines takes seconds
 _decode_call = msgspec.json.Decoder(model.AskedCall).decode
 
 
@@ -226,10 +227,11 @@ async def request_(
     folder = folder_of(call) or "/"
     files = [posixpath.join(folder, path) for path in paths_of(call) if isinstance(path, str)][:FILES_MAX]
     try:
+        shown = await _describe_in_thread(call)
         # Unlike `locate_files`, this also resolves a symbolic link in place of the file.
         directory, *located = await checkouts.locate([folder, *files], context.caller.address)
     except ThreadsBusy:
-        raise Unavailable("the disk of the call's directory does not respond; repeat the call later") from None
+        raise Unavailable("the server is busy, or the disk of the call does not respond; repeat it later") from None
     # An agent could otherwise ask with a reason of its own before it runs the call.
     rule_id = f"request {request.rule_id}" if context.caller.transport else request.rule_id
     covered = find_coverage(call, rule_id, directory, located)
@@ -238,7 +240,7 @@ async def request_(
         repository=show_directory(directory) if directory.name else posixpath.basename(directory.path) or "/",
         cwd=folder,
         tool=request.tool,
-        call=describe_call(call),
+        call=shown,
         reason=masked(request.reason),
         covers=covered.covers,
         rule_id=UNSET if context.caller.transport else request.rule_id or UNSET,

@@ -31,7 +31,7 @@ from claudebench.domains.hooks.questions import AgentDialog, CallQuestions, desc
 from claudebench.domains.leases.model import GIVE_BACK, NOT_CHECKED, WAIT
 from claudebench.domains.tasks.model import task_number
 from claudebench.errors import ClaudeBenchError, join_names
-from claudebench.guard.facts.tools import kind_of
+from claudebench.guard.facts.tools import is_quick, kind_of
 from claudebench.guard.model import ALLOW, STRICTNESS, Decision, ToolCall
 from claudebench.guard.rules.rule_loader import RuleLoader
 from claudebench.guard.secrets.call_summary import describe_call, summarise_call
@@ -215,6 +215,7 @@ async def pre_tool(  # noqa: PLR0917 - the services
     decided = await protect_other_agents(decision, call, context, is_watching=is_watching)
     decision = ALLOW if is_watching else _require_recording(decided, call, spool)
     took_us = (perf_counter_ns() - started) // 1000
+    summary = summarise_call(call) if is_quick(call) else await asyncio.to_thread(summarise_call, call)  # may parse
     dialog = AgentDialog(
         request.dialog if request.can_ask else "none", request.wait_ms, request.worker_task is not None
     )
@@ -230,10 +231,10 @@ async def pre_tool(  # noqa: PLR0917 - the services
     questions.remember(call, request.tool_use_id, decision, is_approved=must_ask and decision.allow)
     chain.decisions[decision.decision] += 1
     if is_watching and decision.allow and decided.decision != "allow":
-        fields = _decision_payload(request, call, decided, rule_set.version, took_us)
+        fields = _decision_payload(request, summary, decided, rule_set.version, took_us)
         payload = _encode(fields | {"decision": "allow", "wouldBe": decided.decision})
     else:
-        payload = _encode(_decision_payload(request, call, decision, rule_set.version, took_us))
+        payload = _encode(_decision_payload(request, summary, decision, rule_set.version, took_us))
     stored = spool.send(_origin(context, request), "hook.decided", _subject(request), payload, decision.decision)
     recorded = await _wait_at_most(stored, RECORD_TIMEOUT_S) if decision.allow else False
     reply = _decision_reply(decision, rule_set.version, recorded=recorded)
@@ -356,7 +357,7 @@ def _subject(request: requests.HookRequest) -> str:
 
 
 def _decision_payload(
-    request: requests.PreTool, call: ToolCall, decision: Decision, rules_version: str, took_us: int
+    request: requests.PreTool, summary: dict[str, Any], decision: Decision, rules_version: str, took_us: int
 ) -> dict[str, Any]:
     return {
         "tool": request.tool,
@@ -370,7 +371,7 @@ def _decision_payload(
         "sessionId": request.session_id,
         "toolUseId": request.tool_use_id,
         "tookUs": took_us,
-        **summarise_call(call),
+        **summary,
     }
 
 
