@@ -94,6 +94,8 @@ _PLAIN = re.compile(
     """,
     re.VERBOSE,
 )
+# Generated passwords contain `$` and `&`, which mean nothing between single quotes.
+_QUOTED_PASSWORD = re.compile(r"'?(?<=')([\w!#%&*@^][\w!#$%&*+,.:=?@^-]*)'")
 _WORD = re.compile(r"[A-Z]?[a-z]{3,}|[A-Z]{4,}")
 
 _BY_HINT = (
@@ -127,7 +129,8 @@ def _find_secrets(text: str, language: CodeLanguage | None) -> list[TextSpan]:
 
 
 def _keep_commands_visible(line: str, spans: list[TextSpan], language: CodeLanguage) -> list[TextSpan]:
-    spans = [found.span(1) for start, end in spans if (found := _PLAIN.match(line, start, end))]
+    quoted = [_QUOTED_PASSWORD.match(line, start, end + 1) for start, end in spans if language == "bash"]
+    spans = [found.span(1) for found in (*quoted, *(_PLAIN.match(line, *span) for span in spans)) if found]
     if not spans or language == "unknown":
         return spans
     if (outline := _outline(line, language)) == _outline(_replace(line, spans), language):

@@ -53,6 +53,7 @@ psql -c "ALTER USER a PASSWORD '«x»'; DROP TABLE b"
 echo a > {RANDOM}
 TOKEN=src; rm -rf $TOKEN
 unknown --token ~/work --secret /etc --password ../a sshpass -p --force
+PGPASSWORD='«ab$c&d»' psql; mysql -p'«*a$b»'
 mail --password '«abcd efgh ijkl mnop»'
 printf '«abc\\\\nabc»' | smbpasswd -s
 """.strip().split("\n")
