@@ -48,7 +48,7 @@ def _parse(line: str, language: Language) -> ShellScript:
     if _CONTROL.search(line):
         state.mark_uncertain("it contains control characters")
     _visit_to_end(visitor, visitor.visit_script)
-    if state.uncertain and _FISH.search(line):  # agents write fish if that is the login shell of their user
+    if state.uncertain and "<<" not in line and _FISH.search(line):  # fish, a login shell, has no heredocs
         state.uncertain = {why: limit for why, limit in state.uncertain.items() if not why.startswith(SYNTAX_ERROR)}
         _visit_to_end(visitor, lambda: visit_other_shell(visitor, line, CommandBuilder(), "fish"))
     if "-" in line and any(is_cmdlet(command.program) for command in state.commands if "-" in command.program):

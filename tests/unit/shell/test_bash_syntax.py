@@ -55,7 +55,8 @@ def test_everyday_syntax_is_read_with_certainty(line: str, programs: str) -> Non
     "line",
     [
         "a *(e:b:)", "a *(+b)", "a *(oe:b:)", "a *(#qe.b.)", "a ${(e)v}", "a ${(P)v}", "a ${~v}", "=a x", "{a x}", "a =(b)",
-        "{ a } always { b }", "a ${ b; }", 'ssh h "a $(date +%nb)"', "set v (a); $w",
+        "{ a } always { b }", "a ${ b; }", 'ssh h "a $(date +%nb)"', "set v (a); $w", "$=v", "v[1<<2]=3\na",
+        "a <<E\nend\nE\na *(e:b:)",
     ],
 )  # fmt: skip
 def test_other_forms_that_may_run_code_are_uncertain(line: str) -> None:

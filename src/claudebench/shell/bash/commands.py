@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 _RUN_IN_THIS_SHELL = frozenset({"eval", ".", "source", "command", "builtin", "trap", "exec", "mapfile", "readarray"})
 _VERSIONED = re.compile(r"(python|pypy|perl|ruby|php)[\d.]+")
 _ASSIGNMENT = re.compile(r"[A-Za-z_]\w*(\[.*\])?\+?=")
+_ZSH_PROGRAM = re.compile(r"([{=]|\$[=~^])[^\W\d]")  # `{rm x}` and `=rm x` run `rm`, and `$=v` the value of `v`
 _GLOB = re.compile(r"[*?\[]")
 _BUILT_PROGRAM = re.compile(r"(\./)?(build|cmake-build-\w+|target|dist|out|tests?)(/(?!\.\.)[\w.-]+)*/[\w.*?-]+")
 _RESERVED = frozenset({
@@ -189,8 +190,8 @@ def _check_words(visitor: Visitor, command: CommandBuilder) -> None:
         visitor.state.mark_uncertain("a program name looks like an assignment")
     if name.text in visitor.state.aliases:
         visitor.state.mark_uncertain("an alias is called")
-    if name.text.startswith(("{", "=")) and name.text[1:2].isalpha():
-        visitor.state.mark_uncertain("a program name has another meaning in zsh")  # `{rm x}` and `=rm x` run `rm`
+    if _ZSH_PROGRAM.match(name.text):
+        visitor.state.mark_uncertain("a program name has another meaning in zsh")
 
 
 def _has_known_name(visitor: Visitor, command: CommandBuilder) -> bool:

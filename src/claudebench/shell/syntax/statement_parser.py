@@ -43,7 +43,7 @@ _CASE_ENDS = (";;", ";&", ";;&")
 _TIME = re.compile(r"time(?:[ \t]+-p(?=\s))?(?:[ \t]+--(?=\s))?(?![ \t]+-[^p]|[ \t]+-p\s)")
 _COPROCESS_NAME = re.compile(rf"\w+[ \t]*(?=\(|(?<=\s)(?:\{{|\[\[|if|while|until|for|select|case){_WORD_END})")
 _REDIRECTION = re.compile(r"([0-9]{1,9}|\{[A-Za-z_]\w*\}|)(<<[<-]?|<[&>]|>[>&|]|[<>](?!\())|()(&>>?)")
-_ASSIGNMENT = re.compile(r"([A-Za-z_]\w*)(\+?=|\[(?=[^ \t\n;&|]*\]\+?=))", re.ASCII)
+_ASSIGNMENT = re.compile(r"([A-Za-z_]\w*)(\+?=|\[(?=[^ \t\n;&|<]*\]\+?=))", re.ASCII)
 _PARENTHESES = re.compile(r"\([ \t]*\)")
 _TEST_OPERATOR = re.compile(r"&&|\|\||[()]|[<>](?!\()")
 _COMMAND_END = re.compile(rf"[\n;|()]|&(?!>)|\}}{_WORD_END}|\Z")  # for zsh, `}` ends a command as well
