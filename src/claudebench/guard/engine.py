@@ -330,12 +330,12 @@ def _malformed(problem: str) -> Decision:
 def _decide_line(line: str, context: _DecisionContext) -> Decision:
     """Check one command line. `modified` of the decision is the rewritten line."""
     decision = _decide_commands(line, context)
-    missing = find_missing_directory(line, context.paths) if decision.allow else None
+    missing = find_missing_directory(line, context.paths) if decision.decision != "deny" else None
     if missing is None:
         return decision
     directory, commands = missing
     in_cwd = _decide_commands(commands, context)
-    if in_cwd.allow:
+    if in_cwd.allow or in_cwd.decision == decision.decision:
         return decision
     problem = f"there is no directory {masked(directory)}, so the commands after `cd` run in the current one"
     return msgspec.structs.replace(in_cwd, reason=f"{problem}: {in_cwd.reason}")

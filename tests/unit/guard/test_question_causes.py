@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from tests.support.tables import for_each_row
 
 from claudebench.guard.engine import Guard
 from claudebench.guard.model import Decision, ToolCall
 from claudebench.guard.rules.rule_layers import builtin_rules
 from claudebench.guard.rules.rule_set import RuleSet
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 GUARD = Guard(builtin_rules())
 PROFILE, NETRC = "/home/dev/.zshrc", "/home/dev/.netrc"
@@ -41,6 +46,14 @@ def test_padding_turns_no_denial_into_a_question() -> None:
         for padding in ("true;" * 3_000, " " * 17_000):
             decision = GUARD.decide(ToolCall("Bash", {"command": f"{start}; {padding} rm -rf /"}))
             assert decision.decision == "deny"
+
+
+def test_a_question_hides_nothing_after_a_failing_cd(tmp_path: Path) -> None:
+    """An approval of one file does not cover what then happens in the working directory."""
+    call = ToolCall("Bash", {"command": "cd dist; cat ~/.netrc; rm -rf *"}, cwd=str(tmp_path), home="/home/dev")
+    decision = GUARD.decide(call)
+
+    assert (decision.decision, decision.file_use) == ("ask", "")
 
 
 def test_a_quoted_full_stop_hides_nothing() -> None:
