@@ -46,6 +46,9 @@ def _has_path(match: CommandMatch, command: ShellCommand, context: ScriptContext
     else:
         operands = context.arguments(command).operands
         operands = operands[verb_length(match.verb, operands, context.budget) :]
+        if command.program in ("sed", "gsed"):  # the script of `sed -i '' /dev/d a.py` is no path
+            scripts = {*_option_values(("-e", "--expression"), command.words)}
+            operands = [word for word in operands if word and word not in scripts][0 if scripts else 1 :]
     if len(operands) >= FREE_WORDS_MAX:
         context.budget.spend(len(operands))
     classify = context.paths.classify
@@ -115,7 +118,9 @@ def _has_output(match: CommandMatch, command: ShellCommand, context: ScriptConte
 
 
 def _receives_path(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
-    return any(_names_path(match.input_paths, source, context) for source in context.sources(command))
+    excepted = globs_of(match.except_input_from)
+    sources = (each for each in context.sources(command) if _names_path(match.input_paths, each, context))
+    return any(not matches_any(excepted, [context.command_text(each)], context.budget) for each in sources)
 
 
 def _names_path(classes: Classes, command: ShellCommand, context: ScriptContext) -> bool:
@@ -147,6 +152,8 @@ def _receives_output(match: CommandMatch, command: ShellCommand, context: Script
 
 
 def _receives_other_output(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    if match.input_paths:
+        return True  # `_receives_path` has excepted single commands
     return not matches_any(globs_of(match.except_input_from), context.input_texts(command), context.budget)
 
 

@@ -68,7 +68,7 @@ class CommandMatch(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
 
     # Its place in the line
     input_from: Words = ()  # it receives the output of such a command, globs allowed: "gh auth token*", "cat *.sql"
-    except_input_from: Words = ()  # it receives the output of no such command, globs allowed: "grep gone"
+    except_input_from: Words = ()  # no such command feeds it: "grep gone"; with `input_paths`, these are ignored
     input_paths: Classes = ()  # a command whose output it receives names a path of such a class
     input_unfiltered: bool = False  # its input comes only from `find` without a filter such as `-name`
     answered: bool = False  # its questions are answered with yes: `yes | x`, `x <<< y`

@@ -49,7 +49,7 @@ _CODE_OPTIONS = frozenset({"-c", "-e", "-r", "-p", "--eval", "--print", "-"})
 _BEFORE_NAMES = (NAME_VERBS - {"chat", "message", "send"}) | {"make", "generate", "g"}
 _NAME = re.compile(r"[\w:-]+")
 _TARGET = re.compile(r"[\w:.=,-]+")  # `inv db.drop`, `fab deploy:env=prod`
-_PATH = re.compile(r"(?!(.*/)?(check|verify|validate|lint)[_-][^/]*$)[\w./~-]+")  # `check-rm.sh` deletes nothing
+_PATH = re.compile(r"(?!(.*/)?(check|verify|validate|lint)[_-](?!and[_-])[^/]*$)[\w./~-]+")  # `check-rm.sh` only reads
 # Words that stand for any of these names in `about` and `except_about`
 SYSTEMS = {
     "production-system": frozenset(["prod", "production", "prd", "live"]),

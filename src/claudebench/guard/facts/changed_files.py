@@ -205,7 +205,10 @@ def _synchronised(command: ShellCommand) -> Iterator[PathChange]:
         yield PathChange(command.words[-1], "tree")
 
 
-_TAR_VALUES = ("-C", "--directory", "-f", "--file", "-T", "--files-from", "-X", "--exclude-from", "--exclude", "-b")
+_TAR_VALUES = (
+    "-C", "--directory", "-f", "--file", "-T", "--files-from", "-X", "--exclude-from", "--exclude", "-b",
+    "--strip-components",
+)  # fmt: skip
 _TAR_DIRECTORY = re.compile(r"-\w*C|--directory")
 EXTRACTORS = frozenset({"tar", "gtar", "bsdtar", "unzip"})
 _UNZIP_DIRECTORY = re.compile("-d")

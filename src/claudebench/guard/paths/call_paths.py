@@ -41,6 +41,7 @@ DEFAULT_DATA_DIRS = (".local/share/claudebench", "Library/Application Support/cl
 SERVER_DATA: frozenset[PathClass] = frozenset({"claudebench-data", "claudebench-secrets"})
 SERVER_DATA_PARENT: frozenset[PathClass] = frozenset({"claudebench-parent"})
 _REPLACED: frozenset[PathClass] = frozenset({*SERVER_DATA, "agent-settings", "agent-plugins"})
+_SECRET_NAMES = ("token", "hook-token", "audit.key", "record.db", "claudebench")  # the last for `find -path`
 _OWN_CODE = f"{PACKAGE.resolve()}/".lower()
 
 PATH_CHARS_MAX = 4_096  # of Linux
@@ -257,7 +258,7 @@ class PathClassifier:
         # The default of macOS is left out: it is not hidden, and a server that uses it has it in `own_directories`.
         below = [data for data in self._directories.data[:-1] if data.count("/") >= depth and _begin_alike(top, data)]
         is_entered = any(not matches_name(skipped, data.split("/")[depth + 1 :]) for data in below)
-        return is_entered and (not only or matches_name(only, ("token", "hook-token", "audit.key", "record.db")))
+        return is_entered and (not only or matches_name(only, _SECRET_NAMES))
 
     def classify_replaced(self, tree: str, directory: str) -> frozenset[PathClass]:
         """Return the classes of the files of the guard and the agents that a copy to this path can replace."""

@@ -73,7 +73,7 @@ ALL_HOMES = re.compile(r"(/home|(/[A-Z]:|/mnt/[a-z])?/(?i:Users))")
 _ALL_ENTRIES = re.compile(r"/(\*+|\.\*|\.\?\*|\?\*|\.\[[^/]*\]\*?|\{\*,\.\*\}|\[[^/]*\]\*)$")
 _ROOT_ENTRIES = re.compile(r"/[^/]?\*[^/]*")
 _CREDENTIALS = re.compile(
-    r"(^|/)(\.ssh/(id_[a-z0-9_]+|[^/]*_key|[^/]*\.pem|\*)$|\.ssh/?$|\.aws(/(credentials|\*).*)?$|\.gnupg(/.*)?$|\.netrc$"
+    r"(^|/)(\.ssh/(id_[a-z0-9_*]+|[^/]*_key|[^/]*\.pem|\*)$|\.ssh/?$|\.aws(/(credentials|\*).*)?$|\.gnupg(/.*)?$|\.netrc$"
     r"|\.git-credentials$|\.pgpass$|\.npmrc$|\.pypirc$|\.kube/config$|\.docker/config\.json$|\.config/gh/hosts\.yml$"
     r"|(\.config|AppData/Roaming)/gcloud(/.*)?$|\.azure(/.*)?$|\.vault-token$|\.claude/\.credentials\.json$|\.codex/auth\.json$"
     r"|\.copilot/(config\.json|mcp-(oauth-config|secrets)(/.*)?)$|(\.gemini/[^/]*(oauth|cred)[^/]*|opencode/(mcp-)?auth)\.json$"
