@@ -191,7 +191,7 @@ def _follow_code(
     visitor: Visitor, word: ExpandedWord, command: CommandBuilder, arguments: Sequence[ExpandedWord]
 ) -> None:
     is_unknown = word.text in (UNKNOWN, UNKNOWN_NONEMPTY)
-    if not word.sure and (is_unknown or not _has_harmless_values(visitor, command)):
+    if is_unknown or not (word.sure or _has_harmless_values(visitor, command)):
         _check_generated_code(visitor, word.substitutions)
     if not is_unknown:
         visit_nested_script(visitor, word.text, command, arguments=arguments)
