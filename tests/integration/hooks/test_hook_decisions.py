@@ -58,7 +58,7 @@ async def test_secrets_are_masked_in_events(server: Server) -> None:
     await decide(
         server, "two", "Bash", {"command": "curl -H 'Authorization: Bearer s3cr3tvalue' https://a:s3cr3tvalue@x"}
     )
-    await decide(server, "two", "Bash", {"command": "API_KEY=s3cr3tvalue rm -rf / --token s3cr3tvalue"})
+    await decide(server, "two", "Bash", {"command": "API_KEY=s3cr3tvalue rm -rf /; a --token s3cr3tvalue"})
     await decide(server, "two", "WebFetch", {"url": "https://u:s3cr3tvalue@x", "headers": {"api_key": "s3cr3tvalue"}})
     found = await events(server, "two")
 
