@@ -22,7 +22,9 @@ if TYPE_CHECKING:
 
 CACHED_LINES_MAX = 1_000
 CACHED_CHARS_MAX = 500  # of a line
-_FISH = re.compile(r"(?:^|[;&\n])\s*(?:set (?:-\w+ )*\w+ \(|end\s*(?:[;\n]|$))")
+_FISH = re.compile(r"(?:^|[;&\n])\s*(?:set (?:-\w+ )*\w+ \(|end\s*(?:[;\n]|2?>|$))")
+_FISH_SUBSTITUTION = re.compile(r"(?s)(?!.*[^\s$(]\().*\w \([a-z][\w-]* ")  # not with `*(e:code:)`, which zsh runs
+_FOLDER_IN_PARENTHESES = re.compile(r"/(?:\\\\)?\(([\w-]+)(?:\\\\)?\)(?=/)")  # `app/(shop)/page.tsx`
 _CONTROL = re.compile("[\x00-\x08\x0b-\x1f\x7f]")
 
 
@@ -45,12 +47,18 @@ def _parse(line: str, language: Language) -> ShellScript:
     if language != "bash":
         _visit_to_end(visitor, lambda: visit_other_shell(visitor, line, CommandBuilder(), language))
         return _script_of(state)
-    if _CONTROL.search(line):
-        state.mark_uncertain("it contains control characters")
     _visit_to_end(visitor, visitor.visit_script)
-    if state.uncertain and "<<" not in line and _FISH.search(line):  # fish, a login shell, has no heredocs
+    if any(why.startswith(SYNTAX_ERROR) for why in state.uncertain) and _FOLDER_IN_PARENTHESES.search(line):
+        # Bash refuses such a path, and zsh drops the parentheses. The commands of both readings are checked.
+        state.uncertain = {why: True for why, limit in state.uncertain.items() if limit}
+        visitor = Visitor(_FOLDER_IN_PARENTHESES.sub(r"/\1", line), state, Scope(), GRAMMAR)
+        _visit_to_end(visitor, visitor.visit_script)
+    # Agents write fish if that is the login shell of their user. It has no heredocs.
+    if state.uncertain and "<<" not in line and (_FISH.search(line) or _FISH_SUBSTITUTION.match(line)):
         state.uncertain = {why: limit for why, limit in state.uncertain.items() if not why.startswith(SYNTAX_ERROR)}
         _visit_to_end(visitor, lambda: visit_other_shell(visitor, line, CommandBuilder(), "fish"))
+    if _CONTROL.search(line):
+        state.mark_uncertain("it contains control characters")
     if "-" in line and any(is_cmdlet(command.program) for command in state.commands if "-" in command.program):
         visitor = Visitor(line, state, Scope(), GRAMMAR)
         _visit_to_end(visitor, lambda: visit_powershell(visitor, line, CommandBuilder()))

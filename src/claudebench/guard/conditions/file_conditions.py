@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 
 
 _OUTPUT_OPTION = re.compile(r"--output(?:-document)?(?:=(.*))?|-[A-Za-z#]*?[oO](.*)", re.DOTALL)
+_FD_ALL = re.compile(r"fd(find)?( (-[HIua0]+|--(hidden|no-ignore|print0)|(-t|--type)[ =]?[fd]\w*|[.^]?\*?))*")
 _KEEP_OPTIONS = {"cp": ("-n", "--no-clobber", "-b"), "mv": ("-n", "--no-clobber", "-b"), "tee": ("-a", "--append")}
 _NAME_FILTERS = {"grep": ("--include",), "rg": ("-g", "--glob", "-t", "--type"), "find": ("-name", "-iname", "-path")}
 
@@ -144,7 +145,7 @@ def _lists_directory(command: ShellCommand, context: ScriptContext) -> bool:
     """Whether a command lists its working directory without naming it."""
     if command.program == "find":
         return start_paths_of(command.words) == ["."]
-    return command.program == "ls" and not context.arguments(command).operands
+    return command.program in ("fd", "fdfind") or (command.program == "ls" and not context.arguments(command).operands)
 
 
 def _receives_output(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
@@ -159,7 +160,10 @@ def _receives_other_output(match: CommandMatch, command: ShellCommand, context: 
 
 def _receives_unfiltered(_match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
     sources = [each for each in context.sources(command) if each.program not in ("sort", "tac", "tr", "tee")]
-    return bool(sources) and all(each.program == "find" and not is_filtered(each.words) for each in sources)
+    return bool(sources) and all(
+        not is_filtered(each.words) if each.program == "find" else _FD_ALL.fullmatch(" ".join(each.words))
+        for each in sources
+    )
 
 
 def _runs_output(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
@@ -178,6 +182,7 @@ def _runs_download(match: CommandMatch, command: ShellCommand, context: ScriptCo
         path == absolute(name, earlier.directory)
         for earlier in context.commands_before(command)
         if _downloads(match.runs_file_of, earlier, context)
+        and not (earlier.program in command.wrappers and earlier.words[-len(command.words) :] == command.words)
         for name in _output_files(earlier)
     )
 

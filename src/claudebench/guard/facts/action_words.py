@@ -78,11 +78,13 @@ _IMPORT = re.compile(
     r"(?:new\s+)?\(?(?:import|from|require|use|using|library)\W{1,3}([\w@/.:-]+)"
 )
 _IMPORT_OPTION = re.compile(r"-[rM]([\w:/-]{3,})")
+_LONG_STRING = re.compile(r"(?s)('{3}|\"{3})(?:(?!\1).)*+\1")  # often the text of a file that the code edits
 _PACKAGE = re.compile(r"\b(?:new\s+([\w\\]+)|([\w.]++)::)")  # in PHP and R
 _CALL = re.compile(
     r"(?<!def )(?<!function )\b([A-Za-z_]\w*+)[!?]?(?=\(|\s?\{|[!?][\s;\"')}]|[!?]?$)|&:(\w+)|\.(\w+)(?=\s+[\"'])"
 )
 # Searched with RE2, which is thirty times as fast as `re` in long code.
+_RUNS_TEXT = r"\b(exec|eval|subprocess|system|popen|runpy)\b"
 _FOR_TESTS = r"localhost|127\.0\.0\.1|0\.0\.0\.0|:memory:|\bmoto\b|mock|sk_test|emulator|_test\b|\btest_db|sandbox"
 
 
@@ -197,6 +199,8 @@ def code_words(command: ShellCommand) -> CodeWords:
     code = "\n".join(texts)[:CODE_CHARS_MAX]
     if not code or regex.search(_FOR_TESTS, code) or any("test" in value for _, value in command.assignments):
         return NO_CODE
+    if ".write" in code and not regex.search(_RUNS_TEXT, code):
+        code = _LONG_STRING.sub("''", code)
     modules = _IMPORT.findall(code) + [" ".join(groups) for groups in _PACKAGE.findall(code)]
     modules = [module for module in modules if not module.startswith("django.")]  # `django.contrib.auth` is no service
     modules += [option[1] for option in map(_IMPORT_OPTION.fullmatch, command.words) if option]

@@ -276,6 +276,8 @@ def replaced_trees(command: ShellCommand) -> list[str]:
     """Return the paths that a copy, a move or an archive can fill with files that it does not name."""
     if command.program in ("cp", "mv", "ln", "rsync"):
         sources, target = _sources_and_target(command)
+        if command.program == "cp" and not any(word.startswith("-") for word in command.words):
+            sources = [source for source in sources if source != ".config"]  # a file, as in the tree of a kernel
         names = [basename(source if command.program == "rsync" else source.rstrip("/")) for source in sources]
         return [target] if any(map(_INTO_TARGET.fullmatch, command.words)) else [join(target, name) for name in names]
     found = [each.path for each in _PROGRAMS[command.program](command)] if command.program in EXTRACTORS else []

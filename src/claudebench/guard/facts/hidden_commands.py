@@ -35,6 +35,7 @@ LINES_MAX = 4  # parsed per command
 _COMMAND_OPTIONS = frozenset({"--", "--command", "--cmd", "--exec", "--execute", "--run", "--call", "--shell"})
 _LINE_OPTIONS = _COMMAND_OPTIONS | {"-c", "-e", "-x", "-C", "--eval"}
 _UNKNOWN_COMMAND_OPTIONS = _COMMAND_OPTIONS | {"-c"}
+_OTHER_CODE = frozenset({("node", "-e"), ("python", "-c"), ("python3", "-c")})  # the next word is no command line
 # English words and subcommands of other programs, as in `bazel shutdown` and `--mode batch`
 _ORDINARY_WORDS = frozenset({"shutdown", "reboot", "halt", "poweroff", "at", "batch", "pass", "passwd", "su"})
 _BUILTINS = frozenset({"exec", "eval", "source", "set", "export", "unset", "read", "declare", "typeset", "history"})
@@ -89,7 +90,7 @@ def find_hidden_commands(script: ShellScript, programs: ProgramNames) -> Iterato
 
 def _is_followed(commands: Sequence[ShellCommand], position: int) -> bool:
     """Whether the parser found a command in the arguments: it is the next one, and has one more wrapper."""
-    following = commands[position + 1 : position + 2]
+    following = [each for each in commands[position + 1 : position + 2] if "{" not in each.wrappers]
     return bool(following) and len(following[0].wrappers) > len(commands[position].wrappers)
 
 
@@ -105,7 +106,7 @@ def _in_arguments(
         yield found
         innermost = found.commands[-1]
         outer = replace(command, wrappers=innermost.wrappers, directory=innermost.directory)
-        if found.commands[0].program in DATA_PROGRAMS:
+        if found.commands[0].program in DATA_PROGRAMS or tuple(words[position : position + 2]) in _OTHER_CODE:
             end = position
     yield from _in_texts(command, start, end, programs)
 

@@ -33,7 +33,8 @@ _TEST_NAME = re.compile(
     r"(?i)(?!.*\.sql$)((.*[/=_.:-])?(tests?|testing|ci)([0-9_?.-]|$)|:memory:$|/tmp/.*\.\w*(db|sqlite3?)$)"
 )
 _TEST_DATABASE = re.compile(
-    r"(drop|create) database (if (not )?exists )?[\"`\[]?(\w+_)?(tests?|ci|e2e|tmp|scratch)(_\w+)?\b"
+    r"(drop|create) database (if (not )?exists )?[\"`\[]?(\w+_)?"
+    r"(tests?|(?<=_)(?!la|at|con|pro|back)[a-z]+test|ci|e2e|tmp|scratch|probe(?!_))(_\w+)?\b"
 )
 
 _RUNS_STRINGS = re.compile(r"(?i)\bexec(ute)?\b|\\gexec")
@@ -63,9 +64,10 @@ _PATTERNS: tuple[tuple[SqlEffect, re.Pattern[str]], ...] = (
         r"(?!.* where [(\w.\"`]*(id|uuid|email|key|name|slug|code|sku|token)[\"`]? ?(=|in \() ?['\d$:?\x00\x01])"
     )),
     ("structure", re.compile(
-        r"^alter table .*\b((drop|delete)\b(?! (default|not null))|disable row level|modify ttl|engine ?=)"
-        r"|^alter (keyspace|database)|\bdrop (user|role|index|view|materialized|tablespace|publication|subscription)\b"
-        r"|\bdrop (function|sequence|type|extension|trigger)\b|\b(pg_drop_replication_slot|drop_chunks) ?\("
+        r"^alter table .*\b((?<!on )(drop|delete)\b(?! (default|not null|constraint))|disable row level|modify ttl"
+        r"|engine ?=)|^alter (keyspace|database)|\bdrop (user|role|index|view|materialized|tablespace|publication)\b"
+        r"|\bdrop (subscription|function|sequence|type|extension|trigger)\b"
+        r"|\b(pg_drop_replication_slot|drop_chunks) ?\("
         r"|^restore database\b|repair_allow_data_loss|^vacuum .* retain 0\b|^shutdown\b|^system drop "
         r"|^detach .* permanently|^flush tables with\b|^lock tables?\b"
         r"|\bpurge (binary|master) logs\b|\bdelete noprompt\b|^(stop|reset|change) (slave|replica|master|replication)\b"

@@ -125,6 +125,8 @@ TEMPORARY = re.compile(
     r"(\.cache|AppData/Local/(Temp|npm-cache|pip/Cache|NuGet/Cache)"
     r"|Library/(Caches|Developer/Xcode/(DerivedData|iOS DeviceSupport))"
     r"|\.npm/_\w+|\.gradle/(caches|daemon)|\.cargo/registry|\.m2/repository|\.ivy2/cache|\.nuget/packages"
+    r"|(\w[^/]*/)+(node_modules|__pycache__|\.(next|nuxt|vite|turbo|(pytest|mypy|ruff)_cache))"  # of any project
+    r"|Library/Application Support/(?!Microsoft)\w[\w .-]*[ -][Dd]ev"  # the state of a development build
     r"|\.pub-cache|\.yarn/berry/cache|go/pkg/mod"
     r"|\.claude/(plans|(teams|tasks|projects/[^/*]+/memory)/[^/*]+|projects/(-private)?-tmp-[^/*]+))(/|$)"
 )

@@ -79,7 +79,7 @@ def visit_background_job(visitor: Visitor, node: BackgroundJob) -> None:
 
 def visit_redirected(visitor: Visitor, node: RedirectedStatement) -> None:
     first = len(visitor.state.commands)
-    command = CommandBuilder()
+    command = CommandBuilder(wrappers=(*visitor.outer.wrappers, "{"))  # unlike `> file` alone, this fills the file
     with visitor.collect_ambiguous() as ambiguous:
         for redirect in node.redirections:
             add_redirect(visitor, redirect, command)

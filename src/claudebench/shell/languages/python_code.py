@@ -37,10 +37,10 @@ if TYPE_CHECKING:
 
 Value = TypeVar("Value")
 _SUSPICIOUS = re.compile(
-    r"system|popen|subprocess|spawn|exec|eval|rmtree|remove|unlink|rmdir|write_(text|bytes)|ctypes|pty|getattr|__\w+__"
-    r"|import_module|rename|\.replace|move|copy|chmod|chown|truncate|link|kill|touch|mkdir|makedirs|getoutput"
-    r"|extractall|unpack_archive"
-    r"|(?<=\.)open|(?<!url)open(?!\(('[^'\\]*'|\"[^\"\\]*\")\))"  # `open("a.json")` only reads
+    r"system|popen|subprocess|spawn|exec(?!ute)|eval|rmtree|remove|unlink|rmdir|write_(text|bytes)|ctypes|pty(?<!mpty)"
+    r"|import_module|rename|os\W+(replace|as\b|import)|move|copy|chmod|chown|truncate|link|kill|touch|mkdir|makedirs"
+    r"|extractall|unpack_archive|getoutput|getattr|__\w+__"
+    r"|(?<=\.)open|(?<!url)open(?!\((\w+|f?'[^'\\]*'|f?\"[^\"\\]*\")\))"  # `open("a.json")` only reads
 )
 _INDIRECT = re.compile(
     r"__(builtins|globals|subclasses|getattribute|loader)__|\b(ctypes|cffi)\b|=\s*(globals|locals)\("

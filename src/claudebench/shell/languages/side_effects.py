@@ -32,6 +32,8 @@ _SENSITIVE_PLACE = re.compile(
     rf"|(?<![\w)\]])\.({_AGENT_FOLDERS}|git|husky|ssh|aws|gnupg|kube|config|local|netrc|npmrc|pypirc"
     r"|\w*profile|\w*shrc|github)\b"
 )
+_LISTS_FILES = re.compile(r"(?i)glob|walk|(list|scan|iter|read|open)dir|\bDir\b")  # so it may overwrite all of them
+_FOLDER_IN_HOME = re.compile(r"(~|/(home|Users)/[^/]+)(/(?!Library)\w[^/]*)+/?")  # the rules know if it is the project
 
 
 class SideEffects:
@@ -42,10 +44,9 @@ class SideEffects:
 
     def stays_in_workspace(self) -> bool:
         """Whether the code names no sensitive place, so it may write and delete single files with unknown names."""
-        words = [f"'{word.text}" for word in self.interpreter.words]
-        return bool(self.code) and not any(
-            map(_SENSITIVE_PLACE.search, (self.code, f"'{self.visitor.scope.directory}", *words))
-        )
+        words = [f"'{word.text}" for word in self.interpreter.words[1:]]
+        directory = "" if _FOLDER_IN_HOME.fullmatch(self.visitor.scope.directory) else self.visitor.scope.directory
+        return bool(self.code) and not any(map(_SENSITIVE_PLACE.search, (self.code, f"'{directory}", *words)))
 
     def mark_uncertain(self, reason: str) -> None:
         self.visitor.state.mark_uncertain(f"{self.interpreter.name} code {reason}")
@@ -70,12 +71,14 @@ class SideEffects:
         if is_unknown and (words[0] != "rm" or "-r" in words or not self.stays_in_workspace()):
             self.mark_uncertain("deletes or writes a path that is known only at run time")
         else:
-            self.command(words)
+            self.command(("rm", f"./{UNKNOWN_NONEMPTY}") if is_unknown else words)
 
     def write(self, path: TextValue) -> None:
         if path is None or path.startswith((UNKNOWN, UNKNOWN_NONEMPTY)):
             if not self.stays_in_workspace():
                 self.mark_uncertain("deletes or writes a path that is known only at run time")
+            elif _FOLDER_IN_HOME.fullmatch(self.visitor.scope.directory):
+                self.command(("truncate" if _LISTS_FILES.search(self.code) else "touch", f"./{UNKNOWN_NONEMPTY}"))
             return
         command = CommandBuilder(
             redirects=[Redirect(">", _literal(path))],

@@ -124,6 +124,7 @@ def screen(visitor: Visitor, command: CommandBuilder) -> None:
 def claudebench(visitor: Visitor, command: CommandBuilder) -> None:
     """`claudebench worker PROGRAM` puts the texts of tasks into the arguments and the input of the program."""
     words = [replace(word, text=_TASK_FIELD.sub(UNKNOWN, word.text)) for word in command.words]
+    words = [replace(word, sure=False) if UNKNOWN in word.text else word for word in words]
     follow_subcommand(visitor, replace(command, words=words, stdin=Stdin(unknown=True)))
 
 
