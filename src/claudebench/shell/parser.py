@@ -51,7 +51,8 @@ def _parse(line: str, language: Language) -> ShellScript:
     if any(why.startswith(SYNTAX_ERROR) for why in state.uncertain) and _FOLDER_IN_PARENTHESES.search(line):
         # Bash refuses such a path, and zsh drops the parentheses. The commands of both readings are checked.
         state.uncertain = {why: True for why, limit in state.uncertain.items() if limit}
-        visitor = Visitor(_FOLDER_IN_PARENTHESES.sub(r"/\1", line), state, Scope(), GRAMMAR)
+        # As a nested text it has no positions, which would make a rewrite cut the wrong part out of the line.
+        visitor = Visitor(_FOLDER_IN_PARENTHESES.sub(r"/\1", line), state, Scope(), GRAMMAR, nested=1)
         _visit_to_end(visitor, visitor.visit_script)
     # Agents write fish if that is the login shell of their user. It has no heredocs.
     if state.uncertain and "<<" not in line and (_FISH.search(line) or _FISH_SUBSTITUTION.match(line)):
