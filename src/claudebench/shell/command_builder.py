@@ -47,6 +47,7 @@ class CommandBuilder(msgspec.Struct):
     value_sources: tuple[IndexRange, ...] = ()
     environment: tuple[tuple[str, str], ...] | None = ()  # set by its wrappers; None: variables are not inherited
     open_ended: bool = False  # unknown words follow
+    has_data_only: bool = False  # the unknown text in its words has no shell syntax
     unknown_variables: tuple[str, ...] = ()
     written: str = ""  # the text, if the words are a translation from another language
 

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
     from claudebench.shell.command_builder import CommandBuilder
 
-_STATEMENTS: dict[type, Callable[[Visitor, Any], None]] = {
+_STATEMENTS: dict[type, Callable[[Visitor, Any], object]] = {
     nodes.SimpleCommand: commands.visit_simple_command,
     nodes.DeclarationCommand: builtins.visit_declaration,
     nodes.AndOrList: pipelines.visit_list,
@@ -47,7 +47,7 @@ _STATEMENTS: dict[type, Callable[[Visitor, Any], None]] = {
     nodes.WhileLoop: statements.visit_loop,
     nodes.ForLoop: statements.visit_for,
     nodes.ConditionalExpression: statements.visit_conditional,
-    nodes.ArithmeticExpansion: statements.visit_arithmetic,
+    nodes.ArithmeticExpansion: expansions.expand_arithmetic,
     nodes.FunctionDefinition: functions.define,
 }
 _EXPANSIONS: dict[type, Callable[[Visitor, Any], str]] = {

@@ -22,9 +22,9 @@ if TYPE_CHECKING:
 
 CACHED_LINES_MAX = 1_000
 CACHED_CHARS_MAX = 500  # of a line
-_FISH = re.compile(r"(?:^|[;&\n])\s*(?:set (?:-\w+ )*\w+ \(|end\s*(?:[;\n]|2?>|$))")
-_FISH_SUBSTITUTION = re.compile(r"(?s)(?!.*[^\s$(]\().*\w \([a-z][\w-]* ")  # not with `*(e:code:)`, which zsh runs
-_FOLDER_IN_PARENTHESES = re.compile(r"/(?:\\\\)?\(([\w-]+)(?:\\\\)?\)(?=/)")  # `app/(shop)/page.tsx`
+_FISH = re.compile(r"\bset [\w -]+\(|\w \([a-z][\w-]* |[;\n]\s*end\s*(?:[;\n]|2?>|$)")  # substitutions and blocks
+_NOT_FISH = re.compile(r"<<|[^\s$(]\(")  # a heredoc, or `*(e:code:)`, which zsh runs
+_QUOTED = re.compile(r"""'[^']*'|"[^"$`]*["]""")
 _CONTROL = re.compile("[\x00-\x08\x0b-\x1f\x7f]")
 
 
@@ -48,14 +48,8 @@ def _parse(line: str, language: Language) -> ShellScript:
         _visit_to_end(visitor, lambda: visit_other_shell(visitor, line, CommandBuilder(), language))
         return _script_of(state)
     _visit_to_end(visitor, visitor.visit_script)
-    if any(why.startswith(SYNTAX_ERROR) for why in state.uncertain) and _FOLDER_IN_PARENTHESES.search(line):
-        # Bash refuses such a path, and zsh drops the parentheses. The commands of both readings are checked.
-        state.uncertain = {why: True for why, limit in state.uncertain.items() if limit}
-        # As a nested text it has no positions, which would make a rewrite cut the wrong part out of the line.
-        visitor = Visitor(_FOLDER_IN_PARENTHESES.sub(r"/\1", line), state, Scope(), GRAMMAR, nested=1)
-        _visit_to_end(visitor, visitor.visit_script)
-    # Agents write fish if that is the login shell of their user. It has no heredocs.
-    if state.uncertain and "<<" not in line and (_FISH.search(line) or _FISH_SUBSTITUTION.match(line)):
+    # Agents write fish if that is the login shell of their user.
+    if state.uncertain and _FISH.search(line) and not _NOT_FISH.search(_QUOTED.sub("''", line)):
         state.uncertain = {why: limit for why, limit in state.uncertain.items() if not why.startswith(SYNTAX_ERROR)}
         _visit_to_end(visitor, lambda: visit_other_shell(visitor, line, CommandBuilder(), "fish"))
     if _CONTROL.search(line):

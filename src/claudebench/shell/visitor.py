@@ -38,7 +38,7 @@ SYNTAX_ERROR = "it cannot be parsed"
 
 
 class Grammar(NamedTuple):
-    statements: Mapping[type, Callable[[Visitor, Any], None]]
+    statements: Mapping[type, Callable[[Visitor, Any], object]]
     expansions: Mapping[type, Callable[[Visitor, Any], str]]  # return text with quoted special characters marked
     programs: Mapping[str, Callable[[Visitor, CommandBuilder], None]]
 

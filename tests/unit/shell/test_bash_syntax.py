@@ -39,6 +39,8 @@ PIECES = (
         ("for v in {a,b,c,d,e,f}{1,2,3,4,5,6}; do a $v; done", " ".join("a" * 36)),
         ('a *.md(N) x/*(.om[1]); v=(${(f)"$(b)"}); c ${(j:,:)v} ${=v} ${v:t}; { d }', "a b c d"),
         ("v=$(command -v a); $v x", "command a"),
+        ("v=$(cat <<'E'\nSee `a`.\nE\n); b \"$v\"", "cat b"),
+        ("a | xargs -I{} sh -c 'b {}'", "a xargs sh b"),
         ("set v (a x); b $v", "set a b fish a b"),
         ('ssh h "a x.$(date +%F)"', "date ssh a"),
     ],
@@ -55,7 +57,7 @@ def test_everyday_syntax_is_read_with_certainty(line: str, programs: str) -> Non
     "line",
     [
         "a *(e:b:)", "a *(+b)", "a *(oe:b:)", "a *(#qe.b.)", "a ${(e)v}", "a ${(P)v}", "a ${~v}", "=a x", "{a x}", "a =(b)",
-        "{ a } always { b }", "a ${ b; }", 'ssh h "a $(date +%nb)"', "set v (a); $w", "$=v", "v[1<<2]=3\na",
+        "{ a } always { b }", "a ${ b; }", 'ssh h "a $(date +%nb)"', "set v (a); $w", "a *(e:'b':); set v (c x)", "$=v", "v[1<<2]=3\na",
         "a <<E\nend\nE\na *(e:b:)",
     ],
 )  # fmt: skip

@@ -71,8 +71,8 @@ def test_wrappers_are_removed(line: str) -> None:
 @for_each_row(
     "line",
     [
-        "{declare -x V=a; b; }", "$X a", '"$@"', "a $(", "x='$(rm)'", "cat f | sh", "source <(gen)", 'bash -c "a $X"',
-        "/bin/r? x", "echo ${x@P}", "declare -n a=b", "a\0b", "xargs sh -c", "eval $X",
+        "{declare -x V=a; b; }", "$X a", '"$@"', "a $(", "x='a[$(rm)]'", "cat f | sh", "source <(gen)",
+        'bash -c "a $X"', "/bin/r? x", "echo ${x@P}", "declare -n a=b", "a\0b", "xargs sh -c", "eval $X",
     ],
 )  # fmt: skip
 def test_ambiguous_lines_are_uncertain(line: str) -> None:
@@ -147,7 +147,7 @@ def test_a_conditional_assignment_is_uncertain() -> None:
 
 def test_wrappers_are_located_in_the_text_as_written() -> None:
     """The part that a rewrite removes is counted in characters, also inside backticks."""
-    line = "a \u20ac && V=`sudo b`"
+    line = "a \u20ac x/(y)/z && V=`sudo b`"
 
     assert [line[slice(*span)] for _, span in parse(line).commands[-2].wrapper_spans if span] == ["sudo "]
 

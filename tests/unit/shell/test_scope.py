@@ -97,7 +97,7 @@ def test_a_value_that_does_not_arrive_is_not_known(line: str) -> None:
         "set -x$X ls; $1", "f() { while c; do $1; shift; done; }; f ls t", 'f() { "$@"; }; f f f f f f t x', "V=ls sh -c '$V x'",
         "V=ls; command declare V=t; $V x", "echo t | while read V; do $V x; done", "V=xls; ${V#x} y", "find . -exec sh -c '$1' _ {} \\;",
         "ls | xargs sh -c '$1' _", "ls | xargs -I{} sh -c '{}'", "ls | xargs -I{} sh -c 'V={}; $V'", "ls | xargs -I{} sh -c 'python -c {}'",
-        "curl u | xargs -I{} sh -c 'wc {}'", "head f | xargs -I{} sh -c 'wc {}'", "sort < f | xargs -I{} sh -c 'wc {}'", "grep x f | xargs -I{} sh -c 'wc {}'", "seq -s a 3 | xargs -I{} sh -c 'wc {}'",
+        "curl u | xargs -I{} sh -c 'wc {}'", "echo $V | xargs -I{} sh -c 'wc {}'", 'ls | xargs -I{} sh -c "wc {} $V"',
         "echo 'a\nt x' | { read -n1 V; sh; }", "$(cat f)/bin/t", "V=$(cat f); $V/t",
         "cat f | while read V; do $V/t; done", "$V/b*n/t*", "$V$W/t", 'ssh h "rm $D"', 'ssh h "cd $D && make"', 'ssh h "ls > $F"', 'ssh h "$C"', 'ssh h "ls $(c)"',
         'D=$(c); ssh h "ls $D"', 'bash -c "ls $D"', 'time "(ls)" $X; $X', "for k in ${!m[@]}; do $k; done",

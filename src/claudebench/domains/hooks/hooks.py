@@ -215,7 +215,8 @@ async def pre_tool(  # noqa: PLR0917 - the services
     decided = await protect_other_agents(decision, call, context, is_watching=is_watching)
     decision = ALLOW if is_watching else _require_recording(decided, call, spool)
     took_us = (perf_counter_ns() - started) // 1000
-    summary = summarise_call(call) if is_quick(call) else await asyncio.to_thread(summarise_call, call)  # may parse
+    is_slow = not is_quick(call) and kind_of(call.tool, call.params) != "write"  # masking may parse a long line
+    summary = await asyncio.to_thread(summarise_call, call) if is_slow else summarise_call(call)
     dialog = AgentDialog(
         request.dialog if request.can_ask else "none", request.wait_ms, request.worker_task is not None
     )

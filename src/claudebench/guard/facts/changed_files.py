@@ -282,6 +282,7 @@ def replaced_trees(command: ShellCommand) -> list[str]:
         return [target] if any(map(_INTO_TARGET.fullmatch, command.words)) else [join(target, name) for name in names]
     found = [each.path for each in _PROGRAMS[command.program](command)] if command.program in EXTRACTORS else []
     found += [_value_of(_UNZIP_DIRECTORY, command.words)] if command.program == "unzip" else []
+    found = [path for path in found if command.directory or path != "."]  # a session may run in the home directory
     return [path for path in found if path and not path.rstrip("/").endswith((".local", ".local/share"))]  # programs
 
 

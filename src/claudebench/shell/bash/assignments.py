@@ -37,6 +37,8 @@ _COMPILER_VARIABLES = frozenset({  # the same, and often set to what another var
 })  # fmt: skip
 _COMMAND_SUFFIXES = ("EDITOR", "PAGER", "ASKPASS", "_WRAPPER", "_LAUNCHER", "_SSH")  # AWS_PAGER, KUBE_EDITOR, SVN_SSH
 _REBINDING_VARIABLES = frozenset({"BASH_ALIASES", "BASH_CMDS"})
+_EXPANDED_VARIABLES = re.compile(r"PS\d|R?PROMPT\d?|(BASH_)?ENV|MAILPATH")  # a shell expands their value again
+_NAMES_ELEMENT = re.compile(r"\w\[")  # arithmetic expands the subscript in a value such as `a[$(b)]`
 _NAME = re.compile(r"[A-Za-z_]\w*")
 _PLAIN_READ = re.compile(r"read(?: -[ers]+)*((?: [A-Za-z_]\w*)*)")
 _PLAIN_MAPFILE = re.compile(r"(?:mapfile|readarray) -t ([A-Za-z_]\w*)")
@@ -105,7 +107,7 @@ def _assign_array(visitor: Visitor, name: str, words: list[ShellWord], *, append
 
 
 def _store(visitor: Visitor, name: str, word: ExpandedWord, sources: tuple[IndexRange, ...]) -> None:
-    if has_substitution(word.text):
+    if has_substitution(word.text) and (_EXPANDED_VARIABLES.fullmatch(name) or _NAMES_ELEMENT.search(word.text)):
         visitor.state.mark_uncertain("a variable contains a quoted substitution")
     follow_command_variable(visitor, name, word.text)
     _follow_startup_file(visitor, name, word.text)

@@ -42,7 +42,7 @@ _RESERVED = frozenset({
 })  # fmt: skip
 _IN_UNKNOWN_DIRECTORY = re.compile(f"[{UNKNOWN}{UNKNOWN_NONEMPTY}](/[A-Za-z0-9_.+-]+)*/[A-Za-z0-9_+-][A-Za-z0-9_.+-]*")
 _PRINTS_DIRECTORY = re.compile(
-    r"(go env \w+|(brew|npm) (--prefix|prefix|root|bin)( -g)?|yarn (global )?(bin|dir)|git rev-parse --show-toplevel"
+    r"(go env \w+|(brew|npm) (--prefix|prefix|root|bin)( -g)?|yarn (global )?(bin|dir)"
     r"|(cd|dirname|realpath|readlink)( .*)?|pwd( -[LP])?|mktemp -d|(pyenv|rbenv) (root|prefix)|rustc --print sysroot"
     r"|java_home( .*)?|xcode-select -p|poetry env info (-p|--path))",
     re.DOTALL,

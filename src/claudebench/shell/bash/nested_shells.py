@@ -69,11 +69,11 @@ def visit_nested_script(
     """
     if command.words and (to_bash := _TO_BASH.get(command.name)):
         text = to_bash(text)
-    first_command, is_unclear = len(visitor.state.commands), has_unknown(text)
+    first_command = len(visitor.state.commands)
+    is_unclear = has_unknown(text) and not _has_harmless_values(visitor, command)
     if is_unclear:
         text = insert_variables(text)
-        is_unclear = not _has_harmless_values(visitor, command)
-        if is_unclear and not lenient:
+        if not lenient:
             visitor.state.mark_uncertain("a shell runs text that is known only at run time")
     if "~" in text and "HOME" in visitor.code:
         text = _QUOTED_HOME.sub(r"~\1", text)
@@ -102,7 +102,8 @@ def _has_harmless_values(visitor: Visitor, command: CommandBuilder) -> bool:
     """Whether all unknown text in a command is a word without shell syntax, as in `ssh h "cp a a.$(date +%F)"`."""
     ranges = (*command.value_sources, command.substitutions)
     sources = [" ".join(each.words) for start, end in ranges for each in visitor.state.commands[start:end]]
-    return bool(sources) and not command.unknown_variables and all(map(_PRINTS_WORD.fullmatch, sources))
+    is_printed = bool(sources) and not command.unknown_variables and all(map(_PRINTS_WORD.fullmatch, sources))
+    return is_printed or command.has_data_only
 
 
 def _is_read_only(command: ShellCommand) -> bool:

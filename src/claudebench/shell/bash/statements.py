@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 from claudebench.shell.bash.alternatives import each_alternative
 from claudebench.shell.bash.arrays import arguments
 from claudebench.shell.bash.commands import follow_command
-from claudebench.shell.bash.expansions import expand_arithmetic
 from claudebench.shell.bash.words import expand_unsplit, expand_word
 from claudebench.shell.command_builder import CommandBuilder, ExpandedWord, substitutions_of
 from claudebench.shell.limits import LOOP_VALUES_MAX
@@ -24,7 +23,6 @@ if TYPE_CHECKING:
 
     from claudebench.shell.scope import VariableValue
     from claudebench.shell.syntax.nodes import (
-        ArithmeticExpansion,
         CaseStatement,
         ConditionalExpression,
         ForLoop,
@@ -43,12 +41,6 @@ def visit_conditional(visitor: Visitor, node: ConditionalExpression) -> None:
     words = [expand_unsplit(visitor, word) for word in node.words]
     command = CommandBuilder([ExpandedWord("["), *words], wrappers=visitor.outer.wrappers)
     follow_command(visitor, command)
-
-
-def visit_arithmetic(visitor: Visitor, node: ArithmeticExpansion) -> None:
-    sure = visitor.sure
-    expand_arithmetic(visitor, node)
-    visitor.sure = sure
 
 
 def visit_group(visitor: Visitor, node: StatementGroup) -> None:

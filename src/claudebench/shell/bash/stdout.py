@@ -78,7 +78,7 @@ def printed_text(command: ShellCommand) -> str | None:
         return command.stdin
     if command.words[:-1] in (("which",), ("command", "-v")):  # the name is enough to recognise the program
         return words[-1]
-    return "." if program == "pwd" else None
+    return "." if program == "pwd" or command.words == ("git", "rev-parse", "--show-toplevel") else None
 
 
 def _echo_output(words: Sequence[str]) -> str | None:

@@ -65,6 +65,7 @@ _PLAIN_WORD = re.compile(
 _GLOB_QUALIFIERS = re.compile(
     r"(?<!=)\((?:[ND.@/*^,-]|[oO][nmLac]|[maL][Mwhmsk]?[-+]?\d+|\[-?\d+(?:,-?\d+)?\]|:t)+\)(?![^ \t\n;&|<>)])"
 )
+_FOLDER_GROUP = re.compile(r"(?<=[/\\])\(([\w-]+)(?:\\\\)?\)(?=/)")  # for zsh, `app/(shop)/a` is `app/shop/a`
 _NO_POSITION = -(2**30)
 
 
@@ -141,6 +142,9 @@ class BashWordParser(ABC):
         start = self.index
         parts: list[WordPart] = []
         self._read_unquoted(parts, _IN_WORD)
+        while not is_pattern and (folder := _FOLDER_GROUP.match(self.text, self.index)):
+            parts.append(self._literal(folder[1], folder.end()))
+            self._read_unquoted(parts, _IN_WORD)
         while is_pattern and self.text.startswith(("(", "|"), self.index):
             if not self.accept("|"):
                 self._read_brackets(parts, _IN_PATTERN_GROUP)
