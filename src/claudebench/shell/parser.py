@@ -38,9 +38,7 @@ def parse(line: str, language: Language = "bash") -> ShellScript:
 
 
 def _parse(line: str, language: Language) -> ShellScript:
-    if len(line) > LINE_BYTES_MAX or (
-        not line.isascii() and len(line.encode("utf-8", "surrogatepass")) > LINE_BYTES_MAX
-    ):
+    if len(line[: LINE_BYTES_MAX + 1].encode("utf-8", "surrogatepass")) > LINE_BYTES_MAX:
         return ShellScript((), (f"it is longer than {LINE_BYTES_MAX} bytes",), is_partial=True)
     state = ParseState()
     visitor = Visitor(line, state, Scope(), GRAMMAR)

@@ -150,9 +150,9 @@ class Scope(msgspec.Struct):
         return self.stdin.text, None if arguments.items is None else tuple([item.text for item in arguments.items])
 
     def mark_mentioned_uncertain(self, body: str) -> None:
-        """Mark every variable that a loop body mentions as uncertain, because an earlier iteration may have set it."""
+        """Mark every variable that a loop body may set as uncertain, because an earlier iteration may have done so."""
         for name, value in self.variables.items():
-            mentioned = _CHANGES_ARGUMENTS if name == ARGUMENTS else rf"(?<![\w$]){re.escape(name)}\b"
+            mentioned = _CHANGES_ARGUMENTS if name == ARGUMENTS else rf"(?<![\w$]){re.escape(name)}\b(?!}})"
             if re.search(mentioned, body):
                 self.variables[name] = value.as_uncertain
 

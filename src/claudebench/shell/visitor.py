@@ -169,11 +169,13 @@ class Visitor:
         return True
 
     def visit_statements(self, statements: Iterable[Statement]) -> None:
+        outer, self.conditional_changes = self.conditional_changes, {}  # `v=a && { b; $v; }` has the value
         for statement in statements:
             if not self.visit_statement(statement):
-                return
+                break
             if self.conditional_changes:
                 self.mark_changes_uncertain()
+        self.conditional_changes = outer
 
     def expand_parts(self, parts: Iterable[WordPart]) -> str:
         """Visit the commands in the parts of a word. Return its text, with quoted special characters marked."""

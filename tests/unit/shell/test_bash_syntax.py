@@ -41,6 +41,7 @@ PIECES = (
         ("v=$(command -v a); $v x", "command a"),
         ("v=$(cat <<'E'\nSee `a`.\nE\n); b \"$v\"", "cat b"),
         ("a | xargs -I{} sh -c 'b {}'", "a xargs sh b"),
+        ("a && v=b && for w in x y; do c; ${v} $w; done", "a c b c b"),
         ("set v (a x); b $v", "set a b fish a b"),
         ('ssh h "a x.$(date +%F)"', "date ssh a"),
     ],

@@ -68,7 +68,9 @@ REMOTE_WRAPPERS = frozenset({"ssh", "autossh", "sshpass", "kubectl", "oc"})
 _PART = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])")
 _FILE = re.compile(r"(.*/)?([^/]*?)(\.\w{1,4})?", re.DOTALL)
 _IGNORED_TEXT = re.compile(
-    r"/dev/(tty|sd|nvme|std|null|disk)|/usr/local/|/Users/|user@|live-?reload|(?i:\b(no|skip|without|ignore)[-_][\w-]+)"
+    r"(~|/home/[\w.-]+|/Users/[\w.-]+)/(?i:projects?|repos|sites)/"  # where people keep all their checkouts
+    r"|/dev/(tty|sd|nvme|std|null|disk)|/usr/local/|/Users/|user@|live-?reload"
+    r"|(?i:\b(no|skip|without|ignore)[-_][\w-]+)"
 )
 
 CODE_CHARS_MAX = 20_000

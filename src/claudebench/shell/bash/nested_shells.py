@@ -108,9 +108,7 @@ def _has_harmless_values(visitor: Visitor, command: CommandBuilder) -> bool:
 
 def _is_read_only(command: ShellCommand) -> bool:
     targets = "".join(redirect.target for redirect in command.redirects)
-    return command.program in _READ_ONLY_PROGRAMS and not any(
-        mark in targets for mark in (UNKNOWN, UNKNOWN_NONEMPTY, "$_")
-    )
+    return command.program in _READ_ONLY_PROGRAMS and not has_unknown(targets) and "$_" not in targets
 
 
 def _scope_of(visitor: Visitor, command: CommandBuilder, arguments: Sequence[ExpandedWord] | None) -> Scope:
