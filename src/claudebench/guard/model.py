@@ -77,7 +77,7 @@ class Decision(msgspec.Struct, frozen=True):
         """The reason for a person. One that begins in lower case loses its last sentence, the advice for the model."""
         reason = (self.reason or "").removesuffix(f" [{self.command}]")
         text = found[0] if (found := _BEFORE_ADVICE.match(reason)) else reason
-        return text[:1].upper() + text[1:]
+        return text[:1].upper() + text[1:] if text.partition(" ")[0].isalpha() else text  # not `claude-2`
 
 
 class SharedEffects(msgspec.Struct, frozen=True):

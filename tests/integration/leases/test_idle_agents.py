@@ -148,7 +148,7 @@ async def test_discarding_the_changes_of_another_agent_asks(asking: RawClient, s
     for command, files in losses.items():
         answer = await second.shell(command)
         assert answer.decision == "ask", command
-        assert f"changes that {first.name} made to {files}." in answer.text, command
+        assert f"changes that {first.name} made to {files}" in answer.text, command
     for command in (
         "git restore cart.py",
         "git restore --staged src",

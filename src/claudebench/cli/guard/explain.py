@@ -293,7 +293,7 @@ def _shorten(text: str) -> str:
 @json_option
 def run_corpus(file: Path, cwd: Path, json: bool) -> int:
     """Compare the guard's decisions with the expected ones in a file. Exits with 1 if any differ."""
-    cases = parse_corpus(read_rule_text(file), str(file))
+    cases = parse_corpus(read_rule_text(file, bytes_max=16 * 2**20), str(file))
     guard = Guard(load_rules(cwd).rules)
     failed = [failure for case in _with_progress(cases, json=json) if (failure := _find_failure(guard, case))]
     if json:

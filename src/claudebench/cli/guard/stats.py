@@ -60,7 +60,7 @@ def stats(client: TerminalClient, since: str, json: bool) -> None:
 @click.argument("rule", help="Id of the rule.")
 @click.option("--undo", is_flag=True, help="Let the rule ask again.")
 def silence(rule: str, undo: bool) -> None:
-    """Let a rule warn the agent instead of asking you, in every repository."""
+    """Let a rule warn the agent instead of asking you."""
     override = OVERRIDE.format(rule)
 
     def change(text: str) -> str:

@@ -80,7 +80,7 @@ _IMPORT = re.compile(
     r"(?:new\s+)?\(?(?:import|from|require|use|using|library)\W{1,3}([\w@/.:-]+)"
 )
 _IMPORT_OPTION = re.compile(r"-[rM]([\w:/-]{3,})")
-_LONG_STRING = re.compile(r"(?s)('{3}|\"{3})(?:(?!\1).)*+\1")  # often the text of a file that the code edits
+_LONG_STRING = re.compile(r"(?s)('{3}|\"{3})(?>(?:(?!\1).)*)\1")  # often the text of a file that the code edits
 _PACKAGE = re.compile(r"\b(?:new\s+([\w\\]+)|([\w.]++)::)")  # in PHP and R
 _CALL = re.compile(
     r"(?<!def )(?<!function )\b([A-Za-z_]\w*+)[!?]?(?=\(|\s?\{|[!?][\s;\"')}]|[!?]?$)|&:(\w+)|\.(\w+)(?=\s+[\"'])"
