@@ -31,10 +31,10 @@ from claudebench.domains.hooks.questions import AgentDialog, CallQuestions, desc
 from claudebench.domains.leases.model import GIVE_BACK, NOT_CHECKED, WAIT
 from claudebench.domains.tasks.model import task_number
 from claudebench.errors import ClaudeBenchError, join_names
-from claudebench.guard.facts.tools import is_quick, kind_of
+from claudebench.guard.facts.tools import kind_of
 from claudebench.guard.model import ALLOW, STRICTNESS, Decision, ToolCall
 from claudebench.guard.rules.rule_loader import RuleLoader
-from claudebench.guard.secrets.call_summary import describe_call, summarise_call
+from claudebench.guard.secrets.call_summary import describe_call, is_slow_to_summarise, summarise_call
 from claudebench.guard.secrets.redaction import masked
 
 if TYPE_CHECKING:
@@ -215,8 +215,7 @@ async def pre_tool(  # noqa: PLR0917 - the services
     decided = await protect_other_agents(decision, call, context, is_watching=is_watching)
     decision = ALLOW if is_watching else _require_recording(decided, call, spool)
     took_us = (perf_counter_ns() - started) // 1000
-    is_slow = not is_quick(call) and kind_of(call.tool, call.params) != "write"  # masking may parse a long line
-    summary = await asyncio.to_thread(summarise_call, call) if is_slow else summarise_call(call)
+    summary = await asyncio.to_thread(summarise_call, call) if is_slow_to_summarise(call) else summarise_call(call)
     dialog = AgentDialog(
         request.dialog if request.can_ask else "none", request.wait_ms, request.worker_task is not None
     )

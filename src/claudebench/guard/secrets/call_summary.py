@@ -19,7 +19,7 @@ from claudebench.guard.facts.tools import (
     paths_of,
 )
 from claudebench.guard.model import ToolCall
-from claudebench.guard.secrets.redaction import mask_json, masked
+from claudebench.guard.secrets.redaction import find_candidates, mask_json, masked
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -57,6 +57,11 @@ def summarise_call(call: ToolCall) -> dict[str, Any]:
         return {"input": _json(mask_json(params)).decode()[:TEXT_MAX]}
     text = encoded[: TEXT_MAX + MASKING_MARGIN + 1].decode(errors="ignore")
     return {"input": mask_start(text.replace("\\n", "\n"))}  # a command is recognised at the start of its line
+
+
+def is_slow_to_summarise(call: ToolCall) -> bool:
+    """Whether a command line may have a secret. It is then parsed again, which can take a tenth of a second."""
+    return bool(find_candidates("\n".join(lines_of(_shorten(call).params))[: TEXT_MAX + MASKING_MARGIN]))
 
 
 def _shorten(call: ToolCall) -> ToolCall:

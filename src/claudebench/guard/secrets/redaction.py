@@ -12,6 +12,7 @@ from __future__ import annotations
 import re
 import shlex
 from base64 import b64decode
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Literal
 
 from claudebench.core.telemetry.secret_names import MASK, is_secret_name
@@ -116,7 +117,9 @@ def masked(text: str, language: CodeLanguage | None = None) -> str:
     return _replace(text, _find_secrets(text, language), MASK)
 
 
-def _find_secrets(text: str, language: CodeLanguage | None) -> list[TextSpan]:
+@lru_cache(maxsize=64)  # a hook asks before it masks
+def find_candidates(text: str) -> list[TextSpan]:
+    """Return the spans that look like secrets, before any is left visible to show a command."""
     spans = find_argument_secrets(text)
     spans += [found.span() for found in _RANDOM.finditer(text) if _is_random(found[0])]
     if regex.search(_HINT, text):
@@ -124,7 +127,11 @@ def _find_secrets(text: str, language: CodeLanguage | None) -> list[TextSpan]:
         for whole, part in ((_PRIVATE_KEY, _KEY_LINE), (_COOKIES, _COOKIE_VALUE)):  # a command line loses only parts
             spans += [found.span(1) for outer in whole.finditer(text) for found in part.finditer(text, *outer.span())]
     # A reason quotes a command that is masked already. What follows its masks must stay visible.
-    spans = [(start, end) for start, end in spans if start < end and not text.startswith(MASK, start)]
+    return [(start, end) for start, end in spans if start < end and not text.startswith(MASK, start)]
+
+
+def _find_secrets(text: str, language: CodeLanguage | None) -> list[TextSpan]:
+    spans = find_candidates(text)
     return _keep_commands_visible(text, spans, language) if spans and language else spans
 
 
