@@ -59,7 +59,7 @@ QUICK_MARKS_MAX = 8  # in all strings together: a command or an expansion takes 
 # an absolute path outside of the usual places, which can be on a network drive
 _OTHER_DRIVE = re.compile(r"(?<![\w.*?:/~-])/(?!(?:dev|tmp|etc|usr|bin|var)\b)\w")
 _MARKS = re.compile(r"[;|&\n$`(<>{=]")  # begin commands and expansions
-_REPEATS = re.compile(r"function|parallel|xargs|\bdo\b")  # few words then run hundreds of commands
+_REPEATS = re.compile(r"function|parallel|xargs|\sin(\s+[^\s;]+){8}.*\sdo\s", re.DOTALL)  # may run hundreds of commands
 _WORD_START = re.compile(r"(?<=[a-z0-9])(?=[A-Z])")  # in camelCase
 _RUNS_LINES = re.compile(
     r"(?:^|[_.:/-])(?:bash|sh|zsh|shell|terminal|exec|execute|command|cmd|process|console|powershell|pwsh|applescript"
@@ -95,7 +95,7 @@ _DELETES_PATH = re.compile(
 
 
 def is_quick(call: ToolCall) -> bool:
-    """Whether a decision takes about a millisecond at most: few strings, commands and expansions, no loops.
+    """Whether a decision takes about a millisecond at most: few strings, commands and expansions, no long loops.
 
     Paths on other drives may not answer, so absolute ones must be in the folder of the call or in a usual place.
     """

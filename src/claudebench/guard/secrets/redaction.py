@@ -117,7 +117,7 @@ def masked(text: str, language: CodeLanguage | None = None) -> str:
     return _replace(text, _find_secrets(text, language), MASK)
 
 
-@lru_cache(maxsize=64)  # a hook asks before it masks
+@lru_cache(maxsize=4)  # a hook asks before it masks
 def find_candidates(text: str) -> list[TextSpan]:
     """Return the spans that look like secrets, before any is left visible to show a command."""
     spans = find_argument_secrets(text)

@@ -38,20 +38,13 @@ def expand_word(visitor: Visitor, word: ShellWord) -> list[ExpandedWord]:
     first = len(visitor.state.commands)
     raw, sure = _resolve(visitor, word)
     inner = visitor.state.commands_since(first)
-    texts = _expand_word_braces(visitor, raw) if "{" in raw else [raw]
-    if len(texts) > WORDS_MAX:
+    texts = expand_braces(raw) if 0 < raw.count("{") <= BRACES_MAX else [raw]
+    if len(texts) > WORDS_MAX or raw.count("{") > BRACES_MAX:
         visitor.state.mark_partial("a brace expansion has too many words")
     pieces: Iterable[str] = chain.from_iterable(map(split_fields, texts[:WORDS_MAX]))
     if sure and not any(part.is_quoted for part in word.parts):
         pieces = filter(None, pieces)
     return [ExpandedWord(remove_marks(p), word.start, sure and not has_unknown(p), inner) for p in pieces]
-
-
-def _expand_word_braces(visitor: Visitor, raw: str) -> list[str]:
-    if raw.count("{") <= BRACES_MAX:
-        return expand_braces(raw)
-    visitor.state.mark_partial("a word has too many braces")
-    return [raw]
 
 
 def expand_braces(raw: str) -> list[str]:

@@ -106,13 +106,6 @@ class _StatementParser(BashWordParser):
             statements.append(BackgroundJob(statement) if token == "&" else statement)
         return statements
 
-    def _read_block(self, *ends: str) -> list[Statement]:
-        """Read statements, of which there must be one."""
-        statements = self.read_statements(*ends)
-        if not statements:
-            self.fail("a command is missing")
-        return statements
-
     def _read_list(self, token: str) -> tuple[Statement, str]:
         """Read pipelines, beginning at `token`. Also return the token after them."""
         members: list[tuple[str, Statement]] = []
@@ -234,16 +227,16 @@ class _StatementParser(BashWordParser):
         return statement
 
     def _read_until(self, end: str) -> list[Statement]:
-        statements = self._read_block(end)
+        statements = self.read_statements(end)
         self._require(end)
         return statements
 
     def _read_if(self) -> IfStatement:
-        branches = [(self._read_until("then"), self._read_block("elif", "else", "fi"))]
+        branches = [(self._read_until("then"), self.read_statements("elif", "else", "fi"))]
         while self._take("elif"):
-            branches.append((self._read_until("then"), self._read_block("elif", "else", "fi")))
+            branches.append((self._read_until("then"), self.read_statements("elif", "else", "fi")))
         if self._take("else"):
-            branches.append(([], self._read_block("fi")))
+            branches.append(([], self.read_statements("fi")))
         self._require("fi")
         return IfStatement(branches)
 
