@@ -253,12 +253,13 @@ class PathClassifier:
 
     def reaches_secrets(self, tree: str, directory: str, only: list[str], skipped: list[str]) -> bool:
         """Whether a walk that reads `only` such files, if any are given, and no `skipped` folder finds a secret."""
+        if only and not matches_name(only, _SECRET_NAMES):
+            return False
         top = self.real(tree, directory).rstrip("/").replace("/*", "/[!.]*")  # `*` matches no hidden name
         top, depth = self._directories.respell(top) if self.ignores_case else top, top.count("/")
         # The default of macOS is left out: it is not hidden, and a server that uses it has it in `own_directories`.
         below = [data for data in self._directories.data[:-1] if data.count("/") >= depth and _begin_alike(top, data)]
-        is_entered = any(not matches_name(skipped, data.split("/")[depth + 1 :]) for data in below)
-        return is_entered and (not only or matches_name(only, _SECRET_NAMES))
+        return any(not matches_name(skipped, data.split("/")[depth + 1 :]) for data in below)
 
     def classify_replaced(self, tree: str, directory: str) -> frozenset[PathClass]:
         """Return the classes of the files of the guard and the agents that a copy to this path can replace."""

@@ -45,11 +45,10 @@ def summarise_call(call: ToolCall) -> dict[str, Any]:
 
     Of a long patch, only the files in its first 65,536 characters are returned.
     """
-    short = _shorten(call)
-    kind = kind_of(call.tool, short.params)
-    if kind == "shell" and (lines := lines_of(short.params)):
-        return {"command": mask_start("\n".join(lines), language_of(call))}
-    if kind == "write" and (paths := paths_of(short)):
+    kind = kind_of(call.tool, call.params)
+    if kind == "shell" and (text := _command_text(call)) is not None:
+        return {"command": mask_start(text, language_of(call))}
+    if kind == "write" and (paths := paths_of(_shorten(call))):
         return {"paths": [mask_start(str(path)) for path in paths[:PATHS_MAX]]}
     params = _cut(call.params)
     encoded = _json(params)
@@ -61,7 +60,14 @@ def summarise_call(call: ToolCall) -> dict[str, Any]:
 
 def is_slow_to_summarise(call: ToolCall) -> bool:
     """Whether a command line may have a secret. It is then parsed again, which can take a tenth of a second."""
-    return bool(find_candidates("\n".join(lines_of(_shorten(call).params))[: TEXT_MAX + MASKING_MARGIN]))
+    return bool(find_candidates((_command_text(call) or "")[: TEXT_MAX + MASKING_MARGIN]))
+
+
+def _command_text(call: ToolCall) -> str | None:
+    params = call.params
+    if isinstance(params, dict) and params.keys() - NOTE_FIELDS == {"command"} and isinstance(params["command"], str):
+        return params["command"]  # most calls
+    return "\n".join(lines) if (lines := lines_of(_shorten(call).params)) else None
 
 
 def _shorten(call: ToolCall) -> ToolCall:

@@ -34,9 +34,8 @@ def visit_declaration(visitor: Visitor, node: DeclarationCommand) -> None:
             visitor.scope.hide(name)
     command.assignments = [pair for each in node.assignments for pair in assign(visitor, each)]
     command.substitutions = visitor.state.commands_since(first)
-    for quoted in (_ASSIGNED.fullmatch(word.text) for word in words[1:] if "=" in word.text):  # `export "A=b"`
-        if quoted:
-            visitor.scope.assign(quoted[1], quoted[2], sure=False)
+    for quoted in filter(None, (_ASSIGNED.fullmatch(word.text) for word in words if "=" in word.text)):
+        visitor.scope.assign(quoted[1], quoted[2], sure=False)  # `export "A=b"`
     _check_attributes(visitor, command)
     _export(visitor, command)
     add_command(visitor, command)

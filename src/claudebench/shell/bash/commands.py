@@ -23,7 +23,6 @@ from claudebench.shell.bash.written_files import (
     texts_of,
 )
 from claudebench.shell.command_builder import CommandBuilder, ExpandedWord, Stdin, substitutions_of
-from claudebench.shell.limits import COMMANDS_MAX
 from claudebench.shell.model import EMPTY_RANGE, UNKNOWN, UNKNOWN_NONEMPTY, ShellCommand
 
 if TYPE_CHECKING:
@@ -116,13 +115,12 @@ def _follow_with_assignments(visitor: Visitor, command: CommandBuilder) -> None:
 
 
 def follow_command(visitor: Visitor, command: CommandBuilder) -> None:
-    if len(visitor.state.commands) > COMMANDS_MAX:
-        visitor.state.mark_partial("it is nested too deeply or runs too many commands")
+    if visitor.state.exceeds_step_limit():
         return
-    _check_words(visitor, command)
     add_command(visitor, command)
     if not command.words:
         return
+    _check_words(visitor, command)
     _follow_program(visitor, command)
     if visitor.state.files:
         _use_written_files(visitor, command)
@@ -175,8 +173,6 @@ def _add_written_input(visitor: Visitor, command: CommandBuilder) -> None:
 
 
 def _check_words(visitor: Visitor, command: CommandBuilder) -> None:
-    if not command.words:
-        return
     name = command.words[0]
     if _GLOB.search(name.text) and name.text != "[":
         is_known = bool(_BUILT_PROGRAM.fullmatch(name.text)) and not visitor.scope.directory

@@ -16,7 +16,7 @@ from claudebench.shell.command_builder import CommandBuilder, ExpandedWord, subs
 from claudebench.shell.limits import LOOP_VALUES_MAX
 from claudebench.shell.model import UNKNOWN, UNKNOWN_NONEMPTY
 from claudebench.shell.scope import UNKNOWN_VALUE
-from claudebench.shell.syntax.nodes import LiteralText, SimpleCommand
+from claudebench.shell.syntax.nodes import SimpleCommand
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -94,11 +94,9 @@ def visit_case(visitor: Visitor, node: CaseStatement) -> None:
         scope.variables, scope.directory = dict(start), directory
         visitor.visit_statements(item.statements)
         ends.append(scope.variables)
-    match node.items[-1].patterns[0].parts if node.items else None:
-        case [LiteralText("*", is_quoted=False)]:
-            scope.variables = _merge_branches(ends)
-        case _:
-            scope.variables = _merge_branches([*ends, start])
+    last = node.items[-1].patterns[0] if node.items else None
+    matches_all = last is not None and last.literal == "*" and not last.parts[0].is_quoted
+    scope.variables = _merge_branches(ends if matches_all else [*ends, start])
 
 
 def _merge_branches(branches: Sequence[dict[str, VariableValue]]) -> dict[str, VariableValue]:
