@@ -31,7 +31,7 @@ def call(caller: Visitor, name: str, command: CommandBuilder) -> None:
     caller.scope.exported |= exported
     stdin, caller.scope.stdin = caller.scope.stdin, command.stdin or caller.scope.stdin
     for visitor, function in list(caller.state.functions[name]):
-        if _may_follow(visitor, function, arguments):
+        if not caller.state.exceeds_step_limit() and _may_follow(visitor, function, arguments):
             outer, visitor.scope = visitor.scope, caller.scope
             with caller.scope.local_variables():
                 caller.scope.hide(ARGUMENTS)
