@@ -120,7 +120,7 @@ async def measure_recovery(report: Callable[[str], None], completed: Callable[[i
     measured_at, machine, plan = datetime.now(UTC), describe_machine(), separate_faults()
     progress = DrillProgress(report, lambda tasks: completed(tasks, plan.tasks))
     drill = await Drill(plan, SEED, progress).run()
-    report("A service fails until its circuit opens, and a queue gets 100,000 tasks.")
+    report("A service fails until its circuit opens, and a queue is filled to its limit.")
     try:
         with tempfile.TemporaryDirectory(prefix="claudebench-recovery-") as folder:
             async with DrillFleet(Plan(workers=2), Path(folder), random.Random(SEED)) as fleet:  # noqa: S311 - repeatable

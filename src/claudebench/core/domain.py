@@ -177,7 +177,7 @@ def _services(server: Services) -> Iterable[object]:
         switchover,
         CircuitStore(connection, given_ms),
         ResilienceService(connection.was_silent, server.settings.limits == "on", start_workspace),
-        LoopDetector(server.settings.limits == "on"),
+        LoopDetector(is_enabled=server.settings.limits == "on"),
         LogTrimmer(connection, workspace_names, server.settings.retain_days, given_ms),
     )
 

@@ -19,6 +19,7 @@ from claudebench.core.resilience.resilience_service import ResilienceService
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection
 from claudebench.domains.resilience.limits import SCRIPTS, LimitOverrides, parse_rate
+from claudebench.domains.tasks.model import QUEUE_MAX
 from claudebench.errors import Conflict, InvalidParams, NotFound, RateLimited, TimedOut, Unauthorized, Unavailable
 from claudebench.testing import RawClient, Server, eventually, serve
 
@@ -200,6 +201,38 @@ async def test_agent_in_a_loop_is_refused(asking: RawClient) -> None:
     await session.use("add_tasks", tasks=[{"text": "again"}] * 30)
     with pytest.raises(RateLimited, match="in a loop"):
         await session.use("add_tasks", tasks=[{"text": "new"}, {"text": "again"}])
+
+
+async def test_agent_that_changes_the_title_is_refused(shared: Server, asking: RawClient, tmp_path: Path) -> None:
+    """After 500 different tasks, `task create` fails in the shell of that agent, and still works for a person."""
+    call = {"jsonrpc": "2.0", "method": "task.create", "metadata": {"sessionId": "looping"}}
+    await asking.rpc([{**call, "id": number, "params": {"text": f"step {number}"}} for number in range(500)])
+    person = {"CLAUDEBENCH_URL": shared.url, "CLAUDEBENCH_WORKSPACE": workspace_of(asking)}
+
+    refused, created = [
+        await run_command(tmp_path, "task", "create", "more", environment=person | {"CLAUDE_CODE_SESSION_ID": session})
+        for session in ("looping", "")
+    ]
+
+    assert "in a loop" in refused.err
+    assert created.out == "t-501\n"
+
+
+async def test_producer_meets_no_default_limit(asking: RawClient) -> None:
+    """Each command that programs repeat admits 100,000 calls at once, and the queue has room for twice as many."""
+    call = {"jsonrpc": "2.0", "method": "task.create"}
+    for first in (0, 1_000):
+        await asking.rpc(
+            [{**call, "id": number, "params": {"text": f"file {first + number}"}} for number in range(1_000)]
+        )
+
+    assert (await asking.call("task.count"))["pending"] == 2_000
+    assert QUEUE_MAX >= 200_000
+    for command in (
+        "task.create", "task.get", "task.wait", "task.claim", "task.complete", "event.publish", "system.quorum.vote",
+        "fleet.report", "system.batch.process", "state.sync",
+    ):  # fmt: skip
+        assert all(each["burst"] >= 100_000 for each in (await limits_of(asking, command))["limits"]), command
 
 
 async def test_server_without_limits(tmp_path: Path) -> None:

@@ -263,13 +263,15 @@ def _run_command(command: RequestCommand, fields: list[RequestField], /, **value
 
 
 def _call(client: TerminalClient, command: RequestCommand, metadata: dict[str, Any], params: dict[str, Any]) -> Any:
-    from claudebench.cli.client import call_in_session
+    from claudebench.cli.client import SESSION_VARIABLE, call_in_session
 
     if command.for_worker and (task := os.environ.get("CLAUDEBENCH_TASK")) and params.get("id", task) == task:
         epoch = parse_value(os.environ.get("CLAUDEBENCH_EPOCH") or "null")
         return client.call(command.for_worker, metadata, **params | {"id": task, "epoch": epoch})
     if command.in_session:
         return call_in_session(client, command.command, metadata, params)
+    if command.command == "task.create" and (session := os.environ.get(SESSION_VARIABLE)):
+        metadata["sessionId"] = session  # so that the server can tell an agent in a loop from a script
     return client.call(command.command, metadata, **params)
 
 

@@ -83,7 +83,8 @@ class CallDemands:
         if error.data.get("reason") == "rate":
             for quota in self.find(call).quotas:
                 if quota.name == error.data.get("limit"):
-                    error.data |= {"burst": quota.burst, "intervalMs": round(quota.interval_s * 1000)}
+                    interval_ms = quota.interval_s * 1000
+                    error.data |= {"burst": quota.burst, "intervalMs": round(interval_ms) or round(interval_ms, 6)}
 
     def _make_quota(self, rate: RateLimit, call: PolicyCall) -> Quota:
         # Only equal limits share their calls, so the name includes the limit. Refused callers can read it, too.

@@ -135,7 +135,8 @@ class Retry:
             raise ValueError(f"attempts and first_s must be positive: {self}")
 
 
-DEFAULT_RATE = RateLimit(100, per_s=1.0, burst=1_000)
+DEFAULT_RATE = RateLimit(20_000, per_s=1.0, burst=100_000)  # about what one store can do
+COSTLY_RATE = RateLimit(100, per_s=1.0, burst=1_000)
 
 
 @dataclass(frozen=True, slots=True)
@@ -186,7 +187,10 @@ UNLIMITED = Policy(rate=None, breaker=None, timeout_s=None)
 operator who resets a circuit must not need one."""
 WAITING = Policy(timeout_s=70.0)
 """For queries that can wait up to a minute for something to happen."""
-LONG = Policy(timeout_s=TIMEOUT_MAX_S)
+COSTLY = Policy(rate=COSTLY_RATE)
+"""For commands that can cost as much as hundreds of others, such as searches and long lists."""
+COSTLY_WAITING = Policy(rate=COSTLY_RATE, timeout_s=WAITING.timeout_s)
+LONG = Policy(rate=COSTLY_RATE, timeout_s=TIMEOUT_MAX_S)
 """For commands that read or write much data."""
 
 

@@ -1,4 +1,4 @@
-"""Detects agents in a loop: callers that create the same task again and again.
+"""Detects agents in a loop: callers that create the same task again and again or never stop creating tasks.
 
 No rate limit stops them, because they make only a few calls per second. Each server counts the calls that it receives.
 """
@@ -20,27 +20,62 @@ if TYPE_CHECKING:
     from claudebench.core.rpc.context import Caller
 
 _encode = msgspec.json.Encoder().encode
-REPEATS_MAX = 30
-WITHIN_S = 60.0
-TASKS_MAX = 5_000
-LOOP_DETECTED = (
+REPEATS_MAX, REPEATS_WITHIN_S = 30, 60.0
+AGENT_TASKS_MAX, AGENT_TASKS_WITHIN_S = 500, 3600.0
+KEYS_MAX = 5_000
+TASK_REPEATED = (
     f"this task was created {REPEATS_MAX} times within a minute, so an agent seems to be in a loop; stop creating it. "
     "If you do need that many equal tasks, give each its own text, label or metadata"
 )
-"""The error has no `retryAfterMs`, because clients repeat calls that have one."""
+TOO_MANY_TASKS = (
+    f"an agent session can create {AGENT_TASKS_MAX} tasks within an hour, so this one seems to be in a loop; stop "
+    "creating tasks. If you do need that many, write them to a file for `claudebench task import`"
+)
+TimedCall = tuple[float, str]  # the time and the idempotency key
 
 
 @dataclass(slots=True)
+class RecentCalls:
+    """Admits `limit` calls for each key within `within_s`. Above `KEYS_MAX`, the key used longest ago is forgotten."""
+
+    limit: int
+    within_s: float
+    refusal: str
+    _calls: dict[int, list[TimedCall]] = field(default_factory=dict)
+
+    def add(self, key: int, call: TimedCall) -> None:
+        """Count a call, unless it repeats one with the same idempotency key.
+
+        Raises:
+            RateLimited: the limit is reached. The error has no `retryAfterMs`, because clients would repeat the call.
+        """
+        calls = self._calls.pop(key, None)
+        if calls is None:
+            self._calls[key] = [call]
+            if len(self._calls) > KEYS_MAX:
+                del self._calls[next(iter(self._calls))]
+            return
+        now_s, idempotency_key = call
+        # Stored last, because the first key is forgotten when there are too many.
+        self._calls[key] = calls = [each for each in calls if each[0] > now_s - self.within_s]
+        if idempotency_key and any(each[1] == idempotency_key and each is not call for each in calls):
+            return  # the store returns the reply of the first call
+        if len(calls) >= self.limit:
+            raise RateLimited(self.refusal, reason="loop")
+        calls.append(call)
+
+    def remove(self, key: int, call: TimedCall) -> None:
+        if key in self._calls:
+            self._calls[key] = [other for other in self._calls[key] if other is not call]
+
+
 class LoopDetector:
-    """Counts how often each caller created each task within a minute.
+    """Counts the equal tasks of each caller, and all tasks of each agent session. `clock` returns seconds."""
 
-    Above `TASKS_MAX` different tasks, the one that was created longest ago is forgotten. `clock` returns seconds; tests
-    replace it.
-    """
-
-    is_enabled: bool = True
-    clock: Callable[[], float] = monotonic
-    _calls: dict[int, list[tuple[float, str]]] = field(default_factory=dict)  # times and idempotency keys
+    def __init__(self, *, is_enabled: bool = True, clock: Callable[[], float] = monotonic) -> None:
+        self._is_enabled, self._clock = is_enabled, clock
+        self._equal = RecentCalls(REPEATS_MAX, REPEATS_WITHIN_S, TASK_REPEATED)
+        self._of_agents = RecentCalls(AGENT_TASKS_MAX, AGENT_TASKS_WITHIN_S, TOO_MANY_TASKS)
 
     @contextmanager
     def watch(self, caller: Caller, tasks: Sequence[object]) -> Iterator[None]:
@@ -50,34 +85,22 @@ class LoopDetector:
         `system.batch.process` do not count either: whoever writes a file with equal tasks wants them.
 
         Raises:
-            RateLimited: the caller has created one of the tasks 30 times within a minute.
+            RateLimited: the caller has created one of the tasks 30 times within a minute, or it is an agent session
+                that has created 500 tasks within an hour.
         """
-        call = (self.clock(), caller.metadata.idempotency_key)
-        is_counted = self.is_enabled and caller.transport and caller.batch_creator is None
-        hashes = [hash((caller.workspace, caller.limit_key, _encode(each))) for each in tasks] if is_counted else ()
+        call = (self._clock(), caller.metadata.idempotency_key)
+        counted: list[tuple[RecentCalls, int]] = []
+        if tasks and self._is_enabled and caller.transport and caller.batch_creator is None:
+            creator = (caller.workspace, caller.limit_key)
+            counted = [(self._equal, hash((creator, _encode(each)))) for each in tasks]
+            if caller.transport == "mcp" or caller.metadata.session_id:
+                counted += [(self._of_agents, hash(creator))] * len(tasks)
         try:
-            for each in hashes:
-                self._count(each, call)
+            for calls, key in counted:
+                calls.add(key, call)
             yield
         except ClaudeBenchError as error:
             if error.outcome == "not_done":
-                for each in hashes:
-                    if each in self._calls:
-                        self._calls[each] = [other for other in self._calls[each] if other is not call]
+                for calls, key in counted:
+                    calls.remove(key, call)
             raise
-
-    def _count(self, task: int, call: tuple[float, str]) -> None:
-        calls = self._calls.pop(task, None)
-        if calls is None:
-            self._calls[task] = [call]
-            if len(self._calls) > TASKS_MAX:
-                del self._calls[next(iter(self._calls))]
-            return
-        now_s, key = call
-        # Stored last, because the first task is forgotten when there are too many.
-        self._calls[task] = calls = [each for each in calls if each[0] > now_s - WITHIN_S]
-        if key and any(each[1] == key and each is not call for each in calls):
-            return  # the store returns the reply of the first call
-        if len(calls) >= REPEATS_MAX:
-            raise RateLimited(LOOP_DETECTED, reason="loop")
-        calls.append(call)

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from claudebench.core.log.kinds import KINDS
 from claudebench.core.patterns.label import Consistency
+from claudebench.core.resilience.policy import COSTLY
 from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context
@@ -104,7 +105,7 @@ class ActivityReader:
             task.exception()  # a call that still waits raises it
 
 
-@handler("event.activity", consistency=Consistency.DERIVED, changes=False)
+@handler("event.activity", consistency=Consistency.DERIVED, changes=False, policy=COSTLY)
 async def activity(
     request: model.ActivityRequest, context: Context, reader: ActivityReader, workspaces: Workspaces
 ) -> model.RecentActivity:
@@ -135,7 +136,7 @@ async def activity(
     )
 
 
-@handler("session.timeline", consistency=Consistency.DERIVED, changes=False)
+@handler("session.timeline", consistency=Consistency.DERIVED, changes=False, policy=COSTLY)
 async def timeline(
     request: model.TimelineRequest, context: Context, reader: ActivityReader, workspaces: Workspaces
 ) -> model.SessionTimeline:

@@ -10,7 +10,7 @@ from msgspec import UNSET
 from claudebench.core.log.event import EventPayload, EventType
 from claudebench.core.log.stream import EventLog
 from claudebench.core.patterns.label import Consistency
-from claudebench.core.resilience.policy import LONG, WAITING
+from claudebench.core.resilience.policy import COSTLY_WAITING, LONG
 from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context
@@ -100,7 +100,7 @@ async def verify(request: model.AuditVerifyRequest, context: Context, audit: Aud
     )
 
 
-@handler("audit.tail", consistency=Consistency.DERIVED, changes=False, operator=True, policy=WAITING)
+@handler("audit.tail", consistency=Consistency.DERIVED, changes=False, operator=True, policy=COSTLY_WAITING)
 async def tail(request: model.AuditTailRequest, context: Context, audit: AuditService) -> model.AuditPage:
     """Return the newest rows of the audit, or those after a given row."""
     writer = await audit.wait_for(context.workspace, request)

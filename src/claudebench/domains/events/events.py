@@ -19,7 +19,7 @@ from claudebench.core.log.type_filter import compile_filter
 from claudebench.core.patterns.label import Consistency, Pattern
 from claudebench.core.record.queries import RecordQueries
 from claudebench.core.record.tables import EVENT_ROWS
-from claudebench.core.resilience.policy import Cache, Policy
+from claudebench.core.resilience.policy import COSTLY, Cache, Policy
 from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context
@@ -41,7 +41,7 @@ RECORD_ROWS = 100  # read at a time, since a payload can have 64 KiB
 _encode = msgspec.json.Encoder().encode
 
 
-@handler("event.list", consistency=Consistency.ORDERED, changes=False)
+@handler("event.list", consistency=Consistency.ORDERED, changes=False, policy=COSTLY)
 async def list_(request: model.EventList, context: Context, log: EventLog) -> model.EventListResult:
     """List events, oldest first, from the beginning of the log or after a position."""
     log.catalogue.check_patterns(request.types, "types")
@@ -51,7 +51,7 @@ async def list_(request: model.EventList, context: Context, log: EventLog) -> mo
     return reply
 
 
-@handler("event.search", consistency=Consistency.ORDERED, changes=False)
+@handler("event.search", consistency=Consistency.ORDERED, changes=False, policy=COSTLY)
 async def search(
     request: model.EventSearchRequest, context: Context, log: EventLog, record: RecordQueries
 ) -> model.EventSearchResult:

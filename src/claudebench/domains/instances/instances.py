@@ -10,7 +10,7 @@ from msgspec import UNSET, UnsetType
 
 from claudebench.core.log.event import EventPayload, EventType
 from claudebench.core.patterns.label import Consistency
-from claudebench.core.resilience.policy import UNLIMITED
+from claudebench.core.resilience.policy import COSTLY, UNLIMITED
 from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Change, Context
@@ -218,7 +218,7 @@ async def set_pause(request: model.SetPauseRequest, context: Context, instances:
     return context.record_change(change)
 
 
-@handler("instance.list", consistency=LINEARIZABLE, changes=False)
+@handler("instance.list", consistency=LINEARIZABLE, changes=False, policy=COSTLY)
 async def list_(request: model.ListInstances, context: Context, instances: InstanceStore) -> model.Instances:
     """Return the registered instances, including those that went offline in the last 24 hours."""
     return model.Instances(await instances.list(context.workspace, context.given_ms, request.limit))

@@ -162,7 +162,7 @@ COMMANDS = (list_limits, set_limit)
 
 _DECLARED = {
     "command": "task.create",
-    "limits": [{"rate": "100/s", "burst": 1000, "key": "caller"}],
+    "limits": [{"rate": "20000/s", "burst": 100000, "key": "caller"}],
     "source": "default",
     "refused": {},
 }

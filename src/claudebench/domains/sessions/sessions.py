@@ -11,7 +11,7 @@ from msgspec import UNSET
 
 from claudebench.core.checkouts import FileLocation
 from claudebench.core.patterns.label import Consistency
-from claudebench.core.resilience.policy import UNLIMITED
+from claudebench.core.resilience.policy import COSTLY, UNLIMITED
 from claudebench.core.rpc.command import HOOK_TRANSPORTS, handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context
@@ -49,7 +49,7 @@ _decode_denied = msgspec.json.Decoder(_DeniedEntry).decode
 _decode_memory = msgspec.json.Decoder(_MemoryEntry).decode
 
 
-@handler("session.list", consistency=Consistency.LINEARIZABLE, changes=False)
+@handler("session.list", consistency=Consistency.LINEARIZABLE, changes=False, policy=COSTLY)
 async def list_(
     request: model.ListSessions, context: Context, store: SessionStore, workspaces: Workspaces
 ) -> model.SessionList:

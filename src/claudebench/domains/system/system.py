@@ -11,7 +11,7 @@ from claudebench.core.delivery.pause import DeliveryPause
 from claudebench.core.log.stream import EventLog
 from claudebench.core.patterns.label import Consistency
 from claudebench.core.record.queries import RecordQueries
-from claudebench.core.resilience.policy import UNLIMITED, Cache, Policy
+from claudebench.core.resilience.policy import COSTLY, UNLIMITED, Cache, Policy
 from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context
@@ -51,7 +51,7 @@ async def health(
     )
 
 
-@handler("system.get_state", consistency=Consistency.LINEARIZABLE, changes=False)
+@handler("system.get_state", consistency=Consistency.LINEARIZABLE, changes=False, policy=COSTLY)
 async def get_state(request: EmptyRequest, context: Context, log: EventLog) -> model.WorkspaceState:  # noqa: ARG001
     """Return the newest tasks and events of the workspace and its instances, at most ten of each."""
     page = await context.call("task.list", limit=STATE_LIMIT)
@@ -67,7 +67,7 @@ async def get_workspace(request: model.GetWorkspace, workspaces: Workspaces) -> 
     return model.FoundWorkspace(name, [each for each in workspaces.known() if without_hash(each) == name != each])
 
 
-@handler("workspace.list", consistency=Consistency.DERIVED, changes=False)
+@handler("workspace.list", consistency=Consistency.DERIVED, changes=False, policy=COSTLY)
 async def list_workspaces(request: EmptyRequest, workspaces: Workspaces) -> model.WorkspaceNames:  # noqa: ARG001
     """Return the 50 workspaces that were changed last."""
     return model.WorkspaceNames(await workspaces.recently_changed(WORKSPACES_SHOWN))

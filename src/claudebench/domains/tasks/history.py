@@ -15,7 +15,7 @@ from claudebench.core.patterns.label import Consistency
 from claudebench.core.record.queries import RecordQueries
 from claudebench.core.record.rows import format_position
 from claudebench.core.record.tables import EVENT_ROWS
-from claudebench.core.resilience.policy import WAITING
+from claudebench.core.resilience.policy import COSTLY_WAITING
 from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context
@@ -204,7 +204,7 @@ def read_events(connection: Connection, workspace: str, n: int, limit: int) -> l
     ]
 
 
-@handler("task.history", consistency=Consistency.ORDERED, changes=False, policy=WAITING)
+@handler("task.history", consistency=Consistency.ORDERED, changes=False, policy=COSTLY_WAITING)
 async def history(request: TaskHistoryRequest, context: Context, record: RecordQueries) -> TaskHistory:
     """Return what happened to a task, oldest first: its events without output and progress."""
     query = partial(read_events, workspace=context.workspace, n=task_number(request.id), limit=request.limit)

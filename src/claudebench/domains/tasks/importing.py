@@ -10,6 +10,7 @@ import msgspec
 from msgspec import Meta
 
 from claudebench.core.patterns.label import Consistency
+from claudebench.core.resilience.policy import COSTLY
 from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Change, Context
@@ -47,7 +48,7 @@ class ImportedList(msgspec.Struct):
     skipped: list[int]
 
 
-@handler("task.import", consistency=Consistency.LINEARIZABLE)
+@handler("task.import", consistency=Consistency.LINEARIZABLE, policy=COSTLY)
 async def import_(request: TaskImportRequest, context: Context, tasks: TaskStore) -> ImportedList:
     """Create a task for each open item of a Markdown list, all or none. No text is ever imported twice."""
     items, skipped = await asyncio.to_thread(read_list, request.markdown)

@@ -60,7 +60,7 @@ TimeoutMs = Annotated[int, Meta(ge=0, le=60_000, description="How long to wait f
 
 RESULT_MAX = METADATA_MAX = ARGUMENTS_MAX = 65_536  # bytes of JSON
 DEFAULT_PRIORITY = 50
-QUEUE_MAX = 100_000  # pending tasks in a workspace
+QUEUE_MAX = 200_000  # pending tasks in a workspace
 DEFAULT_ATTEMPTS = 3
 PARTS_MIN, PARTS_MAX = 2, 20
 DELAY_MAX_MS = 366 * 86_400_000

@@ -12,7 +12,7 @@ from claudebench.core.log.stream import EventLog
 from claudebench.core.log.type_filter import compile_filter
 from claudebench.core.patterns.label import Consistency, Pattern
 from claudebench.core.record.queries import RecordQueries
-from claudebench.core.resilience.policy import UNLIMITED, WAITING
+from claudebench.core.resilience.policy import COSTLY, COSTLY_WAITING, UNLIMITED, WAITING
 from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.context import Change, Context
 from claudebench.core.rpc.event_waits import AwaitedState, EventWaits
@@ -61,7 +61,7 @@ async def wait(request: model.TaskWaitRequest, context: Context, tasks: TaskStor
     return await waits.wait(context, task, request.timeout_ms / 1000)
 
 
-@handler("task.list", consistency=LINEARIZABLE, changes=False, policy=WAITING)
+@handler("task.list", consistency=LINEARIZABLE, changes=False, policy=COSTLY_WAITING)
 async def list_(
     request: model.TaskListRequest, context: Context, tasks: TaskStore, record: RecordQueries, log: EventLog
 ) -> model.TaskPage:
@@ -80,7 +80,7 @@ async def count(request: model.TaskCountRequest, context: Context, tasks: TaskSt
     return await tasks.counts(context.workspace)
 
 
-@handler("task.backlog", consistency=LINEARIZABLE, changes=False)
+@handler("task.backlog", consistency=LINEARIZABLE, changes=False, policy=COSTLY)
 async def backlog(request: model.TaskCountRequest, context: Context, tasks: TaskStore) -> model.TaskBacklog:  # noqa: ARG001
     """Return the unfinished work, how long it has waited, and the tasks that no live instance can claim."""
     return await tasks.backlog(context.workspace, context.given_ms)

@@ -15,7 +15,7 @@ from claudebench.core.log.cursors import PARTITIONS, Cursors
 from claudebench.core.log.event import EventPayload, EventType
 from claudebench.core.log.stream import EventLog
 from claudebench.core.patterns.label import Consistency
-from claudebench.core.resilience.policy import Policy
+from claudebench.core.resilience.policy import COSTLY_RATE, Policy
 from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Change, Context
@@ -246,7 +246,7 @@ async def rotate(
     consistency=LINEARIZABLE,
     changes=False,
     operator=True,
-    policy=Policy(timeout_s=SEND_TIMEOUT_S + 5.0),
+    policy=Policy(rate=COSTLY_RATE, timeout_s=SEND_TIMEOUT_S + 5.0),
 )
 async def test(
     request: model.WebhookIdRequest, context: Context, webhooks: WebhookStore, sender: WebhookSender

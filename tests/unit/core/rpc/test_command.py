@@ -179,10 +179,10 @@ def test_unknown_patterns_are_rejected(letter: str) -> None:
 
 
 def test_default_policy() -> None:
-    """100 calls a second with a burst of 1,000, a breaker, a time-out of 5 s and no cache."""
+    """20,000 calls a second with a burst of 100,000, a breaker, a time-out of 5 s and no cache."""
     policy = Policy()
 
-    assert policy.rate == RateLimit(calls=100, per_s=1.0, burst=1000)
+    assert policy.rate == RateLimit(calls=20_000, per_s=1.0, burst=100_000)
     assert (policy.breaker, policy.timeout_s, policy.cache) == (Breaker(), 5.0, None)
 
 

@@ -76,6 +76,27 @@ def test_other_tasks_do_not_count(detector: LoopDetector, caller: Caller, task: 
     create(detector, 30, caller, task)
 
 
+@pytest.mark.parametrize(
+    "agent",
+    [replace(AGENT, transport="mcp"), replace(AGENT, metadata=Metadata(session_id="s-1"))],
+    ids=["tool", "command line"],
+)
+def test_the_501st_task_of_an_agent_within_an_hour_is_refused(
+    detector: LoopDetector, clock: Clock, agent: Caller
+) -> None:
+    """An agent that changes the title each time is stopped too, also beside a program that creates many more tasks."""
+    for number in range(500):
+        clock.now_s = number * 7
+        create(detector, 1, agent, (f"step {number}",))
+    for number in range(loop_detection.KEYS_MAX + 1):
+        create(detector, 1, AGENT, (f"file {number}",))
+    with pytest.raises(RateLimited, match="500 tasks within an hour"):
+        create(detector, 1, agent)
+    clock.now_s = 3600
+
+    create(detector, 1, agent)
+
+
 def test_repetition_of_a_call_does_not_count(detector: LoopDetector) -> None:
     """A call that is repeated with its idempotency key is never refused, since it creates no further task."""
     callers = [replace(AGENT, metadata=Metadata(idempotency_key=f"k-{number}")) for number in range(30)]
@@ -108,7 +129,7 @@ def test_all_tasks_of_one_call_count(detector: LoopDetector) -> None:
 
 def test_memory_is_bounded(detector: LoopDetector, monkeypatch: pytest.MonkeyPatch) -> None:
     """Only the tasks that were created last are remembered."""
-    monkeypatch.setattr(loop_detection, "TASKS_MAX", 10)
+    monkeypatch.setattr(loop_detection, "KEYS_MAX", 10)
     create(detector, 30)
     for number in range(9):
         create(detector, task=(str(number),))
