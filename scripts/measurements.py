@@ -45,7 +45,8 @@ ratios. [Performance](../explanation/performance.md) explains the figures. *Clai
 ## Commands
 
 `claudebench bench`. The *ratio* is to the rate of the first row, where the store alone runs a script. *Server* and
-*store* are the CPU time of one request. *Floor* is required, *goal* is wanted.
+*store* are the CPU time of one request, in all their processes. Rates and CPU times include the wait until the SQL
+record has caught up. *Floor* is required, *goal* is wanted.
 
 {commands}
 

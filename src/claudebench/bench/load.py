@@ -130,7 +130,8 @@ async def run_load(options: argparse.Namespace) -> dict[str, Any]:
     if not error and not options.store:
         error = await _check_counts(options, encoder, stats)
     counts = {"requests": stats.requests, "unrecorded": stats.unrecorded}
-    return summarise_samples(stats.samples, options.seconds) | counts | {"loadUs": round(load_us, 1), "error": error}
+    times = {"startedS": stats.started_ns / 1e9, "endedS": stats.until_ns / 1e9, "loadUs": round(load_us, 1)}
+    return summarise_samples(stats.samples, options.seconds) | counts | times | {"error": error}
 
 
 def _connection_factories(

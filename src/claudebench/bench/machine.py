@@ -39,15 +39,21 @@ class Machine(msgspec.Struct, frozen=True):
 
 def describe_machine() -> Machine:
     """Describe this machine. Call it before the measurement, which changes the load."""
-    is_optimized = "--enable-optimizations" in (sysconfig.get_config_var("CONFIG_ARGS") or "")
     return Machine(
         cpu=_cpu_model(),
         cores=os.cpu_count() or 1,
         load=psutil.cpu_percent(SAMPLE_S),
-        python=f"{platform.python_version()} {'with' if is_optimized else 'without'} PGO",
+        python=describe_python(),
         engine=str(find_engine()),
         claudebench=__version__,
     )
+
+
+def describe_python() -> str:
+    # Debian and Ubuntu build their Python with PGO, but ship the configuration of another build.
+    is_debian = "deb_system" in sysconfig.get_scheme_names()
+    is_optimized = is_debian or "--enable-optimizations" in (sysconfig.get_config_var("CONFIG_ARGS") or "")
+    return f"{platform.python_version()} {'with' if is_optimized else 'without'} PGO"
 
 
 def _cpu_model() -> str:

@@ -2,6 +2,8 @@
 
 Absolute numbers depend on the load of the machine. So the report compares each rate with the limit measured in the same
 round, and shows medians over all rounds. The exit code is 1 if a reply was wrong, but not if a floor was missed.
+
+CPU time and memory are those of all processes of the server. A row ends when the SQL record has caught up.
 """
 
 from __future__ import annotations
@@ -21,7 +23,6 @@ from time import perf_counter
 from typing import TYPE_CHECKING, Any, Literal, cast
 from urllib.parse import urlsplit
 
-import psutil
 from click.exceptions import Exit
 from msgspec.structs import asdict
 from rich.console import Console
@@ -30,6 +31,7 @@ from rich.table import Table
 from claudebench.bench.machine import Machine, describe_machine
 from claudebench.bench.progress import create_progress
 from claudebench.bench.seed import StorePipeline, fill_store, task_create_command, task_create_commands
+from claudebench.bench.usage import ProcessUsage, read_usage, wait_until_recorded
 from claudebench.core.store.engine import find_program
 from claudebench.errors import ClaudeBenchError
 from claudebench.testing.server import Server, serve
@@ -37,7 +39,6 @@ from claudebench.testing.server import Server, serve
 if TYPE_CHECKING:
     from rich.progress import Progress
 
-MeasurementName = Literal["rate", "ratio", "p50Ms", "p99Ms", "seconds", "mb"]
 TargetLevel = Literal["goal", "floor", "no", "-"]
 Measurements = dict[str, float]
 MEASUREMENT_FORMATS: dict[str, str] = {
@@ -47,10 +48,12 @@ MEASUREMENT_FORMATS: dict[str, str] = {
     "p99Ms": "p99 {:g} ms",
     "seconds": "{:g} s",
     "mb": "{:,.0f} MB",
+    "percent": "{:g} %",
 }
 HIGHER_IS_BETTER = frozenset({"rate", "ratio"})
 
 FIRST_LIMIT_GUESS = 20_000  # operations per second, until the first round has measured the limit
+SETTLED_AFTER_S = 2.5  # a server prepares itself in the background after it is ready
 FLOOD_BYTES = 100 * 2**20
 FLOOD_TIMEOUT_S = 10.0
 NO_TOOL_NOTE = (
@@ -59,94 +62,62 @@ NO_TOOL_NOTE = (
 )
 
 
-@dataclass(frozen=True, slots=True)
-class BenchmarkTarget:
-    """A limit for one measurement of a row."""
-
-    measurement: MeasurementName
-    limit: float
-
-    def is_met(self, measurements: Measurements) -> bool:
-        """Whether the measurement is within the limit. A missing measurement is not."""
-        value = measurements.get(self.measurement)
-        if value is None:
-            return False
-        return value >= self.limit if self.measurement in HIGHER_IS_BETTER else value <= self.limit
-
-    def __str__(self) -> str:
-        return MEASUREMENT_FORMATS[self.measurement].format(self.limit)
-
-
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, eq=False)
 class BenchmarkRow:
     """A row of the report. `scenario` and `connections` describe its load, if it has one."""
 
     name: str
     scenario: str = ""
     connections: int = 0
-    floor: tuple[BenchmarkTarget, ...] = ()
-    goal: tuple[BenchmarkTarget, ...] = ()
+    floor: Measurements = field(default_factory=dict)
+    goal: Measurements = field(default_factory=dict)
     stored_tasks: int = 0
 
     def level_met(self, measurements: Measurements) -> TargetLevel:
         """Return the highest level that the measurements meet: goal, floor or no; `-` without a floor."""
-        if self.goal and all(target.is_met(measurements) for target in (*self.floor, *self.goal)):
+        if self.goal and _meets(measurements, self.floor | self.goal):
             return "goal"
         if not self.floor:
             return "-"
-        return "floor" if all(target.is_met(measurements) for target in self.floor) else "no"
+        return "floor" if _meets(measurements, self.floor) else "no"
 
 
-def rate(limit: float) -> BenchmarkTarget:
-    return BenchmarkTarget("rate", limit)
+def _meets(measurements: Measurements, limits: Measurements) -> bool:
+    return limits.keys() <= measurements.keys() and all(
+        measurements[name] >= limit if name in HIGHER_IS_BETTER else measurements[name] <= limit
+        for name, limit in limits.items()
+    )
 
 
-def ratio(limit: float) -> BenchmarkTarget:
-    return BenchmarkTarget("ratio", limit)
+def format_limits(limits: Measurements) -> str:
+    return ", ".join(MEASUREMENT_FORMATS[name].format(limit) for name, limit in limits.items())
 
 
-def p50(limit: float) -> BenchmarkTarget:
-    return BenchmarkTarget("p50Ms", limit)
-
-
-def p99(limit: float) -> BenchmarkTarget:
-    return BenchmarkTarget("p99Ms", limit)
-
-
-def seconds(limit: float) -> BenchmarkTarget:
-    return BenchmarkTarget("seconds", limit)
-
-
-def mb(limit: float) -> BenchmarkTarget:
-    return BenchmarkTarget("mb", limit)
-
-
-STORE_LIMIT = BenchmarkRow("limit: EVALSHA create, 64 connections", connections=64)
+STORE_LIMIT = BenchmarkRow("limit: the create script, 64 connections")
+CREATE = BenchmarkRow("task.create, 64 connections", "create", 64, {"ratio": 0.42}, {"ratio": 0.5, "p99Ms": 25})
+PRE_TOOL = BenchmarkRow("hook.pre_tool, 64 connections", "pre_tool", 64, {"ratio": 0.18}, {"ratio": 0.25})
+UNRECORDED = BenchmarkRow(f"{PRE_TOOL.name}: `recorded: false`", floor={"percent": 1}, goal={"percent": 0})
+PRE_TOOL_ALONE = BenchmarkRow("hook.pre_tool, alone", "pre_tool", 1, goal={"p50Ms": 0.5})
 LOAD_ROWS = (
-    BenchmarkRow("task.create, 64 connections", "create", 64, (ratio(0.22), p99(25)), (ratio(0.4),)),
+    CREATE,
     BenchmarkRow("task.create, alone", "create", 1),
-    BenchmarkRow("flow create-claim-complete, 16 workers", "flow", 16, (rate(2000),), (rate(3500),)),
-    BenchmarkRow("flow create-claim-complete, 256 workers", "flow", 256, (rate(2000),), (rate(3500),)),
-    BenchmarkRow("hook.pre_tool, 64 connections", "pre_tool", 64, (rate(5000), p99(25)), (rate(9000),)),
-    BenchmarkRow("hook.pre_tool, alone", "pre_tool", 1, (p50(1),)),
-    BenchmarkRow("system.heartbeat, 64 connections", "heartbeat", 64, (rate(6000),), (ratio(0.4),)),
-    BenchmarkRow("GET /health, 64 connections", "health", 64, (rate(6000),), (ratio(0.4),)),
+    BenchmarkRow("flow create-claim-complete, 16 workers", "flow", 16),
+    BenchmarkRow("flow create-claim-complete, 256 workers", "flow", 256),
+    PRE_TOOL,
+    PRE_TOOL_ALONE,
+    BenchmarkRow("system.heartbeat, 64 connections", "heartbeat", 64),
+    BenchmarkRow("GET /health, 64 connections", "health", 64),
     BenchmarkRow("task.list of 100, 1,000 stored, 16 connections", "list", 16, stored_tasks=1000),
-    BenchmarkRow(
-        "task.list of 100, 100,000 stored, 16 connections",
-        "list",
-        16,
-        (rate(1200),),
-        (rate(2500),),
-        stored_tasks=100_000,
-    ),
+    BenchmarkRow("task.list of 100, 100,000 stored, 16 connections", "list", 16, stored_tasks=100_000),
 )
-IDLE_MEMORY = BenchmarkRow("memory of the server, idle", floor=(mb(90),))
-LOADED_MEMORY = BenchmarkRow("memory of the server, loaded", floor=(mb(150),))
-FLOODED_MEMORY = BenchmarkRow("memory of the server, after a 100 MB body", floor=(mb(150),))
-EMPTY_START = BenchmarkRow("ready, nothing stored", floor=(seconds(2),))
-STORED_START = BenchmarkRow("ready, 12,000 tasks stored", floor=(seconds(2),), goal=(seconds(1),), stored_tasks=12_000)
-ROWS = (STORE_LIMIT, *LOAD_ROWS, IDLE_MEMORY, LOADED_MEMORY, FLOODED_MEMORY, EMPTY_START, STORED_START)
+IDLE_MEMORY = BenchmarkRow("memory of the server, idle", floor={"mb": 75}, goal={"mb": 75})
+LOADED_MEMORY = BenchmarkRow("memory of the server, loaded")
+FLOODED_MEMORY = BenchmarkRow("memory of the server, after a 100 MB body")
+EMPTY_START = BenchmarkRow("ready, nothing stored")
+STORED_START = BenchmarkRow(
+    "ready, 12,000 tasks stored", floor={"seconds": 1.5}, goal={"seconds": 0.8}, stored_tasks=12_000
+)
+ROWS = (STORE_LIMIT, *LOAD_ROWS, UNRECORDED, IDLE_MEMORY, LOADED_MEMORY, FLOODED_MEMORY, EMPTY_START, STORED_START)
 
 
 class BenchFailed(ClaudeBenchError):
@@ -194,53 +165,45 @@ class BenchmarkRound:
             await self._measure_starts()
 
     async def _measure_loaded(self, server: Server) -> None:
-        self._save(IDLE_MEMORY, {"mb": server.resident_mb})
+        if IDLE_MEMORY in self.bench.rows:
+            await asyncio.sleep(SETTLED_AFTER_S)
+            self._save(IDLE_MEMORY, {"mb": server_usage(server).mb})
         for row in (STORE_LIMIT, *LOAD_ROWS):
             if row in self.bench.rows:
                 await self._measure_row(server, row)
-        self._save(LOADED_MEMORY, {"mb": server.resident_mb})
+        self._save(LOADED_MEMORY, {"mb": server_usage(server).mb})
         if FLOODED_MEMORY in self.bench.rows:
             self._show_progress(FLOODED_MEMORY)
             await asyncio.to_thread(flood, server.url)
-            self._save(FLOODED_MEMORY, {"mb": server.resident_mb})
+            self._save(FLOODED_MEMORY, {"mb": server_usage(server).mb})
 
     async def _measure_row(self, server: Server, row: BenchmarkRow) -> None:
         self._show_progress(row)
         workspace = f"row-{ROWS.index(row)}"
         if row.stored_tasks:
             await asyncio.to_thread(_store_tasks, server, workspace, row.stored_tasks)
-        cpu_before_s = _cpu_s(server)
-        measurements = await (
-            self._measure_limit(server) if row is STORE_LIMIT else self._run_scenario(server, row, workspace)
-        )
-        cpu_used_s = [later - earlier for earlier, later in zip(cpu_before_s, _cpu_s(server), strict=True)]
-        if requests := measurements.get("requests"):
-            costs = {
-                name: cpu_s * 1e6 / requests for name, cpu_s in zip(("serverUs", "storeUs"), cpu_used_s, strict=False)
-            }
-            measurements |= {name: us for name, us in costs.items() if row is not STORE_LIMIT or name == "storeUs"}
-        if row is not STORE_LIMIT and (limit := self.bench.results[-1][STORE_LIMIT.name].get("rate")):
-            measurements["ratio"] = measurements["rate"] / limit
-        self._save(row, measurements)
-
-    async def _measure_limit(self, server: Server) -> Measurements:
-        StorePipeline(_store_socket(server)).close()  # loads the script into the store
-        if self.bench.limit_tool == "built-in":
-            return await self._run_load(STORE_LIMIT, "--store", str(_store_socket(server)))
-        rate = self.bench.results[0].get(STORE_LIMIT.name, {}).get("rate", FIRST_LIMIT_GUESS)
-        return await run_redis_benchmark(self.bench.limit_tool, _store_socket(server), int(rate * self.bench.seconds))
-
-    async def _run_scenario(self, server: Server, row: BenchmarkRow, workspace: str) -> Measurements:
-        return await self._run_load(row, "--url", server.url, "--scenario", row.scenario, "--workspace", workspace)
-
-    async def _run_load(self, row: BenchmarkRow, *arguments: str) -> Measurements:
-        sizes = ("--connections", str(row.connections), "--seconds", str(self.bench.seconds))
-        result = jsonlib.loads(
-            await _run_process(sys.executable, "-P", "-m", "claudebench.bench.load", *arguments, *sizes)
-        )
-        if error := result.pop("error"):
+        if row is STORE_LIMIT:
+            measurements, error = await self._measure_limit(server)
+        else:
+            measurements, error = await measure_load(server, row, workspace, self.bench.seconds)
+            if limit := self.bench.results[-1][STORE_LIMIT.name]["rate"]:
+                measurements["ratio"] = measurements["rate"] / limit
+        if error:
             self.bench.wrong_answers.append(f"{row.name}, round {self.number}: {error}")
-        return {name: value for name, value in result.items() if value is not None}
+        self._save(row, measurements)
+        if row is PRE_TOOL:
+            self._save(UNRECORDED, {"percent": measurements["unrecordedPercent"]})
+
+    async def _measure_limit(self, server: Server) -> tuple[Measurements, str]:
+        StorePipeline(_store_socket(server)).close()  # loads the script into the store
+        tool, seconds, before_s = self.bench.limit_tool, self.bench.seconds, read_usage(server.store_pid).cpu_s
+        if tool == "built-in":
+            measurements, error = await run_load_process(64, seconds, "--store", str(_store_socket(server)))
+        else:
+            rate = self.bench.results[0].get(STORE_LIMIT.name, {}).get("rate", FIRST_LIMIT_GUESS)
+            measurements, error = await run_redis_benchmark(tool, _store_socket(server), int(rate * seconds)), ""
+        store_us = (read_usage(server.store_pid).cpu_s - before_s) * 1e6 / max(measurements["requests"], 1)
+        return measurements | {"storeUs": store_us}, error
 
     async def _measure_starts(self) -> None:
         server = Server(self.folder / "restarted")
@@ -264,6 +227,37 @@ class BenchmarkRound:
             self.bench.progress.advance(self.bar)
 
 
+async def measure_load(server: Server, row: BenchmarkRow, workspace: str, seconds: float) -> tuple[Measurements, str]:
+    """Run the load of a row, and return its measurements and the first wrong reply, or ''.
+
+    The rate and the CPU time include the wait for the SQL record. `replyRate` is the rate without it.
+    """
+    server_s, store_s = server_usage(server).cpu_s, read_usage(server.store_pid).cpu_s
+    arguments = ("--url", server.url, "--scenario", row.scenario, "--workspace", workspace)
+    found, error = await run_load_process(row.connections, seconds, *arguments)
+    await wait_until_recorded(server)
+    started_s, ended_s, requests = found.pop("startedS"), found.pop("endedS"), max(found["requests"], 1)
+    return found | {
+        "replyRate": found["rate"],
+        "rate": found["rate"] * (ended_s - started_s) / (max(perf_counter(), ended_s) - started_s),
+        "serverUs": (server_usage(server).cpu_s - server_s) * 1e6 / requests,
+        "storeUs": (read_usage(server.store_pid).cpu_s - store_s) * 1e6 / requests,
+        "unrecordedPercent": 100 * found["unrecorded"] / requests,
+    }, error
+
+
+def server_usage(server: Server) -> ProcessUsage:
+    return read_usage(server.pid, without=server.store_pid)
+
+
+async def run_load_process(connections: int, seconds: float, *arguments: str) -> tuple[Measurements, str]:
+    """Run the load generator, and return its measurements and the first wrong reply, or ''."""
+    sizes = ("--connections", str(connections), "--seconds", str(seconds))
+    result = jsonlib.loads(await _run_process(sys.executable, "-P", "-m", "claudebench.bench.load", *arguments, *sizes))
+    error = result.pop("error")
+    return {name: value for name, value in result.items() if value is not None}, error
+
+
 def run(*, seconds: float, rounds: int, only: str | None, save: Path | None, json: bool) -> None:
     """Run the benchmark, and print and save the report.
 
@@ -285,12 +279,13 @@ def run(*, seconds: float, rounds: int, only: str | None, save: Path | None, jso
 
 
 def select_rows(only: str | None) -> tuple[BenchmarkRow, ...]:
-    """Return the rows whose name contains `only`. Load rows need the store limit, which is added to them."""
-    rows = [row for row in ROWS if not only or only.lower() in row.name.lower()]
+    """Return the rows whose name contains `only`. The rows that they are computed from are added."""
+    rows = {row for row in ROWS if not only or only.lower() in row.name.lower()}
     if not rows:
         raise BenchFailed(f"no row matches {only!r}; choose from: {'; '.join(row.name for row in ROWS)}")
-    needs_limit = STORE_LIMIT not in rows and any(row in LOAD_ROWS for row in rows)
-    return (STORE_LIMIT, *rows) if needs_limit else tuple(rows)
+    rows |= {PRE_TOOL} if UNRECORDED in rows else set()
+    rows |= {STORE_LIMIT} if rows & set(LOAD_ROWS) else set()
+    return tuple(row for row in ROWS if row in rows)
 
 
 def build_report(bench: BenchmarkRun) -> dict[str, Any]:
@@ -303,8 +298,8 @@ def build_report(bench: BenchmarkRun) -> dict[str, Any]:
         "rows": [
             {
                 "name": row.name,
-                "floor": ", ".join(map(str, row.floor)),
-                "goal": ", ".join(map(str, row.goal)),
+                "floor": format_limits(row.floor),
+                "goal": format_limits(row.goal),
                 "met": row.level_met(medians[row.name]),
                 "medians": medians[row.name],
                 "rounds": [each[row.name] for each in bench.results if row.name in each],
@@ -326,7 +321,7 @@ def print_report(bench: BenchmarkRun, document: dict[str, Any]) -> None:
         table.add_row(*format_row(row))
     console = Console() if sys.stdout.isatty() else Console(width=200)
     console.print(table)
-    console.print(_format_footer(bench, document), highlight=False)
+    console.print(_format_footer(bench), highlight=False)
 
 
 def format_row(row: dict[str, Any]) -> list[str]:
@@ -337,21 +332,19 @@ def format_row(row: dict[str, Any]) -> list[str]:
 
 
 def _format_cell(measurements: Measurements, name: str) -> str:
-    if name == "rate" and name not in measurements:  # rows without a load have a size or a duration instead
-        name = "mb" if "mb" in measurements else "seconds"
+    if name == "rate" and name not in measurements:  # rows without a load have one measurement instead
+        name = next(iter(measurements), name)
         return MEASUREMENT_FORMATS[name].format(round(measurements[name], 2)) if name in measurements else ""
     if name not in measurements:
         return ""
     return f"{measurements[name]:,.0f}" if name in ("rate", "serverUs", "storeUs") else f"{measurements[name]:.2f}"
 
 
-def _format_footer(bench: BenchmarkRun, document: dict[str, Any]) -> str:
+def _format_footer(bench: BenchmarkRun) -> str:
     lines = [
-        "ratio: rate / limit of the same round; server µs, store µs: CPU time per request",
+        "ratio: rate / limit of the same round; µs: CPU time per request in all processes; both include the SQL record",
         f"{bench.machine}; limit by {bench.limit_tool}",
     ]
-    if unrecorded := sum(each.get("unrecorded", 0) for row in document["rows"] for each in row["rounds"]):
-        lines.append(f"{unrecorded:,.0f} tool calls were allowed before their event was stored (`recorded: false`)")
     lines += [NO_TOOL_NOTE] if bench.limit_tool == "built-in" else []
     lines += [f"WRONG ANSWER: {each}" for each in bench.wrong_answers] or ["all replies were checked and correct"]
     return "\n".join(lines)
@@ -421,11 +414,6 @@ def _store_socket(server: Server) -> Path:
 
 def _find_benchmark_tool() -> str | None:
     return find_program("valkey-benchmark") or find_program("redis-benchmark")
-
-
-def _cpu_s(server: Server) -> list[float]:
-    times = [psutil.Process(pid).cpu_times() for pid in (server.process.pid, server.store_pid)]
-    return [used.user + used.system for used in times]
 
 
 def _medians(rounds: list[Measurements]) -> Measurements:

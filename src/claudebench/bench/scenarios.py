@@ -110,9 +110,9 @@ class LoadStats:
 
     def __init__(self, workspace: str, seconds: float, warmup_s: float) -> None:
         """Start the clock. Operations that start in the first `warmup_s` seconds are not counted."""
-        now = perf_counter_ns()
+        self.started_ns = perf_counter_ns()
         self.workspace = workspace
-        self.warmup_until_ns = now + int(warmup_s * 1e9)
+        self.warmup_until_ns = self.started_ns + int(warmup_s * 1e9)
         self.until_ns = self.warmup_until_ns + int(seconds * 1e9)
         self.samples: list[int] = []
         self.requests = 0

@@ -1,0 +1,50 @@
+"""What a server has used in all its processes, and the wait for the work that it does after its replies."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, NamedTuple
+
+import psutil
+
+from claudebench.testing.conditions import eventually
+
+if TYPE_CHECKING:
+    from claudebench.testing.server import Server
+
+RECORDED_WITHIN_S = 600.0
+
+
+class ProcessUsage(NamedTuple):
+    """CPU time since the start, and resident memory. Pages that processes share count once for each."""
+
+    cpu_s: float
+    mb: float
+
+
+def read_usage(pid: int, without: int | None = None) -> ProcessUsage:
+    """Return the usage of a process and its descendants, except for the tree of `without`, such as a server's store.
+
+    The CPU time includes descendants that have ended, except on macOS.
+    """
+    cpu_s, resident, waiting = 0.0, 0, [pid]
+    while waiting:
+        with suppress(psutil.NoSuchProcess):
+            process = psutil.Process(waiting.pop())
+            waiting += [child.pid for child in process.children() if child.pid != without]
+            cpu_s += sum(process.cpu_times()[:4])  # user and system, of itself and of its ended children
+            resident += process.memory_info().rss
+    return ProcessUsage(cpu_s, resident / 2**20)
+
+
+async def wait_until_recorded(server: Server) -> None:
+    """Wait until the SQL record has the events of all workspaces."""
+
+    async def is_recorded(workspace: str) -> bool:
+        client.path = f"/w/{workspace}/rpc"
+        return not (await client.call("record.status"))["behindMs"]
+
+    async with server.client(token=server.operator_token) as client:
+        for workspace in (await client.call("record.list_workspaces"))["workspaces"]:
+            await eventually(partial(is_recorded, workspace), RECORDED_WITHIN_S)
