@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections import Counter
 from typing import TYPE_CHECKING, Any
 
@@ -84,6 +85,36 @@ async def test_decisions_during_a_pause_are_recorded_once(server: Server, connec
     await wait_until_healthy(server)
     assert connection.generation > generation
     assert await recorded(server) == Counter(range(200))
+
+
+@pytest.fixture
+async def patient(server: Server) -> AsyncIterator[Connection]:
+    """A connection on which no call times out."""
+    opened = Connection(StoreAddress(socket=str(server.data_dir / "store.sock")), SCRIPTS, timeout_s=3600)
+    await opened.open()
+    yield opened
+    await opened.close()
+
+
+async def test_only_the_silence_of_the_store_ends_a_wait(server: Server, patient: Connection) -> None:
+    """A blocked server waits for its event. A paused store ends the first wait, and later events do not wait."""
+    spool = Spool(EventLog(patient, CATALOGUE))
+    first = send(spool, 0)
+    time.sleep(1.2)  # noqa: ASYNC251 - one turn of the event loop that is longer than the store may be silent
+    assert await first
+
+    server.pause_store()
+    assert not await send(spool, 1)
+    assert send(spool, 2).result() is False
+    with pytest.raises(TimeoutError):
+        async with patient.timeout_when_away(3600):
+            await patient.command("PING")
+
+    server.resume_store()
+    await eventually(lambda: spool.waiting == 0)
+    assert await send(spool, 3)
+    await wait_until_healthy(server)
+    assert await recorded(server) == Counter(range(4))
 
 
 async def test_decisions_during_store_kills_are_recorded_once(server: Server, spool: Spool) -> None:

@@ -11,7 +11,7 @@ import pytest_asyncio
 from tests.integration import patient_store
 from tests.support.tables import for_each_row
 
-from claudebench.testing import RawClient, Server, eventually, serve
+from claudebench.testing import RawClient, Server, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -310,13 +310,11 @@ async def test_the_guard_decides_while_the_store_is_down(tmp_path: Path) -> None
         assert (answer.status, answer.json) == (200, {})
 
 
-async def test_an_allow_is_recorded_before_the_reply(client: RawClient) -> None:
-    """With a healthy store an allow is returned after its event was stored, unless that takes more than 20 ms."""
+async def test_decisions_are_recorded_before_the_reply(client: RawClient) -> None:
+    """With a healthy store each decision is returned after its event was stored, also while the server is busy."""
+    lines = [f"ls {n} {'| sort ' * 8}" for n in range(49)] + ["rm -rf /"]
+    params = [{"tool": "Bash", "params": {"command": line}} for line in lines]
+    batch = [{"jsonrpc": "2.0", "id": n, "method": "hook.pre_tool", "params": each} for n, each in enumerate(params)]
 
-    async def is_recorded() -> bool:
-        decided = await client.call("hook.pre_tool", tool="Bash", params={"command": "ls"})
-        assert decided["decision"] == "allow"
-        return bool(decided["recorded"])
-
-    await eventually(is_recorded)
+    assert [reply["result"]["recorded"] for reply in await client.rpc(batch)] == [True] * 50
     assert (await client.call("event.list", types=["hook.decided"]))["events"]

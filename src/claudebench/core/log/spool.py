@@ -1,4 +1,4 @@
-"""Buffers events that must not delay a request, such as guard decisions, while the store is unavailable.
+"""Writes events whose request must not fail, such as guard decisions, and buffers them while the store is unavailable.
 
 Each event is written exactly once. Every attempt to send it has a number, and the next attempt names the previous one,
 so that the store can detect a duplicate (`append_once.lua`). At most `SPOOL_SIZE` events wait; further ones are dropped
@@ -18,6 +18,7 @@ import msgspec
 from msgspec.structs import replace
 
 from claudebench.core.log.event import TraceContext
+from claudebench.core.store.connection import AwayWatch
 from claudebench.core.store.origin import Origin
 from claudebench.core.telemetry.timestamps import iso
 from claudebench.core.telemetry.tracing import NO_SPAN, NO_TRACER
@@ -82,7 +83,7 @@ class Spool:
         return self.waiting >= self._size
 
     def send(self, origin: Origin, type_: str, subject: str, payload: bytes, kind: str = "") -> asyncio.Future[bool]:
-        """Send an event. The future is True if the store acknowledged it, False if it is sent again later."""
+        """Send an event. The future is True if the store acknowledged it, False if it failed or the store is away."""
         event = SpooledEvent(origin, type_, subject, payload, kind or type_)
         result: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
         try:
@@ -92,7 +93,11 @@ class Spool:
             result.set_result(False)
             return result
         self._in_flight += 1
-        reply.add_done_callback(lambda done: self._settle(event, done, result))
+        primary = self._log.connection.at(origin.workspace)
+        if primary.is_away:
+            result.set_result(False)
+        watch = AwayWatch(primary, lambda: None if result.done() else result.set_result(False))
+        reply.add_done_callback(lambda done: self._settle(event, done, result, watch))
         return result
 
     async def replay(self) -> None:
@@ -135,7 +140,10 @@ class Spool:
         self._number, event.writer, event.number = number, writer, number
         return reply
 
-    def _settle(self, event: SpooledEvent, reply: asyncio.Future[Any], result: asyncio.Future[bool]) -> None:
+    def _settle(
+        self, event: SpooledEvent, reply: asyncio.Future[Any], result: asyncio.Future[bool], watch: AwayWatch
+    ) -> None:
+        watch.timer.cancel()
         self._in_flight -= 1
         acknowledged = self._is_acknowledged(event, reply)
         if not acknowledged:

@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
+from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any, Final
 
 import hiredis
@@ -22,7 +23,13 @@ import hiredis
 from claudebench.core.store.idle import IdleState
 from claudebench.core.store.keys import prefix
 from claudebench.core.store.replicas import Confirmations
-from claudebench.core.store.resp import RECONNECT_FIRST_S, RECONNECT_MAX_S, RETRY_AFTER_MS, RespProtocol
+from claudebench.core.store.resp import (
+    CHECK_TIMEOUTS_EVERY_S,
+    RECONNECT_FIRST_S,
+    RECONNECT_MAX_S,
+    RETRY_AFTER_MS,
+    RespProtocol,
+)
 from claudebench.core.store.running_clock import RunningClock
 from claudebench.core.store.script import ScriptError
 from claudebench.core.store.script_check import SCRIPT_CHECK
@@ -37,7 +44,7 @@ from claudebench.errors import (
 from claudebench.retry import ExponentialBackoff
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import AsyncIterator, Callable, Sequence
 
     from claudebench.core.store.address import StoreAddress
     from claudebench.core.store.origin import Origin
@@ -50,6 +57,7 @@ log = logging.getLogger("claudebench.core.store")
 MIN_VERSION: Final = (7, 0)
 TIMEOUT_S: Final = 4.5
 """Less than the timeout of most commands, so that the first call that the store does not answer marks it as silent."""
+AWAY_AFTER_CHECKS: Final = 20  # at least a second, which is enough for an fsync or a busy core
 PREPARE_EVERY_S: Final = 0.01  # a text takes 1 ms
 CONNECT_ERRORS: Final = (OSError, ClaudeBenchError, hiredis.HiredisError, TimeoutError)
 _CAN_WRITE: Final = "#!lua flags=allow-oom\nreturn 1"  # the store refuses it wherever it would refuse a write
@@ -147,6 +155,24 @@ class Connection:
         """
         protocol = self._protocol
         return protocol is None or protocol.is_unresponsive or protocol.silence_s > after_s
+
+    @property
+    def is_away(self) -> bool:
+        """Whether the store is disconnected, or has had a call and sent nothing for `AWAY_AFTER_CHECKS` checks.
+
+        Neither a long queue nor a busy or suspended server can cause this.
+        """
+        return self._protocol is None or self._protocol.silent_checks >= AWAY_AFTER_CHECKS
+
+    @asynccontextmanager
+    async def timeout_when_away(self, at_most_s: float) -> AsyncIterator[None]:
+        """Like `asyncio.timeout`, but it expires earlier if the store `is_away`."""
+        async with asyncio.timeout(at_most_s) as limit:
+            watch = AwayWatch(self, lambda: None if limit.expired() else limit.reschedule(0))
+            try:
+                yield
+            finally:
+                watch.timer.cancel()
 
     def was_silent(self, within_s: float) -> bool:
         """Return whether a reply was overdue, or the store disconnected, within the last `within_s` seconds."""
@@ -402,6 +428,20 @@ class Connection:
             self._protocol = None
             protocol.abort()
         log.warning("the connection to the store was lost")
+
+
+class AwayWatch:
+    """Calls `on_away` at the first check that finds the store away, unless `timer` is cancelled before."""
+
+    def __init__(self, connection: Connection, on_away: Callable[[], object]) -> None:
+        self._connection, self._on_away = connection, on_away
+        self.timer = asyncio.get_running_loop().call_later(CHECK_TIMEOUTS_EVERY_S, self._check)
+
+    def _check(self) -> None:
+        if self._connection.is_away:
+            self._on_away()
+        else:
+            self.timer = asyncio.get_running_loop().call_later(CHECK_TIMEOUTS_EVERY_S, self._check)
 
 
 def create_connection(address: StoreAddress, scripts: Sequence[LuaScript] = (), **options: Any) -> Connection:

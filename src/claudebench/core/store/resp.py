@@ -122,6 +122,7 @@ class RespProtocol(StoreSocket):
         self.on_replies: Callable[[], object] = tuple  # runs before the callers of these replies continue
         self.calls: deque[PendingCall] = deque()
         self.is_unresponsive = False
+        self.silent_checks = 0  # since the last reply, while a call waited; the socket is read between two of them
         self._timeout_ns, self._silence_max_ns = timeout_ns, silence_max_ns
         self._last_reply_ns = 0
         self._silent_since_ns = 0  # set while the first replies after a silence are read
@@ -196,7 +197,7 @@ class RespProtocol(StoreSocket):
         self._flush()
 
     def data_received(self, data: bytes) -> None:
-        self.is_unresponsive = False
+        self.is_unresponsive, self.silent_checks = False, 0
         self._reader.feed(data)
         now, last_reply_ns = perf_counter_ns(), self._last_reply_ns
         self._last_reply_ns = now
@@ -244,6 +245,7 @@ class RespProtocol(StoreSocket):
 
     def _check_timeouts(self) -> None:
         self._running.tick()
+        self.silent_checks += bool(self.calls)
         now, running_s = perf_counter_ns(), self._running.now_s()
         for call in self.calls:
             if (running_s - call.running_s) * 1e9 < self._timeout_ns:

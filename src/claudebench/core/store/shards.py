@@ -120,6 +120,10 @@ class ShardRouter(Connection):
     def is_silent(self, after_s: float) -> bool:
         return any(each.is_silent(after_s) for each in self._primaries)
 
+    @property
+    def is_away(self) -> bool:
+        return any(each.is_away for each in self._primaries)
+
     def was_silent(self, within_s: float) -> bool:
         return any(each.was_silent(within_s) for each in self._primaries)
 

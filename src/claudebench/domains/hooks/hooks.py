@@ -52,7 +52,6 @@ MESSAGES_HEADING = (
 MESSAGES_ANSWER = "To answer an agent, call comment_task with its name in `to`."
 ORDERED = Consistency.ORDERED
 DECISIONS_IN_BATCH_MAX = 50  # each can take milliseconds
-RECORD_TIMEOUT_S = 0.02  # a slow store must not delay the agent; the event is written later
 SPOOL_FULL_REASON = (
     "the call cannot be recorded: the store has been unavailable for too long. "
     "Repeat the call when GET /health reports the server as healthy."
@@ -235,8 +234,9 @@ async def pre_tool(  # noqa: PLR0917 - the services
         payload = _encode(fields | {"decision": "allow", "wouldBe": decided.decision})
     else:
         payload = _encode(_decision_payload(request, summary, decision, rule_set.version, took_us))
-    stored = spool.send(_origin(context, request), "hook.decided", _subject(request), payload, decision.decision)
-    recorded = await _wait_at_most(stored, RECORD_TIMEOUT_S) if decision.allow else False
+    recorded = await spool.send(
+        _origin(context, request), "hook.decided", _subject(request), payload, decision.decision
+    )
     reply = _decision_reply(decision, rule_set.version, recorded=recorded)
     if decision.rule_id == HALTED:
         reply.stop = explain_stop(halts, context.workspace)
@@ -375,20 +375,6 @@ def _decision_payload(
     }
 
 
-async def _wait_at_most(stored: asyncio.Future[bool], seconds: float) -> bool:
-    # A timeout ends the wait only: the spool still writes the event.
-    timer = asyncio.get_running_loop().call_later(seconds, _stop_waiting, stored)
-    try:
-        return await stored
-    finally:
-        timer.cancel()
-
-
-def _stop_waiting(stored: asyncio.Future[bool]) -> None:
-    if not stored.done():
-        stored.set_result(False)
-
-
 def _decision_reply(decision: Decision, rules_version: str, *, recorded: bool) -> requests.HookDecision:
     reason = describe_for_dialog(decision) if decision.decision == "ask" else decision.reason
     return requests.HookDecision(
@@ -502,7 +488,7 @@ EXAMPLES = {
                 {
                     "allow": False,
                     "decision": "deny",
-                    "recorded": False,
+                    "recorded": True,
                     "rulesVersion": "bb71616c50b4",
                     "warnings": [],
                     "reason": "dangerous command: this deletes a root, home or system directory. "

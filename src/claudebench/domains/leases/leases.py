@@ -50,7 +50,7 @@ if TYPE_CHECKING:
 WORKSPACE_KEPT_MS = 7_200_000  # by then, no lease is valid any more
 WORKSPACE_CACHED_S = 3_600.0  # shorter than WORKSPACE_KEPT_MS, so the store has every workspace that is cached
 WORKSPACES_CACHED_MAX = 10_000
-WITHIN_S = 1.0
+WITHIN_S = 3.0
 AUTHORS_WITHIN_S = 5.0
 ACTIVE_S = 600.0  # so long the last answer counts while the store does not reply
 REMEMBERED_MAX = 10_000
@@ -168,7 +168,7 @@ class PathLeases:
         """Lease files to the calling session. While the store does not reply, its last answer decides."""
         session = context.workspace, context.metadata.instance_id
         try:
-            async with asyncio.timeout(WITHIN_S):
+            async with self._store.connection.at(context.workspace).timeout_when_away(WITHIN_S):
                 change = await self._take(request, context)
         except Stale as error:  # another server has ended the session
             return Change("", LeaseAnswer(error.message, [], []))

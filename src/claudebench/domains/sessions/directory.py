@@ -35,8 +35,8 @@ ID_MAX = 256  # characters
 UNNAMED = "process "  # begins the id of a session that is known by its process only
 AGENT_MAX = 32
 _OTHER = re.compile(r"[^a-z0-9]+")  # the name becomes a part of an instance id
-FIND_WITHIN_S = 1.0  # then the request is handled without an instance
-DECIDE_WITHIN_S = 0.25  # the same for urgent requests
+FIND_WITHIN_S = 3.0  # then, or when the store is away, the request is handled without an instance
+WORKSPACE_WITHIN_S = 0.25
 
 
 class SessionRequest(NamedTuple):
@@ -233,13 +233,7 @@ class SessionDirectory:
         await self._liveness.run()
 
     async def find(
-        self,
-        clues: SessionClues,
-        default_workspace: str,
-        *,
-        is_local: bool = False,
-        is_late: bool = False,
-        is_urgent: bool = False,
+        self, clues: SessionClues, default_workspace: str, *, is_local: bool = False, is_late: bool = False
     ) -> Session:
         """Return the session that sent a request. It has no instance if the store does not reply in time.
 
@@ -248,7 +242,6 @@ class SessionDirectory:
             default_workspace: the workspace of the request.
             is_local: whether the client runs on this machine, so that its process ids and directory are valid here.
             is_late: whether the request may arrive after the end of its session, and must not register it again.
-            is_urgent: whether the guard decides on the request. It then waits for the store for a short time only.
         """
         request = SessionRequest(clues, default_workspace, is_local, is_late)
         # Without the processes in the store, a late request of a former process could end its session.
@@ -263,7 +256,7 @@ class SessionDirectory:
                 self._known.set_latest(known, known.process)
             return known.session
         try:
-            async with asyncio.timeout(DECIDE_WITHIN_S if is_urgent else FIND_WITHIN_S):
+            async with self._store.connection.timeout_when_away(FIND_WITHIN_S):
                 return await (self._registration.register(request) if clues.session_id else self._find_unnamed(request))
         except (TimeoutError, ClaudeBenchError):
             return known.session if known else await self._describe_unknown(request)
@@ -279,7 +272,7 @@ class SessionDirectory:
         """
         session = await self.find(clues, default_workspace, is_local=is_local)
         try:
-            async with asyncio.timeout(FIND_WITHIN_S):
+            async with self._store.connection.timeout_when_away(FIND_WITHIN_S):
                 if session.instance_id and not await self._store.observe(session):
                     self._known.set_ended(session)
                     session = await self.find(clues, default_workspace, is_local=is_local)
@@ -315,7 +308,7 @@ class SessionDirectory:
     async def _load_processes(self) -> bool:
         """Read the processes that all servers on this machine have stored, and return whether the store replied."""
         with suppress(TimeoutError, ClaudeBenchError):
-            async with asyncio.timeout(FIND_WITHIN_S):
+            async with self._store.connection.timeout_when_away(FIND_WITHIN_S):
                 await self._liveness.check()
                 return True
         return False
@@ -339,7 +332,7 @@ class SessionDirectory:
     async def _describe_unknown(self, request: SessionRequest) -> Session:
         """Return the workspace of a session that the store could not register. Its agents can be halted."""
         with suppress(TimeoutError):  # of a slow disk
-            async with asyncio.timeout(DECIDE_WITHIN_S):
+            async with asyncio.timeout(WORKSPACE_WITHIN_S):
                 request = request._replace(workspace=await self._registration.choose_workspace(request))
         return request.without_instance()
 

@@ -62,11 +62,9 @@ class CallerAccess(NamedTuple):
     is_local: bool = False
     connection: ClientConnection | None = None
 
-    async def find_session(self, clues: SessionClues, *, is_late: bool = False, is_urgent: bool = False) -> Session:
+    async def find_session(self, clues: SessionClues, *, is_late: bool = False) -> Session:
         """Return the session of the caller; see `SessionDirectory.find`."""
-        return await self.session_directory.find(
-            clues, self.workspace, is_local=self.is_local, is_late=is_late, is_urgent=is_urgent
-        )
+        return await self.session_directory.find(clues, self.workspace, is_local=self.is_local, is_late=is_late)
 
 
 GrantAccess = Callable[[], CallerAccess]

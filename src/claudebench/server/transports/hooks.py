@@ -20,7 +20,6 @@ from claudebench.core.telemetry.throttled_log import ThrottledLog
 from claudebench.domains.sessions.activity import is_own_tool
 from claudebench.domains.sessions.processes import is_headless
 from claudebench.errors import ClaudeBenchError, InvalidParams, NotFound, ParseError, nearest
-from claudebench.guard.facts.tools import kind_of
 from claudebench.known_agents import KNOWN_AGENTS
 from claudebench.server.transports.headers import read_clues, read_wait_s, read_worker_task
 from claudebench.server.transports.http import CLOSE_HEADER, JSON_HEADER, HttpResponse, Refused, encode_json
@@ -123,20 +122,13 @@ async def _decide(
         # The tool call comes after the reply.
         session = await access.session_directory.find_caller(clues, access.workspace, is_local=access.is_local)
     else:
-        is_late = call.command not in BEGINNINGS
-        is_urgent = call.command == "hook.pre_tool" and not _changes_files(call.params)
-        session = await access.find_session(clues, is_late=is_late, is_urgent=is_urgent)
+        session = await access.find_session(clues, is_late=call.command not in BEGINNINGS)
     metadata = envelope.Metadata(instance_id=session.instance_id, session_id=session.session_id)
     caller = Caller(session.workspace, access.role, metadata, "hooks", access.address, access.connection)
     result, *_ = await access.dispatcher.dispatch(call.command, params, caller)
     outcome = msgspec.to_builtins(result)
     access.session_directory.observe(session, call, outcome, access.address)
     return adapter.answer(event, outcome)
-
-
-def _changes_files(call: Json) -> bool:
-    """Whether a tool call may need path leases, which only a known session can have."""
-    return kind_of(str(call.get("tool")), call.get("params")) != "other"
 
 
 def _merge(clues: SessionClues, of_client: SessionClues) -> SessionClues:

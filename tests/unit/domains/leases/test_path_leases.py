@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 from claudebench.core.checkouts import CheckoutFinder
 from claudebench.core.rpc.context import Change
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.domains.leases.leases import PathLeases, RepositoryWorkspaces
 from claudebench.domains.leases.model import NOT_CHECKED, TakeLeases
 from claudebench.domains.leases.store import TakenLeases
@@ -20,6 +22,7 @@ class Store:
     """A store that replies once."""
 
     def __init__(self) -> None:
+        self.connection = Connection(StoreAddress(socket="unused"))
         self.replies = [Change("", TakenLeases(0, ["claude-2"], [], []))]
 
     async def take(self, *_: object, **__: object) -> Change[TakenLeases]:
