@@ -223,11 +223,11 @@ class BatchRunner:
     dispatcher: Dispatcher = field(init=False)
     _processors: dict[tuple[str, str, str], asyncio.Task[None]] = field(default_factory=dict)
 
-    def join(self, workspace: str, batch_id: str, processor: str = "") -> None:
-        """Process a batch in the background. The name of the processor defaults to that of the server.
+    def join(self, workspace: str, batch_id: str, processor: str = "") -> asyncio.Task[None] | None:
+        """Process a batch in the background, and return the processor. Its name defaults to that of the server.
 
         If 64 processors run on this server, or 16 for the workspace, others process the batch, or a later sweep
-        continues it.
+        continues it. The result is then None.
         """
         key = (workspace, batch_id, processor or self.server)
         in_workspace = sum(each[0] == workspace for each in self._processors)
@@ -236,6 +236,7 @@ class BatchRunner:
             task = asyncio.create_task(self._process(*key), name=f"batch {batch_id}", context=contextvars.Context())
             self._processors[key] = task
             task.add_done_callback(lambda _: self._processors.pop(key))
+        return self._processors.get(key)
 
     async def run(self) -> None:
         """Wait until cancelled, then stop all processors. Other servers continue when the claims have expired."""

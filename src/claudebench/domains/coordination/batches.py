@@ -44,6 +44,7 @@ from claudebench.domains.coordination.batch_runner import (
 from claudebench.errors import Conflict, InvalidParams, LimitReached, NotFound, Unauthorized
 
 ITEMS_MAX = 10_000
+SHORT_S = 0.1  # a batch that ends in this time needs no listener, for which the server would read every event
 ENDS = compile_filter(frozenset({"batch.completed", "batch.cancelled"}))
 BatchId = Annotated[
     str,
@@ -175,10 +176,13 @@ async def process(
             context.record_change(await batches.add(context.origin(processor), batch_id, creator, new))
         read = partial(batches.show, workspace, batch_id)
         batch = await read()
+        wait_s = request.timeout_ms / 1000
+        if batch.is_running and (processing := runner.join(workspace, batch_id, processor)) and wait_s >= SHORT_S:
+            await context.wait(processing, SHORT_S)
+            batch, wait_s = await read(), wait_s - SHORT_S
         if batch.is_running:
-            runner.join(workspace, batch_id, processor)
             ended = AwaitedState(batch_id, ENDS, read, lambda batch: not batch.is_running)
-            batch = await waits.wait(context, ended, request.timeout_ms / 1000)
+            batch = await waits.wait(context, ended, wait_s)
     return _describe(batch)
 
 

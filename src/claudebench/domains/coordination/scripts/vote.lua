@@ -28,31 +28,11 @@ local function open_vote(decision, voters, deadline_ms)
   emit('vote.opened', decision, cjson.encode({decision = decision, voters = #voters}))
 end
 
-local function count_vote()
-  redis.call('HSET', k_voters(decision), actor, value)
-  local position = emit('vote.cast', decision,
-    '{"decision":"' .. decision .. '","instanceId":"' .. actor .. '","value":' .. value .. '}')
-  local votes = redis.call('HINCRBY', k_vote(decision), 'votes', 1)
-  local same = redis.call('HINCRBY', k_vote(decision), '=' .. value, 1)
-  local counts = redis.call('HMGET', k_vote(decision), 'most', 'voters')
-  local most, majority = math.max(counts[1], same), math.floor(counts[2] / 2) + 1
-  redis.call('HSET', k_vote(decision), 'most', most)
-  if same >= majority then
-    redis.call('HSET', k_vote(decision), 'value', value)
-    return emit('vote.decided', decision, '{"value":' .. value .. ',' .. end_vote(decision, 'decided'):sub(2))
-  end
-  if most + counts[2] - votes < majority then
-    return emit('vote.tied', decision, end_vote(decision, 'tied'))
-  end
-  return position
-end
-
 local until_ms = tonumber(redis.call('ZSCORE', k_votes, decision))
-local state = redis.call('HGET', k_vote(decision), 'state')
 if not until_ms then
   local refusal = open_vote(decision, cmsgpack.unpack(electorate), deadline_ms)
   if refusal then return refusal end
-elseif state == 'open' and until_ms <= now_ms then
+elseif until_ms <= now_ms and redis.call('HGET', k_vote(decision), 'state') == 'open' then
   expire_vote(decision)
 end
 local vote = redis.call('HGET', k_voters(decision), actor)
@@ -60,9 +40,24 @@ if not vote then return refuse(CONFLICT, actor .. ' is not a voter; the voters w
 if vote ~= '' and vote ~= value then
   return refuse(CONFLICT, actor .. ' has voted for another value, and a vote is final', 'vote', cjson.decode(vote))
 end
-local position = ''
-if vote == '' and redis.call('HGET', k_vote(decision), 'state') == 'open' then
-  position, vote = count_vote(), value
+local state, votes, voters, decided, most, same =
+  unpack(redis.call('HMGET', k_vote(decision), 'state', 'votes', 'voters', 'value', 'most', '=' .. value))
+votes, voters = tonumber(votes), tonumber(voters)
+if vote ~= '' or state ~= 'open' then return {'', vote ~= '' and 1 or 0, state, votes, voters, decided or ''} end
+
+votes, same = votes + 1, (same or 0) + 1
+most = math.max(most, same)
+redis.call('HSET', k_voters(decision), actor, value)
+redis.call('HSET', k_vote(decision), 'votes', votes, 'most', most, '=' .. value, same)
+local position = emit('vote.cast', decision,
+  '{"decision":"' .. decision .. '","instanceId":"' .. actor .. '","value":' .. value .. '}')
+local majority = math.floor(voters / 2) + 1
+if same >= majority then
+  state, decided = 'decided', value
+  redis.call('HSET', k_vote(decision), 'value', value)
+  position = emit('vote.decided', decision, '{"value":' .. value .. ',' .. end_vote(decision, state):sub(2))
+elseif most + voters - votes < majority then
+  state = 'tied'
+  position = emit('vote.tied', decision, end_vote(decision, state))
 end
-local tally = redis.call('HMGET', k_vote(decision), 'state', 'votes', 'voters', 'value')
-return {position, vote ~= '' and 1 or 0, tally[1], tonumber(tally[2]), tonumber(tally[3]), tally[4] or ''}
+return {position, 1, state, votes, voters, decided or ''}
