@@ -8,14 +8,17 @@ from __future__ import annotations
 
 import re
 from collections import Counter
+from itertools import chain
+from operator import le
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from claudebench.bench.machine import Machine
+from claudebench.bench.patterns.calls import CALL_ROWS
 from claudebench.bench.patterns.results import load_report
-from claudebench.bench.patterns.tables import create_tables, explain, format_faults, format_ms, format_usage
+from claudebench.bench.patterns.tables import CLAIMS, create_tables, explain, format_faults, format_ms, format_usage
 from claudebench.bench.recovery import RecoveryReport
 from claudebench.bench.run import COLUMNS, format_row
 from claudebench.cli.commands.drill import COMPARISON, FAULTS, format_fault
@@ -52,7 +55,8 @@ record has caught up. *Floor* is required, *goal* is wanted.
 
 ## Patterns
 
-`claudebench bench patterns`: the same work while event delivery, scheduler and resilience are all
+`claudebench bench patterns`: the single calls that the assessment gives as examples of each pattern. Then the
+same whole operations while event delivery, scheduler and resilience are all
 [centralized, distributed or hybrid](../explanation/patterns.md).
 
 {patterns}
@@ -102,7 +106,7 @@ def assessment() -> str:
         "claudebench pattern shares": _shares(),
         "claudebench bench": _command_figures(),
         "taskset -c 0 claudebench bench --only task.create": _core_figures(),
-        "claudebench bench patterns": _pattern_figures(),
+        "claudebench bench patterns": chain(_call_figures(), _pattern_figures()),
         "claudebench bench recovery": _recovery_figures(),
     }
     texts = {name: f"<!-- {name} --> {text}: `{command}`" for command, each in sources.items() for name, text in each}
@@ -134,6 +138,19 @@ def _command_figures() -> Iterator[tuple[str, str]]:
 def _core_figures() -> Iterator[tuple[str, str]]:
     one, all_ = (_medians(name)["task.create, 64 connections"]["rate"] for name in ("one-core", "commands"))
     yield "one core and all", f"`task.create` {one:,.0f}/s on one core, {all_:,.0f}/s on all"
+
+
+def _call_figures() -> Iterator[tuple[str, str]]:
+    calls = _patterns().calls
+    for letter, (pattern, claim) in zip("ABC", CLAIMS.items(), strict=True):
+        least_per_s, texts = int(claim.operations_per_s.partition("-")[0].replace(",", "")), []
+        for row in (each for each in CALL_ROWS if CALL_ROWS[each] == pattern):
+            found = calls[row.scenario]
+            latency_ms = [found[name] for name in ("p50Ms", "p95Ms", "p99Ms")]
+            is_reached = found["rate"] >= least_per_s and all(map(le, latency_ms, claim.latency_ms))
+            verdict = "reached" if is_reached else "not reached"
+            texts.append(f"{row.name} {_times(latency_ms)}, {found['rate']:,.0f}/s ({verdict})")
+        yield f"calls of {letter}", "; ".join(texts)
 
 
 def _pattern_figures() -> Iterator[tuple[str, str]]:

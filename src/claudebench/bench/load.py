@@ -22,6 +22,7 @@ import hiredis
 import httptools
 import uvloop
 
+from claudebench.bench.patterns.scenarios import CALL_SCENARIOS
 from claudebench.bench.scenarios import (
     SCENARIOS,
     LoadStats,
@@ -139,7 +140,7 @@ def _connection_factories(
 ) -> list[Callable[[], LoadConnection]]:
     if options.store:
         return [lambda: StoreLoadConnection(store_scenario(stats))] * options.connections
-    scenario = SCENARIOS[options.scenario]
+    scenario = (SCENARIOS | CALL_SCENARIOS)[options.scenario]
     sessions = (ScenarioSession(encoder, stats, n) for n in range(options.connections))
     return [lambda each=each: HttpLoadConnection(scenario(each)) for each in sessions]  # type: ignore[misc]
 
@@ -181,7 +182,7 @@ def parse_arguments() -> argparse.Namespace:
     )
     parser.add_argument("--url", default="http://127.0.0.1:7420")
     parser.add_argument("--store", default="", help="call the create script on this socket of a store instead")
-    parser.add_argument("--scenario", choices=sorted(SCENARIOS), default="create")
+    parser.add_argument("--scenario", choices=sorted(SCENARIOS | CALL_SCENARIOS), default="create")
     parser.add_argument("--workspace", default="load")
     parser.add_argument("--params", default="{}", help="parameters of task.list in the scenario `list`, as JSON")
     parser.add_argument("--connections", type=int, default=64)

@@ -93,7 +93,7 @@ class _HealthReply(msgspec.Struct):
     status: Literal["healthy"]
 
 
-_any = msgspec.json.Decoder(_RpcReply[Any])
+ANY_REPLY = msgspec.json.Decoder(_RpcReply[Any])
 _created = msgspec.json.Decoder(_RpcReply[_CreateReply])
 _claimed = msgspec.json.Decoder(_RpcReply[_ClaimReply])
 _completed = msgspec.json.Decoder(_RpcReply[_CompleteReply])
@@ -122,6 +122,7 @@ class LoadStats:
         self.created: set[tuple[str, str]] = set()
         self.claimed: set[tuple[str, str]] = set()
         self.completed: set[tuple[str, str]] = set()
+        self.emitted: set[tuple[str, str]] = set()
 
     def is_running(self) -> bool:
         return perf_counter_ns() < self.until_ns
@@ -162,7 +163,7 @@ class ScenarioSession:
         self._id = 0
 
     def call(
-        self, decoder: msgspec.json.Decoder[_RpcReply[T]], workspace: str, method: str, **params: Any
+        self, decoder: msgspec.json.Decoder[_RpcReply[T]], workspace: str, method: str, /, **params: Any
     ) -> Scenario[T]:
         """Send a command and return its result.
 
@@ -182,7 +183,7 @@ class ScenarioSession:
 
     def register(self, name: str) -> Scenario[None]:
         params = {"instanceId": name, "roles": ["worker"], "deadAfterMs": DEAD_AFTER_MS}
-        yield from self.call(_any, self.stats.workspace, "system.register", **params)
+        yield from self.call(ANY_REPLY, self.stats.workspace, "system.register", **params)
 
 
 def add_unique(seen: set[tuple[str, str]], workspace: str, id_: str, action: str) -> None:

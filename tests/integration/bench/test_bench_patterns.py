@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from claudebench.bench.patterns.calls import CALL_ROWS, measure_calls
 from claudebench.bench.patterns.measure import LoadPlan, measure_pattern
 from claudebench.core.patterns.label import Pattern
 
@@ -22,3 +23,10 @@ async def test_each_task_and_event_of_the_benchmark_has_its_effect_once(tmp_path
     assert all(each.latency_ms and each.latency_ms[0] > 0 for each in (events, scheduler, resilience))
     assert run.operations_per_s > 0
     assert run.roles["store"].network_kb_per_s > 0
+
+
+async def test_each_single_call_has_the_expected_reply(tmp_path: Path) -> None:
+    """A server with the default limits answers all rows correctly, and counts the tasks that the batches created."""
+    calls = await measure_calls(0.2, tmp_path)
+
+    assert all(calls[row.scenario]["requests"] >= row.connections for row in CALL_ROWS)

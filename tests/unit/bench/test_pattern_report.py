@@ -22,11 +22,15 @@ def report() -> PatternReport:
 
 
 def test_the_tables_show_each_claim_above_its_measurements(report: PatternReport) -> None:
-    """The figures of 2025 come first, then those of one server and of three."""
+    """The figures of 2025 come first, then those of single calls, or those of one server and of three."""
     text = StringIO()
     print_report(report, Console(file=text, width=160))
 
-    lines = [line for line in text.getvalue().splitlines() if "claimed in 2025" in line or " server" in line]
+    calls, _, operations = text.getvalue().partition("whole operations")
+    claim, tasks = [line for line in calls.splitlines() if "│" in line][:2]
+    assert "1,000-2,000" in claim
+    assert f" {report.calls['task_handlers']['rate']:,.0f} " in tasks
+    lines = [line for line in operations.splitlines() if "claimed in 2025" in line or " server" in line]
     assert [line.split("│")[2].strip() for line in lines[:4]] == [
         "claimed in 2025",
         "1 server",

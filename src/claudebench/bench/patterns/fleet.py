@@ -139,7 +139,7 @@ class PatternFleet:
             dict(line.split(":", 1) for line in (await self.connection.command("INFO", part)).decode().splitlines()[1:])
             for part in ("stats", "commandstats")
         ]
-        calls = [commands.get(f"cmdstat_{name}", "calls=0,") for name in ("evalsha", "publish")]
+        calls = [commands.get(f"cmdstat_{name}", "calls=0,") for name in ("evalsha", "fcall", "publish")]
         return Usage(
             time_s=monotonic(),
             cpu_s={role: sum(sum(each.cpu_times()[:2]) for each in found) for role, found in processes.items()},

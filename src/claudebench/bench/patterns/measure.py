@@ -35,7 +35,8 @@ class LoadPlan(NamedTuple):
     """The load of a measurement.
 
     First, `callers` send requests without a pause for `saturated_s`. Then `rate` tool calls, as many tasks and as many
-    events begin each second: for `steady_s`, and for `failure_s` after a server was killed.
+    events begin each second: for `steady_s`, and for `failure_s` after a server was killed. Each row of single calls
+    runs for `calls_s`.
     """
 
     rate: int = 50
@@ -43,9 +44,10 @@ class LoadPlan(NamedTuple):
     failure_s: int = 10
     saturated_s: int = 8
     callers: int = 64
+    calls_s: int = 6
 
 
-QUICK = LoadPlan(steady_s=3, failure_s=0, saturated_s=2)
+QUICK = LoadPlan(steady_s=3, failure_s=0, saturated_s=2, calls_s=2)
 
 
 @dataclass(frozen=True)

@@ -57,6 +57,7 @@ class PatternReport(msgspec.Struct, rename="camel"):
     seconds: float
     server_killed_s: float
     runs: list[PatternRun]
+    calls: dict[str, dict[str, float]]
 
 
 def load_report(path: Path) -> PatternReport:

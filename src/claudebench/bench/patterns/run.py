@@ -17,6 +17,7 @@ from rich.console import Console
 
 from claudebench.bench.left_behind import end_with_this_process
 from claudebench.bench.machine import describe_machine
+from claudebench.bench.patterns.calls import measure_calls
 from claudebench.bench.patterns.measure import QUICK, LoadPlan, measure_pattern
 from claudebench.bench.patterns.results import PatternReport, PatternRun
 from claudebench.bench.patterns.tables import format_servers, print_report
@@ -63,9 +64,11 @@ def run(*, quick: bool, save: Path | None, data_dir: Path, json: bool) -> None:
 
 async def measure_all(plan: LoadPlan, progress: Progress) -> PatternReport:
     machine, runs = describe_machine(), list[PatternRun]()
-    bar = progress.add_task("", total=len(SERVERS) * len(Pattern))
+    bar = progress.add_task("single calls", total=1 + len(SERVERS) * len(Pattern))
     with tempfile.TemporaryDirectory(prefix="claudebench-") as name:
         end_with_this_process(Path(name))
+        calls = await measure_calls(plan.calls_s, Path(name) / "calls")
+        progress.advance(bar)
         for servers, pattern in product(SERVERS, Pattern):
             progress.update(bar, description=f"{pattern}, {format_servers(servers)}")
             with tempfile.TemporaryDirectory(dir=name) as folder:
@@ -79,6 +82,7 @@ async def measure_all(plan: LoadPlan, progress: Progress) -> PatternReport:
         seconds=plan.steady_s + plan.failure_s,
         server_killed_s=plan.steady_s,
         runs=runs,
+        calls=calls,
     )
 
 

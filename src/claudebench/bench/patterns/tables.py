@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from rich.table import Table
 
+from claudebench.bench.patterns.calls import CALL_ROWS
 from claudebench.server.dashboard.pages.patterns import COMPONENTS, NAMES, PUBLISHED_MS
 from claudebench.server.dashboard.pattern_figures import PATTERNS
 
@@ -41,9 +42,17 @@ CLAIMS = dict(
 ROLES = ("servers", "store", "workers", "agents")
 TEXT_COLUMNS = 2
 EXPLANATION = """\
-An operation is a tool call until the guard has decided, a task until a worker has it, or an event until a subscriber
-has it. Latencies and resources: with {rate:g} of each per second. Operations/s and their CPU time: with {callers}
-callers that never pause. 100 % of CPU is one core. Subscribers run inside the servers."""
+Single calls go to one server with its default settings, as JSON-RPC over HTTP. Each connection sends its next request
+when it has checked the reply to the last one. Latency is the time until the caller has the reply. The rate includes the
+wait for the SQL record, and the CPU time is that of server, record, store and load. A: `task.create`, `task.update`,
+`task.assign` and `task.complete` in turn. B: `fleet.report` on four peers and `system.quorum.vote` in turn; five votes
+make a decision. C: `system.batch.process` runs `task.create` for each item, and as many calls of `event.emit` follow,
+without subscribers. Only the items of a batch share a request: each counts as a call, with the latency of the batch.
+
+In the other tables, all components use the strategy of the pattern. An operation is a tool call until the guard has
+decided, a task until a worker has it, or an event until a subscriber has it. Latencies and resources: with {rate:g} of
+each per second. Operations/s and their CPU time: with {callers} callers that never pause. 100 % of CPU is one core.
+Subscribers run inside the servers."""
 
 
 class ReportTable(NamedTuple):
@@ -74,7 +83,12 @@ def explain(report: PatternReport) -> str:
 def create_tables(report: PatternReport) -> tuple[ReportTable, ...]:
     return (
         ReportTable(
-            "Latency and throughput",
+            "Single calls",
+            ("pattern", "", "connections", "p50 ms", "p95 ms", "p99 ms", "calls/s", "CPU µs each"),
+            [*_calls(report)],
+        ),
+        ReportTable(
+            "Latency and throughput of whole operations",
             ("pattern", "", "p50 ms", "p95 ms", "p99 ms", "operations/s", "CPU µs each"),
             [*_latencies(report)],
         ),
@@ -85,6 +99,16 @@ def create_tables(report: PatternReport) -> tuple[ReportTable, ...]:
             [*_components(report)],
         ),
     )
+
+
+def _calls(report: PatternReport) -> Iterator[Sequence[str]]:
+    for pattern, claim in CLAIMS.items():
+        yield _title(pattern), "claimed in 2025", "", *map(str, claim.latency_ms), claim.operations_per_s, ""
+        for row in (each for each in CALL_ROWS if CALL_ROWS[each] == pattern):
+            found = report.calls[row.scenario]
+            latencies = (format_ms(found[name]) for name in ("p50Ms", "p95Ms", "p99Ms"))
+            cpu_us = found["serverUs"] + found["storeUs"] + found["loadUs"]
+            yield "", row.name, str(row.connections), *latencies, f"{found['rate']:,.0f}", f"{cpu_us:,.0f}"
 
 
 def _latencies(report: PatternReport) -> Iterator[Sequence[str]]:
