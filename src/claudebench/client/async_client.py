@@ -15,6 +15,7 @@ from claudebench.client.base_client import OK, BaseClient
 from claudebench.client.connection import CHUNK_BYTES, ResponseReader
 from claudebench.client.events import SILENT_MAX_S, EventStream
 from claudebench.client.generated.async_commands import AsyncClientCommands
+from claudebench.client.shared_request import SHARED_BYTES_MAX, SHARED_COMMANDS, SharedRequest
 from claudebench.errors import ClaudeBenchError, Unauthorized
 
 if TYPE_CHECKING:
@@ -31,9 +32,10 @@ T = TypeVar("T")
 class AsyncClient(AsyncClientCommands, BaseClient):
     """Runs commands of a server in an event loop.
 
-    Tasks can share a client: calls at the same time use connections of their own. In an event loop, at most 100 calls
-    run at once, and 100 that ask the server to wait; the others queue. Event loops in several threads or one after the
-    other can use the same client, also in a forked process.
+    Tasks can share a client: quick changes that are made together, such as `task.create`, share a request, and other
+    calls use connections of their own. In an event loop, at most 100 calls run at once, and 100 that ask the server to
+    wait; the others queue. Event loops in several threads or one after the other can use the same client, also in a
+    forked process.
     """
 
     def __init__(self, url: str = "", **options: Any) -> None:
@@ -84,6 +86,8 @@ class AsyncClient(AsyncClientCommands, BaseClient):
         pool = self._find_pool()
         async with pool.waiting_slots if calls.waiting_s(method, params) else pool.slots:
             body, attempts = self._prepare(method, metadata, params, timeout_s, idempotency_key)
+            if method in SHARED_COMMANDS and len(body) <= SHARED_BYTES_MAX:
+                return await self._send_shared(pool, body, timeout_s, attempts)
             return await self._send(body, calls.read_result, attempts)
 
     async def batch(
@@ -174,10 +178,29 @@ class AsyncClient(AsyncClientCommands, BaseClient):
             pool = self._pools[loop] = ConnectionPool()
         return pool
 
-    async def _send(self, body: bytes, read: Callable[[bytes], T], attempts: calls.Attempts) -> T:
+    async def _send_shared(
+        self, pool: ConnectionPool, body: bytes, timeout_s: float | None, attempts: calls.Attempts
+    ) -> Any:
+        """Send a call at once if no such call runs, and else together with the others of this turn."""
+        shared = pool.shared if pool.sharing else None
+        if pool.sharing and not (shared and shared.is_open and shared.timeout_s == timeout_s):
+            shared = pool.shared = SharedRequest(self._exchange, timeout_s, attempts.until_s)
+        pool.sharing += 1
+        try:
+            return await self._send(body, calls.read_result, attempts, shared)
+        except ClaudeBenchError as error:
+            error.trace_id = error.trace_id and (calls.read_trace_id(body) or error.trace_id)  # not that of the batch
+            raise
+        finally:
+            pool.sharing -= 1
+
+    async def _send(
+        self, body: bytes, read: Callable[[bytes], T], attempts: calls.Attempts, shared: SharedRequest | None = None
+    ) -> T:
         while True:
             try:
-                return self._read(await self._exchange(self._rpc_line, body, attempts.until_s), read)
+                response = await shared.join(body) if shared and shared.is_open else None
+                return self._read(response or await self._exchange(body, attempts.until_s), read)
             except Unauthorized:
                 if operator := await self._find_operator(attempts.until_s):
                     return await operator._send(body, read, attempts)  # noqa: SLF001 - of the same class
@@ -185,12 +208,12 @@ class AsyncClient(AsyncClientCommands, BaseClient):
             except ClaudeBenchError as error:
                 await asyncio.sleep(attempts.next_delay_s(error, was_reached=self._was_reached))
 
-    async def _exchange(self, line: bytes, body: bytes, until_s: float) -> Response:
+    async def _exchange(self, body: bytes, until_s: float) -> Response:
         idle = self._find_pool().idle
         connection = _take_usable(idle) or await self._connect(until_s)
         try:
             async with asyncio.timeout_at(until_s):
-                response = await connection.exchange(line, body)
+                response = await connection.exchange(self._rpc_line, body)
         except OSError as error:
             connection.close()
             raise self._no_reply(error) from None

@@ -12,6 +12,7 @@ if TYPE_CHECKING:
 
     from claudebench.client.address import ServerAddress
     from claudebench.client.connection import Response
+    from claudebench.client.shared_request import SharedRequest
 
 CONNECTIONS_MAX = 100
 
@@ -93,6 +94,8 @@ class ConnectionPool:
         self.idle: list[AsyncConnection] = []
         self.slots = asyncio.Semaphore(CONNECTIONS_MAX)
         self.waiting_slots = asyncio.Semaphore(CONNECTIONS_MAX)
+        self.sharing = 0  # running calls that can share a request
+        self.shared: SharedRequest | None = None  # the latest one
 
 
 async def open_connection(address: ServerAddress) -> AsyncConnection:

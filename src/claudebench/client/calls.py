@@ -21,7 +21,7 @@ import msgspec
 from claudebench.client.generated.repeatable import REPEATABLE
 from claudebench.errors import ClaudeBenchError, RateLimited, TimedOut, Unavailable, from_wire
 from claudebench.retry import ExponentialBackoff
-from claudebench.trace_context import current_traceparent
+from claudebench.trace_context import TRACEPARENT, current_traceparent
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
@@ -83,6 +83,12 @@ def encode_call(method: str, params: Mapping[str, Any], metadata: Mapping[str, A
         return _encode(request)
     except UnicodeEncodeError:  # an argument of the command line that is not UTF-8; the server names the parameter
         return json.dumps(request).encode()
+
+
+def read_trace_id(request: bytes) -> str:
+    """Return the id of the trace that a call continues, or ''."""
+    match = TRACEPARENT.match(str(json.loads(request).get("metadata", {}).get("traceparent")))
+    return match[1] if match else ""
 
 
 def read_result(body: bytes) -> Any:

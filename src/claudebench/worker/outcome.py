@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
 ERROR_CHARACTERS_MAX, QUESTION_CHARACTERS_MAX = 2_000, 4_000
 MINUTE_S = 60
+QUICK_LINES_MAX = 20
 ENDINGS = {
     "task.complete": "completed",
     "task.fail": "failed",
@@ -96,12 +97,30 @@ def show_log() -> None:
         log.setLevel(logging.INFO)
 
 
-def log_end(job: Job, outcome: Outcome | None, duration_s: float) -> None:
-    """Log how a job ended. Without an outcome, its task was taken away."""
-    if log.isEnabledFor(logging.INFO):
-        ending = ENDINGS[outcome.method] if outcome else "was cancelled or has another worker"
-        error = f": {outcome.params['error']}" if outcome and "error" in outcome.params else ""
-        log.info("%s %s %s after %s%s", job.id, _printable(job.text), ending, _duration(duration_s), _printable(error))
+class OutcomeLog:
+    """Logs how jobs end. Nobody can read thousands of lines a second, and they cost the worker much of its time.
+
+    After 20 lines between two summaries, tasks that are completed within a second get their line at the level DEBUG.
+    """
+
+    def __init__(self) -> None:
+        self._quick = 0
+
+    def add(self, job: Job, outcome: Outcome | None, duration_s: float) -> None:
+        """Log how a job ended. Without an outcome, its task was taken away."""
+        is_quick = outcome is not None and outcome.method == "task.complete" and duration_s < 1
+        self._quick += is_quick
+        level = logging.DEBUG if is_quick and self._quick > QUICK_LINES_MAX else logging.INFO
+        if log.isEnabledFor(level):
+            ending = ENDINGS[outcome.method] if outcome else "was cancelled or has another worker"
+            error = _printable(f": {outcome.params['error']}") if outcome and "error" in outcome.params else ""
+            log.log(level, "%s %s %s after %s%s", job.id, _printable(job.text), ending, _duration(duration_s), error)
+
+    def summarise(self) -> None:
+        """Log the number of tasks that have no line of their own."""
+        if self._quick > QUICK_LINES_MAX:
+            log.info("and %d more completed", self._quick - QUICK_LINES_MAX)
+        self._quick = 0
 
 
 def log_exception(job: Job, error: BaseException) -> None:

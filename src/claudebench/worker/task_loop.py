@@ -38,7 +38,7 @@ from claudebench.retry import ExponentialBackoff
 from claudebench.worker.heartbeat_thread import HeartbeatThread
 from claudebench.worker.job import Job
 from claudebench.worker.open_tasks import can_do, expects_task, read_open_tasks
-from claudebench.worker.outcome import failed, find_outcome, log, log_end
+from claudebench.worker.outcome import OutcomeLog, failed, find_outcome, log
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable, Sequence
@@ -121,6 +121,7 @@ class TaskLoop:
         self._next_attempts: dict[str, dict[str, Any]] = {}  # claimed while the former attempt had not ended here
         self._outcomes: dict[TaskKey, Outcome] = {}
         self._outcomes_max = OUTCOMES_MAX
+        self._log = OutcomeLog()
         self._not_running: set[TaskKey] = set()  # held according to the last heartbeat
         self._recovered: set[TaskKey] = set()  # started by a heartbeat; the reply of their claim may still arrive
         self._waiting_claim: asyncio.Task[None] | None = None
@@ -194,6 +195,7 @@ class TaskLoop:
                 await self._exchange(WAIT_UNTIL_EMPTY_MS if until_empty else WAIT_MS)
         finally:
             self._heartbeat_thread.stop()
+            self._log.summarise()
             for task in background:
                 task.cancel()
             self._cancel_waiting_claim()
@@ -368,7 +370,7 @@ class TaskLoop:
         outcome = find_outcome(job, execution)
         if self._jobs.pop(job.id, None) and outcome:
             self._outcomes[job.id, job.epoch] = outcome
-        log_end(job, outcome, monotonic() - running.begin)
+        self._log.add(job, outcome, monotonic() - running.begin)
         if task := self._next_attempts.pop(job.id, None):
             self._start(task)
         self._changed.set()
@@ -439,6 +441,7 @@ class TaskLoop:
     async def _send_progress(self) -> None:
         while True:
             await asyncio.sleep(REPORT_S)
+            self._log.summarise()
             with suppress(ClaudeBenchError):  # they are sent later
                 await self._send_reports([running.job for running in self._jobs.values()])
 

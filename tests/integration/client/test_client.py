@@ -17,8 +17,9 @@ import pytest
 from tests.support import other_user
 
 from claudebench import AsyncClient, Client, EventsLost, InvalidParams, NotFound
-from claudebench.client.async_connection import CONNECTIONS_MAX
-from claudebench.errors import ClaudeBenchError, SettingsError, Unavailable
+from claudebench.client.async_connection import CONNECTIONS_MAX, AsyncConnection
+from claudebench.errors import ClaudeBenchError, SettingsError, TimedOut, Unavailable
+from claudebench.testing import eventually
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterator
@@ -42,12 +43,13 @@ async def client(shared: Server) -> AsyncIterator[AsyncClient]:
 
 
 class LossyProxy:
-    """Forwards requests to a server, and cuts every other connection after the server has received a request."""
+    """Forwards requests to a server, and loses every other reply, and always the first one to a batch."""
 
     def __init__(self, port: int) -> None:
         self._port = port
         self.lost = 0
         self._is_lossy = True
+        self._repeated: set[bytes] = set()
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Forward the requests of one connection."""
@@ -57,7 +59,8 @@ class LossyProxy:
                 requests.write(request)
                 reply = await upstream.read(65_536)
                 self._is_lossy = not self._is_lossy
-                if not self._is_lossy:
+                if not self._is_lossy or (request.endswith(b"]") and request not in self._repeated):
+                    self._repeated.add(request)
                     self.lost += 1
                     return
                 writer.write(reply)
@@ -120,6 +123,80 @@ async def test_a_client_opens_a_limited_number_of_connections(client: AsyncClien
     await asyncio.gather(*(client.task.count() for _ in range(3 * CONNECTIONS_MAX)))
 
     assert len(client._find_pool().idle) <= CONNECTIONS_MAX
+
+
+@pytest.fixture
+def sent(monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """The number of calls in each request that an asyncio client sends."""
+    sizes, send = [], AsyncConnection.send
+
+    def count(connection: AsyncConnection, line: bytes, body: bytes) -> None:
+        sizes.append(body.count(b'"jsonrpc"'))
+        send(connection, line, body)
+
+    monkeypatch.setattr(AsyncConnection, "send", count)
+    return sizes
+
+
+async def test_calls_that_are_made_together_share_a_request(client: AsyncClient, sent: list[int]) -> None:
+    """Quick changes share a request, each with its own result, error and trace; a call that waits delays none."""
+    trace_id = uuid4().hex
+    await client.system.register("w1", [])
+    waiting = asyncio.create_task(client.task.claim("w1", wait_ms=60_000))
+    calls = [client.call("task.create", text=text, requires=["gpu"]) for text in ("a", "b", "", "c")]
+    calls.append(client.call("task.cancel", {"traceparent": f"00-{trace_id}-{'1' * 16}-01"}, id="t-99"))
+    first, second, invalid, third, missing = await asyncio.gather(*calls, return_exceptions=True)
+
+    assert sorted(sent) == [1, 1, 1, 4]
+    assert [each["text"] for each in (first, second, third) if isinstance(each, dict)] == ["a", "b", "c"]
+    assert isinstance(invalid, InvalidParams)
+    assert isinstance(missing, NotFound)
+    assert missing.trace_id == trace_id
+    assert waiting.cancel()
+
+
+async def test_a_call_that_is_alone_is_sent_at_once(client: AsyncClient, sent: list[int]) -> None:
+    """A call does not wait for others, not even for a turn of the event loop."""
+    await client.task.create("opens the connection")
+    creating = asyncio.create_task(client.task.create("alone"))
+    await asyncio.sleep(0)
+
+    assert sent == [1, 1]
+    await creating
+
+
+async def test_calls_that_do_not_fit_together_are_sent_alone(client: AsyncClient) -> None:
+    """Calls succeed although they have too many values or bytes for one request, or a neighbour is not valid JSON."""
+    many = [client.task.create(str(number), metadata={"values": [0] * 3_000}) for number in range(5)]
+    large = [client.task.create(str(number), metadata={"text": "x" * 60_000}) for number in range(20)]
+    await asyncio.gather(*many, *large)
+    replies = await asyncio.gather(*map(client.task.create, ("a", "\ud800", "b")), return_exceptions=True)
+
+    assert [isinstance(each, InvalidParams) for each in replies] == [False, True, False]
+    assert (await client.task.count()).pending == 27
+
+
+async def test_a_shared_request_ends_for_each_call_by_itself(sent: list[int]) -> None:
+    """Cancellation and time limit end one call alone, and the connection is closed when no call waits for it."""
+    closed: list[bytes] = []
+
+    async def ignore(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        closed.append(await reader.read())
+        writer.close()
+
+    async with await asyncio.start_server(ignore, "127.0.0.1", 0) as silent:
+        client = AsyncClient(f"http://127.0.0.1:{silent.sockets[0].getsockname()[1]}", workspace="", token="")
+        first, second, third = (asyncio.create_task(client.task.create(text)) for text in "abc")
+        hurried = asyncio.gather(*(client.task.create(text, timeout_s=0.5) for text in "de"), return_exceptions=True)
+        await eventually(lambda: sorted(sent) == [1, 2, 2])
+        second.cancel()
+        errors = await hurried
+
+        assert [type(each) for each in errors] == [TimedOut, TimedOut]
+        assert errors[0] is not errors[1]
+        assert third.cancel()
+        assert first.cancel()
+        await eventually(lambda: len(closed) == 3, 10)
 
 
 async def test_event_loops_in_threads_share_a_client(client: AsyncClient) -> None:

@@ -78,6 +78,26 @@ async def test_a_function_returns_its_result_to_the_caller(worker: Worker) -> No
         assert await asyncio.to_thread(added.result, timeout_s=60) == 4
 
 
+async def test_a_busy_worker_counts_its_quick_tasks(worker: Worker, caplog: pytest.LogCaptureFixture) -> None:
+    """Each completed task has a line in the log or is counted in a summary, and a failed one always has a line."""
+    caplog.set_level("INFO", "claudebench.worker")
+
+    @worker.task()
+    async def check(_job: Job, number: int) -> None:
+        if number == 99:
+            raise FailTask("too large")
+
+    def count_completed() -> int:
+        counts = [int(line.split()[1]) for line in caplog.messages if line.endswith(" more completed")]
+        return sum(counts) + caplog.text.count(" completed after ")
+
+    await asyncio.gather(*(check.enqueue_async(number) for number in range(100)))
+    async with running(worker):
+        await eventually(lambda: "check(number=99) failed after" in caplog.text and count_completed() == 99)
+
+    assert " more completed" in caplog.text
+
+
 async def test_a_blocking_program_enqueues_many_tasks(worker: Worker) -> None:
     """`enqueue_many` creates a task for each mapping, in order."""
 
