@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Self
 
 import hiredis
 
-from claudebench.core.store.engine import find_engine, send_commands
+from claudebench.core.store.engine import allocator_environment, find_engine, send_commands
 from claudebench.testing.conditions import eventually
 
 if TYPE_CHECKING:
@@ -111,8 +111,8 @@ class Store(LocalProcess):
         self, folder: Path, environment: Mapping[str, str] | None = None, *, config: str = "", program: str = ""
     ) -> None:
         """Configure a store whose files are in `folder`. `environment` has further variables of the process."""
-        super().__init__(folder, environment)
-        self.config, self._program = config, program
+        self.config, self._program = config, program or find_engine().path
+        super().__init__(folder, {**allocator_environment(self._program), **(environment or {})})
         self.password = secrets.token_hex(16)
         self.socket_path = folder / "socket"
 
@@ -137,7 +137,7 @@ class Store(LocalProcess):
     def _prepare(self) -> list[str | Path]:
         config = CONFIG.format(port=self.port, socket=self.socket_path, password=self.password, folder=self._folder)
         (self._folder / "store.conf").write_text(config + self.config)
-        return [self._program or find_engine().path, self._folder / "store.conf"]
+        return [self._program, self._folder / "store.conf"]
 
 
 def free_port() -> int:

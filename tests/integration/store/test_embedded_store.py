@@ -10,6 +10,7 @@ import stat
 import subprocess
 import sys
 from contextlib import asynccontextmanager, suppress
+from ctypes.util import find_library
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any
@@ -641,3 +642,22 @@ def test_no_program_of_the_working_directory_is_found(monkeypatch: pytest.Monkey
     monkeypatch.chdir(tmp_path / "repository")
     monkeypatch.setenv("PATH", f":.:{tmp_path / 'bin'}")
     assert engine.find_program("valkey-benchmark") == str(tmp_path / "bin" / "valkey-benchmark")
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="jemalloc is preloaded only on Linux")
+async def test_a_store_uses_jemalloc_only_if_it_works(data_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """An installed jemalloc is loaded into the store, and a broken one does not stop the store."""
+
+    async def has_jemalloc() -> bool:
+        async with running(data_path) as store:
+            return any("libjemalloc" in each.path for each in psutil.Process(store.pid).memory_maps())
+
+    monkeypatch.delenv("LD_PRELOAD", raising=False)
+    assert await has_jemalloc() == bool(find_library("jemalloc"))
+
+    whole = find_engine().path.read_bytes()
+    for broken in (b"no library", whole[:8192]):
+        (data_path.parent / "libjemalloc.so.2").write_bytes(broken)
+        monkeypatch.setenv("LD_LIBRARY_PATH", str(data_path.parent))
+        assert engine.check_jemalloc(find_engine().path) == "missing"
+        assert not await has_jemalloc()

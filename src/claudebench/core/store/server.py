@@ -21,6 +21,7 @@ from claudebench.core.store.datadir import APPEND_ONLY
 from claudebench.core.store.disk_reserve import DiskReserve
 from claudebench.core.store.engine import (
     APPENDFSYNC,
+    allocator_environment,
     find_engine,
     identify,
     parse_memory_size,
@@ -218,6 +219,7 @@ class EmbeddedStore:
     async def _spawn(self, engine: StoreEngine) -> asyncio.subprocess.Process:
         """Start the process, which inherits only `store.lock` from this one."""
         config = self._write_config()
+        environment = os.environ | await asyncio.to_thread(allocator_environment, engine.path)
         with _closing(self._open_log()) as log, _closing(self.data_dir.acquire_store_lock()) as lock:
             launch = asyncio.ensure_future(
                 asyncio.create_subprocess_exec(
@@ -226,6 +228,7 @@ class EmbeddedStore:
                     stdin=asyncio.subprocess.DEVNULL,
                     stdout=log,
                     stderr=log,
+                    env=environment,
                     start_new_session=True,
                     pass_fds=(lock,),
                 )

@@ -10,7 +10,7 @@ from claudebench.cli.parsing.options import OWN_SERVER
 from claudebench.cli.screen.pages import halted_agents, resume_command
 from claudebench.cli.setup.doctor.finding import Finding, error, ok, warning
 from claudebench.cli.setup.doctor.local_checks import quoted_command
-from claudebench.core.store.engine import find_engine
+from claudebench.core.store.engine import check_jemalloc, find_engine
 from claudebench.core.store.requirements import FEW_REPLICAS, LATE_STREAMS, NO_AOF, describe_loss
 from claudebench.errors import ClaudeBenchError, Unavailable
 from claudebench.machine.lock_file import describe_old_server
@@ -20,6 +20,10 @@ if TYPE_CHECKING:
 
 CLOCK_ERROR_S = 5.0
 CLOCK_WARNING_S = 0.5
+JEMALLOC_NOTES = {
+    "usable": "; it starts with jemalloc",
+    "missing": "; it needs a quarter less CPU if you install jemalloc (apt install libjemalloc2, dnf install jemalloc)",
+}
 
 
 def check_server(installation: Installation) -> Finding:
@@ -98,15 +102,16 @@ def _describe_unserved(queue: dict[str, Any], workspace: str) -> Finding:
 
 def check_store(installation: Installation) -> Finding:
     store = installation.store
+    note = "" if installation.settings.redis_url else JEMALLOC_NOTES.get(check_jemalloc(find_engine().path), "")
     if store is None:
-        return ok(f"{find_engine()} will be started with the server")
+        return ok(f"{find_engine()} will be started with the server{note}")
     if isinstance(store, ClaudeBenchError):
         is_external = installation.settings.redis_url
         fix = "claudebench config show, to check redis_url" if is_external else "restart the server: claudebench up"
         return error(store.message, fix)
     if flaws := store.flaws:
         return (error if flaws.keys() - {LATE_STREAMS} else warning)("; ".join(flaws), "; ".join(flaws.values()))
-    return ok(f"{store.engine} answers in {store.latency_ms:.1f} ms")
+    return ok(f"{store.engine} answers in {store.latency_ms:.1f} ms{note}")
 
 
 def check_durability(installation: Installation) -> Finding:
