@@ -9,6 +9,7 @@ from uuid import uuid4
 
 import pytest
 from tests.integration.agent_sessions import AgentSession
+from tests.integration.cli.test_cli import run
 from tests.integration.command_line import run_command
 
 from claudebench import AsyncClient, Client
@@ -210,7 +211,7 @@ async def test_agent_that_changes_the_title_is_refused(shared: Server, asking: R
     person = {"CLAUDEBENCH_URL": shared.url, "CLAUDEBENCH_WORKSPACE": workspace_of(asking)}
 
     refused, created = [
-        await run_command(tmp_path, "task", "create", "more", environment=person | {"CLAUDE_CODE_SESSION_ID": session})
+        await run(tmp_path, "task", "create", "more", environment=person | {"CLAUDE_CODE_SESSION_ID": session})
         for session in ("looping", "")
     ]
 
@@ -229,7 +230,7 @@ async def test_producer_meets_no_default_limit(asking: RawClient) -> None:
     assert (await asking.call("task.count"))["pending"] == 2_000
     assert QUEUE_MAX >= 200_000
     for command in (
-        "task.create", "task.get", "task.wait", "task.claim", "task.complete", "event.publish", "system.quorum.vote",
+        "task.create", "task.get", "task.wait", "task.claim", "task.complete", "event.emit", "system.quorum.vote",
         "fleet.report", "system.batch.process", "state.sync",
     ):  # fmt: skip
         assert all(each["burst"] >= 100_000 for each in (await limits_of(asking, command))["limits"]), command
