@@ -33,8 +33,9 @@ OBJECTS_PER_COLLECTION = 20_000  # as in a server
 
 
 def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
-    """Add `--store`."""
+    """Add `--store` and `--counts`."""
     parser.addoption("--store", choices=stores.ENGINES, help="run all tests on this engine")
+    parser.addoption("--counts", choices=("totals", "functions", "write"), help="print or record those of test_counts")
     pluginmanager.register(stores)
 
 
