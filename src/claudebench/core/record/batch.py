@@ -100,7 +100,7 @@ def read_positions(connection: Connection, workspaces: Sequence[str]) -> dict[st
 
 def upsert_events(connection: Connection, workspace: str, entries: Sequence[LogEntry]) -> None:
     """Insert events, replacing existing ones."""
-    _UPSERT_EVENTS.run(connection, [(workspace, *_event_row(event)) for event in entries])
+    _UPSERT_EVENTS.run(connection, [_event_row(workspace, event) for event in entries])
 
 
 def write_batch(connection: Connection, batch: EventBatch, appliers: Sequence[EventApplier]) -> None:
@@ -142,5 +142,6 @@ def _move_position(connection: Connection, batch: EventBatch) -> None:
         raise PositionConflict
 
 
-def _event_row(event: LogEntry) -> tuple[object, ...]:
-    return (*event[:6], decode_text(event.payload), decode_text(event.meta), False)
+def _event_row(workspace: str, event: LogEntry) -> tuple[object, ...]:
+    payload, meta = decode_text(event.payload), decode_text(event.meta)
+    return workspace, event.ms, event.seq, event.type, event.subject, event.actor, event.at_ms, payload, meta, False

@@ -58,6 +58,10 @@ PLANNER_SETTINGS = "SET enable_seqscan = off; SET enable_hashjoin = off; SET ena
 DAMAGED_CODES = frozenset({sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB})
 DAMAGED_TEXT = "Could not decode to UTF-8"  # an error of the Python module, without a code
 
+# Without an adapter, the driver searches for one at each value, which takes as long as to bind five other values.
+sqlite3.register_adapter(bool, int)
+sqlite3.register_adapter(type(None), dict[None, None]().get)
+
 
 class WorkerThread:
     """A daemon thread, started on the first call. A function that hangs does not delay the exit of the process."""

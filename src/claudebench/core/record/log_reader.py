@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from claudebench.core.log.position import parse_position
 from claudebench.core.record.rows import START, parse_entry
+from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.origin import Origin
 from claudebench.core.store.script import LuaScript
 
@@ -15,11 +17,11 @@ if TYPE_CHECKING:
     from claudebench.core.record.rows import LogEntry
     from claudebench.core.store.connection import Connection
 
-READ_AFTER = LuaScript(__package__, "read_after")
+MEASURE_PAGE = LuaScript(__package__, "measure_page")
 READ_BEFORE = LuaScript(__package__, "read_before")
 APPEND_ONCE = LuaScript(__package__, "append_once")
 EXPIRABLE = LuaScript(__package__, "expirable")
-SCRIPTS = (READ_AFTER, READ_BEFORE, APPEND_ONCE, EXPIRABLE)
+SCRIPTS = (MEASURE_PAGE, READ_BEFORE, APPEND_ONCE, EXPIRABLE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,16 +65,20 @@ class LogReader:
     connection: Connection
 
     async def read_after(self, workspace: str, after: str, limit: int) -> RawLogPage:
-        """Return at most `limit` entries after a position."""
-        trimmed, newest, raw = await self.connection.run(READ_AFTER, workspace, after, limit)
-        position = parse_position(after)
-        # The script returns the entry at `after` too, if the log still has it.
+        """Return at most `limit` entries after a position; fewer if they are large."""
+        trimmed, newest, count = await self.connection.run(MEASURE_PAGE, workspace, after, limit + 1)
+        position, end, raw = parse_position(after), parse_position(newest.decode()), []
+        if end > position:
+            node, keys = self.connection.at(workspace), prefix(workspace)
+            raw, trimmed = await asyncio.gather(
+                node.command("XRANGE", keys + KEYS["ev"].tail, after or "-", newest, "COUNT", count),
+                node.command("HGET", keys + KEYS["evmeta"].tail, "trimmed"),  # the log may have been trimmed since
+            )
+        # The range includes the entry at `after`, if the log still has it.
         has_position = bool(raw) and raw[0][0].decode() == after
         entries = raw[1:] if has_position else raw[:limit]
-        is_known = has_position or position == START
-        return RawLogPage(
-            position, parse_position(trimmed.decode()), parse_position(newest.decode()), entries, is_known
-        )
+        is_known = has_position or position in (START, end)
+        return RawLogPage(position, parse_position((trimmed or b"").decode()), end, entries, is_known)
 
     async def positions_before(self, workspace: str, upto: StreamId, limit: int) -> list[StreamId]:
         """Return the positions of at most `limit` entries, from `upto` backwards."""

@@ -58,6 +58,10 @@ class Projection(EventApplier, Protocol):
     @property
     def name(self) -> str: ...
 
+    @staticmethod
+    def apply(connection: Connection, workspace: str, events: Sequence[LogEntry]) -> None:
+        """Apply events. It is static, because under load another process calls it, which has no store."""
+
     def max_task_number(self, connection: Connection, workspace: str) -> int:
         """Return the highest task number ever recorded; 0 for a domain without tasks."""
 

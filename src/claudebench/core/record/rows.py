@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
+
+import msgspec
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -13,7 +15,7 @@ START: StreamId = (0, 0)
 _FIELDS = [b"type", b"subject", b"actor", b"at", b"payload", b"meta"]
 
 
-class LogEntry(NamedTuple):
+class LogEntry(msgspec.Struct, frozen=True, gc=False):
     ms: int
     seq: int
     type: str
@@ -50,7 +52,7 @@ def format_position(position: StreamId) -> str:
 
 def decode_text(raw: bytes) -> str:
     """Decode UTF-8 for a database column. Invalid bytes and NUL are replaced."""
-    return replace_nul(raw.decode("utf-8", "replace"))
+    return raw.decode("utf-8", "replace").replace("\0", "\N{REPLACEMENT CHARACTER}")
 
 
 def replace_nul(text: str) -> str:

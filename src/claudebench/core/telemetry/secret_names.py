@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from urllib.parse import unquote
 
 # Bounded repetition keeps the match time linear.
@@ -17,18 +18,24 @@ _MEMBER_NAME = r"\w{0,64}(?:Key|Pwd)|(?:proxy-)?authorization|auth|key|pwd|crede
 _SECRET_NAME = re.compile(SECRET_NAME, re.IGNORECASE)
 _SECRET_MEMBER = re.compile(_MEMBER_NAME, re.IGNORECASE)
 _NOT_SECRET = frozenset({"idempotencykey", "partitionkey"})
+_NAME_MAX = 200  # longer than any match
 
 
 def may_contain_secret(text: bytes) -> bool:
     """Return False if a JSON text certainly contains no name of a secret, escaped or not."""
-    # Chained `in` is several times faster here than a loop or an expression.
-    low = text.lower()
-    found = b"pass" in low or b"token" in low or b"secret" in low or b"key" in low or b"pwd" in low or b"auth" in low
-    return found or b"credential" in low or b"bearer" in low or b"cookie" in low or b"\\u" in low
+    # Chained `in` is several times faster here than a loop or an expression, and twice as fast on text as on bytes.
+    low = text.lower().decode("latin-1")
+    found = "pass" in low or "token" in low or "secret" in low or "key" in low or "pwd" in low or "auth" in low
+    return found or "credential" in low or "bearer" in low or "cookie" in low or ("\\" in low and "\\u" in low)
 
 
 def is_secret_name(name: str) -> bool:
     """Whether a JSON member with this name holds a secret."""
+    return len(name) <= _NAME_MAX and _matches(name)
+
+
+@lru_cache(maxsize=512)
+def _matches(name: str) -> bool:
     return bool(_SECRET_NAME.fullmatch(name) or _SECRET_MEMBER.fullmatch(name)) and name.lower() not in _NOT_SECRET
 
 

@@ -14,6 +14,7 @@ replaced by a signature of both. The chain is verified from there.
 from __future__ import annotations
 
 import hmac
+from functools import lru_cache
 from hashlib import sha256
 from typing import TYPE_CHECKING, Any
 
@@ -39,6 +40,7 @@ DONE = "done"
 CHECKPOINT = "checkpoint"  # as an action, it is no type of an event: those contain a dot
 _encode = msgspec.json.Encoder().encode
 _decode = msgspec.json.Decoder().decode
+_iso = lru_cache(maxsize=1)(iso)  # under load, consecutive events have the same time
 
 
 class AuditRow(msgspec.Struct, frozen=True):
@@ -82,10 +84,6 @@ class AuditChainState(msgspec.Struct, rename="camel", frozen=True):
     head: AuditHead | None = None
     key_ranges: tuple[AuditKeyRange, ...] = ()
 
-    def key_of(self, seq: int) -> str:
-        """Return the id of the key that signed a row; '' if the row is newer than the head."""
-        return key_at(self.key_ranges, seq) if self.head and seq <= self.head.seq else ""
-
 
 EMPTY_HEAD = AuditHead(0, "", "", "")
 EMPTY_CHAIN = AuditChainState()
@@ -122,14 +120,15 @@ def build_rows(
     rows again.
     """
     seq, mac = after.seq, after.mac
+    seen, current = chain.head.seq if chain.head else 0, keys.current
     for event in events:
         seq += 1
-        key_id, secret = keys.get(chain.key_of(seq))
+        key_id, secret = keys.get(key_at(chain.key_ranges, seq)) if seq <= seen else current
         fields = (
             event.id,
-            iso(event.at_ms),
+            _iso(event.at_ms),
             event.actor,
-            _role(event.meta) if event.meta else "",
+            _role(event.meta),
             event.type,
             event.subject,
             _outcome(event.payload),
@@ -154,11 +153,19 @@ def make_checkpoint(secret: bytes, workspace: str, row: AuditRow) -> AuditRow:
 
 
 def _compute_mac(secret: bytes, workspace: str, previous_mac: str, seq: int, fields: Sequence[str]) -> str:
-    return hmac.digest(secret, _encode(("claudebench.audit.1", workspace, previous_mac, seq, *fields)), "sha256").hex()
+    mac = _keyed_hmac(secret).copy()
+    mac.update(_encode(("claudebench.audit.1", workspace, previous_mac, seq, *fields)))
+    return mac.hexdigest()
+
+
+@lru_cache
+def _keyed_hmac(secret: bytes) -> hmac.HMAC:
+    """To copy this object takes less time than to hash the key for each row."""
+    return hmac.new(secret, digestmod="sha256")
 
 
 def _role(meta: bytes) -> str:
-    if b'"role"' not in meta:
+    if meta.find(b'"role"') < 0:  # `in` takes three times as long
         return ""
     try:
         return TraceContext.decode(meta).role

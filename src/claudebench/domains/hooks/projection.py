@@ -58,13 +58,9 @@ class _DecisionEvent(msgspec.Struct, rename="camel"):
 _decode = msgspec.json.Decoder(_DecisionEvent).decode
 
 
-def apply_events(connection: Connection, workspace: str, events: Sequence[LogEntry]) -> None:
-    _INSERT.run(connection, [_row(workspace, event) for event in events if event.type == "hook.decided"])
-
-
 def _row(workspace: str, event: LogEntry) -> tuple[Any, ...]:
-    texts = msgspec.structs.astuple(_decode(event.payload))
-    return (workspace, *event.position, *(text and replace_nul(text) for text in texts), event.actor, event.at_ms)
+    texts = [text and replace_nul(text) for text in msgspec.structs.astuple(_decode(event.payload))]
+    return (workspace, event.ms, event.seq, *texts, event.actor, event.at_ms)
 
 
 class DecisionProjection:
@@ -72,8 +68,9 @@ class DecisionProjection:
 
     name = "hook_decisions"
 
-    def apply(self, connection: Connection, workspace: str, events: Sequence[LogEntry]) -> None:
-        apply_events(connection, workspace, events)
+    @staticmethod
+    def apply(connection: Connection, workspace: str, events: Sequence[LogEntry]) -> None:
+        _INSERT.run(connection, [_row(workspace, event) for event in events if event.type == "hook.decided"])
 
     def max_task_number(self, connection: Connection, workspace: str) -> int:  # noqa: ARG002
         return 0

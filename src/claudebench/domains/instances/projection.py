@@ -74,7 +74,8 @@ class InstanceProjection:
     store: Store
     name: str = "instances"
 
-    def apply(self, connection: Connection, workspace: str, events: Sequence[LogEntry]) -> None:
+    @staticmethod
+    def apply(connection: Connection, workspace: str, events: Sequence[LogEntry]) -> None:
         rows: dict[str, tuple[Any, ...]] = {}
         for entry in events:
             if state := STATES.get(entry.type):

@@ -92,10 +92,10 @@ class _TaskEvent(msgspec.Struct, rename="camel"):
     def state_values(self) -> tuple[Any, ...]:
         """Return the values of STATE_COLUMNS."""
         return (
-            *(self.status, self.priority, self.assigned_to, self.epoch, self.attempts, self.max_attempts),
-            *(self.lease_until_ms, self.created_ms, self.updated_ms, self.completed_ms, self.dead_letter),
-            *(self.waits_for, self.blocked, self.lost, self.releases, self.run_at_ms),
-        )
+            self.status, self.priority, self.assigned_to, self.epoch, self.attempts, self.max_attempts,
+            self.lease_until_ms, self.created_ms, self.updated_ms, self.completed_ms, self.dead_letter,
+            self.waits_for, self.blocked, self.lost, self.releases, self.run_at_ms,
+        )  # fmt: skip
 
 
 class _TaskDoc(msgspec.Struct, rename="camel"):
@@ -106,26 +106,21 @@ class _TaskDoc(msgspec.Struct, rename="camel"):
     labels: list[str] = []
 
 
-class TaskChange:
+class TaskChange(msgspec.Struct):
     """The combined changes of a batch to one task."""
 
-    __slots__ = (
-        *("arguments", "deleted", "description", "doc", "error", "has_outcome", "labels", "metadata", "position"),
-        *("result", "state", "text"),
-    )
-
-    def __init__(self) -> None:
-        self.state: _TaskEvent | None = None
-        self.doc: Raw | None = None
-        self.text: str | None = None
-        self.description: str | None = None
-        self.arguments: str | None = None
-        self.labels: list[str] | None = None
-        self.metadata: dict[str, Raw] = {}
-        self.result: str | None = None
-        self.error: str | None = None
-        self.has_outcome = self.deleted = False
-        self.position = (0, 0)
+    state: _TaskEvent | None = None
+    doc: Raw | None = None
+    text: str | None = None
+    description: str | None = None
+    arguments: str | None = None
+    labels: list[str] | None = None
+    metadata: dict[str, Raw] = {}
+    result: str | None = None
+    error: str | None = None
+    has_outcome: bool = False
+    deleted: bool = False
+    position: StreamId = (0, 0)
 
     def add(self, entry: LogEntry, event: _TaskEvent) -> None:
         self.position = entry.position
@@ -159,9 +154,9 @@ _encode = msgspec.json.Encoder().encode
 
 def _history_row(workspace: str, n: int, entry: LogEntry, event: _TaskEvent) -> tuple[Any, ...]:
     return (
-        *(workspace, n, entry.ms, entry.seq, entry.type, event.status, event.assigned_to, event.epoch, event.attempts),
-        *(entry.actor, entry.at_ms, event.reason or event.dependency_status),
-    )
+        workspace, n, entry.ms, entry.seq, entry.type, event.status, event.assigned_to, event.epoch, event.attempts,
+        entry.actor, entry.at_ms, event.reason or event.dependency_status,
+    )  # fmt: skip
 
 
 def _apply_changes(connection: Connection, workspace: str, changes: dict[int, TaskChange]) -> None:
@@ -174,7 +169,7 @@ def _apply_changes(connection: Connection, workspace: str, changes: dict[int, Ta
             continue
         labels = None if change.labels is None else _encode_labels(change.labels)
         changed = (change.text, metadata.get(n), change.description, labels)
-        if any(value is not None for value in changed):
+        if changed != (None, None, None, None):
             texts.append((*key, *changed, *change.position))
         if change.deleted:
             deleted.append((*key, *change.position))
@@ -230,7 +225,8 @@ class TaskProjection:
     store: Store
     name: str = "tasks"
 
-    def apply(self, connection: Connection, workspace: str, events: Sequence[LogEntry]) -> None:
+    @staticmethod
+    def apply(connection: Connection, workspace: str, events: Sequence[LogEntry]) -> None:
         changes: dict[int, TaskChange] = {}
         history: list[tuple[Any, ...]] = []
         for entry in events:
