@@ -35,14 +35,25 @@ if TYPE_CHECKING:
     from claudebench.core.record.projection import Projection
 
 log = structlog.get_logger("claudebench")
+HURRY_TOPIC = "record"
 AUDIT_PROBLEM = "The audit log was changed. Run `claudebench audit verify` to find the rows."
 
 
 class ServerRecord:
-    """`projector` and `audit_writer` are None without a database."""
+    """`projector` and `audit_writer` are None without a database.
 
-    def __init__(self, server: Services, address: DatabaseAddress | None, projections: Sequence[Projection]) -> None:
-        self._server = server
+    Of the processes of one server, only one `may_project`. The others read the record and measure its lag.
+    """
+
+    def __init__(
+        self,
+        server: Services,
+        address: DatabaseAddress | None,
+        projections: Sequence[Projection],
+        *,
+        may_project: bool = True,
+    ) -> None:
+        self._server, self._may_project = server, may_project
         self.projector: Projector | None = None
         self.audit_writer: AuditWriter | None = None
         if address:
@@ -75,8 +86,11 @@ class ServerRecord:
         """
         connection, workspaces = self._server.connection, self._server[Workspaces]
         connection.on_change = partial(_on_change, workspaces, self.projector)
+        if not self._may_project:
+            return
         if self.projector:
             workspaces.on_foreign_change = self.projector.notify_change
+            self._server[Servers].handle(HURRY_TOPIC, partial(_hurry, self.projector))
         if not (self.projector and self.audit_writer):
             await self._release_log(workspaces)
             return
@@ -95,7 +109,7 @@ class ServerRecord:
 
     async def run(self) -> None:
         if self.projector:
-            await self.projector.run()
+            await (self.projector.run() if self._may_project else self.projector.follow())
 
     async def expire(self) -> None:
         if self.projector:
@@ -123,10 +137,16 @@ def _projector(
         projections=projections,
         recovery=RecordRecovery(stream, database, projections),
         cursors=Cursors(connection),
+        hurry_holder=lambda workspace: server[Servers].notify(HURRY_TOPIC, workspace.encode()),
         audit_writer=audit_writer,
         has_successor=lambda: len(server[Servers].known) > 1,
         on_release=partial(_report_release, server),
     )
+
+
+async def _hurry(projector: Projector, workspace: bytes) -> bytes:
+    projector.hurry(workspace.decode())
+    return b""
 
 
 def _report_release(server: Services) -> None:

@@ -204,13 +204,17 @@ class Database:
         assert self.address.file, "only a file can be set aside"
         self._is_replacing = True
         try:
-            await self._reader.disconnect()
-            await self._writer.disconnect()
+            await self.disconnect()
             kept = _rename_database(self.address.file)
         finally:
             self._is_replacing = False
         self.is_damaged = self.is_migrated = False
         return kept
+
+    async def disconnect(self) -> None:
+        """Close the connections. The next call opens them again."""
+        await self._reader.disconnect()
+        await self._writer.disconnect()
 
     async def prepare(self) -> None:
         """Create or migrate the tables. Several servers may do so at the same time.

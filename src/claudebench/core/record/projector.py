@@ -4,9 +4,10 @@ The server holds the role `projector` by a lease that it renews. The lease only 
 written in a transaction that compares and moves the recorded position, so a server that was paused past its lease
 cannot write a batch twice.
 
-The projector reads a busy workspace every 50 ms, to fill its batches, and one with instances at least once a second. It
-reads other workspaces after a change (`notify_change`) and in turn. It retries failed writes until they succeed. After
-ten seconds it gives up the role, because another server may reach the database.
+The projector reads a workspace with new events every 50 ms, and one with instances at least once a second. It reads
+other workspaces after a change (`notify_change`) and in turn. Under load it pauses for 200 ms to fill its batches,
+unless a read waits (`hurry`). It retries failed writes until they succeed. After ten seconds it gives up the role,
+because another server may reach the database.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from claudebench.errors import ClaudeBenchError, Stale, TimedOut
 from claudebench.retry import ExponentialBackoff
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Awaitable, Callable, Iterable, Sequence
 
     from claudebench.core.log.cursors import Cursors
     from claudebench.core.log.position import StreamId
@@ -50,6 +51,8 @@ LEASE_RETRY_S = 0.5
 BATCH_EVENTS_MAX = 1_000
 POLL_MIN_S = 0.05
 POLL_MAX_S = 1.0
+LOAD_POLL_S = 0.2
+LOAD_EVENTS = 25  # in one batch; a batch costs as much as this many events
 IDLE_POLL_S = 10.0  # so that an idle server reports a database that is down
 RETRY_MIN_S = 0.2
 RETRY_MAX_S = 2.0
@@ -66,6 +69,7 @@ class WorkspaceProgress:
     position: str
     next_read_s: float = 0.0
     pause_s: float = POLL_MIN_S
+    awaited_until_s: float = 0.0
     behind_since_s: float | None = None
 
     @property
@@ -95,6 +99,7 @@ class Projector:
     """The projector of one server. It writes only while it holds the role.
 
     `has_successor` returns whether other servers run, and `on_release` is called when this one gives up the role.
+    `hurry_holder` makes the holder of the role call `hurry`.
     """
 
     log_reader: LogReader
@@ -107,6 +112,7 @@ class Projector:
     projections: Sequence[Projection]
     recovery: RecordRecovery
     cursors: Cursors
+    hurry_holder: Callable[[str], Awaitable[object]]
     audit_writer: AuditProjection | None = None
     has_successor: Callable[[], bool] = bool
     on_release: Callable[[], object] = bool
@@ -162,12 +168,20 @@ class Projector:
                     if self.lease:
                         await self._run_as_holder(self.lease)
                     else:
-                        await self._monitor()
+                        await self._monitor(self._prepare)
                 await asyncio.sleep(LEASE_RETRY_S)
         finally:
             if self.lease:
                 with suppress(ClaudeBenchError):
                     await self.leases.release(self.lease)
+
+    async def follow(self) -> None:
+        """Instead of `run`, for a process that shares the file of another one: only measure the lag."""
+        while True:
+            await self._monitor(self.database.prepare)
+            if self.last_error:
+                await self.database.disconnect()  # the other process may have replaced a damaged file
+            await self.leases.connection.idle.sleep(LEASE_RETRY_S, IDLE_POLL_S)
 
     async def wait_for(self, workspace: str, position: str, timeout_ms: int) -> None:
         """Wait until an event is recorded.
@@ -177,6 +191,7 @@ class Projector:
             Unavailable: the database does not answer.
         """
         target, deadline = parse_position(position), monotonic() + timeout_ms / 1000
+        hurry_at_s = 0.0
         while (recorded := await self._recorded_position(workspace)) < target:
             if monotonic() >= deadline:
                 raise TimedOut(
@@ -185,6 +200,12 @@ class Projector:
                     behindMs=max(0, round(time() * 1000) - target[0]),
                     reason="position",
                 )
+            if monotonic() >= hurry_at_s and workspace in self.known_workspaces():
+                hurry_at_s = monotonic() + POLL_MAX_S / 2
+                self.hurry(workspace)
+                if not self.lease:
+                    with suppress(ClaudeBenchError):  # the holder also polls
+                        await self.hurry_holder(workspace)
             await asyncio.sleep(WAIT_POLL_S)
 
     async def _recorded_position(self, workspace: str) -> StreamId:
@@ -200,6 +221,15 @@ class Projector:
         if progress and progress.pause_s > POLL_MIN_S:
             progress.pause_s = POLL_MIN_S
             progress.next_read_s = min(progress.next_read_s, monotonic() + POLL_MIN_S)
+
+    def hurry(self, workspace: str) -> None:
+        """Read the log of a workspace now, and for a second without the longer pauses, because a read waits for it."""
+        self.notify_change(workspace)
+        self.leases.connection.idle.wake()
+        if progress := self.progress.get(workspace):
+            if progress.awaited_until_s < monotonic():
+                progress.next_read_s = 0.0
+            progress.awaited_until_s = monotonic() + POLL_MAX_S
 
     async def recover_store(self) -> None:
         """Find the workspaces that have lost recorded events. With the role, also repair the record.
@@ -251,18 +281,22 @@ class Projector:
             self.lease = None
             self.progress.clear()
 
-    async def _monitor(self) -> None:
-        """Measure the lag while another server holds the role."""
+    async def _monitor(self, prepare: Callable[[], Awaitable[None]]) -> None:
+        """Measure the lag while another process holds the role."""
         try:
-            await self._prepare()
+            await prepare()
             self.gaps = await self.database.read(batch.read_gaps)
-            names = self._reachable(self.known_workspaces())[:MONITORED_WORKSPACES_MAX]
+            late = [name for name, each in self.progress.items() if each.behind_since_s is not None]
+            names = self._reachable(dict.fromkeys((*late, *self.workspaces_to_read(), *self.known_workspaces())))
+            del names[MONITORED_WORKSPACES_MAX:]
             positions = await self.database.read(partial(batch.read_positions, workspaces=names))
             for name in names:
                 position = positions.get(name, "")
                 progress = self.progress.setdefault(name, WorkspaceProgress(position))
-                progress.position = position
                 page = await self.log_reader.read_after(name, position, 1)
+                if page.raw_entries and position != progress.position:  # under load there are always new events
+                    progress.behind_since_s = monotonic() - (page.newest[0] - parse_position(page.end)[0]) / 1000
+                progress.position = position
                 progress.set_behind(is_behind=bool(page.raw_entries))
             if self.last_error and names:  # else servers that can only read would pass the role back and forth
                 await self.database.write(partial(batch.check_write, workspace=names[0]))
@@ -351,7 +385,9 @@ class Projector:
             await self._save_position(workspace, progress.position)
         progress.set_behind(is_behind=not page.is_last)
         progress.pause_s = POLL_MIN_S if page.raw_entries else min(progress.pause_s * 2, POLL_MAX_S)
-        progress.next_read_s = monotonic() + (progress.pause_s if page.is_last else 0.0)
+        may_fill = len(page.raw_entries) >= LOAD_EVENTS and progress.awaited_until_s < monotonic()
+        pause_s = LOAD_POLL_S if may_fill else progress.pause_s
+        progress.next_read_s = monotonic() + (pause_s if page.is_last else 0.0)
 
     async def _save_position(self, workspace: str, position: str) -> None:
         """Report the committed position to the store, which trims only recorded events, and save the audit head.

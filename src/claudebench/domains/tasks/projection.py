@@ -18,7 +18,7 @@ import msgspec
 from msgspec import UNSET, Raw, UnsetType
 from sqlalchemy import and_, delete, func, or_, select, update
 
-from claudebench.core.log.position import parse_position
+from claudebench.core.log.position import StreamId, parse_position
 from claudebench.core.record.projection import ProjectionChunk, RecordDifference
 from claudebench.core.record.rows import decode_text, replace_nul
 from claudebench.core.store.script import LuaScript
@@ -41,7 +41,6 @@ if TYPE_CHECKING:
 
     from sqlalchemy import Connection
 
-    from claudebench.core.log.position import StreamId
     from claudebench.core.record.database import Database
     from claudebench.core.record.rows import LogEntry
     from claudebench.core.store.connection import Connection as Store

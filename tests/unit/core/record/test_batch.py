@@ -6,6 +6,7 @@ import json
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+import msgspec
 import pytest
 from sqlalchemy import Connection, select
 
@@ -82,7 +83,7 @@ async def test_one_batch_or_many(database: Database) -> None:
     await add_workspace(database)
     await write(database, "", *events)
     at_once = await task_row(database, 1)
-    copies = [copy._replace(ms=2, subject="t-2") for copy in events]
+    copies = [msgspec.structs.replace(copy, ms=2, subject="t-2") for copy in events]
     start = "1-5"
     for copy in copies:
         await write(database, start, copy)
@@ -123,6 +124,6 @@ async def test_invalid_text(database: Database) -> None:
     """NUL and invalid UTF-8 are replaced."""
     await add_workspace(database)
     doc = {"text": "a\0b", "metadata": {"k": "c\0"}}
-    odd = event(1, "task.created", 1, "pending", doc=doc)._replace(meta=b"\xff\0")
+    odd = msgspec.structs.replace(event(1, "task.created", 1, "pending", doc=doc), meta=b"\xff\0")
     await write(database, "", odd)
     assert (await task_row(database, 1))["text"] == "a\ufffdb"
