@@ -24,7 +24,6 @@ import sys
 import tempfile
 import time
 from contextlib import asynccontextmanager, nullcontext
-from importlib.metadata import version
 from pathlib import Path
 from statistics import median, quantiles
 from typing import TYPE_CHECKING, Any
@@ -350,7 +349,6 @@ def main() -> None:
             "machine": platform.machine(),
             "cores": os.cpu_count(),
             "load": os.getloadavg()[0],
-            "uvicorn": version("uvicorn"),
         }
         asked.save.write_text(json.dumps({"machine": machine, "goal": GOAL, "rows": rows}, indent=1) + "\n")
 

@@ -32,7 +32,6 @@ PRELOADED = (
     "sqlalchemy.dialects.sqlite",
     "sqlalchemy.ext.asyncio",
     "asyncpg",
-    "uvicorn.lifespan.off",
     "alembic.command",
     "rich.console",
     "rich.table",

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from types import ModuleType
 
-HEAVY = {"pydantic", "re2", "uvicorn", "hiredis", "click", "rich", "structlog", "msgspec", "asyncio"}
+HEAVY = {"pydantic", "re2", "uvloop", "hiredis", "click", "rich", "structlog", "msgspec", "asyncio"}
 
 
 def loaded_by(statement: str) -> set[str]:
@@ -60,7 +60,7 @@ def test_importing_the_package_loads_no_dependency() -> None:
 def test_an_app_does_not_import_the_server() -> None:
     """A module of handlers and stores can be imported without web server, parser or settings."""
     names = "Context, EventType, Key, AppStore, Pattern, Policy, handler"
-    assert not loaded_by(f"from claudebench import {names}") & {"pydantic", "re2", "uvicorn", "click", "rich"}
+    assert not loaded_by(f"from claudebench import {names}") & {"pydantic", "re2", "uvloop", "click", "rich"}
 
 
 def test_a_resilient_function_needs_no_server() -> None:

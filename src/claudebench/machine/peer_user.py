@@ -31,8 +31,6 @@ CLOSED = b"\x07"
 PROC_FILES = (Path("/proc/net/tcp"), Path("/proc/net/tcp6"))
 OVERFLOW_USER_FILE = Path("/proc/sys/kernel/overflowuid")
 OVERFLOW_USER = 65_534
-PEER_USER = "claudebench.peer_user"
-"""The key of the user in the state of an ASGI scope."""
 _thread = threading.local()
 
 

@@ -1,4 +1,4 @@
-"""`claudebench up`: runs the app in uvicorn, from binding the port to draining the last request."""
+"""`claudebench up`: runs the server, from binding the port to draining the last request."""
 
 from __future__ import annotations
 
@@ -15,30 +15,26 @@ import socket
 import sys
 import threading
 from contextlib import suppress
-from functools import partial
 from threading import Lock
 from typing import TYPE_CHECKING, Any, cast
 
 import msgspec
 import structlog
-import uvicorn
 import uvloop
 
 from claudebench import __version__
 from claudebench.core.store.datadir import DataDir
-from claudebench.core.telemetry.throttled_log import ThrottledLog
 from claudebench.errors import SettingsError
 from claudebench.guard.secrets.redaction import masked
 from claudebench.machine.build import running_build
 from claudebench.server.app import App
-from claudebench.server.asgi import AsgiApp
+from claudebench.server.router import RequestRouter
 from claudebench.server.transports.connections import HOOK_RESERVE
-from claudebench.server.transports.uvicorn_http import HttpProtocol
-from claudebench.server.transports.uvicorn_websocket import MESSAGE_BYTES_MAX, WebSocketProtocol
+from claudebench.server.transports.http_server import BACKLOG, HttpServer
 from claudebench.settings import user_file
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable
     from pathlib import Path
 
     from claudebench.settings import Settings
@@ -46,15 +42,10 @@ if TYPE_CHECKING:
     Callback = Callable[[], None]
 
 FILE_BYTES_MAX = 8 * 2**20
-
-DRAIN_S = 8
 END_WITHIN_S = 2.0
-BACKLOG = 2048
-KEEP_ALIVE_S = 75
 PORT_ERRORS = frozenset({errno.EADDRINUSE, errno.EACCES})
 RESERVED_FILES = 256 + HOOK_RESERVE  # store, record, webhooks, connections that are being closed
 MACOS_FILES_MAX = 10_240  # OPEN_MAX: macOS rejects more, although it reports an infinite hard limit
-_warn = ThrottledLog.to_log("warning")
 _LOGFMT = structlog.processors.LogfmtRenderer(key_order=("timestamp", "level", "event"))
 
 
@@ -144,39 +135,16 @@ def _fit_file_limit(settings: Settings) -> Settings:
     return fitting
 
 
-class _UvicornServer(uvicorn.Server):
-    """uvicorn without its signal handlers. They raise the signal again at the end, but `up` must exit with 0."""
-
-    def __init__(self, config: uvicorn.Config) -> None:
-        super().__init__(config)
-        self._stopping = asyncio.Event()
-
-    def stop(self) -> None:
-        self.should_exit = True
-        self._stopping.set()
-
-    async def main_loop(self) -> None:
-        """Update the header `Date` once a second until `stop`. uvicorn's own loop wakes ten times a second."""
-        while not await self.on_tick(0):
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(1):
-                    await self._stopping.wait()
-
-    @contextlib.contextmanager
-    def capture_signals(self) -> Iterator[None]:
-        yield
-
-
 async def _serve(
     settings: Settings, listener: socket.socket, log: LogStream, on_ready: Callback, on_stop: Callback, *, json: bool
 ) -> None:
     app = App(settings)
-    asgi_app = AsgiApp(app)
-    server = _UvicornServer(_uvicorn_config(asgi_app))
+    router = RequestRouter(app)
+    server = HttpServer(router.answer, router.http_connections, settings)
     stopping: list[asyncio.Task[None]] = []
 
     def stop(number: int) -> None:
-        stopping.append(asyncio.create_task(_drain_and_stop(asgi_app, server)))
+        stopping.append(asyncio.create_task(_drain_and_stop(router, server)))
         if number != signal.SIGHUP:
             on_stop()
 
@@ -188,7 +156,7 @@ async def _serve(
         # Early hooks wait, or go to another server; an error would block their calls.
         if (settings.log_file and not settings.redis_url) or settings.trusted_proxies:
             await asyncio.wait((starting,))
-        await server.serve(sockets=[listener])
+        await server.serve(listener)
 
     starting = asyncio.create_task(app.start())
     serving = asyncio.create_task(serve())
@@ -196,7 +164,7 @@ async def _serve(
         await asyncio.wait((serving, starting), return_when=asyncio.FIRST_COMPLETED)
         if starting.done():
             await starting
-            if not server.should_exit:  # else uvicorn has closed the listener
+            if not server.stopping.is_set():  # else the listener is closed
                 listener.listen(BACKLOG)
                 _tune_gc()
                 url = _url(settings, listener)
@@ -210,7 +178,7 @@ async def _serve(
             if settings.log_file:
                 structlog.get_logger("claudebench").info("stopping")
     finally:
-        server.stop()
+        server.stopping.set()
         starting.cancel()
         await asyncio.wait((serving, starting))
         await app.stop()
@@ -242,32 +210,12 @@ def _exit_after_timeout(code: int) -> None:
     timer.start()
 
 
-async def _drain_and_stop(asgi_app: AsgiApp, server: _UvicornServer) -> None:
+async def _drain_and_stop(router: RequestRouter, server: HttpServer) -> None:
     """Close open streams, which never end on their own, then stop the server."""
     try:
-        await asgi_app.drain()
+        await router.drain()
     finally:
-        server.stop()
-
-
-def _uvicorn_config(asgi_app: AsgiApp) -> uvicorn.Config:
-    return uvicorn.Config(
-        asgi_app,
-        loop="none",
-        http=cast("type[HttpProtocol]", partial(HttpProtocol, asgi_app.http_limits)),
-        timeout_keep_alive=KEEP_ALIVE_S,
-        ws=WebSocketProtocol,
-        ws_max_size=MESSAGE_BYTES_MAX,
-        ws_per_message_deflate=False,
-        lifespan="off",
-        interface="asgi3",
-        access_log=False,
-        log_config=None,
-        server_header=False,
-        proxy_headers=False,
-        timeout_graceful_shutdown=DRAIN_S,
-        backlog=BACKLOG,
-    )
+        server.stopping.set()
 
 
 def _inherit_listener(settings: Settings) -> socket.socket | None:
@@ -336,21 +284,12 @@ def _configure_logs(stream: LogStream, *, to_terminal: bool) -> None:
     formatter = structlog.stdlib.ProcessorFormatter
     handler.setFormatter(formatter(processors=[formatter.remove_processors_meta, render], foreign_pre_chain=processors))
     logging.basicConfig(level=logging.WARNING, handlers=[handler])
-    logging.getLogger("uvicorn.error").addFilter(_throttle_warnings)
     structlog.configure(
         processors=[structlog.contextvars.merge_contextvars, *processors, render],
         logger_factory=structlog.PrintLoggerFactory(cast("Any", stream)),
         wrapper_class=structlog.make_filtering_bound_logger(logging.INFO),
         cache_logger_on_first_use=True,
     )
-
-
-def _throttle_warnings(record: logging.LogRecord) -> bool:
-    """Limit the warnings of uvicorn to one a second: clients can cause one with each request."""
-    if record.levelno != logging.WARNING:
-        return True
-    _warn(record.getMessage())
-    return False
 
 
 def _mask_secrets(_logger: Any, _method: str, event: Any) -> Any:

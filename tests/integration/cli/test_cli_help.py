@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 DONE, USAGE = 0, 2
 GROUPS = [name for name, each in app.load_all().commands.items() if isinstance(each, click.Group)]
 SECTIONS = ["Daily work", "Set up", "Automate", "Operate", "Develop"]
-LATE = {"asyncio", "hiredis", "pydantic", "rich", "structlog", "re2", "uvicorn", "uvloop"}
+LATE = {"asyncio", "hiredis", "pydantic", "rich", "structlog", "re2", "websockets", "uvloop"}
 HEAVY = LATE | {"email", "http", "msgspec"}
 PRINT_IMPORTS = """
 import json, sys

@@ -10,8 +10,8 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from claudebench.server.app import App
-from claudebench.server.asgi import AsgiApp
-from claudebench.server.run import _uvicorn_config, _UvicornServer
+from claudebench.server.router import RequestRouter
+from claudebench.server.transports.http_server import HttpServer
 from claudebench.settings import load
 from claudebench.shell.parser import parse
 from claudebench.testing.client import RawClient
@@ -62,15 +62,17 @@ async def test_a_request_leaves_no_cycles(tmp_path: Path) -> None:
     with socket.socket() as listener:
         listener.bind(("127.0.0.1", 0))
         listener.listen()
-        server = _UvicornServer(_uvicorn_config(AsgiApp(App(load(data_dir=tmp_path)))))
-        serving = asyncio.create_task(server.serve(sockets=[listener]))
+        settings = load(data_dir=tmp_path)
+        router = RequestRouter(App(settings))
+        server = HttpServer(router.answer, router.http_connections, settings)
+        serving = asyncio.create_task(server.serve(listener))
         async with RawClient(f"http://127.0.0.1:{listener.getsockname()[1]}") as client:
             await _send_requests(client)
             with count_garbage() as garbage:
                 await _send_requests(client)
-        server.stop()
+        server.stopping.set()
         await serving
-    assert not garbage["RequestResponseCycle"], garbage
+    assert not garbage["HttpRequest"], garbage
 
 
 async def _send_requests(client: RawClient) -> None:

@@ -6,6 +6,7 @@ import asyncio
 import json
 import shutil
 import sys
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import psutil
@@ -37,9 +38,10 @@ async def test_trailers_of_a_chunked_body_are_not_kept(server: Server) -> None:
     _, writer = await asyncio.open_connection("127.0.0.1", server.port)
     before = server.resident_mb
     writer.write(HEAD + b"Transfer-Encoding: chunked\r\n\r\n%x\r\n%s\r\n0\r\n" % (len(CREATE), CREATE))
-    for at in range(64):
-        writer.write(b"X-%d: %s\r\n" % (at, b"a" * MB))
-        await writer.drain()
+    with suppress(ConnectionError):
+        for at in range(64):
+            writer.write(b"X-%d: %s\r\n" % (at, b"a" * MB))
+            await writer.drain()
     assert server.resident_mb - before < 16
     writer.transport.abort()
 

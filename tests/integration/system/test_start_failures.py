@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 # An app is imported before the store is spawned, so it can break a later step of the same start.
 APP = """
-import asyncio, os, re, signal
+import asyncio, gc, os, re, signal
 from pkgutil import resolve_name
 from claudebench import on
 
@@ -43,17 +43,11 @@ async def suspend_store_and_fail(connection, *arguments):
     fail()
 
 async def finish_after_sigterm(record):
-    server = resolve_name("uvicorn:Server")
-    shutdown, closed = server.shutdown, asyncio.Event()
-
-    async def close_listener_first(self, sockets=None):
-        await shutdown(self, sockets)
-        closed.set()
-        await asyncio.sleep(0.2)
-
-    server.shutdown = close_listener_first
+    server = next(each for each in gc.get_objects() if type(each).__name__ == "HttpServer")
+    server.tasks.add(asyncio.create_task(asyncio.sleep(0.2)))  # a request, for which it waits without its listener
     os.kill(os.getpid(), signal.SIGTERM)
-    await closed.wait()
+    await server.stopping.wait()
+    await asyncio.sleep(0)
 
 resolve_name("claudebench.core.store.server").STOP_WITHIN_S = 2.0
 setattr(resolve_name("{owner}"), "{name}", {fault})

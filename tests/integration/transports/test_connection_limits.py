@@ -197,7 +197,7 @@ async def test_invalid_requests_do_not_fill_the_log(tmp_path: Path, connections:
         for _ in range(50):
             assert b" 400 " in read_to_end(connections.open(server, b"\0\r\n\r\n"))
 
-        assert 0 < server.log_path.read_text().count("Invalid HTTP request") < 50
+        assert 0 < server.log_path.read_text().count("invalid HTTP request") < 50
 
 
 async def test_a_refused_websocket_is_no_error_of_the_server(tmp_path: Path, connections: Connections) -> None:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
+import socket
+from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any
 from uuid import uuid4
 
@@ -18,16 +20,18 @@ from claudebench.core.rpc.registry import HandlerRegistry
 from claudebench.core.rpc.validation import find_issues
 from claudebench.errors import API_ERRORS, UnknownCommand
 from claudebench.server.app import COMMANDS, App
-from claudebench.server.asgi import AsgiApp
+from claudebench.server.router import RequestRouter
 from claudebench.server.transports import rest
 from claudebench.server.transports.http import error_slug
+from claudebench.server.transports.http_server import HttpServer
 from claudebench.settings import load
+from claudebench.testing import RawClient
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
     from pathlib import Path
 
-    from claudebench.testing import RawClient, Server
+    from claudebench.testing import Server
     from claudebench.testing.client import RawResponse
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -286,45 +290,38 @@ async def test_problem_contains_the_error_data(client: RawClient) -> None:
     assert found["invalid-params"]["errors"][0]["path"] == "text"
 
 
-async def request_starting_server(folder: Path, method: str, path: str, *headers: tuple[bytes, bytes]) -> Any:
-    """Return the status, the headers and the body of the response of a server that is not ready yet."""
-    answers: list[Any] = []
-
-    async def send(message: Any) -> None:
-        answers.append(message)
-
-    async def receive() -> Any:
-        return {"type": "http.request", "body": b"{}"}
-
-    scope = {
-        "type": "http",
-        "method": method,
-        "path": path,
-        "query_string": b"",
-        "headers": [(b"host", b"127.0.0.1"), *headers],
-    }
-    await AsgiApp(App(load(data_dir=folder / "data", token="a-token-of-at-least-sixteen")))(scope, receive, send)
-    start, body = answers
-    return start["status"], dict(start["headers"]), body["body"]
+@asynccontextmanager
+async def starting_server(folder: Path) -> AsyncIterator[RawClient]:
+    """Yield a client of a server that is not ready yet."""
+    settings = load(data_dir=folder / "data", token="a-token-of-at-least-sixteen")
+    router = RequestRouter(App(settings))
+    server = HttpServer(router.answer, router.http_connections, settings)
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        serving = asyncio.create_task(server.serve(listener))
+        async with RawClient(f"http://127.0.0.1:{listener.getsockname()[1]}") as client:
+            yield client
+        server.stopping.set()
+        await serving
 
 
 async def test_starting_server_returns_503(tmp_path: Path) -> None:
     """A starting server returns 503 with `Retry-After` in whole seconds, rounded up."""
-    json_header = (b"content-type", b"application/json")
-    status, headers, body = await request_starting_server(tmp_path, "POST", "/task/create", json_header)
+    async with starting_server(tmp_path) as client:
+        answer = await client.post("/task/create", b"{}")
 
-    problem = json.loads(body)
-    assert (status, headers[b"retry-after"]) == (503, b"1")
+    problem = answer.json
+    assert (answer.status, answer.headers["retry-after"]) == (503, "1")
     assert (problem["code"], problem["reason"], problem["retryAfterMs"]) == (-32001, "starting", 250)
 
 
 async def test_a_browser_waits_for_a_starting_server(tmp_path: Path) -> None:
     """A browser gets a page that reloads by itself, also if it has to sign in later."""
-    status, headers, body = await request_starting_server(tmp_path, "GET", "/tasks", (b"accept", b"text/html"))
+    async with starting_server(tmp_path) as client:
+        answer = await client.get("/tasks", {"Accept": "text/html"})
 
-    assert (status, headers[b"content-type"]) == (503, b"text/html; charset=utf-8")
-    assert b'http-equiv="refresh"' in body
-    assert b"The server is starting." in body
+    assert (answer.status, answer.headers["content-type"]) == (503, "text/html; charset=utf-8")
+    assert b'http-equiv="refresh"' in answer.body
+    assert b"The server is starting." in answer.body
 
 
 @pytest.mark.parametrize(

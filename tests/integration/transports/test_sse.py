@@ -149,7 +149,7 @@ async def test_a_stopping_server_ends_its_streams(tmp_path: Path) -> None:
             assert await server.stop() == 0
             assert (await reading).endswith(b"shutting down\n\n\r\n0\r\n\r\n")
         assert "exceeded" not in server.log_path.read_text()
-        assert "ASGI" not in server.log_path.read_text()
+        assert "Traceback" not in server.log_path.read_text()
 
 
 async def read_to_end(reader: asyncio.StreamReader) -> bytes:

@@ -13,7 +13,6 @@ from urllib.parse import parse_qsl
 
 from claudebench.core.cluster.servers import Servers
 from claudebench.errors import Unauthorized
-from claudebench.machine.peer_user import PEER_USER
 from claudebench.server.access import sign_in_pages
 from claudebench.server.access.browser_sessions import BrowserSessions, cookie_name
 from claudebench.server.transports.access_policy import PROXY_HEADERS, AccessPolicy
@@ -24,7 +23,7 @@ if TYPE_CHECKING:
     from claudebench.core.rpc.context import Role
     from claudebench.errors import ClaudeBenchError
     from claudebench.server.app import App
-    from claudebench.server.transports.http import Scope
+    from claudebench.server.transports.http import HttpRequest
 
 READ_METHODS = frozenset({"GET", "HEAD"})
 SESSION_PATH = "/session"
@@ -37,8 +36,8 @@ class AccessControl:
         self._sessions = BrowserSessions(self._session_secret)
         self._proxies = read_networks(app.settings.trusted_proxies)
 
-    def check_headers(self, scope: Scope) -> dict[bytes, bytes]:
-        """Return the headers by name. Behind a trusted proxy, `scope` gets the address of the client.
+    def check_headers(self, request: HttpRequest) -> None:
+        """Give a request its `headers`, and behind a trusted proxy the address of its client.
 
         Raises:
             Refused: the request is malformed, or comes from a page of another site.
@@ -46,84 +45,74 @@ class AccessControl:
         if self._proxies:
             with suppress(ValueError):
                 # Clients can send the earlier entries. The loopback address of a proxy is not that of this machine.
-                client = ip_address(dict(scope["headers"]).get(b"x-forwarded-for", b"").decode().split(",")[-1].strip())
-                if not client.is_loopback and any(ip_address(client_address(scope)) in each for each in self._proxies):
-                    scope["client"] = (str(client), 0)
+                forwarded = dict(request.header_list).get(b"x-forwarded-for", b"")
+                client = ip_address(forwarded.decode().split(",")[-1].strip())
+                if not client.is_loopback and any(ip_address(request.address) in each for each in self._proxies):
+                    request.address = str(client)
         try:
-            return self._policy.check_headers(scope["headers"])
+            request.headers = self._policy.check_headers(request.header_list)
         except Refused as error:
             if error.kind:
-                self.record_denied(error, error.kind, scope)
+                self.record_denied(error, error.kind, request)
             raise
 
-    def authenticate(self, scope: Scope, headers: dict[bytes, bytes], path: str) -> Role:
+    def authenticate(self, request: HttpRequest, path: str) -> Role:
         """Return the role of the caller, or record that it has none.
 
         Raises:
             Unauthorized: the caller needs a token.
         """
         try:
-            return self.find_role(scope, headers, path)
+            return self.find_role(request, path)
         except Unauthorized as error:
-            self.record_denied(error, "token", scope)
+            self.record_denied(error, "token", request)
             raise
 
-    def find_role(self, scope: Scope, headers: dict[bytes, bytes], path: str) -> Role:
+    def find_role(self, request: HttpRequest, path: str) -> Role:
         """Return the role of the caller. `path` does not contain the workspace.
 
         Raises:
             Unauthorized: the caller needs a token.
         """
-        user = peer_user(scope)
-        role = self._sessions.find_role(headers, user, is_read=scope.get("method") in READ_METHODS)
+        headers, user = request.headers, request.peer_user
+        role = b"cookie" in headers and self._sessions.find_role(headers, user, is_read=request.method in READ_METHODS)
         return role or self._policy.authenticate(headers, path, user)
 
-    def is_own_user(self, scope: Scope, headers: dict[bytes, bytes]) -> bool:
+    def is_own_user(self, request: HttpRequest) -> bool:
         """Return whether the user of the server sent a request, directly and on loopback."""
-        return self._policy.is_own_user(headers, peer_user(scope))
+        return self._policy.is_own_user(request.headers, request.peer_user)
 
-    async def create_login_code(self, scope: Scope, headers: dict[bytes, bytes]) -> HttpResponse:
+    async def create_login_code(self, request: HttpRequest) -> HttpResponse:
         """Return a code for `/login`. A session cannot create one, because it could then extend itself without end."""
-        user = peer_user(scope)
+        headers, user = request.headers, request.peer_user
         try:
             role = self._policy.authenticate(headers, SESSION_PATH, user)
         except Unauthorized as error:
-            self.record_denied(error, "token", scope)
+            self.record_denied(error, "token", request)
             raise
         code = self._sessions.create_code(user if PROXY_HEADERS.isdisjoint(headers) else None, role)
         await self._app.services[Servers].change_login_codes("add", code)
         return HttpResponse(200, encode_json({"loginCode": code}))
 
-    async def log_in(self, scope: Scope, headers: dict[bytes, bytes]) -> HttpResponse:
+    async def log_in(self, request: HttpRequest) -> HttpResponse:
         """Return the page that starts a browser session, or the reason why the code does not."""
-        code = dict(parse_qsl(scope["query_string"].decode("latin-1"))).get("code", "")
-        session = self._sessions.start(code, peer_user(scope))
+        code = dict(parse_qsl(request.query.decode("latin-1"))).get("code", "")
+        session = self._sessions.start(code, request.peer_user)
         if not session or not await self._app.services[Servers].change_login_codes("take", code):
             error = Unauthorized("this link is valid once, for one minute; create a new one with: claudebench open")
-            self.record_denied(error, "token", scope)
-            return sign_in_pages.refused_page(headers, "This link has been used or is older than a minute.")
-        return sign_in_pages.login_page(cookie_name(headers), session)
+            self.record_denied(error, "token", request)
+            return sign_in_pages.refused_page(request.headers, "This link has been used or is older than a minute.")
+        return sign_in_pages.login_page(cookie_name(request.headers), session)
 
     def log_out(self, headers: dict[bytes, bytes]) -> HttpResponse:
         """Delete the cookie of the browser."""
         return HttpResponse(200, b"{}", ((b"set-cookie", f"{cookie_name(headers)}=; Path=/; Max-Age=0".encode()),))
 
-    def record_denied(self, error: ClaudeBenchError, kind: str, scope: Scope) -> None:
+    def record_denied(self, error: ClaudeBenchError, kind: str, request: HttpRequest) -> None:
         if self._app.security_events:
-            self._app.security_events.record_denied_request(error, kind, client_address(scope), scope["path"])
+            self._app.security_events.record_denied_request(error, kind, request.address, request.path)
 
     def _session_secret(self) -> bytes:
         """Return the secret that signs browser sessions. It contains the tokens: a new token ends all sessions."""
         tokens = self._app.tokens
         return tokens.secret(self._app.settings) if tokens else token_bytes()  # while it starts, no session is valid
-
-
-def client_address(scope: Scope) -> str:
-    client = scope.get("client")
-    return str(client[0]) if client else "-"
-
-
-def peer_user(scope: Scope) -> int | None:
-    """Return the local user who opened the connection. Only the protocol classes of `claudebench up` find it."""
-    user: int | None = scope.get("state", {}).get(PEER_USER)
-    return user

@@ -17,25 +17,24 @@ import msgspec
 
 from claudebench.core.log.stream import EventLog
 from claudebench.core.store.workspaces import Workspaces
-from claudebench.errors import ClaudeBenchError, Unavailable
+from claudebench.errors import ClaudeBenchError
 from claudebench.server.dashboard.attention import AttentionItem, read_attention
 from claudebench.server.dashboard.page import PageRequest
 from claudebench.server.transports.http import encode_json
 from claudebench.server.transports.sse import encode_chunk
-from claudebench.server.transports.uvicorn_http import STREAM_EXTENSION
+from claudebench.server.transports.streams import ResponseStream
 
 if TYPE_CHECKING:
     from claudebench.server.app import App
     from claudebench.server.transports.connections import ConnectionKind, StreamConnections
-    from claudebench.server.transports.http import Receive, Scope, Send
-    from claudebench.server.transports.uvicorn_http import ResponseStream
+    from claudebench.server.transports.http import HttpRequest
 
 PATH = "/updates"
-HEADERS = [
+HEADERS = (
     (b"content-type", b"application/jsonl"),
     (b"cache-control", b"no-store"),
     (b"x-accel-buffering", b"no"),
-]
+)
 CHECK_EVERY_S = 0.25
 CHECK_WITHIN_S = 1.5
 CHECKS_PER_SECOND = 4
@@ -67,24 +66,18 @@ class UpdateFeed:
         self._watcher: asyncio.Task[None] | None = None
         self._state: dict[str, Any] = {}
 
-    async def answer(self, scope: Scope, receive: Receive, send: Send, connections: StreamConnections) -> None:
+    async def answer(self, request: HttpRequest, connections: StreamConnections) -> None:
         """Report changes until the client disconnects, for at most ten minutes.
 
         Raises:
             Unavailable: the limit of open streams is reached.
         """
-        open_stream = scope.get("extensions", {}).get(STREAM_EXTENSION)
-        if open_stream is None:
-            raise Unavailable("this ASGI server does not support streams; use `claudebench up`", reason="server")
-        stream = UpdateStream(open_stream())
+        connections.check_limit()
+        stream = UpdateStream(ResponseStream(request, HEADERS))
         connections.add(stream)
         try:
-            await send({"type": "http.response.start", "status": 200, "headers": HEADERS})
             self._add(stream)
-            async with asyncio.timeout(STREAM_S):
-                while (await receive())["type"] != "http.disconnect":
-                    pass
-        except TimeoutError:
+            await asyncio.wait((request.connection.closed,), timeout=STREAM_S)
             stream.close_for_shutdown()
         finally:
             self._remove(stream)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from contextlib import contextmanager
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
 
 from claudebench.core.telemetry.throttled_log import ThrottledLog
@@ -13,16 +12,11 @@ from claudebench.errors import Unavailable
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
-    from typing import Literal, Self
-
-    from claudebench.settings import Settings
+    from typing import Literal
 
     ConnectionKind = Literal["websocket", "sse"]
 
-CONNECTION = "claudebench.connection"
-"""The key of the `ClientConnection` in the state of an ASGI scope."""
 HOOK_RESERVE = 64
-UNREAD_BODY_S = 5.0
 DRAIN_WITHIN_S = 2.0
 RETRY_AFTER_MS = 1_000
 _warn = ThrottledLog.to_log("warning")
@@ -124,23 +118,6 @@ class StreamConnection(Protocol):
 
     async def wait_until_idle(self) -> None:
         """Wait until all commands of the connection have finished."""
-
-
-@dataclass(frozen=True, slots=True)
-class HttpLimits:
-    """The limits of HTTP connections. `head_s` and `body_s` are the times to receive the headers and the body.
-
-    `BodyReader` has a shorter time, after which it sends an error. `body_s` closes connections whose body is not read.
-    """
-
-    connections: HttpConnections
-    head_s: float
-    body_s: float
-
-    @classmethod
-    def from_settings(cls, settings: Settings) -> Self:
-        connections = HttpConnections(settings.max_connections)
-        return cls(connections, settings.header_timeout_ms / 1000, settings.body_timeout_ms / 1000 + UNREAD_BODY_S)
 
 
 class StreamConnections:

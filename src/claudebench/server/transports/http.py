@@ -1,26 +1,26 @@
-"""HTTP basics of all transports: access checks, bounded request bodies, responses and errors."""
+"""HTTP basics of all transports: requests, bounded bodies, responses and errors."""
 
 from __future__ import annotations
 
 import asyncio
 import math
 import re
-from collections.abc import Awaitable, Callable, Iterator, MutableMapping
-from contextlib import suppress
-from functools import cache
-from typing import Any
+from functools import cache, lru_cache
+from http import HTTPStatus
+from time import time
+from typing import TYPE_CHECKING, Any, Protocol
+from wsgiref.handlers import format_date_time
 
 import msgspec
 
+from claudebench.core.rpc.context import ClientConnection
 from claudebench.errors import ClaudeBenchError, InvalidRequest, Unauthorized
 
-Header = tuple[bytes, bytes]
-Scope = MutableMapping[str, Any]
-AsgiMessage = MutableMapping[str, Any]
-Receive = Callable[[], Awaitable[AsgiMessage]]
-Send = Callable[[MutableMapping[str, Any]], Awaitable[None]]
+if TYPE_CHECKING:
+    from collections.abc import Iterator
 
-RESPONSE_EXTENSION = "claudebench.response"
+Header = tuple[bytes, bytes]
+
 JSON_HEADER = (b"content-type", b"application/json")
 PROBLEM_HEADER = (b"content-type", b"application/problem+json")
 CLOSE_HEADER = (b"connection", b"close")
@@ -33,9 +33,54 @@ encode_json = msgspec.json.Encoder().encode
 BODY_BYTES_MAX = 1_048_576
 BODIES_BYTES_MAX = 32 * BODY_BYTES_MAX
 LARGE_BODY_BYTES = 65_536
-DISCARD_BYTES_MAX = 16 * BODY_BYTES_MAX
-DISCARD_WITHIN_S = 2.0
+LENGTH_DIGITS_MAX = 20
 NOT_MODIFIED = 304
+_encode_header = b"%b: %b\r\n".__mod__
+
+
+class RequestSource(Protocol):
+    """The connection on which a request arrives."""
+
+    async def wait_for_body(self, request: HttpRequest, *, send_continue: bool) -> None:
+        """Wait until more of the body has arrived, or the request has failed."""
+
+    def hand_over(self, stream: asyncio.Protocol) -> asyncio.Transport:
+        """Give the connection to a stream, which has limits of its own, and which must end `connection.closed`."""
+
+
+class HttpRequest(msgspec.Struct):
+    """A request whose head has arrived.
+
+    `address` is that of the client, and `peer_user` its user as `find_peer_user` returns it. `path` is decoded.
+    `header_list` has names in lower case; `headers` is empty until they are checked. `unread` is the part of the body
+    that has arrived and was not taken yet. `failure` says why the rest will never arrive.
+    """
+
+    protocol: RequestSource
+    connection: ClientConnection
+    address: str = "-"
+    peer_user: int | None = None
+    method: str = ""
+    path: str = ""
+    query: bytes = b""
+    header_list: list[Header] = []
+    keep_alive: bool = False
+    is_upgrade: bool = False
+    headers: dict[bytes, bytes] = {}
+    unread: bytearray = bytearray()
+    is_complete: bool = False
+    failure: str = ""
+    arrival: asyncio.Future[None] | None = None
+
+    def wake(self) -> None:
+        """End the wait for more of the body."""
+        if self.arrival and not self.arrival.done():
+            self.arrival.set_result(None)
+
+    def fail(self, reason: str) -> None:
+        if not self.is_complete:
+            self.failure = self.failure or reason
+            self.wake()
 
 
 class HttpResponse(msgspec.Struct, frozen=True):
@@ -87,23 +132,20 @@ class BodyReader:
         self._bytes = 0
         self._turns = asyncio.Lock()
 
-    async def read(self, headers: dict[bytes, bytes], receive: Receive) -> bytes:
+    async def read(self, request: HttpRequest) -> bytes:
         """Return the body of a request.
 
         Raises:
             Refused: 413 above 1 MiB, 400 if the body is incomplete, 408 if it is late, 503 if all bodies being read
                 exceed 32 MiB.
         """
-        declared = headers.get(b"content-length", b"0")
-        if not declared.isdigit() or int(declared) > BODY_BYTES_MAX:
-            await _discard(receive)
-            raise Refused(413, f"the body exceeds {BODY_BYTES_MAX} bytes; send it in smaller parts")
+        if request.is_complete and len(request.unread) <= LARGE_BODY_BYTES:
+            return bytes(request.unread)
+        declared = request.headers.get(b"content-length", b"0")  # the parser accepts only numbers
+        _check_size(int(declared) if len(declared) <= LENGTH_DIGITS_MAX else BODY_BYTES_MAX + 1)
         try:
             async with asyncio.timeout(self._within_s):
-                message = _check_connected(await receive())
-                if not message.get("more_body"):
-                    return bytes(message.get("body", b""))
-                body = await self._read_chunks(message, receive)
+                body = await self._read_parts(request)
         except TimeoutError:
             raise Refused(408, f"the body did not arrive within {self._within_s:g} s; send it again") from None
         if len(body) > LARGE_BODY_BYTES:  # decoding blocks the event loop, so other requests run between two large ones
@@ -111,54 +153,51 @@ class BodyReader:
                 await asyncio.sleep(0)
         return body
 
-    async def _read_chunks(self, message: AsgiMessage, receive: Receive) -> bytes:
-        chunks: list[bytes] = []
-        size = 0
+    async def _read_parts(self, request: HttpRequest) -> bytes:
+        body = bytearray()
+        send_continue = request.headers.get(b"expect", b"").lower() == b"100-continue"
         try:
             while True:
-                chunks.append(message.get("body", b""))
-                size += len(chunks[-1])
-                self._count(len(chunks[-1]), size)
-                if not message.get("more_body"):
-                    return b"".join(chunks)
-                message = _check_connected(await receive())
+                body += request.unread
+                self._bytes += len(request.unread)
+                request.unread.clear()
+                _check_size(len(body))
+                if self._bytes > BODIES_BYTES_MAX:
+                    raise Refused(503, "the server is reading too many request bodies; try again")
+                if request.is_complete:
+                    return bytes(body)
+                if request.failure:
+                    raise Refused(400, request.failure)
+                await request.protocol.wait_for_body(request, send_continue=send_continue)
+                send_continue = False
         finally:
-            self._bytes -= size
-
-    def _count(self, added: int, size: int) -> None:
-        self._bytes += added
-        if size > BODY_BYTES_MAX:
-            raise Refused(413, f"the body exceeds {BODY_BYTES_MAX} bytes; send it in smaller parts")
-        if self._bytes > BODIES_BYTES_MAX:
-            raise Refused(503, "the server is reading too many request bodies; try again")
+            self._bytes -= len(body)
 
 
-async def _discard(receive: Receive) -> None:
-    """Read a limited part of a rejected body. Many clients read the response only after they have sent everything."""
-    size, more = 0, True
-    with suppress(TimeoutError):
-        async with asyncio.timeout(DISCARD_WITHIN_S):
-            while more and size < DISCARD_BYTES_MAX:
-                message = await receive()
-                size += len(message.get("body", b""))
-                more = bool(message.get("more_body"))
+def _check_size(size: int) -> None:
+    if size > BODY_BYTES_MAX:
+        raise Refused(413, f"the body exceeds {BODY_BYTES_MAX} bytes; send it in smaller parts")
 
 
-def _check_connected(message: AsgiMessage) -> AsgiMessage:
-    if message["type"] == "http.disconnect":
-        raise Refused(400, "the body is incomplete")
-    return message
+def encode_head(status: int, headers: tuple[Header, ...]) -> bytes:
+    """Return the status line and the headers of a response without a length."""
+    return b"%b%b\r\n" % (_encode_start(status, int(time())), b"".join(map(_encode_header, headers)))
 
 
-async def send_response(response: HttpResponse, scope: Scope, send: Send) -> None:
-    """Send a response, in a single write if the server supports it."""
-    write_response = scope.pop("extensions", {}).get(RESPONSE_EXTENSION)  # pop breaks a reference cycle with the scope
-    if write_response and CLOSE_HEADER not in response.headers and write_response(response):
-        return
-    length = (b"content-length", str(len(response.body)).encode())
-    headers = [*response.headers] if response.status == NOT_MODIFIED else [*response.headers, length]
-    await send({"type": "http.response.start", "status": response.status, "headers": headers})
-    await send({"type": "http.response.body", "body": response.body})
+def encode_response(response: HttpResponse, *, has_body: bool, is_last: bool) -> bytes:
+    """Return a response as it is sent. It `is_last` if the connection is closed after it."""
+    status, body, headers = response.status, response.body, response.headers
+    if is_last and CLOSE_HEADER not in headers:
+        headers = (*headers, CLOSE_HEADER)
+    if status == NOT_MODIFIED:
+        return encode_head(status, headers)
+    start, lines = _encode_start(status, int(time())), b"".join(map(_encode_header, headers))
+    return b"%b%bcontent-length: %d\r\n\r\n%b" % (start, lines, len(body), body if has_body else b"")
+
+
+@lru_cache(maxsize=16)
+def _encode_start(status: int, now_s: int) -> bytes:
+    return f"HTTP/1.1 {status} {HTTPStatus(status).phrase}\r\ndate: {format_date_time(now_s)}\r\n".encode()
 
 
 def problem_response(error: ClaudeBenchError) -> HttpResponse:

@@ -34,13 +34,15 @@ from claudebench.core.log.position import POSITION_PATTERN
 from claudebench.core.rpc import envelope
 from claudebench.errors import ClaudeBenchError, InvalidRequest, ParseError
 from claudebench.server.transports.http import encode_json
-from claudebench.server.transports.uvicorn_websocket import encode_text_frame
 
 if TYPE_CHECKING:
     from claudebench.core.feed.ring_buffer import Frame
 
 EventPosition = Annotated[str, msgspec.Meta(pattern=POSITION_PATTERN, description="the id of an event")]
 ERROR_TEXT_MAX = 300
+# Frames below these sizes have a length field of 7 and 16 bits (RFC 6455, section 5.2).
+LENGTH_7_BITS = 126
+LENGTH_16_BITS = 65_536
 
 
 class _ClientMessage(msgspec.Struct, forbid_unknown_fields=True, tag_field="type", tag=str.lower): ...
@@ -186,6 +188,15 @@ def _translate_legacy(message: _LegacyMessage) -> ClientMessage | BareRequest:
     if message.action == "unsubscribe":
         return Unsubscribe(message.events)
     return Ping() if message.action == "ping" else BareRequest(bytes(message.request))
+
+
+def encode_text_frame(text: bytes) -> bytes:
+    size = len(text)
+    if size < LENGTH_7_BITS:
+        return b"\x81%c%b" % (size, text)
+    if size < LENGTH_16_BITS:
+        return b"\x81\x7e%b%b" % (size.to_bytes(2, "big"), text)
+    return b"\x81\x7f%b%b" % (size.to_bytes(8, "big"), text)
 
 
 def encode_message(message: _ServerMessage) -> bytes:

@@ -16,10 +16,10 @@ from urllib.parse import parse_qsl
 
 from claudebench.core.log.position import POSITION_PATTERN
 from claudebench.core.log.type_filter import compile_filter
-from claudebench.errors import InvalidParams, Unavailable, nearest
+from claudebench.errors import InvalidParams, nearest
 from claudebench.server.transports.http import encode_json
 from claudebench.server.transports.messages import Gap, Lagged
-from claudebench.server.transports.uvicorn_http import STREAM_EXTENSION
+from claudebench.server.transports.streams import ResponseStream
 
 if TYPE_CHECKING:
     from claudebench.core.feed.fanout import FeedGap, FeedListener
@@ -29,47 +29,36 @@ if TYPE_CHECKING:
     from claudebench.core.log.type_filter import TypeFilter
     from claudebench.server.transports.access_policy import GrantAccess
     from claudebench.server.transports.connections import ConnectionKind, StreamConnections
-    from claudebench.server.transports.http import Receive, Scope, Send
-    from claudebench.server.transports.uvicorn_http import ResponseStream
+    from claudebench.server.transports.http import HttpRequest
 
 PATH = "/events"
 PARAMETERS = ("types", "after")
 RETRY_MS = 1_000
 KEEP_ALIVE_S = 15.0
-HEADERS = [
+HEADERS = (
     (b"content-type", b"text/event-stream; charset=utf-8"),
     (b"cache-control", b"no-store"),
     (b"x-accel-buffering", b"no"),
-]
+)
 _POSITION = re.compile(POSITION_PATTERN)
 
 
 async def answer(
-    scope: Scope,
-    receive: Receive,
-    send: Send,
-    grant_access: GrantAccess,
-    *,
-    tailer: Tailer,
-    connections: StreamConnections,
-    last_event_id: bytes,
+    request: HttpRequest, grant_access: GrantAccess, *, tailer: Tailer, connections: StreamConnections
 ) -> None:
     """Stream events until the client disconnects.
 
     Raises:
         ClaudeBenchError: the request is rejected before the first byte is sent.
     """
-    patterns, after = parse_query(scope["query_string"], last_event_id, tailer.catalogue)
+    patterns, after = parse_query(request.query, request.headers.get(b"last-event-id", b""), tailer.catalogue)
     workspace = grant_access().workspace
-    open_stream = scope.get("extensions", {}).get(STREAM_EXTENSION)
-    if open_stream is None:
-        raise Unavailable("this ASGI server does not support event streams; use `claudebench up`", reason="server")
     await tailer.position(workspace)
-    connection = SseConnection(open_stream())
+    connections.check_limit()
+    connection = SseConnection(ResponseStream(request, HEADERS))
     connections.add(connection)
     try:
-        await send({"type": "http.response.start", "status": 200, "headers": HEADERS})
-        await connection.serve(receive, tailer, workspace, patterns, after)
+        await connection.serve(tailer, workspace, patterns, after)
     finally:
         connections.remove(connection)
         connection.stop_listening()
@@ -120,11 +109,10 @@ class SseConnection:
         self._keep_alive_timer: asyncio.TimerHandle | None = None
         stream.on_drain = self._on_drain
 
-    async def serve(self, receive: Receive, tailer: Tailer, workspace: str, patterns: TypeFilter, after: str) -> None:
+    async def serve(self, tailer: Tailer, workspace: str, patterns: TypeFilter, after: str) -> None:
         self._listener = await tailer.join(workspace, self, patterns, after)
         self._keep_alive()
-        while (await receive())["type"] != "http.disconnect":
-            pass
+        await asyncio.wait((self._stream.closed,))
 
     def stop_listening(self) -> None:
         self._stream.on_drain = None

@@ -13,10 +13,10 @@ from claudebench import __version__
 from claudebench.core.log.type_filter import compile_filter
 from claudebench.core.rpc import envelope
 from claudebench.core.rpc.dispatcher import log_internal_error
-from claudebench.errors import ClaudeBenchError, InvalidParams, InvalidRequest, Unavailable
+from claudebench.errors import ClaudeBenchError, InvalidParams, Unavailable
 from claudebench.server.transports import jsonrpc, messages
 from claudebench.server.transports.http import encode_json
-from claudebench.server.transports.uvicorn_websocket import SOCKET_EXTENSION, UNSENT_BYTES_MAX, encode_text_frame
+from claudebench.server.transports.streams import WebSocketStream
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -26,45 +26,37 @@ if TYPE_CHECKING:
     from claudebench.core.telemetry.tracing import Tracer
     from claudebench.server.transports.access_policy import CallerAccess, GrantAccess
     from claudebench.server.transports.connections import ConnectionKind, StreamConnections
-    from claudebench.server.transports.http import AsgiMessage, HttpResponse, Receive, Scope, Send
-    from claudebench.server.transports.uvicorn_websocket import WebSocketProtocol
+    from claudebench.server.transports.http import HttpRequest
 
 PATH = "/ws"
-SUBPROTOCOL = "claudebench"
-BEARER = "bearer."
+SUBPROTOCOL = b"claudebench"
+BEARER = b"bearer."
 IN_FLIGHT_MAX = 16  # commands, not counting those that wait for a task
 WAITING_MAX = 100
+UNSENT_BYTES_MAX = 1_048_576
 GOING_AWAY = 1001
 LAGGED = 4000
 
 
-def add_subprotocol_token(headers: dict[bytes, bytes], offered: list[str]) -> dict[bytes, bytes]:
-    """Return the headers with the token of a browser, which can send it only as a subprotocol."""
-    tokens = [each.removeprefix(BEARER) for each in offered if each.startswith(BEARER)]
-    if not tokens or b"authorization" in headers:
-        return headers
+def add_subprotocol_token(request: HttpRequest) -> None:
+    """Add the token of a browser, which can send it only as a subprotocol, to the headers."""
+    tokens = [each.removeprefix(BEARER) for each in _offered_subprotocols(request) if each.startswith(BEARER)]
+    if not tokens or b"authorization" in request.headers:
+        return
     try:
-        token = base64.urlsafe_b64decode(tokens[0] + "=" * (-len(tokens[0]) % 4))
-    except (binascii.Error, ValueError):
+        token = base64.urlsafe_b64decode(tokens[0] + b"=" * (-len(tokens[0]) % 4))
+    except binascii.Error:
         token = b""
-    return {**headers, b"authorization": b"Bearer " + token}
+    request.headers[b"authorization"] = b"Bearer " + token
 
 
-async def reject_upgrade(response: HttpResponse, send: Send) -> None:
-    headers = [*response.headers, (b"content-length", str(len(response.body)).encode())]
-    await send({"type": "websocket.http.response.start", "status": response.status, "headers": headers})
-    await send({"type": "websocket.http.response.body", "body": response.body})
+def _offered_subprotocols(request: HttpRequest) -> list[bytes]:
+    values = (value for name, value in request.header_list if name == b"sec-websocket-protocol")
+    return [each.strip() for value in values for each in value.split(b",")]
 
 
 async def answer(
-    scope: Scope,
-    receive: Receive,
-    send: Send,
-    grant_access: GrantAccess,
-    *,
-    tailer: Tailer,
-    connections: StreamConnections,
-    tracer: Tracer,
+    request: HttpRequest, grant_access: GrantAccess, *, tailer: Tailer, connections: StreamConnections, tracer: Tracer
 ) -> None:
     """Serve a WebSocket until it is closed.
 
@@ -72,17 +64,14 @@ async def answer(
         ClaudeBenchError: the connection is rejected before it is accepted.
     """
     workspace = grant_access().workspace
-    protocol = scope.get("extensions", {}).get(SOCKET_EXTENSION)
-    if protocol is None:
-        raise Unavailable("this ASGI server does not support WebSockets; use `claudebench up`", reason="server")
     position = await tailer.position(workspace)
-    connection = WebSocketConnection(protocol, workspace, grant_access, tailer, tracer)
+    connections.check_limit()
+    stream = WebSocketStream(request, SUBPROTOCOL if SUBPROTOCOL in _offered_subprotocols(request) else b"")
+    connection = WebSocketConnection(stream, workspace, grant_access, tailer, tracer)
     connections.add(connection)
     try:
-        chosen = SUBPROTOCOL if SUBPROTOCOL in scope["subprotocols"] else None
-        await send({"type": "websocket.accept", "subprotocol": chosen})
-        protocol.write(messages.encode_message(messages.Welcome(workspace, position, __version__)))
-        await connection.serve(receive)
+        stream.write(messages.encode_message(messages.Welcome(workspace, position, __version__)))
+        await connection.serve()
     finally:
         connections.remove(connection)
         connection.stop_listening()
@@ -93,9 +82,9 @@ class WebSocketConnection:
     encoder = staticmethod(messages.encode_event)
 
     def __init__(
-        self, protocol: WebSocketProtocol, workspace: str, grant_access: GrantAccess, tailer: Tailer, tracer: Tracer
+        self, stream: WebSocketStream, workspace: str, grant_access: GrantAccess, tailer: Tailer, tracer: Tracer
     ) -> None:
-        self._protocol = protocol
+        self._stream = stream
         self._workspace = workspace
         self._grant_access = grant_access
         self._tailer = tailer
@@ -105,26 +94,24 @@ class WebSocketConnection:
         self._commands: set[asyncio.Task[None]] = set()
         self._waiting = 0
         self._has_room = asyncio.Event()
-        protocol.on_drain = self._on_drain
+        stream.on_drain = self._on_drain
 
-    async def serve(self, receive: Receive) -> None:
+    async def serve(self) -> None:
         """Handle messages until the socket closes. While the client does not read, its messages are not read either."""
         while True:
-            await self._protocol.writable.wait()
             while len(self._commands) - self._waiting >= IN_FLIGHT_MAX:
                 self._has_room.clear()
                 await self._has_room.wait()
-            message = await receive()
-            if message["type"] != "websocket.receive":
-                return
             try:
+                if (message := await self._stream.receive()) is None:
+                    return
                 await self._handle_message(message)
             except ClaudeBenchError as error:
-                self._protocol.write(messages.encode_error(error))
+                self._stream.write(messages.encode_error(error))
 
     def stop_listening(self) -> None:
         """Stop sending events. Running commands are completed."""
-        self._protocol.on_drain = None
+        self._stream.on_drain = None
         if self._listener:
             self._listener.leave()
         self._listener = None
@@ -133,28 +120,29 @@ class WebSocketConnection:
 
     @property
     def is_full(self) -> bool:
-        return self._protocol.is_full
+        return self._stream.is_full
 
     def write(self, data: bytes) -> None:
-        self._protocol.write(data)
+        self._stream.write(data)
 
     def send_begin(self, position: str) -> None:
-        self._protocol.write(messages.encode_message(messages.Subscribed(sorted(self._patterns), position)))
+        self._stream.write(messages.encode_message(messages.Subscribed(sorted(self._patterns), position)))
 
     def send_gap(self, gap: FeedGap) -> None:
-        self._protocol.write(messages.encode_message(messages.Gap(gap.begin, gap.trimmed, gap.last)))
+        self._stream.write(messages.encode_message(messages.Gap(gap.begin, gap.trimmed, gap.last)))
 
     def close_lagged(self, at: str) -> None:
-        self._protocol.write(messages.encode_message(messages.Lagged(at)))
-        self._protocol.end(LAGGED, "lagged")
+        self._stream.write(messages.encode_message(messages.Lagged(at)))
+        self._stream.end(LAGGED, "lagged")
 
     # -- StreamConnection: is closed when the server stops
 
     def close_for_shutdown(self) -> None:
         """Close the socket. If the client does not read, the connection is aborted."""
-        self._protocol.end(GOING_AWAY, "the server is shutting down")
-        if self._protocol.is_full:
-            self._protocol.transport.abort()
+        self._stream.end(GOING_AWAY, "the server is shutting down")
+        self._stream.close()
+        if self._stream.is_full:
+            self._stream.abort()
 
     async def wait_until_idle(self) -> None:
         if self._commands:
@@ -164,11 +152,8 @@ class WebSocketConnection:
         if self._listener:
             self._listener.resume()
 
-    async def _handle_message(self, message: AsgiMessage) -> None:
-        text = message.get("text")
-        if text is None:
-            raise InvalidRequest("binary messages are not supported; send text")
-        match messages.parse_message(text.encode()):
+    async def _handle_message(self, message: bytes) -> None:
+        match messages.parse_message(message):
             case messages.Subscribe(patterns, after):
                 await self._subscribe(patterns, after or "")
             case messages.Unsubscribe(patterns):
@@ -178,7 +163,7 @@ class WebSocketConnection:
             case messages.BareRequest(request):
                 self._start_command(request, bare=True)
             case _:
-                self._protocol.write(messages.encode_message(messages.Pong(self._position())))
+                self._stream.write(messages.encode_message(messages.Pong(self._position())))
 
     def _position(self) -> str:
         return self._listener.position if self._listener else ""
@@ -251,10 +236,10 @@ class WebSocketConnection:
             )
         if not body:
             return
-        if self._protocol.unsent_bytes > UNSENT_BYTES_MAX:
+        if self._stream.unsent_bytes > UNSENT_BYTES_MAX:
             self._tailer.stats.lagged += 1
             position = self._position()
             self.stop_listening()
             self.close_lagged(position)
         else:
-            self._protocol.write(encode_text_frame(body) if bare else messages.encode_response(body))
+            self._stream.write(messages.encode_text_frame(body) if bare else messages.encode_response(body))

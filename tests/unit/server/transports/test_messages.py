@@ -12,8 +12,7 @@ from websockets.protocol import CLIENT, OPEN, Protocol
 from claudebench.core.feed.ring_buffer import Frame
 from claudebench.core.log.event import Event
 from claudebench.server.transports import sse
-from claudebench.server.transports.messages import encode_event
-from claudebench.server.transports.uvicorn_websocket import encode_text_frame
+from claudebench.server.transports.messages import encode_event, encode_text_frame
 
 
 def event_frame(payload: bytes) -> Frame:

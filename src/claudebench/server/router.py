@@ -1,0 +1,310 @@
+"""Checks each HTTP request, and routes it to a transport or the dashboard."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from typing import TYPE_CHECKING
+from urllib.parse import parse_qsl, quote
+
+from msgspec.structs import replace
+
+from claudebench.core.cluster.ping import PING_PATH, SERVER_HEADER
+from claudebench.core.cluster.servers import Servers
+from claudebench.core.feed.tailer import Tailer
+from claudebench.core.rpc.context import ClientConnection
+from claudebench.core.rpc.dispatcher import log_internal_error
+from claudebench.core.rpc.event_waits import EventWaits
+from claudebench.core.store.workspaces import Workspaces
+from claudebench.domains.sessions.directory import SessionDirectory
+from claudebench.domains.tasks.waiting_claims import WaitingClaims
+from claudebench.errors import ClaudeBenchError, NotFound, Unauthorized, Unavailable, UnknownCommand
+from claudebench.server.access import sign_in_pages
+from claudebench.server.access.access_control import READ_METHODS, SESSION_PATH, AccessControl
+from claudebench.server.dashboard import assets, updates
+from claudebench.server.dashboard.page import PageRequest
+from claudebench.server.transports import hooks, http, jsonrpc, mcp, rest, sse, websocket
+from claudebench.server.transports.access_policy import HOOKS_PREFIX, MCP_PATH, CallerAccess
+from claudebench.server.transports.connections import HttpConnections, StreamConnections
+from claudebench.server.transports.file_watches import FileWatches
+from claudebench.server.transports.http import HttpResponse, Refused, encode_json
+
+if TYPE_CHECKING:
+    from claudebench.core.rpc.context import Role
+    from claudebench.server.app import App
+    from claudebench.server.transports.access_policy import GrantAccess
+    from claudebench.server.transports.http import HttpRequest
+
+STARTING_RETRY_MS = 250
+GET_PATHS = frozenset({"/", "/login", "/health", "/metrics", "/openrpc.json"})
+POST_PATHS = frozenset({"/rpc", MCP_PATH, SESSION_PATH})
+STREAM_PATHS = frozenset({websocket.PATH, sse.PATH})
+ALIVE = HttpResponse(200, b'{"status":"alive"}')
+INVALID_WORKSPACE = "/"  # not a valid name, so it is rejected later
+
+
+class RequestRouter:
+    def __init__(self, app: App) -> None:
+        self._app = app
+        self._is_stopping = False
+        self._bodies = http.BodyReader(app.settings.body_timeout_ms / 1000)
+        self._refused_bodies = http.BodyReader(app.settings.body_timeout_ms / 1000)
+        self._access_control = AccessControl(app)
+        self._connections = StreamConnections(app.settings.max_streams)
+        self._updates = updates.UpdateFeed(app)
+        self._file_watches = FileWatches(app.settings.data_dir.resolve() / "watched-files")
+        self.http_connections = HttpConnections(app.settings.max_connections)
+        app.count_connections = self._connections.count_by_kind
+
+    async def answer(self, request: HttpRequest) -> HttpResponse | None:
+        """Return the response, or None after a stream. An unexpected error is logged, and the response refers to it."""
+        try:
+            if request.path == PING_PATH:
+                return self._answer_ping(request)
+            self._access_control.check_headers(request)
+            workspace, path = _split_workspace(request.path)
+            if request.method == "GET" and _is_stream(request, path):
+                await self._serve_stream(request, workspace, path)
+                return None
+            if not path.startswith(HOOKS_PREFIX):
+                self.http_connections.check_limit()
+            if request.method == "POST":
+                return await self._answer_post(request, workspace, path)
+            return await self._answer_get(request, workspace, path)
+        except ClaudeBenchError as error:
+            return _error_response(request, error)
+        except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - the last resort
+            return _error_response(request, self._unexpected_error(request.path, error))
+
+    def _unexpected_error(self, path: str, error: BaseException) -> ClaudeBenchError:
+        if self._is_stopping and isinstance(error, asyncio.CancelledError):
+            return Unavailable("the server stopped during the request; its result is not known", outcome="unknown")
+        return log_internal_error(path, error)
+
+    async def drain(self) -> None:
+        """End waiting calls, and close all open WebSockets and streams, before the server stops."""
+        self._is_stopping = True
+        if self._app.ready:
+            self._app.services[WaitingClaims].stop()
+            self._app.services[EventWaits].stop()
+            self._app.withdraw_url()
+        await self._connections.drain()
+
+    async def _serve_stream(self, request: HttpRequest, workspace: str, path: str) -> None:
+        """Serve a WebSocket, events or the updates of pages. The access is checked again for each command."""
+        is_websocket = _is_websocket(request)
+        if is_websocket:
+            if path != websocket.PATH:
+                raise NotFound(f"no resource at {path[:100]}")
+            websocket.add_subprotocol_token(request)
+        elif path == updates.PATH:
+            self._page_request(request, workspace, path)  # checks the access
+            await self._updates.answer(request, self._connections)
+            return
+        role = self._access_control.authenticate(request, path)
+        app = self._ready_app()
+        await app.services[Workspaces].load(workspace)
+        grant_access = partial(self._access, app.resolve_workspace(workspace), role, request)
+        tailer, connections = app.services[Tailer], self._connections
+        if is_websocket:
+            await websocket.answer(request, grant_access, tailer=tailer, connections=connections, tracer=app.tracer)
+        else:
+            await sse.answer(request, grant_access, tailer=tailer, connections=connections)
+
+    def _access(self, workspace: str, role: Role, request: HttpRequest) -> CallerAccess:
+        app, connection = self._ready_app(), request.connection
+        is_local = self._access_control.is_own_user(request)
+        if not is_local:
+            connection = ClientConnection(connection.closed, connection.begin_wait, is_direct=False)
+        sessions = app.services[SessionDirectory]
+        return CallerAccess(app.dispatcher, sessions, workspace, role, request.address, is_local, connection)
+
+    async def _answer_post(self, request: HttpRequest, workspace: str, path: str) -> HttpResponse:
+        if path in STREAM_PATHS:
+            raise _not_allowed(path, "GET")
+        http.require_json(request.headers)
+        if path == SESSION_PATH:
+            self._ready_app()
+            return await self._access_control.create_login_code(request)
+        try:
+            role: Role | Unauthorized = self._access_control.find_role(request, path)
+            bodies = self._bodies
+        except Unauthorized as error:  # it is reported after the body, which has a limit of its own
+            role, bodies = error, self._refused_bodies
+        if workspace and self._app.ready and bodies is self._bodies:
+            await self._app.services[Workspaces].load(workspace)
+        full_name = workspace
+
+        def grant_access() -> CallerAccess:
+            nonlocal full_name
+            if isinstance(role, Unauthorized):
+                self._access_control.record_denied(role, "token", request)
+                raise role
+            full_name = self._app.resolve_workspace(workspace)
+            return self._access(full_name, role, request)
+
+        traceparent = request.headers.get(b"traceparent", b"").decode("latin-1")
+        with self._app.tracer.begin("request", f"POST {path}", traceparent) as span:
+            try:
+                response = await self._run_command(request, path, bodies, grant_access)
+            except ClaudeBenchError as error:
+                response = http.problem_response(error)
+                span.fail(error.code)
+            if workspace and len(full_name) > len(workspace):
+                response = replace(
+                    response, headers=(*response.headers, (b"claudebench-workspace", full_name.encode()))
+                )
+            return http.add_trace(response, span.trace_id)
+
+    async def _run_command(
+        self, request: HttpRequest, path: str, bodies: http.BodyReader, grant_access: GrantAccess
+    ) -> HttpResponse:
+        headers = request.headers
+        if path.startswith(HOOKS_PREFIX):
+            adapter = hooks.find_adapter(path.removeprefix(HOOKS_PREFIX))
+            sender = hooks.read_sender(headers, request.query)
+            body = bodies.read(request)
+            return await hooks.answer(adapter, sender, headers, body, grant_access, watches=self._file_watches)
+        if path in GET_PATHS:
+            raise _not_allowed(path, "GET, HEAD")
+        self._ready_app()
+        if path == "/rpc":
+            return await jsonrpc.answer(await bodies.read(request), grant_access, headers)
+        if path == MCP_PATH:
+            return await mcp.answer(await bodies.read(request), grant_access, headers)
+        if not rest.is_command_path(path):
+            raise NotFound(f"no resource at {path[:100]}")
+        root = request.path[: -len(path)]
+        return await rest.answer(path, root, headers, await bodies.read(request), grant_access)
+
+    async def _answer_page(self, request: HttpRequest, workspace: str, path: str) -> HttpResponse:
+        from claudebench.server.dashboard import routes  # noqa: PLC0415 - imports Jinja2 on first use
+
+        try:
+            page = self._page_request(request, workspace, path)
+        except Unauthorized:
+            return sign_in_pages.refused_page(request.headers)
+        return await routes.answer(page)
+
+    def _page_request(self, request: HttpRequest, workspace: str, path: str) -> PageRequest:
+        app = self._ready_app()  # first, because a starting server does not know its browser sessions yet
+        role = self._access_control.authenticate(request, path)
+        query = dict(parse_qsl(request.query.decode("latin-1")))
+        return PageRequest(app, workspace and app.resolve_workspace(workspace), role, path, query)
+
+    def _ready_app(self) -> App:
+        if not self._app.ready:
+            raise Unavailable("the server is starting", retryAfterMs=STARTING_RETRY_MS, reason="starting")
+        if self._app.newer_schema_version:
+            raise Unavailable(
+                f"a newer server upgraded the store to schema version {self._app.newer_schema_version}; "
+                "stop this one and upgrade it",
+                reason="format",
+            )
+        return self._app
+
+    async def _answer_get(self, request: HttpRequest, workspace: str, path: str) -> HttpResponse:
+        """Handle all methods except POST. For HEAD, the protocol omits the body."""
+        if path in STREAM_PATHS and not _is_page(request):
+            raise _upgrade_required(path, request.method)
+        if request.method == "DELETE" and path == SESSION_PATH:
+            return self._access_control.log_out(request.headers)
+        if request.method not in READ_METHODS:
+            raise _not_allowed(path, "GET, HEAD" if path in GET_PATHS else "POST")
+        if path == "/health" and request.query == b"live":
+            return self._answer_alive(request)
+        if path == "/login" and request.method == "GET":
+            self._ready_app()
+            return await self._access_control.log_in(request)
+        if path.startswith(assets.PREFIX):
+            return assets.answer(path)
+        if path == "/" or _is_page(request):
+            return await self._answer_page(request, workspace, path)
+        return await self._answer_program(self._ready_app(), request, path)
+
+    async def _answer_program(self, app: App, request: HttpRequest, path: str) -> HttpResponse:
+        if path == "/health":
+            return await self._answer_health(app, request)
+        self._access_control.authenticate(request, path)
+        if path == "/metrics":
+            from claudebench.server.metrics import prometheus  # noqa: PLC0415 - imports psutil on first use
+
+            return prometheus.answer(app, {"http": self.http_connections, "stream": self._connections})
+        if path == "/openrpc.json":
+            return await asyncio.to_thread(rest.document, app.api, request.headers)  # the first time takes 0.1 s of CPU
+        if path in POST_PATHS or path.startswith(HOOKS_PREFIX) or _is_command(app, path):
+            raise _not_allowed(path, "POST")
+        raise NotFound(f"no resource at {path[:100]}")
+
+    def _answer_ping(self, request: HttpRequest) -> HttpResponse:
+        """Return the name of the server. Other servers ask for it all the time, so nothing else is checked."""
+        if request.method not in READ_METHODS:
+            raise _not_allowed(PING_PATH, "GET, HEAD")
+        if not self._app.ready:
+            raise Unavailable("the server is starting", retryAfterMs=STARTING_RETRY_MS, reason="starting")
+        name = self._app.services[Servers].name
+        return HttpResponse(200, encode_json({"server": name}), (http.JSON_HEADER, (SERVER_HEADER, name.encode())))
+
+    def _answer_alive(self, request: HttpRequest) -> HttpResponse:
+        """Return the status. The user of the server also gets its data directory, in which clients find the token."""
+        if not self._access_control.is_own_user(request):
+            return ALIVE
+        folder = quote(str(self._app.data_dir.path)).encode()
+        return HttpResponse(ALIVE.status, ALIVE.body, (*ALIVE.headers, (http.DATA_DIR_HEADER, folder)))
+
+    async def _answer_health(self, app: App, request: HttpRequest) -> HttpResponse:
+        """Return the health of the services. A caller without access gets the status only, for load balancers."""
+        health = await app.health()
+        status = 200 if health.status != "unhealthy" else 503
+        try:
+            self._access_control.find_role(request, "/health")
+        except Unauthorized:
+            return HttpResponse(status, encode_json({"status": health.status}))
+        return HttpResponse(status, encode_json(health))
+
+
+def _is_command(app: App, path: str) -> bool:
+    try:
+        return bool(rest.find_command(app.dispatcher.registry, path))
+    except UnknownCommand:
+        return False
+
+
+def _is_websocket(request: HttpRequest) -> bool:
+    return request.is_upgrade and request.headers.get(b"upgrade", b"").lower() == b"websocket"
+
+
+def _is_stream(request: HttpRequest, path: str) -> bool:
+    return _is_websocket(request) or (path in (sse.PATH, updates.PATH) and not _is_page(request))
+
+
+def _is_page(request: HttpRequest) -> bool:
+    """Return whether a browser requests a page: `/events` and `/health` also have a format for programs."""
+    accepted = next((value for name, value in request.header_list if name == b"accept"), b"")
+    return request.method in READ_METHODS and b"text/html" in accepted
+
+
+def _error_response(request: HttpRequest, error: ClaudeBenchError) -> HttpResponse:
+    """Return an error as a page for browsers, and as JSON for programs."""
+    problem = http.problem_response(error)
+    if _is_page(request) and error.data.get("reason") == "updated":  # the templates can be gone
+        return HttpResponse(problem.status, error.message.encode(), ((b"content-type", b"text/plain; charset=utf-8"),))
+    return sign_in_pages.error_page(error.message, problem) if _is_page(request) else problem
+
+
+def _not_allowed(path: str, allow: str) -> Refused:
+    return Refused(405, f"{path[:100]} supports only {allow}", allow=allow)
+
+
+def _upgrade_required(path: str, method: str) -> Refused:
+    return (
+        Refused(426, "this path accepts WebSocket connections only") if method == "GET" else _not_allowed(path, "GET")
+    )
+
+
+def _split_workspace(path: str) -> tuple[str, str]:
+    """Split `/w/{workspace}/...` into the workspace ('' for the default) and the remaining path."""
+    if not path.startswith("/w/"):
+        return "", path
+    workspace, _, rest = path.removeprefix("/w/").partition("/")
+    return workspace or INVALID_WORKSPACE, f"/{rest}"

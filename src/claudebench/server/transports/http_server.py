@@ -1,0 +1,340 @@
+"""HTTP/1.1 (RFC 9112) on a listening socket: connections, their limits, and the order of requests and responses.
+
+httptools parses. Each request is handled in a task of its own, as soon as its head has arrived and the client has read
+the responses before it. A response is sent in one write.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections import deque
+from contextvars import Context
+from functools import partial
+from typing import TYPE_CHECKING, Literal, cast
+from urllib.parse import unquote
+
+import httptools
+
+from claudebench.core.rpc.context import ClientConnection
+from claudebench.core.telemetry.throttled_log import ThrottledLog
+from claudebench.machine.peer_user import find_peer_user
+from claudebench.server.transports.http import CLOSE_HEADER, HttpRequest, Refused, encode_response, problem_response
+
+if TYPE_CHECKING:
+    import socket
+    from collections.abc import Awaitable, Callable
+
+    from claudebench.server.transports.connections import HttpConnections
+    from claudebench.server.transports.http import Header, HttpResponse
+    from claudebench.settings import Settings
+
+Phase = Literal["head", "body", "busy", "idle", "linger"]
+"""What a connection waits for: the head or body of a request, the server, the next request, or the client to close."""
+
+BACKLOG = 2048
+HEAD_BYTES_MAX = 65_536  # also of trailers, and of the extensions of a chunk
+HEADERS_MAX = 128  # like the websockets library; 16,000 short ones would block the event loop for 17 ms
+PIPELINED_MAX = 16  # each uses 50 times the memory of its text
+UNREAD_BYTES_MAX = 65_536
+UNREAD_BODY_S = 5.0  # `BodyReader` sends an error this much earlier
+KEEP_ALIVE_S = 75.0  # includes the time to read a response
+LINGER_S = 2.0
+LINGER_BYTES_MAX = 16 * 2**20
+DRAIN_S = 8.0
+_warn = ThrottledLog.to_log("warning")
+
+
+class HttpServer:
+    """`answer` must not raise, even if it is cancelled. It returns None after it has served a stream."""
+
+    def __init__(
+        self,
+        answer: Callable[[HttpRequest], Awaitable[HttpResponse | None]],
+        connections: HttpConnections,
+        settings: Settings,
+    ) -> None:
+        self.answer = answer
+        self.connections = connections
+        self.timeouts_s: dict[Phase, float] = {
+            "head": settings.header_timeout_ms / 1000,
+            "body": settings.body_timeout_ms / 1000 + UNREAD_BODY_S,
+            "idle": KEEP_ALIVE_S,
+            "linger": LINGER_S,
+        }
+        self.tasks: set[asyncio.Task[None]] = set()
+        self.protocols: dict[asyncio.Future[None], HttpProtocol] = {}  # by the future of their end
+        self.stopping = asyncio.Event()
+
+    async def serve(self, listener: socket.socket) -> None:
+        """Accept connections until `stopping` is set. Then close the listener, and give requests 8 s to finish."""
+        loop = asyncio.get_running_loop()
+        accepting = await loop.create_server(partial(HttpProtocol, self), sock=listener, backlog=BACKLOG)
+        try:
+            await self.stopping.wait()
+        finally:
+            accepting.close()
+        await asyncio.sleep(0)  # connections that were just accepted get their protocol
+        for protocol in list(self.protocols.values()):
+            protocol.close_if_idle()
+        if self.tasks or self.protocols:
+            await asyncio.wait((*self.tasks, *self.protocols), timeout=DRAIN_S)
+        if self.tasks:
+            _warn(f"the time to stop, {DRAIN_S:g} s, is exceeded; requests are cancelled", requests=len(self.tasks))
+            for task in self.tasks:
+                task.cancel()
+            await asyncio.wait(self.tasks, timeout=LINGER_S)
+
+
+class HttpProtocol(asyncio.Protocol):
+    """One connection. The callbacks of the parser collect requests; `_advance` decides what follows from them."""
+
+    def __init__(self, server: HttpServer) -> None:
+        self._server = server
+        self._loop = asyncio.get_running_loop()
+        self._parser: httptools.HttpRequestParser | None = self._create_parser()  # None if input is discarded
+        self._requests: deque[HttpRequest] = deque()  # without a response; only the last can be incomplete
+        self._task: asyncio.Task[None] | None = None  # handles the first request
+        self._url = b""
+        self._headers: list[Header] = []
+        self._in_head = True
+        self._is_upgrade = False
+        self._pending_bytes = 0  # received since the last head or part of a body
+        self._is_full = self._is_paused = False
+        self._phase: Phase = "busy"
+        self._deadline_s = self._timer_s = 0.0
+        self._timer: asyncio.TimerHandle | None = None
+
+    # -- The transport calls these
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = cast("asyncio.Transport", transport)
+        peer = transport.get_extra_info("peername")
+        self._address = str(peer[0]) if peer else "-"
+        self._user = find_peer_user(transport.get_extra_info("socket"))
+        self.is_own_user = self._user == os.geteuid()
+        server, closed = self._server, self._loop.create_future()
+        self._connection = ClientConnection(closed, partial(server.connections.begin_wait, closed))
+        server.protocols[closed] = self
+        closed.add_done_callback(server.protocols.pop)
+        server.connections.add(self)
+        self._advance()
+
+    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - the interface
+        if self._requests:
+            self._requests[0].fail("the body is incomplete")
+        self._leave()
+        self._connection.closed.set_result(None)
+
+    def data_received(self, data: bytes) -> None:
+        self._pending_bytes += len(data)
+        if self._parser is None:
+            if self._pending_bytes > LINGER_BYTES_MAX:
+                self.abort()
+            return
+        try:
+            try:
+                self._parser.feed_data(data)
+            except httptools.HttpParserUpgrade as upgrade:
+                self._parse_upgrade(self._parser, data[upgrade.args[0] :])
+        except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
+            cause = error.__context__
+            self._refuse(cause.message if isinstance(cause, Refused) else f"the request is not valid HTTP: {error}")
+        else:
+            if self._pending_bytes > HEAD_BYTES_MAX:
+                self._refuse(f"the headers exceed {HEAD_BYTES_MAX} bytes")
+        self._advance()
+
+    def pause_writing(self) -> None:
+        self._is_full = True
+
+    def resume_writing(self) -> None:
+        self._is_full = False
+        self._advance()
+
+    # -- The parser calls these. An exception stops it.
+
+    def on_url(self, url: bytes) -> None:
+        self._in_head = True
+        self._url += url
+
+    def on_header(self, name: bytes, value: bytes) -> None:
+        if self._in_head:  # else it is a trailer
+            if len(self._headers) == HEADERS_MAX:
+                raise Refused(400, f"the request has more than {HEADERS_MAX} headers")
+            self._headers.append((name.lower(), value))
+
+    def on_headers_complete(self) -> None:
+        parser = self._parser
+        if parser is None or parser.should_upgrade():
+            return
+        if len(self._requests) > PIPELINED_MAX:
+            self.abort()
+            raise Refused(400, f"more than {PIPELINED_MAX} requests wait for the response to an earlier one")
+        url = httptools.parse_url(self._url)
+        path = (url.path or b"/").decode("ascii")
+        request = HttpRequest(
+            self,
+            self._connection,
+            self._address,
+            self._user,
+            parser.get_method().decode(),
+            unquote(path) if "%" in path else path,
+            url.query or b"",
+            self._headers,
+            parser.should_keep_alive() and parser.get_http_version() == "1.1",
+            self._is_upgrade,
+        )
+        self._requests.append(request)
+        self._url, self._headers, self._in_head, self._pending_bytes = b"", [], False, 0
+
+    def on_body(self, body: bytes) -> None:
+        self._requests[-1].unread += body
+        self._pending_bytes = 0
+
+    def on_message_complete(self) -> None:
+        if not self._in_head:  # else the head of an upgrade is parsed again
+            self._requests[-1].is_complete = True
+            self._pending_bytes = 0
+
+    # -- Requests, streams and the server call these
+
+    async def wait_for_body(self, request: HttpRequest, *, send_continue: bool) -> None:
+        if send_continue:
+            self.transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
+        self._advance()
+        request.arrival = self._loop.create_future()
+        await request.arrival
+
+    def hand_over(self, stream: asyncio.Protocol) -> asyncio.Transport:
+        if not self._connection.closed.done():
+            self._leave()
+            self.transport.set_protocol(stream)
+            self.transport.resume_reading()
+        return self.transport
+
+    def close_if_idle(self) -> None:
+        """Close after what is buffered, unless a request has no response yet."""
+        if not self._requests:
+            self.transport.close()
+
+    def abort(self) -> None:
+        self.transport.abort()
+
+    # -- The state of the connection
+
+    def _create_parser(self) -> httptools.HttpRequestParser:
+        parser = httptools.HttpRequestParser(self)
+        parser.set_dangerous_leniencies(lenient_data_after_close=True)  # ignores it, and the request is still answered
+        return parser
+
+    def _parse_upgrade(self, parser: httptools.HttpRequestParser, rest: bytes) -> None:
+        """Parse a request that offers another protocol again, as the last one of its connection.
+
+        The parser skips the body of such a request, and would take it for the next request. Clients such as that of
+        Java offer HTTP/2 with each POST.
+        """
+        lines = [b"%b %b HTTP/%b" % (parser.get_method(), self._url, parser.get_http_version().encode())]
+        lines += [b"%b: %b" % header for header in self._headers if not header[0].endswith(b"connection")]
+        self._url, self._headers, self._is_upgrade = b"", [], True
+        self._parser = self._create_parser()
+        self._parser.feed_data(b"\r\n".join((*lines, b"connection: close", b"", rest)))
+
+    def _refuse(self, message: str) -> None:
+        """Stop parsing. The requests before the invalid one still get their responses."""
+        _warn("invalid HTTP request", reason=message)
+        self._parser = None
+        if not self._requests or self._requests[-1].is_complete:
+            self._requests.append(HttpRequest(self, self._connection))
+        self._requests[-1].fail(message)
+
+    def _advance(self) -> None:
+        """Start the next request, and set whether the socket is read and how long the client may take."""
+        requests, phase = self._requests, self._phase
+        if self.transport.is_closing() or phase == "linger":
+            return
+        if not requests or (self._is_full and not self._task):
+            phase = "head" if (self._in_head or self._pending_bytes) and not self._is_full else "idle"
+        else:
+            request = requests[0]
+            phase = "busy" if request.is_complete else "body"
+            if not self._task:
+                self._task = self._loop.create_task(self._respond(request), context=Context())
+                self._server.tasks.add(self._task)
+            elif request.arrival:
+                request.wake()
+        if phase != self._phase:
+            self._enter(phase)
+        must_pause = len(requests) > 1
+        if requests and phase != "busy":
+            must_pause = must_pause or len(requests[0].unread) > UNREAD_BYTES_MAX
+        if must_pause != self._is_paused:
+            self._is_paused = must_pause
+            (self.transport.pause_reading if must_pause else self.transport.resume_reading)()
+
+    async def _respond(self, request: HttpRequest) -> None:
+        try:
+            refusal = request.failure and problem_response(Refused(400, request.failure))
+            response = refusal or await self._server.answer(request)
+        except BaseException:
+            self.abort()
+            raise
+        finally:
+            self._server.tasks.discard(self._task)
+            self._task = None
+        if response is None:
+            return
+        if not self._requests or self.transport.is_closing():  # the client is gone, or a stream has failed
+            self.abort()
+            return
+        self._requests.popleft()
+        is_last = not (request.keep_alive and request.is_complete) or CLOSE_HEADER in response.headers
+        is_last = is_last or self._server.stopping.is_set()
+        self.transport.write(encode_response(response, has_body=request.method != "HEAD", is_last=is_last))
+        if is_last:
+            self._close(is_read=request.is_complete and not self._requests)
+        else:
+            self._advance()
+
+    def _close(self, *, is_read: bool) -> None:
+        """Close after what is buffered. Input that `is_read` lacks is read first: it would reset the connection."""
+        self._parser, self._pending_bytes = None, 0
+        self._requests.clear()
+        self._enter("idle" if is_read or self._is_full else "linger")
+        if self._phase == "idle":
+            self.transport.close()
+        elif not self.transport.is_closing():
+            self.transport.write_eof()
+            self.transport.resume_reading()
+
+    def _leave(self) -> None:
+        self._parser = None  # it refers to this object
+        self._requests.clear()
+        self._server.connections.remove(self)
+        if self._timer:
+            self._timer.cancel()
+            self._timer = None
+
+    def _enter(self, phase: Phase) -> None:
+        """Begin a phase. The timer is not moved for each request; it is set again if it finds a later deadline."""
+        self._phase = phase
+        self._server.connections.set_busy(self, busy=phase == "busy")
+        if phase != "busy":
+            self._deadline_s = self._loop.time() + self._server.timeouts_s[phase]
+            if not self._timer or self._deadline_s < self._timer_s:
+                self._set_timer()
+
+    def _set_timer(self) -> None:
+        if self._timer:
+            self._timer.cancel()
+        self._timer_s = self._deadline_s
+        self._timer = self._loop.call_later(self._deadline_s - self._loop.time(), self._check_deadline)
+
+    def _check_deadline(self) -> None:
+        self._timer = None
+        if self._phase == "busy":
+            return
+        if self._deadline_s > self._timer_s:
+            self._set_timer()
+        else:
+            self.abort()
