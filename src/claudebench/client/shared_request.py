@@ -29,7 +29,6 @@ SHARED_COMMANDS = frozenset(
 renewals are not among them: their connection or their time decides who has a task."""
 SHARED_BYTES_MAX = 8_192  # of a call; the 100 that a client runs at once fit into the 1 MiB of a request
 SERVER_ERROR = 500
-
 _split = msgspec.json.Decoder(list[msgspec.Raw]).decode
 
 

@@ -15,10 +15,13 @@ from tests.integration.hooks.test_halt import read_file
 from tests.integration.sessions.test_sessions import registered
 from tests.integration.tasks.test_waiting_claims import Workers
 
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
 from claudebench.testing import Server, eventually, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
+    from pathlib import Path
 
     import pytest
 
@@ -62,15 +65,35 @@ async def test_a_halt_reaches_other_servers_without_a_poll(servers: tuple[Server
 
 
 async def test_a_waiting_claim_is_woken_without_a_poll(servers: tuple[Server, Server]) -> None:
-    """A task that is created on one server ends a claim that waits on another."""
+    """A task that is created on one server ends a claim that waits on another, also after it was woken in vain."""
     workers = Workers(servers[1])
     try:
         await workers.register("worker")
+        await workers.client.call("task.create", {"idempotencyKey": "once"}, text="t")
+        await workers.client.call("task.cancel", id="t-1")
         claim = await workers.wait("worker")
+        await workers.client.call("task.create", {"idempotencyKey": "once"}, text="t")
+        await workers.until_waiting(1)
         async with servers[0].client(workspace=workers.workspace) as client:
             task = await client.call("task.create", text="t")
 
         await eventually(claim.done)
         assert claim.result()["taskId"] == task["id"]
     finally:
+        await workers.close()
+
+
+async def test_a_new_task_wakes_a_claim_of_its_server_without_a_message(tmp_path: Path) -> None:
+    """The server that creates a task sends a waiting claim to the store without waiting for the store's message."""
+    async with serve(tmp_path / "data", env={"PYTEST_PLANTED": hourly_polls.__name__}) as server:
+        workers, store = Workers(server), Connection(StoreAddress(socket=str(server.data_dir / "store.sock")))
+        await workers.register("worker")
+        claim = await workers.wait("worker")
+        await store.open()
+        await store.command("ACL", "SETUSER", "default", "-publish")
+        await store.close()
+        task = await workers.create()
+
+        await eventually(claim.done)
+        assert claim.result()["taskId"] == task
         await workers.close()

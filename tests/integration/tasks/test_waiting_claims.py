@@ -234,8 +234,8 @@ async def test_task_is_claimed_although_its_message_was_lost(server: Server) -> 
     workers = Workers(server)
     await workers.register("worker")
     call = await workers.wait("worker")
-    task = await workers.create()
-    assert (await call)["taskId"] == task
+    await workers.client.call("task.import", markdown="- t")  # `task.create` wakes it without a message
+    assert (await call)["taskId"] == "t-1"
     await workers.close()
 
 

@@ -31,12 +31,14 @@ ENDS = compile_filter(frozenset({"task.completed", "task.failed", "task.cancelle
 
 @handler("task.create", consistency=LINEARIZABLE)
 async def create(
-    request: model.TaskCreateRequest, context: Context, tasks: TaskStore, loops: LoopDetector
+    request: model.TaskCreateRequest, context: Context, tasks: TaskStore, loops: LoopDetector, waiting: WaitingClaims
 ) -> model.Task:
     """Create a task. It can be claimed as soon as its dependencies are completed and its delay has ended."""
     task = task_to_create(request, context.metadata.correlation_id, context.traceparent)
     # A task with a type is a function call of a program, which can need many equal ones.
     with loops.watch(context.caller, [] if request.type else [request]):
+        if not (task.depends_on or task.delay_ms or task.run_at_ms):
+            waiting.expect(context.workspace, task.sig)
         return context.record_change(await tasks.create(context.origin(), task))
 
 

@@ -99,7 +99,8 @@ class RoleGroup:
 class ClaimQueue:
     """The waiting claims of a workspace, by instance. `subscribing` ends when messages arrive.
 
-    `listener` receives all messages. If `is_assigned` is set, the leader assigns all tasks.
+    `listener` receives all messages. If `is_assigned` is set, the leader assigns all tasks. `expected` is a message for
+    which a claim was woken in advance. It wakes no second one while this claim tries.
     """
 
     workspace: str
@@ -109,6 +110,7 @@ class ClaimQueue:
     used_s: float = 0.0
     listener: Callable[[str], object] | None = None
     is_assigned: bool = False
+    expected: str | None = None
 
     def group(self, roles: str) -> RoleGroup:
         return self.groups.setdefault(roles, RoleGroup(roles))
@@ -122,7 +124,11 @@ class ClaimQueue:
             if claim:
                 claim.group.missed += 1
                 claim.wake()
-        elif not self.is_assigned and not message.startswith(IDLE) and not self.wake(message):
+        elif not self.is_assigned and not message.startswith(IDLE):
+            if message == self.expected:
+                self.expected = None
+            elif self.wake(message):
+                return
             for group in self.groups.values():
                 group.missed += group.covers(message)
 
@@ -181,6 +187,7 @@ class WaitingClaims:
         try:
             change = await self._repeat(attempt, context, queue, claim, monotonic() + wait_s)
         finally:
+            queue.expected = None
             if queue.claims.get(instance) is claim:
                 del queue.claims[instance]
             if claim.required is not None:  # it was woken, but did not try
@@ -189,6 +196,12 @@ class WaitingClaims:
         if change.result.claimed and context.is_closed and not context.metadata.idempotency_key:
             await self._release(context, instance, change.result)
         return change
+
+    def expect(self, workspace: str, required: str) -> None:
+        """Wake a claim for a task that is being created. Its script follows that of the task, without a round trip."""
+        queue = self._queues.get(workspace)
+        if queue and queue.expected is None and not queue.is_assigned and queue.wake(required):
+            queue.expected = required
 
     def listen(self, workspace: str, listener: Callable[[str], object] | None) -> None:
         """Call `listener` with each message about ready tasks, until this is called with None."""
@@ -217,6 +230,7 @@ class WaitingClaims:
         while not claim.is_over and not context.is_closed:
             missed, claim.required, claim.woken = claim.group.missed, None, asyncio.get_running_loop().create_future()
             change = await attempt()
+            queue.expected = None  # a refused or repeated `task.create` sends no message
             if change.result.claimed or monotonic() >= end_s:
                 return change
             is_full = await self._update(queue, claim)
