@@ -250,9 +250,10 @@ class HttpProtocol(asyncio.Protocol):
 
     def _advance(self) -> None:
         """Start the next request, and set whether the socket is read and how long the client may take."""
-        requests, phase = self._requests, self._phase
-        if self.transport.is_closing() or phase == "linger":
+        requests = self._requests
+        if self.transport.is_closing() or not (self._parser or requests):
             return
+        phase: Phase
         if not requests or (self._is_full and not self._task):
             phase = "head" if (self._in_head or self._pending_bytes) and not self._is_full else "idle"
         else:
@@ -292,18 +293,16 @@ class HttpProtocol(asyncio.Protocol):
         is_last = is_last or self._server.stopping.is_set()
         self.transport.write(encode_response(response, has_body=request.method != "HEAD", is_last=is_last))
         if is_last:
-            self._close(is_read=request.is_complete and not self._requests)
+            self._close()
         else:
             self._advance()
 
-    def _close(self, *, is_read: bool) -> None:
-        """Close after what is buffered. Input that `is_read` lacks is read first: it would reset the connection."""
+    def _close(self) -> None:
+        """End the output, and discard input until the client closes: unread input would reset the connection."""
         self._parser, self._pending_bytes = None, 0
         self._requests.clear()
-        self._enter("idle" if is_read or self._is_full else "linger")
-        if self._phase == "idle":
-            self.transport.close()
-        elif not self.transport.is_closing():
+        if not self.transport.is_closing():
+            self._enter("idle" if self.transport.get_write_buffer_size() else "linger")
             self.transport.write_eof()
             self.transport.resume_reading()
 
