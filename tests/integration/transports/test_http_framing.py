@@ -116,7 +116,7 @@ async def uvicorn_server(parser: Any) -> AsyncIterator[EchoServer]:
         body, message = b"", {"type": "http.request", "more_body": True}
         while message.get("more_body"):
             message = await receive()
-            body += message.get("body", b"")  # type: ignore[operator]
+            body += message.get("body", b"")
         if message["type"] == "http.request":
             echo.found[scope["client"][1] if scope["client"] else 0].append(FoundRequest(scope["method"], body))
             await send({"type": "http.response.start", "status": 204})

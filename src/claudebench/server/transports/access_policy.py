@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import secrets
 from collections.abc import Callable, Iterable
+from functools import lru_cache
 from ipaddress import ip_address
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
@@ -92,10 +93,12 @@ class AccessPolicy:
         """
         pairs = list(headers)
         by_name = dict(pairs)
-        if len(by_name) != len(pairs) and (name := _find_repeated(pairs, SINGLE_HEADERS)):
-            raise Refused(400, f"the header {name} is repeated; send it once")
+        if len(by_name) != len(pairs) and (repeated := _find_repeated(pairs, SINGLE_HEADERS)):
+            raise Refused(400, f"the header {repeated} is repeated; send it once")
         host = by_name.get(b"host", b"").decode("latin-1").lower()
-        if not self._is_own_host(host_name(host)):
+        name = host_name(host)
+        # Any IP address is accepted, unless on loopback: DNS rebinding needs a name.
+        if not (name in self._host_names or (self._accepts_addresses and _is_address(name))):
             raise Refused(403, _wrong_host_message(host), kind="host")
         origin = by_name.get(b"origin")
         if origin is not None and origin.decode("latin-1").lower() not in (f"http://{host}", f"https://{host}"):
@@ -103,10 +106,6 @@ class AccessPolicy:
         if by_name.get(b"sec-fetch-site") in OTHER_SITES and by_name.get(b"sec-fetch-dest") != b"document":
             raise Refused(403, "a page of another site requested this; open it in a tab of its own", kind="origin")
         return by_name
-
-    def _is_own_host(self, name: str) -> bool:
-        """Accept known names, and any IP address unless on loopback: DNS rebinding needs a name."""
-        return name in self._host_names or (self._accepts_addresses and _is_address(name))
 
     def authenticate(self, headers: dict[bytes, bytes], path: str, peer_user: int | None) -> Role:
         """Return the role of the caller.
@@ -190,6 +189,7 @@ def _is_equal(given: str, expected: str) -> bool:
     return secrets.compare_digest(given.encode(), expected.encode())
 
 
+@lru_cache(maxsize=16)
 def host_name(host: str) -> str:
     """Return the name or address in a Host header, without the port."""
     if host.startswith("["):
