@@ -244,7 +244,7 @@ class HookChain:
     async def _run_link(self, link: ChainLink, state: _ChainState) -> Decision | None:
         try:
             decision = link.decide(state.call, state.rules) if link.needs_rules else link.decide(state.call)
-            if inspect.isawaitable(decision):
+            if not isinstance(decision, Decision) and inspect.isawaitable(decision):
                 async with asyncio.timeout(link.timeout_s):
                     decision = await decision
             return decision if decision is None or decision is ALLOW else _validate_decision(decision)

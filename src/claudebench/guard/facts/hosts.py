@@ -40,7 +40,7 @@ _PATTERN_CHARS_MIN = 4  # shorter names select far more than the server
 def hosts_in(texts: Iterable[str]) -> Iterator[str]:
     """Yield the hosts of all URLs."""
     for text in texts:
-        for url in _URL.finditer(text):
+        for url in _URL.finditer(text) if "://" in text else ():
             yield _normalised(url[1])
 
 

@@ -9,6 +9,7 @@ import re
 from functools import lru_cache
 from typing import Literal, get_args
 
+from claudebench.guard import regex
 from claudebench.known_agents import KNOWN_AGENTS
 from claudebench.shell.model import UNKNOWN, UNKNOWN_NONEMPTY
 
@@ -223,6 +224,13 @@ _HINTS = (
     ".p8", ".kdbx", "credentials/", "secret.txt", "secrets.txt", "password.txt", "passwords.txt", "signing.pem",
     "_priv.pem",
 )  # fmt: skip
+_SECRETS: dict[PathClass, re.Pattern[str]] = {
+    "credentials": _CREDENTIALS, "keys": _KEYS, "startup": _STARTUP, "profile": _PROFILE, "history": _HISTORY,
+    "browser": _BROWSER, "agent-settings": _AGENT_SETTINGS, "agent-plugins": _AGENT_PLUGINS, "git-hooks": _GIT_HOOKS,
+    "ci": _CI, "claudebench-data": _SERVER_DATA, "claudebench-secrets": _SERVER_SECRETS,
+}  # fmt: skip
+# One search of RE2 rules out most paths. It has no negative look-ahead, and without those an expression matches more.
+_ANY_SECRET = re.sub(r"\(\?!(?:[^()]|\([^()]*\))*\)", "", "|".join(each.pattern for each in _SECRETS.values()))
 
 
 def may_be_secret(text: str) -> bool:
@@ -233,12 +241,7 @@ def may_be_secret(text: str) -> bool:
 @lru_cache(maxsize=CACHED_PATHS_MAX)
 def secret_classes(path: str) -> frozenset[PathClass]:
     """Return the classes of files that hold secrets or settings, such as `credentials`, in any directory."""
-    if not may_be_secret(path):
+    is_plain = path.isascii() and "\n" not in path  # otherwise, `\w` and `$` mean less in RE2
+    if not may_be_secret(path) or (is_plain and not regex.search(_ANY_SECRET, path)):
         return NO_CLASSES
-    patterns: tuple[tuple[PathClass, re.Pattern[str]], ...] = (
-        ("credentials", _CREDENTIALS), ("keys", _KEYS), ("startup", _STARTUP), ("profile", _PROFILE),
-        ("history", _HISTORY), ("browser", _BROWSER), ("agent-settings", _AGENT_SETTINGS),
-        ("claudebench-data", _SERVER_DATA), ("claudebench-secrets", _SERVER_SECRETS),
-        ("git-hooks", _GIT_HOOKS), ("ci", _CI), ("agent-plugins", _AGENT_PLUGINS),
-    )  # fmt: skip
-    return frozenset(name for name, pattern in patterns if pattern.search(path))
+    return frozenset(name for name, pattern in _SECRETS.items() if pattern.search(path))

@@ -102,6 +102,7 @@ class RuleLoader:
         self._files: dict[str, _CachedRuleFile] = {}
         self._sets: dict[tuple[RuleLayer, ...], RuleSet] = {}
         self._by_folder: dict[str | None, tuple[float, EffectiveRules]] = {}
+        self._loading: dict[str | None, asyncio.Task[EffectiveRules]] = {}
         self._load_in_thread = ThreadedFunction(self.load_sync, "rules").call
 
     async def load(self, cwd: str | None) -> EffectiveRules:
@@ -109,6 +110,12 @@ class RuleLoader:
         cached = self._by_folder.get(cwd)
         if cached is not None and self._clock() - cached[0] < CHECK_INTERVAL_S:
             return cached[1]
+        if cwd not in self._loading:  # a thread for each of many calls would make the folder seem to hang
+            self._loading[cwd] = asyncio.create_task(self._reload(cwd))
+            self._loading[cwd].add_done_callback(lambda _: self._loading.pop(cwd))
+        return await asyncio.shield(self._loading[cwd])
+
+    async def _reload(self, cwd: str | None) -> EffectiveRules:
         parsed: tuple[str, RuleFile | SettingsError] | None = None
         for _ in range(PARSED_FILES_MAX):  # each round parses one more file
             try:

@@ -73,15 +73,16 @@ _URL_TOKEN = re.compile(r"https?://(?![a-z_][a-z._-]*[:@])([^/\s:@\"'<>]+)(?::[^
 _WEBHOOK = re.compile(r"(?:hooks\.slack\.com/[a-z]+/|discord(?:app)?\.com/api/webhooks/\d+/)([\w/-]+)")
 _PRIVATE_KEY = re.compile(r"-----BEGIN [A-Z ]{0,32}PRIVATE KEY(?: BLOCK)?-----(.*?)(?=-----END |\Z)", re.DOTALL)
 _KEY_LINE = re.compile(r"(?:\n|\\n)[ \t]*+(?!-)([\w+/=-]{12,}+)(?![ \t])")
-_KNOWN_TOKEN = re.compile(
-    r"(?<![A-Za-z0-9])(?:(?:gh[pousr]_|github_pat_|glpat-|glsa_|sk-|[sr]k_(?:live|test)_|xox[abeprs]-|xapp-|AKIA|ASIA|npm_"
-    r"|pypi-|AIza|ya29\.|hf_|hvs\.|SG\.|dckr_pat_|dop_v1_|shpat_|tskey-|whsec_|ATATT|AGE-SECRET-KEY-1)[\w.-]{16,}"
-    r"|eyJ[\w-]{8,}\.[\w.-]{8,})"
+_PREFIXES = (
+    r"gh[pousr]_|github_pat_|glpat-|glsa_|sk-|[sr]k_(?:live|test)_|xox[abeprs]-|xapp-|AKIA|ASIA|npm_|pypi-|AIza|ya29\."
+    r"|hf_|hvs\.|SG\.|dckr_pat_|dop_v1_|shpat_|tskey-|whsec_|ATATT|AGE-SECRET-KEY-1"
 )
+_KNOWN_TOKEN = re.compile(rf"(?<![A-Za-z0-9])(?:(?:{_PREFIXES})[\w.-]{{16,}}|eyJ[\w-]{{8,}}\.[\w.-]{{8,}})")
 # Not checksums, which begin with `SHA256:`, `sha512-` or `h1:`, and not public SSH keys, which begin with `AAAA`.
 _RANDOM = re.compile(
     r"(?<![\w+/=-])(?<!SHA256:)(?<!h1:)(?!sha\d{1,3}-|AAAA[BCE][23][NV][zj])[\w+/-]{" + str(RANDOM_MIN) + r",}={0,2}"
 )
+_MIXED = r"[A-Z][\w+/-]*\d|\d[\w+/-]*[A-Z]|[^\x00-\x7f]"  # for RE2: random text has a capital and a digit
 _HEX = re.compile(r"(?<![^\W_])I?(?:[0-9a-f-]{7,}|[0-9A-F-]{7,})(?![^\W_])")
 _PLAIN = re.compile(
     r"""
@@ -99,17 +100,16 @@ _PLAIN = re.compile(
 _QUOTED_PASSWORD = re.compile(r"'?(?<=')([\w!#%&*@^][\w!#$%&*+,.:=?@^-]*)'")
 _WORD = re.compile(r"[A-Z]?[a-z]{3,}|[A-Z]{4,}")
 
-_BY_HINT = (
-    _PRIVATE_KEY, _HEADER, _BEARER, _USERINFO, _URL_TOKEN, _WEBHOOK, _PARAMETER, _NETRC, _SQL, _PAIR, _OPTION, _NAMED,
-    _KNOWN_TOKEN,
-)  # fmt: skip
-# Matches every text that one of these expressions matches. This one search is faster than all of them.
-_HINT = (
-    r"(?i)pass|token|secret|apikey|authkey|[_-](?:key|pwd|pw|auth|credential)|pwd\W|auth=|identified by"
-    r"|[?&](?:key|auth|code|credential)=|authorization|bearer|cookie|sig|--otp|://[^/\s]*@"
-    r"|private key|hooks\.slack|discord|gh[pousr]_|github_pat_|glpat-|glsa_|sk-|k_live_|k_test_|xox|xapp-|AKIA|ASIA"
-    r"|npm_|pypi-|AIza|ya29|hf_|hvs\.|SG\.|dckr_|dop_v1|shpat_|tskey-|ATATT|eyJ"
-)
+# A hint matches every text that one of its expressions matches, and RE2 finds it much faster.
+_BY_HINT = {
+    r"(?i)authorization|bearer|cookie": (_HEADER, _BEARER),
+    r"://[^/\s]*@|hooks\.slack|discord|PRIVATE KEY": (_USERINFO, _URL_TOKEN, _WEBHOOK, _PRIVATE_KEY),
+    r"(?i)password|identified by|auth=": (_NETRC, _SQL, _PAIR),
+    r"(?i)-\S*(?:pass|token|secret|key|pw|auth|credential|otp)": (_OPTION,),
+    r"(?i)(?:pass|token|secret|key|pw|auth|credential|otp|sig|[?&]code)[^\s:=]*[ \t]?[:=]": (_NAMED, _PARAMETER),
+    f"{_PREFIXES}|eyJ": (_KNOWN_TOKEN,),
+}
+_ANY_HINT = regex.union(_BY_HINT)
 
 
 def masked(text: str, language: CodeLanguage | None = None) -> str:
@@ -121,9 +121,11 @@ def masked(text: str, language: CodeLanguage | None = None) -> str:
 def find_candidates(text: str) -> list[TextSpan]:
     """Return the spans that look like secrets, before any is left visible to show a command."""
     spans = find_argument_secrets(text)
-    spans += [found.span() for found in _RANDOM.finditer(text) if _is_random(found[0])]
-    if regex.search(_HINT, text):
-        spans += [found.span(found.lastindex or 0) for pattern in _BY_HINT for found in pattern.finditer(text)]
+    if regex.search(_MIXED, text):
+        spans += [found.span() for found in _RANDOM.finditer(text) if _is_random(found[0])]
+    if regex.search(_ANY_HINT, text):
+        patterns = [pattern for hint, some in _BY_HINT.items() if regex.search(hint, text) for pattern in some]
+        spans += [found.span(found.lastindex or 0) for pattern in patterns for found in pattern.finditer(text)]
         for whole, part in ((_PRIVATE_KEY, _KEY_LINE), (_COOKIES, _COOKIE_VALUE)):  # a command line loses only parts
             spans += [found.span(1) for outer in whole.finditer(text) for found in part.finditer(text, *outer.span())]
     # A reason quotes a command that is masked already. What follows its masks must stay visible.

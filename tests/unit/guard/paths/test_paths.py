@@ -51,6 +51,15 @@ def test_the_first_search_finds_all_classified_paths(prefix: str) -> None:
     for path in [*(prefix + name for name in CLASSIFIED_NAMES), *CLASSIFIED_PATHS]:
         if any(expression.search(path) for expression in expected):
             assert path_classes.may_be_secret(path), path
+            assert path_classes.secret_classes(path), path
+
+
+def test_a_look_ahead_or_a_rare_character_keeps_its_class() -> None:
+    """The first search, whose syntax is that of RE2, neither loses nor adds a class."""
+    assert path_classes.secret_classes("/srv/release.jks") == {"credentials"}
+    assert not path_classes.secret_classes("/srv/debug.jks")
+    assert path_classes.secret_classes("/srv/config/credentials/bühne.key") == {"credentials"}
+    assert path_classes.secret_classes("/srv/.netrc\n") == {"credentials", "keys"}
 
 
 @for_each_row(

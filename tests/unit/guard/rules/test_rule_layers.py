@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import threading
 from typing import TYPE_CHECKING
@@ -328,6 +329,13 @@ async def test_a_folder_that_does_not_answer_asks(repository: Repository, monkey
     assert not effective.rules.is_quick
     assert "no-make" in {each.id for each in effective.rules.rules}
     assert not elsewhere.rules.load_error
+
+
+async def test_many_calls_from_a_folder_share_one_load(repository: Repository) -> None:
+    """More calls at once than may wait for a thread do not make a folder seem unreadable."""
+    loaded = await asyncio.gather(*(repository.loader.load(str(repository.root)) for _ in range(300)))
+
+    assert {each.rules.load_error for each in loaded} == {""}
 
 
 async def test_a_pipe_does_not_block(repository: Repository) -> None:
