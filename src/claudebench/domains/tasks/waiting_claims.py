@@ -124,7 +124,7 @@ class ClaimQueue:
             if claim:
                 claim.group.missed += 1
                 claim.wake()
-        elif not self.is_assigned and not message.startswith(IDLE):
+        elif self.claims and not self.is_assigned and not message.startswith(IDLE):
             if message == self.expected:
                 self.expected = None
             elif self.wake(message):
@@ -200,7 +200,7 @@ class WaitingClaims:
     def expect(self, workspace: str, required: str) -> None:
         """Wake a claim for a task that is being created. Its script follows that of the task, without a round trip."""
         queue = self._queues.get(workspace)
-        if queue and queue.expected is None and not queue.is_assigned and queue.wake(required):
+        if queue and queue.claims and queue.expected is None and not queue.is_assigned and queue.wake(required):
             queue.expected = required
 
     def listen(self, workspace: str, listener: Callable[[str], object] | None) -> None:
