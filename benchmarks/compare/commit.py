@@ -10,10 +10,13 @@ import shutil
 import subprocess
 import sys
 from dataclasses import dataclass
+from importlib.metadata import distributions
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-import claudebench
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
+
 from claudebench.errors import SettingsError
 
 if TYPE_CHECKING:
@@ -75,10 +78,9 @@ def _extract(repository: str, commit_id: str, target: Path) -> None:
 
 
 def _find_python(requirements: Path, folder: Path, report: Callable[[str], None]) -> Path:
-    """Return this interpreter if its checkout pins the same packages, or else that of a new environment."""
+    """Return this interpreter if it has the pinned packages, or else that of a new environment."""
     pins = requirements.read_bytes()
-    own_requirements = Path(claudebench.__file__).parents[2] / REQUIREMENTS
-    if own_requirements.exists() and own_requirements.read_bytes() == pins:
+    if _are_installed(pins.decode()):
         return Path(sys.executable)
     environment = folder / f"packages-{hashlib.sha256(pins).hexdigest()[:9]}"
     python = environment / "bin" / "python"
@@ -88,6 +90,16 @@ def _find_python(requirements: Path, folder: Path, report: Callable[[str], None]
         _run(sys.executable, "-m", "venv", str(environment), error=error)
         _run(str(python), "-m", "pip", "install", "-q", "--require-hashes", "-r", str(requirements), error=error)
     return python
+
+
+def _are_installed(pins: str) -> bool:
+    installed = {canonicalize_name(each.name): each.version for each in distributions()}
+    required = (Requirement(line.rstrip(" \\")) for line in pins.splitlines() if line[:1].isalnum())
+    return all(
+        each.specifier.contains(installed.get(canonicalize_name(each.name), "0"))
+        for each in required
+        if not each.marker or each.marker.evaluate()
+    )
 
 
 def _run(*command: str, error: str) -> None:

@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
-LUA, STORE, THREADS, EVENT_LOOP = "store scripts", "store, outside of scripts", "other threads", "event loop"
+LUA, STORE, THREADS, EVENT_LOOP = (
+    "store scripts",
+    "store, outside of scripts",
+    "other threads and processes",
+    "event loop",
+)
 LAYERS = {
     "uvicorn/": "transport",
     "websockets/": "transport",

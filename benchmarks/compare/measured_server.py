@@ -17,6 +17,7 @@ from benchmarks.compare.layers import LUA, STORE, THREADS, find_layer
 from benchmarks.compare.workload import CONNECTIONS, Workload
 
 from claudebench.bench.seed import StorePipeline
+from claudebench.bench.usage import read_usage
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -48,12 +49,13 @@ class MeasuredServer:
         self._workload.prepare()
         self._store = StorePipeline(json.loads((server.data_dir / "lock").read_text())["store"]["socket"])
         self._store.call("CONFIG", "SET", "slowlog-log-slower-than", 0, "slowlog-max-len", SLOWLOG_ENTRIES)
+        self._server = server
         self._clocks = (cpu_clock(server.pid), cpu_clock(server.store_pid))
         self.begin()
 
     def begin(self) -> None:
         """Begin to measure. What ran before has warmed up the server."""
-        self._began = self._read_clocks()
+        self._began, self._children_began_s = self._read_clocks(), self._children_cpu_s()
         self._cpu_ns: Counter[tuple[str, Process]] = Counter()
         self._groups: list[tuple[int, int, str]] = []  # begin, end, command
         self._script_us: dict[tuple[str, str], list[int]] = defaultdict(list)  # by command and hash
@@ -68,12 +70,13 @@ class MeasuredServer:
     def read_script_times(self, command: str) -> None:
         """Assign the scripts that ran since the last call to `command`."""
         for _, _, duration_us, arguments, *_ in self._store.call("SLOWLOG", "GET", -1):
-            if arguments[0].upper() == b"EVALSHA":
+            if arguments[0].upper() in (b"EVALSHA", b"FCALL"):
                 self._script_us[command, arguments[1].decode()].append(duration_us)
         self._store.call("SLOWLOG", "RESET")
 
     def end(self) -> None:
         self._add_cpu(ALL_COMMANDS, self._began)
+        self._cpu_ns[ALL_COMMANDS, "server"] += int((self._children_cpu_s() - self._children_began_s) * 1e9)
         self._workload.close()
         self._store.close()
 
@@ -88,6 +91,12 @@ class MeasuredServer:
         for (command, process), part_ns in rest_ns.items():
             used_ns[CostPart(command, process, THREADS if process == "server" else STORE, "")] = part_ns
         return {part: part_ns / 1000 / requests[part.command] / CONNECTIONS for part, part_ns in used_ns.items()}
+
+    def _children_cpu_s(self) -> float:
+        """Return the CPU time of the server's child processes, which is too coarse to divide by command."""
+        server = psutil.Process(self._server.pid)
+        running = (child.pid for child in server.children() if child.pid != self._server.store_pid)
+        return float(sum(server.cpu_times()[2:4]) + sum(read_usage(pid).cpu_s for pid in running))
 
     def _read_clocks(self) -> tuple[int, int]:
         server, store = self._clocks

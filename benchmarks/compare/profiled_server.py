@@ -59,10 +59,12 @@ def find_function(frame: FrameType | None) -> tuple[str, str]:
 
 
 def script_titles() -> dict[str, str]:
-    """Return the names of the Lua scripts by their hash; nothing if this commit declares them otherwise."""
+    """Return the names of the Lua scripts by hash or function; nothing if this commit declares them otherwise."""
     with suppress(Exception):
         scripts: Any = sys.modules["claudebench.server.app"].SCRIPTS
-        return {text.sha: script.title for script in scripts for text in script.texts}
+        texts = [(text, script.title) for script in scripts for text in script.texts]
+        functions = {text.function.name: title for text, title in texts if getattr(text, "function", None)}
+        return {text.sha: title for text, title in texts} | functions
     return {}
 
 

@@ -3,9 +3,9 @@
     python benchmarks/queues/run.py [--only claudebench,bullmq] [--rounds 3] [--kill]
 
 The other systems run on Valkey or Redis with an append-only file that is synced every second, as the store of
-ClaudeBench is. Their packages are installed into the directory `--peers`. A round enqueues tasks while the workers
-are paused, lets 1, 4 or 16 workers do them, and then enqueues single tasks. `--kill` also kills a worker in each
-system and waits at most `--kill-limit` seconds until another one starts its task.
+ClaudeBench is. Their pinned packages are installed into the directory `--peers`. A round enqueues tasks while the
+workers are paused, lets them run, and then enqueues single tasks. `--kill` also kills a worker in each system and waits
+at most `--kill-limit` seconds until another one starts its task. The exit code is 1 if a system did not run.
 """
 
 from __future__ import annotations
@@ -13,147 +13,145 @@ from __future__ import annotations
 import argparse
 import asyncio
 import json
-import os
-import platform
 import sys
-import sysconfig
 from pathlib import Path
 from statistics import median
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-import platformdirs
-import psutil
+import msgspec
 from rich.console import Console
 from rich.table import Table
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
 from benchmarks.queues.measure import WORKERS, measure, measure_recovery
-from benchmarks.queues.systems import SYSTEMS, install, versions
+from benchmarks.queues.running import SystemFailed
+from benchmarks.queues.systems import PEERS, SYSTEMS, install, versions
+from benchmarks.queues.targets import BULLMQ_TARGETS
 
-from claudebench import __version__
-from claudebench.core.store.engine import find_engine
+from claudebench.bench.machine import describe_machine
 
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-SINGLES_WORKERS = 4  # with so many workers the latency is measured
+Json = dict[str, Any]
 KILL_EVERY_S = 3.0  # the systems start one after another, because two cores cannot start all at once
 
 
-def describe_machine(peers: Path) -> dict[str, Any]:
-    """Return what the figures depend on."""
-    optimized = "--enable-optimizations" in (sysconfig.get_config_var("CONFIG_ARGS") or "")
-    engine = find_engine()
-    return {
-        "cores": psutil.cpu_count(), "machine": platform.machine(), "load before": round(os.getloadavg()[0], 2),
-        "python": f"{platform.python_version()} {'with' if optimized else 'without'} PGO",
-        "store": Path(engine.path).name, "claudebench": __version__, **versions(peers),
-    }  # fmt: skip
-
-
-async def measure_rounds(names: Sequence[str], rounds: int, singles: int, peers: Path) -> list[dict[str, Any]]:
-    """Measure each system with each number of workers in every round, in changing order."""
+async def measure_rounds(options: argparse.Namespace, errors: list[str]) -> list[Json]:
+    """Measure each system in every round, in changing order. A failure is added to `errors`."""
     results = []
-    for number in range(1, rounds + 1):
-        for name in names if number % 2 else reversed(names):
-            for workers in WORKERS:
-                print(f"round {number}/{rounds}  {name:<12}{workers:>3} workers: ", end="", flush=True)
-                try:
-                    result = await measure(name, workers, singles if workers == SINGLES_WORKERS else 0, peers)
-                except (AssertionError, OSError, RuntimeError) as error:  # the other systems are measured anyway
-                    print(f"failed: {error}", flush=True)
-                    continue
-                results.append(result | {"round": number})
-                print(
-                    f"{result['enqueued_per_s']:6.0f}/s enqueued, {result['done_per_s']:6.0f}/s done, "
-                    f"{result['cpu_ms']:5.2f} ms CPU each, {result['lost']} lost, "
-                    f"{result['repeated']} repeated, load {result['load']:.1f}",
-                    flush=True,
-                )
+    for number in range(1, options.rounds + 1):
+        for name in options.only if number % 2 else reversed(options.only):
+            print(f"round {number}/{options.rounds}  {name:<12}", end="", flush=True)
+            try:
+                result = await measure(name, options.workers, options.singles, options.peers)
+            except SystemFailed as error:  # the other systems are measured anyway
+                errors.append(f"round {number}: {error}")
+                print("FAILED", flush=True)
+                continue
+            results.append(result | {"round": number})
+            print(
+                f"{result['tasks']:6} tasks, {result['enqueued_per_s']:6.0f}/s enqueued, "
+                f"{result['done_per_s']:6.0f}/s done, {result['cpu_ms']:5.2f} ms CPU each, load {result['load']:.1f}",
+                flush=True,
+            )
     return results
 
 
-async def kill_workers(names: Sequence[str], limit_s: float, peers: Path) -> list[dict[str, Any]]:
+async def kill_workers(options: argparse.Namespace, errors: list[str]) -> dict[str, Json]:
     """Kill a worker of each system. They are measured side by side, because most of the time they wait."""
+    results = {}
 
-    async def kill(number: int, name: str) -> dict[str, Any]:
+    async def kill(number: int, name: str) -> None:
         await asyncio.sleep(number * KILL_EVERY_S)
-        result = await measure_recovery(name, limit_s, peers)
-        print(f"killed a worker of {name}: {describe_recovery(result)}", flush=True)
-        return result
+        try:
+            results[name] = await measure_recovery(name, options.kill_limit, options.peers)
+        except SystemFailed as error:
+            errors.append(f"kill -9: {error}")
 
-    print(f"killing a worker of each system; this takes up to {limit_s + len(names) * KILL_EVERY_S:.0f} s", flush=True)
-    results = await asyncio.gather(*(kill(number, name) for number, name in enumerate(names)), return_exceptions=True)
-    for name, result in zip(names, results, strict=True):
-        if isinstance(result, BaseException):
-            print(f"{name} failed: {result}")
-    return [result for result in results if not isinstance(result, BaseException)]
+    print(f"killing a worker of each system, and waiting up to {options.kill_limit:.0f} s for its task", flush=True)
+    await asyncio.gather(*(kill(number, name) for number, name in enumerate(options.only)))
+    return results
 
 
-def describe_recovery(result: dict[str, Any]) -> str:
+def describe_recovery(result: Json) -> str:
     """Return after how many seconds the task of a killed worker started again, and whether it was done once."""
     if result["recovered_s"] is None:
-        return f"not in {result['limit_s']:.0f} s"
+        return f"not within {result['limit_s']:.0f} s"
     return f"{result['recovered_s']:.1f} s" + ("" if result["done"] == 1 else f", done {result['done']} times")
 
 
-def summarise(results: Sequence[dict[str, Any]]) -> dict[str, Any]:
-    """Return the medians of the rounds of a system, by number of producers or workers."""
-
-    def medians(field: str, by: str) -> dict[int, float]:
-        groups = sorted({result[by] for result in results})
-        return {group: median(each[field] for each in results if each[by] == group) for group in groups}
-
+def summarise(results: list[Json]) -> Json:
+    """Return the medians of the rounds of a system."""
     latencies = sorted(latency for result in results for latency in result["latencies_ms"])
-    return {
-        "enqueued_per_s": medians("enqueued_per_s", by="producers"),
-        "done_per_s": medians("done_per_s", by="workers"),
-        "cpu_ms": medians("cpu_ms", by="workers"),
-        "latency_ms": {share: latencies[len(latencies) * share // 100] for share in (50, 99) if latencies},
-        "lost": sum(result["lost"] for result in results),
-        "repeated": sum(result["repeated"] for result in results),
-    }
+    medians = {target.key: median(result[target.key] for result in results) for target in BULLMQ_TARGETS}
+    repeated = sum(result["repeated"] for result in results)
+    return medians | {"latency_p99_ms": latencies[len(latencies) * 99 // 100], "repeated": repeated}
 
 
-def print_table(summaries: dict[str, dict[str, Any]], recoveries: Sequence[dict[str, Any]]) -> None:
-    """Print a line for each system."""
-    recovered = {result["system"]: describe_recovery(result) for result in recoveries}
-    table = Table(
-        "System", "enqueued/s\n1, 16 producers", "done/s\n1, 4, 16 workers", "idle to start\np50, p99 ms",
-        "CPU ms a task\n1, 4, 16 workers", "lost,\nrepeated", "started again\nafter kill -9",
-    )  # fmt: skip
-    for name, row in summaries.items():
-        rates = [
-            ", ".join(f"{value:,.0f}" for value in row[field].values()) for field in ("enqueued_per_s", "done_per_s")
-        ]
-        times = [", ".join(f"{value:.1f}" for value in row["latency_ms"].values())]
-        times += [", ".join(f"{value:.2f}" if value > 0 else "-" for value in row["cpu_ms"].values())]
-        table.add_row(name, *rates, *times, f"{row['lost']}, {row['repeated']}", recovered.get(name, "-"))
-    Console(width=None if sys.stdout.isatty() else 150).print(table)
+def compare_with_bullmq(rounds: list[Json]) -> dict[str, float]:
+    """Return the median of each ratio of ClaudeBench to BullMQ in the same round; nothing unless both ran."""
+    ours, theirs = ({r["round"]: r for r in rounds if r["system"] == name} for name in ("claudebench", "bullmq"))
+    both = ours.keys() & theirs.keys()
+    return {each.key: median(ours[n][each.key] / theirs[n][each.key] for n in both) for each in BULLMQ_TARGETS if both}
+
+
+def print_tables(report: Json) -> None:
+    """Print the figures of each system, its recovery, and the ratios to BullMQ."""
+    figures = Table("System", "enqueued/s", "done/s", "idle to start: p50, p99 ms", "CPU ms a task", "repeated")
+    for name, row in report["summary"].items():
+        rates = (f"{row[key]:,.0f}" for key in ("enqueued_per_s", "done_per_s"))
+        latency = f"{row['latency_ms']:.1f}, {row['latency_p99_ms']:.1f}"
+        figures.add_row(name, *rates, latency, f"{row['cpu_ms']:.2f}", str(row["repeated"]))
+    recovery = Table("System", "started again after kill -9", "its default")
+    for name, result in report["recovery"].items():
+        recovery.add_row(name, describe_recovery(result), SYSTEMS[name].recovery)
+    ratios = Table("ClaudeBench / BullMQ", "ratio", "floor", "goal", "met")
+    for target in BULLMQ_TARGETS if report["ratios"] else ():
+        ratio = report["ratios"][target.key]
+        ratios.add_row(target.name, f"{ratio:.2f}", f"{target.floor:g}", f"{target.goal:g}", target.level_met(ratio))
+    console = Console(width=None if sys.stdout.isatty() else 150)
+    console.print(*(table for table in (figures, recovery, ratios) if table.rows))
+    cpu_ms = {name: row["cpu_ms"] for name, row in report["summary"].items() if name != "bullmq"}
+    if "claudebench" in cpu_ms and len(cpu_ms) > 1:
+        print("Least CPU of the Python queues (goal: claudebench):", min(cpu_ms, key=lambda name: cpu_ms[name]))
+
+
+def read_options() -> argparse.Namespace:
+    """Read the command line."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--only", type=lambda text: text.split(","), default=list(SYSTEMS), help=",".join(SYSTEMS))
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--workers", type=int, choices=(1, 4, 16), default=WORKERS, help="and as many producers")
+    parser.add_argument("--singles", type=int, default=30, help="single tasks in each round")
+    parser.add_argument("--kill", action="store_true", help="kill a worker of each system")
+    parser.add_argument("--kill-limit", type=float, default=70, metavar="SECONDS")
+    parser.add_argument("--peers", type=Path, default=PEERS)
+    parser.add_argument("--save", type=Path, default=Path(__file__).parents[1] / "results" / "queues.json")
+    options = parser.parse_args()
+    if unknown := set(options.only) - set(SYSTEMS):
+        parser.error(f"there is no system {min(unknown)!r}; choose from: {', '.join(SYSTEMS)}")
+    return options
 
 
 def main() -> None:
-    """Install, measure, print and save."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--only", default=",".join(SYSTEMS), help="systems, separated by commas")
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--singles", type=int, default=40, help="single tasks in each round")
-    parser.add_argument("--kill", action="store_true", help="kill a worker of each system")
-    parser.add_argument("--kill-limit", type=float, default=120, metavar="SECONDS")
-    parser.add_argument("--peers", type=Path, default=platformdirs.user_cache_path("claudebench") / "queues")
-    parser.add_argument("--save", type=Path, default=Path(__file__).parents[1] / "results" / "queues.json")
-    options = parser.parse_args()
-    names = options.only.split(",")
+    """Install, measure, save and print."""
+    options, errors = read_options(), list[str]()
     install(options.peers)
-    machine = describe_machine(options.peers)
-    rounds = asyncio.run(measure_rounds(names, options.rounds, options.singles, options.peers))
-    recoveries = asyncio.run(kill_workers(names, options.kill_limit, options.peers)) if options.kill else []
-    summaries = {name: summarise([result for result in rounds if result["system"] == name]) for name in names}
-    results = {"machine": machine, "summary": summaries, "recovery": recoveries, "rounds": rounds}
-    options.save.write_text(json.dumps(results, indent=1) + "\n")
-    print_table(summaries, recoveries)
-    print(", ".join(f"{name} {value}" for name, value in machine.items()))
-    print(options.save)
+    machine, peers = describe_machine(), versions()
+    rounds = asyncio.run(measure_rounds(options, errors))
+    by_system = {name: [result for result in rounds if result["system"] == name] for name in options.only}
+    report = {
+        "machine": msgspec.to_builtins(machine),
+        "versions": peers,
+        "summary": {name: summarise(results) for name, results in by_system.items() if results},
+        "ratios": compare_with_bullmq(rounds),
+        "recovery": asyncio.run(kill_workers(options, errors)) if options.kill else {},
+        "errors": errors,
+        "rounds": rounds,
+    }
+    options.save.write_text(json.dumps(report, indent=1) + "\n")
+    print_tables(report)
+    print(machine, ", ".join(f"{name} {version}" for name, version in peers.items()), options.save, sep="\n")
+    if errors:
+        sys.exit("\n".join(errors))
 
 
 if __name__ == "__main__":

@@ -7,37 +7,55 @@ import os
 import signal
 import socket
 import subprocess
+import sys
 import tempfile
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO
+from typing import TYPE_CHECKING, BinaryIO, NamedTuple
 
 import psutil
 from benchmarks.queues.systems import SYSTEMS
 from benchmarks.queues.task_log import TaskLog
 
-from claudebench.core.store.engine import find_engine
-from claudebench.testing import eventually, serve
+from claudebench.bench.usage import ProcessUsage, read_usage, wait_until_recorded
+from claudebench.core.store.engine import allocator_environment, find_engine
+from claudebench.errors import ClaudeBenchError
+from claudebench.testing import Server, eventually, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterable
 
 REPOSITORY = Path(__file__).parents[2]
-DURABLE = ("--appendonly", "yes", "--appendfsync", "everysec", "--save", "")
-BUSY_SHARE = 0.1  # of a core, in all processes together
-IDLE_WITHIN_S = 10
+STORE_OPTIONS = ("--appendonly", "yes", "--appendfsync", "everysec", "--save", "", "--latency-tracking", "no")
+BUSY_SHARE = 0.15  # of a core, in all processes together
+IDLE_WINDOW_S, IDLE_WINDOWS_MAX = 0.25, 40
+NO_DEADLINE_S = 3600
+FAILURES = (AssertionError, OSError, RuntimeError, ClaudeBenchError)
+
+
+class SystemFailed(Exception):
+    """A system did not run. The message ends with its output."""
+
+
+class Enqueued(NamedTuple):
+    """When the producer began, when it had all replies, and how many tasks it has enqueued."""
+
+    started_ns: int
+    ended_ns: int
+    tasks: int
 
 
 class RunningSystem:
     """A task queue that runs, with `workers` tasks at once in each worker process tree."""
 
-    def __init__(self, name: str, workers: int, peers: Path, folder: Path) -> None:
-        """Configure the system. `folder` holds its files."""
-        self.name, self.workers, self.peers, self.folder = name, workers, peers, folder
+    def __init__(self, name: str, workers: int, peers: Path, folder: Path, python: str) -> None:
+        """Configure the system. `folder` holds its files, and `python` has the ClaudeBench to run."""
+        self.name, self.workers, self.peers, self.folder, self.python = name, workers, peers, folder, python
         self.system = SYSTEMS[name]
         self.log = TaskLog(folder / "tasks")
+        self.server: Server | None = None
         self.worker_processes: list[psutil.Popen] = []
-        self.parts: dict[str, list[int]] = {}  # the processes whose CPU counts
+        self._store_pid = 0
         self._environment: dict[str, str] = {}
         self._producer: asyncio.subprocess.Process
         self._output: BinaryIO
@@ -46,12 +64,13 @@ class RunningSystem:
         """Start the store, one worker process and the producer."""
         self._output = stack.enter_context((self.folder / "output").open("ab"))
         if self.name == "claudebench":
-            server = await stack.enter_async_context(serve(self.folder / "data", fresh=True))
-            url, self.parts = server.url, {"server": [server.process.pid], "store": [server.store_pid]}
+            program = (self.python, "-P", "-m", "claudebench")
+            self.server = await stack.enter_async_context(serve(self.folder / "data", program=program))
+            url, self._store_pid = self.server.url, self.server.store_pid
         else:
             url, store = await _start_store(self.folder)
             stack.push_async_callback(_kill, store)
-            self.parts = {"store": [store.pid]}
+            self._store_pid = store.pid
         self._environment = os.environ | {
             "STORE_URL": url, "WORKERS": str(self.workers), "TASK_LOG": str(self.log.path),
             "PYTHONPATH": str(REPOSITORY), "NODE_PACKAGES": str(self.peers / "node"),
@@ -59,16 +78,15 @@ class RunningSystem:
         stack.callback(self._kill_workers)
         self.start_worker("first")
         self._producer = await asyncio.create_subprocess_exec(
-            *self.system.command(self.system.producer, self.peers), env=self._environment,
+            *self.system.command(self.system.producer, self.peers, python=self.python), env=self._environment,
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._output,
         )  # fmt: skip
         stack.push_async_callback(_kill, self._producer)
-        self.parts["producer"] = [self._producer.pid]
         await self._read_reply()
 
     def start_worker(self, name: str) -> None:
         """Start another worker process."""
-        values = {"workers": self.workers, "store": self._environment["STORE_URL"], "name": name}
+        values = {"workers": self.workers, "store": self._environment["STORE_URL"], "name": name, "python": self.python}
         command = self.system.command(self.system.worker, self.peers, **values)
         process = psutil.Popen(command, env=self._environment, stdout=self._output, stderr=self._output)
         self.worker_processes.append(process)
@@ -79,30 +97,45 @@ class RunningSystem:
             worker.wait()
 
     @property
-    def errors(self) -> str:
-        """The end of what the workers and the producer printed."""
-        return (self.folder / "output").read_text()[-2000:]
+    def output(self) -> str:
+        """The end of what the workers, the producer and the server printed."""
+        return "".join(path.read_text()[-2000:] for path in (self.folder / "output", *self.folder.glob("*.log")))
 
-    async def enqueue(self, first: int, count: int, producers: int = 1, seconds: float = 0) -> tuple[int, int]:
-        """Enqueue tasks. Return when the producer began and when it had all replies, in nanoseconds."""
+    async def enqueue(
+        self, first: int, count: int, producers: int = 1, seconds: float = 0, within_s: float = NO_DEADLINE_S
+    ) -> Enqueued:
+        """Enqueue tasks that take `seconds` each. The producers stop after `within_s`, even if tasks are left."""
         assert self._producer.stdin
-        self._producer.stdin.write(f"{first} {count} {producers} {seconds}\n".encode())
-        started, ended = (await self._read_reply()).split()
-        return int(started), int(ended)
+        self._producer.stdin.write(f"{first} {count} {producers} {seconds} {within_s}\n".encode())
+        return Enqueued(*map(int, (await self._read_reply()).split()))
 
     async def _read_reply(self) -> str:
         assert self._producer.stdout
         async with asyncio.timeout(120):
             line = await self._producer.stdout.readline()
         if not line:
-            raise RuntimeError(f"the producer of {self.name} ended: {self.errors}")
+            raise RuntimeError("the producer ended")
         return line.decode()
 
-    async def wait_for(self, event: str, first: int, count: int = 1, timeout_s: float = 60) -> int:
-        """Wait until all of these tasks started or ended, at most `timeout_s` seconds. Return how many did."""
+    async def wait_for(self, event: str, first: int, count: int = 1, timeout_s: float = 60) -> None:
+        """Wait until `count` tasks of the phase that begins with `first` have started or ended.
+
+        Raises:
+            RuntimeError: a worker ended, or the time is over.
+        """
         with suppress(AssertionError):
-            await eventually(lambda: self.log.count(event, first, count) == count, timeout_s)
-        return self.log.count(event, first, count)
+            await eventually(lambda: self.log.count(event, first) >= count or self.has_lost_worker(), timeout_s)
+        if (found := self.log.count(event, first)) < count:
+            raise RuntimeError(f"only {found} of {count} tasks reached their {event}")
+
+    def has_lost_worker(self) -> bool:
+        """Return whether a worker process has ended."""
+        return any(worker.poll() is not None for worker in self.worker_processes)
+
+    async def wait_for_record(self) -> None:
+        """Wait until the SQL record has caught up. Only ClaudeBench has one."""
+        if self.server:
+            await wait_until_recorded(self.server)
 
     def signal_workers(self, number: signal.Signals) -> None:
         """Pause or resume all worker processes."""
@@ -110,31 +143,19 @@ class RunningSystem:
             with suppress(ProcessLookupError):
                 os.kill(pid, number)
 
-    def cpu_s(self) -> dict[str, float]:
-        """Return the CPU seconds of each part, with those of ended child processes."""
-        parts = self.parts | {"worker": [worker.pid for worker in self.worker_processes]}
-        without = set(parts["store"]) if "server" in parts else set()  # the store is a child of the server
-        return {
-            part: sum(_cpu_s(pid) for pid in tree(pids) if part != "server" or pid not in without)
-            for part, pids in parts.items()
-        }
+    def usage(self) -> dict[str, ProcessUsage]:
+        """Return what each part has used in all its processes. Of several worker processes, only the first counts."""
+        pids = {"producer": self._producer.pid, "worker": self.worker_processes[0].pid, "store": self._store_pid}
+        pids |= {"server": self.server.pid} if self.server else {}
+        return {part: read_usage(pid, without=self._store_pid) for part, pid in pids.items()}
 
-    async def until_idle(self) -> dict[str, float]:
-        """Wait until results are stored and recorded. Return the share of a core that each idle part uses."""
-        for _ in range(IDLE_WITHIN_S):
-            before = self.cpu_s()
-            await asyncio.sleep(1)
-            used = {part: seconds - before[part] for part, seconds in self.cpu_s().items()}
-            if sum(used.values()) < BUSY_SHARE:
-                break
-        return used
-
-
-def _cpu_s(pid: int) -> float:
-    try:
-        return float(sum(psutil.Process(pid).cpu_times()[:4]))
-    except psutil.NoSuchProcess:
-        return 0
+    async def until_idle(self) -> None:
+        """Wait until the processes have done what is left, such as storing results."""
+        for _ in range(IDLE_WINDOWS_MAX):
+            before_s = sum(each.cpu_s for each in self.usage().values())
+            await asyncio.sleep(IDLE_WINDOW_S)
+            if sum(each.cpu_s for each in self.usage().values()) - before_s < BUSY_SHARE * IDLE_WINDOW_S:
+                return
 
 
 def tree(pids: Iterable[int]) -> list[int]:
@@ -163,8 +184,10 @@ async def _start_store(folder: Path) -> tuple[str, asyncio.subprocess.Process]:
     with socket.socket() as free:
         free.bind(("127.0.0.1", 0))
         port = free.getsockname()[1]
-    command = (find_engine().path, "--port", str(port), "--bind", "127.0.0.1", "--dir", str(folder), *DURABLE)
-    process = await asyncio.create_subprocess_exec(*command, stdout=subprocess.DEVNULL)
+    program = find_engine().path
+    options = ("--port", str(port), "--bind", "127.0.0.1", "--dir", str(folder), *STORE_OPTIONS)
+    environment = os.environ | allocator_environment(program)  # as for the store of ClaudeBench
+    process = await asyncio.create_subprocess_exec(program, *options, stdout=subprocess.DEVNULL, env=environment)
 
     def listens() -> bool:
         with socket.socket() as probe:
@@ -175,10 +198,19 @@ async def _start_store(folder: Path) -> tuple[str, asyncio.subprocess.Process]:
 
 
 @asynccontextmanager
-async def run_system(name: str, workers: int, peers: Path) -> AsyncIterator[RunningSystem]:
-    """Run a system on a new store for the duration of a block."""
+async def run_system(
+    name: str, workers: int, peers: Path, python: str = sys.executable
+) -> AsyncIterator[RunningSystem]:
+    """Run a system on a new store for the duration of a block.
+
+    Raises:
+        SystemFailed: it did not start, or the block failed.
+    """
     with tempfile.TemporaryDirectory(prefix=f"queues-{name}-", ignore_cleanup_errors=True) as folder:
         async with AsyncExitStack() as stack:
-            system = RunningSystem(name, workers, peers, Path(folder))
-            await system.start(stack)
-            yield system
+            system = RunningSystem(name, workers, peers, Path(folder), python)
+            try:
+                await system.start(stack)
+                yield system
+            except FAILURES as error:
+                raise SystemFailed(f"{name} failed: {error!r}\n{system.output}") from error

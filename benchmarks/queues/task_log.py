@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
     from pathlib import Path
+
+PHASE = 100_000
+"""The tasks of each phase of a measurement are numbered from a multiple of this."""
 
 
 class LogLine(NamedTuple):
@@ -25,20 +28,29 @@ class TaskLog:
         self.path = path
         self._offset = 0
         self._lines: dict[tuple[str, int], list[LogLine]] = defaultdict(list)
+        self._counts: Counter[tuple[str, int]] = Counter()
 
-    def lines(self, event: str, first: int, count: int = 1) -> list[LogLine]:
-        """Return the lines of the tasks from number `first` on."""
+    def read_new(self) -> list[list[str]]:
+        """Return the words of each new line. The other methods do not see these lines."""
         with self.path.open("rb") as file:
             file.seek(self._offset)
             complete, _, _ = file.read().rpartition(b"\n")
         if complete:
             self._offset += len(complete) + 1
-        for line in complete.decode().splitlines():
-            name, number, at_ns, pid = line.split()
-            self._lines[name, int(number)].append(LogLine(int(at_ns), int(pid)))
+        return [line.split() for line in complete.decode().splitlines()]
+
+    def lines(self, event: str, first: int, count: int = 1) -> list[LogLine]:
+        """Return the lines of the tasks from number `first` on."""
+        self._update()
         return [line for number in range(first, first + count) for line in self._lines.get((event, number), ())]
 
-    def count(self, event: str, first: int, count: int) -> int:
-        """Return how many of these tasks wrote at least one line."""
-        self.lines(event, first, 0)
-        return sum((event, number) in self._lines for number in range(first, first + count))
+    def count(self, event: str, first: int) -> int:
+        """Return how many tasks of the phase that begins with `first` wrote at least one line."""
+        self._update()
+        return self._counts[event, first // PHASE]
+
+    def _update(self) -> None:
+        for event, number, at_ns, pid in self.read_new():
+            lines = self._lines[event, int(number)]
+            self._counts[event, int(number) // PHASE] += not lines
+            lines.append(LogLine(int(at_ns), int(pid)))

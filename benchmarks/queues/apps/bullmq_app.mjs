@@ -22,14 +22,14 @@ async function produce() {
   await queue.waitUntilReady()
   console.log('ready')
   for await (const line of createInterface({ input: process.stdin })) {
-    const [first, count, producers, seconds] = line.split(' ').map(Number)
+    const [first, count, producers, seconds, within] = line.split(' ').map(Number)
     const started = now()
-    await Promise.all([...Array(producers).keys()].map(async (producer) => {
-      for (let number = first + producer; number < first + count; number += producers) {
-        await queue.add('work', { number, seconds })
-      }
+    const deadline = performance.now() + within * 1000
+    let next = first
+    await Promise.all(Array.from({ length: producers }, async () => {
+      while (next < first + count && performance.now() < deadline) await queue.add('work', { number: next++, seconds })
     }))
-    console.log(`${started} ${now()}`)
+    console.log(`${started} ${now()} ${next - first}`)
   }
 }
 
