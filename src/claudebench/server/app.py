@@ -295,7 +295,8 @@ class App:
 
     def _run(self, background: Background) -> None:
         """Start the background tasks. They stop in reverse order, so the record, which others write to, stops last."""
-        background.start({"projector": self.record.run, "record retention": self.record.expire})
+        record = self.record
+        background.start({"record process": record.offload, "projector": record.run, "record retention": record.expire})
         for domain in ALL:
             background.start(domain.background(self.services))
         background.start(

@@ -26,6 +26,7 @@ from claudebench.domains.audit.audit import AuditService
 from claudebench.domains.audit.keys import load_or_create_keys
 from claudebench.domains.audit.writer import AuditWriter
 from claudebench.errors import Unavailable
+from claudebench.server import record_process
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -72,10 +73,7 @@ class ServerRecord:
         projector, audit_writer = self.projector, self.audit_writer
         if not (projector and audit_writer):
             return {}
-        return {
-            "record": projector.problem,
-            "audit": lambda: "" if audit_writer.is_intact() else AUDIT_PROBLEM,
-        }
+        return {"record": projector.problem, "audit": lambda: "" if audit_writer.is_intact() else AUDIT_PROBLEM}
 
     async def reconcile_store(self) -> None:
         """Reconcile the record with the store before the server accepts requests. Skipped if the database is down.
@@ -110,6 +108,10 @@ class ServerRecord:
     async def run(self) -> None:
         if self.projector:
             await (self.projector.run() if self._may_project else self.projector.follow())
+
+    async def offload(self) -> None:
+        if self.projector and self.audit_writer and self._may_project:
+            await record_process.offload(self.projector, self.audit_writer)
 
     async def expire(self) -> None:
         if self.projector:

@@ -17,7 +17,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from time import monotonic, time
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import structlog
 
@@ -89,9 +89,7 @@ class ProjectorStats:
     """Counters since the server started. `rejected` counts events that a projection could not apply."""
 
     events: int = 0
-    batches: int = 0
     rejected: int = 0
-    busy_s: float = 0.0
 
 
 @dataclass(slots=True)
@@ -99,7 +97,8 @@ class Projector:
     """The projector of one server. It writes only while it holds the role.
 
     `has_successor` returns whether other servers run, and `on_release` is called when this one gives up the role.
-    `hurry_holder` makes the holder of the role call `hurry`.
+    `hurry_holder` makes the holder of the role call `hurry`. `write_elsewhere` returns whether another process has
+    committed the entries; see `server/record_process.py`.
     """
 
     log_reader: LogReader
@@ -114,6 +113,7 @@ class Projector:
     cursors: Cursors
     hurry_holder: Callable[[str], Awaitable[object]]
     audit_writer: AuditProjection | None = None
+    write_elsewhere: Callable[[str, str, list[Any]], Awaitable[bool]] | None = None
     has_successor: Callable[[], bool] = bool
     on_release: Callable[[], object] = bool
     last_error: str = ""
@@ -132,11 +132,6 @@ class Projector:
         """The lag of the workspace that is furthest behind, as far as this server knows."""
         return max((each.behind_ms for each in self.progress.values()), default=0)
 
-    @property
-    def is_healthy(self) -> bool:
-        """Whether the database answers, no workspace needs a rebuild, and the lag is below ten seconds."""
-        return not self.last_error and not self.gaps and self.behind_ms < HEALTHY_LAG_MAX_MS
-
     def problem(self) -> str:
         """Return why the record is incomplete or late, and what to do; or ''."""
         if self.events_before_rebuild is not None:
@@ -154,7 +149,7 @@ class Projector:
             )
         if self.last_error:
             return "The SQL copy cannot be written. Commands are not affected. The log of the server has the error."
-        if not self.is_healthy:
+        if self.behind_ms >= HEALTHY_LAG_MAX_MS:
             return f"The SQL copy is {self.behind_ms // 1000} s behind. Commands are not affected."
         return ""
 
@@ -359,7 +354,6 @@ class Projector:
             self.gaps = await self.database.read(batch.read_gaps)
 
     async def _advance(self, workspace: str, progress: WorkspaceProgress) -> None:
-        started = monotonic()
         self.unread.discard(workspace)  # before reading, so that a change during the call is not missed
         try:
             await self._record_page(workspace, progress)
@@ -368,7 +362,6 @@ class Projector:
             raise
         if progress.behind_since_s is not None:
             self.unread.add(workspace)
-        self.stats.busy_s += monotonic() - started
 
     async def _record_page(self, workspace: str, progress: WorkspaceProgress) -> None:
         page = await self.log_reader.read_after(workspace, progress.position, BATCH_EVENTS_MAX)
@@ -380,7 +373,9 @@ class Projector:
         elif page.has_gap:
             progress.position = await self.recovery.recover_from_gap(workspace, page)
         elif page.raw_entries:
-            progress.position = await self._write_page(workspace, progress.position, page)
+            await self._write_page(workspace, progress.position, page)
+            progress.position = page.end
+            self.stats.events += len(page.raw_entries)
         if has_work:
             await self._save_position(workspace, progress.position)
         progress.set_behind(is_behind=not page.is_last)
@@ -400,11 +395,13 @@ class Projector:
         if self.audit_writer:
             await self.audit_writer.save_head(workspace)
 
-    async def _write_page(self, workspace: str, start: str, page: RawLogPage) -> str:
+    async def _write_page(self, workspace: str, start: str, page: RawLogPage) -> None:
+        elsewhere = None if self.last_error else self.write_elsewhere  # the error may be one of the own connection
+        if elsewhere and await elsewhere(workspace, start, page.raw_entries):
+            return
         appliers: Sequence[EventApplier] = (*self.projections, *([self.audit_writer] if self.audit_writer else []))
 
-        # Called in the database thread, which keeps the parsing out of the event loop.
-        def create_batch() -> EventBatch:
+        def create_batch() -> EventBatch:  # in the database thread, which keeps the parsing out of the event loop
             return EventBatch(workspace, start, page.entries)
 
         try:
@@ -413,9 +410,6 @@ class Projector:
             self.stats.rejected += await self.database.write(
                 lambda connection: batch.write_one_by_one(connection, create_batch(), appliers)
             )
-        self.stats.events += len(page.raw_entries)
-        self.stats.batches += 1
-        return page.end
 
     async def _handle_error(self, error: Exception) -> None:
         if not self.last_error:

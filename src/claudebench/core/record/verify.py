@@ -79,7 +79,7 @@ class RecordVerifier:
         for _ in range(ATTEMPTS_MAX):
             chunk = await projection.read_chunk(workspace, start)
             await self.projector.wait_for(workspace, format_position(chunk.position), WAIT_MS)
-            compare = partial(_compare_chunk, workspace=workspace, projection=projection, chunk=chunk)
+            compare = partial(projection.compare, workspace=workspace, chunk=chunk)
             differences, has_changed = await self.projector.database.read(compare)
             if not has_changed:
                 break
@@ -173,12 +173,6 @@ def _log_columns(event: LogEntry | None) -> dict[str, Any] | None:
 
 def _record_columns(row: Any) -> dict[str, Any] | None:
     return {name: row[name] for name in COLUMNS} if row else None
-
-
-def _compare_chunk(
-    connection: Connection, workspace: str, projection: Projection, chunk: ProjectionChunk
-) -> tuple[list[RecordDifference], bool]:
-    return projection.compare(connection, workspace, chunk)
 
 
 def _replace_page(connection: Connection, workspace: str, page: RawLogPage, projections: Sequence[Projection]) -> None:

@@ -1,6 +1,6 @@
 """Writes the audit rows in the transaction of the recorded events, then saves the head in the store.
 
-The head moves only from its expected value, and only past rows that this process has written or verified. If the table
+The head moves only from its expected value, and only past rows that this server has written or verified. If the table
 was manipulated, the head therefore stays at the last intact row. An alarm is raised, and `verify` reports the problem,
 until the operator accepts the chain.
 """
@@ -88,6 +88,17 @@ def read_rows(sql: Sql, workspace: str, after: int, limit: int, upto: int | None
     return [AuditRow(*row) for row in sql.execute(query.order_by(AUDIT.c.seq).limit(limit))]
 
 
+def append_rows(
+    sql: Sql, keys: AuditKeys, workspace: str, events: Sequence[LogEntry], chain: AuditChainState
+) -> tuple[AuditHead, AuditHead]:
+    """Append a row for each event that has none. Return the newest row before and after."""
+    newest = read_newest(sql, workspace)
+    position = parse_position(newest.id)
+    rows = list(build_rows(keys, workspace, newest, (each for each in events if each.position > position), chain))
+    _INSERT.run(sql, [(workspace, *msgspec.structs.astuple(row)) for row in rows])
+    return newest, head_of(rows[-1]) if rows else newest
+
+
 @dataclass(slots=True)
 class AuditWriter:
     """Writes and verifies the audit of every workspace. `alarms` holds the first finding of each broken chain."""
@@ -120,16 +131,17 @@ class AuditWriter:
 
     def apply(self, connection: Sql, workspace: str, events: Sequence[LogEntry]) -> None:
         """Append a row for each event, in the transaction of `connection`. Events that have a row are skipped."""
-        newest = read_newest(connection, workspace)
-        position = parse_position(newest.id)
-        chain = self._chain_states.get(workspace, EMPTY_CHAIN)
-        new_events = (event for event in events if event.position > position)
-        rows = list(build_rows(self.keys, workspace, newest, new_events, chain))
-        if not rows:
-            return
-        _INSERT.run(connection, [(workspace, *msgspec.structs.astuple(row)) for row in rows])
-        first, last = self._written.get(workspace, (newest, newest))
-        self._written[workspace] = (first if last == newest else newest, head_of(rows[-1]))
+        self.add_written(workspace, *append_rows(connection, self.keys, workspace, events, self.known_chain(workspace)))
+
+    def known_chain(self, workspace: str) -> AuditChainState:
+        """Return the state of a chain as the store last returned it."""
+        return self._chain_states.get(workspace, EMPTY_CHAIN)
+
+    def add_written(self, workspace: str, before: AuditHead, after: AuditHead) -> None:
+        """Remember the result of `append_rows`, so that `save_head` need not verify these rows."""
+        if after != before:
+            first, last = self._written.get(workspace, (before, before))
+            self._written[workspace] = (first if last == before else before, after)
 
     async def save_head(self, workspace: str) -> None:
         """Move the head to the newest committed row, after verifying rows that another process wrote.
@@ -163,7 +175,7 @@ class AuditWriter:
         at_head = await self._read_row(workspace, head.seq) if head.seq else None
         if end.seq >= head.seq and head.seq and (at_head is None or head_of(at_head) != head):
             return [AuditFinding("rewritten", head.seq, head.seq, "this row differs from the head in the store")], end
-        chain = self._chain_states.get(workspace, EMPTY_CHAIN)
+        chain = self.known_chain(workspace)
         verifier = AuditChainVerifier(self.keys, workspace, after=head, key_ranges=chain.key_ranges)
         await self._feed(verifier, workspace, head.seq, end.seq)
         return verifier.findings(whole=False), end

@@ -1,0 +1,131 @@
+"""Under load, a second process writes the batches of the record and the audit, so that they use another core.
+
+The projector stays in the server. It holds the role, reads the log and waits for each batch, so there is one writer at
+a time. If the process does not confirm a batch, it is killed and the server writes that batch. If the process had
+committed it after all, the batch no longer starts at the recorded position and is refused.
+
+The process has neither the store nor the port. Requests, of which the first has the secrets, are pickles on its input.
+It ends when that is closed, also within a transaction, so it does not outlive a killed server.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import pickle
+import sys
+from contextlib import suppress
+from time import monotonic
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+import structlog
+
+from claudebench.core.record.batch import EventBatch, write_batch
+from claudebench.core.record.database import Database
+from claudebench.core.record.rows import parse_entry
+from claudebench.domains.audit.writer import append_rows
+from claudebench.machine.build import was_replaced
+
+if TYPE_CHECKING:
+    from claudebench.core.background import Sleep
+    from claudebench.core.record.projector import Projector
+    from claudebench.domains.audit.hash_chain import AuditChainState
+    from claudebench.domains.audit.writer import AuditWriter
+
+log = structlog.get_logger("claudebench")
+CHECK_EVERY_S = 1.0
+LOAD_PER_S, LOAD_CHECKS = 1_000, 2  # the process starts after so many checks in a row with so many events a second
+QUIET_PER_S, QUIET_CHECKS = 200, 10
+RESTART_AFTER_S = 30.0
+REPLY_WITHIN_S = 10.0
+# structlog would import rich, which takes 80 ms.
+PROGRAM = f"import asyncio, sys; sys.modules['rich'] = None; from {__name__} import serve; asyncio.run(serve())"
+
+
+async def offload(projector: Projector, audit: AuditWriter) -> None:
+    """Start and end the process as the load changes. Return if there is one core, or the package was updated."""
+    checks, idle = 0, projector.leases.connection.idle
+    while (len(os.sched_getaffinity(0)) if sys.platform == "linux" else os.cpu_count() or 1) > 1:
+        checks = checks + 1 if await _measure_load(projector, idle.sleep) >= LOAD_PER_S else 0
+        if checks >= LOAD_CHECKS:
+            if was_replaced():
+                return
+            await _run_until_quiet(projector, audit)
+            checks = 0
+
+
+async def _measure_load(projector: Projector, sleep: Sleep) -> float:
+    events, began_s = projector.stats.events, monotonic()
+    await sleep(CHECK_EVERY_S)
+    return (projector.stats.events - events) / (monotonic() - began_s)
+
+
+async def _run_until_quiet(projector: Projector, audit: AuditWriter) -> None:
+    pipe, checks = asyncio.subprocess.PIPE, 0
+    process = await asyncio.create_subprocess_exec(  # in a new session, because Ctrl-C must reach the server only
+        sys.executable, "-P", "-c", PROGRAM, stdin=pipe, stdout=pipe, start_new_session=True
+    )
+
+    async def write(workspace: str, start: str, raw_entries: list[Any]) -> bool:
+        packed = msgspec.msgpack.encode(raw_entries)  # several times as fast as a pickle
+        if heads := await _request(process, (workspace, start, packed, audit.known_chain(workspace))):
+            audit.add_written(workspace, *heads)
+        return bool(heads)
+
+    try:
+        setup = (projector.database.address, audit.keys, [type(each) for each in projector.projections])
+        if await _request(process, setup) and not was_replaced():  # an update may have come during its imports
+            projector.write_elsewhere = write
+        while checks < QUIET_CHECKS and process.returncode is None:
+            checks = checks + 1 if await _measure_load(projector, asyncio.sleep) < QUIET_PER_S else 0
+    finally:
+        projector.write_elsewhere = None
+        await _kill(process)
+    if checks < QUIET_CHECKS:
+        log.warning("the process that wrote the record has ended; the server writes it again")
+        await asyncio.sleep(RESTART_AFTER_S)
+
+
+async def _request(process: asyncio.subprocess.Process, request: object) -> Any:
+    """Return the reply, or None after the process has ended."""
+    with suppress(OSError, EOFError):  # a timeout is an OSError
+        if process.stdin and process.stdout and not process.stdin.is_closing():
+            process.stdin.write(pickle.dumps(request))
+            async with asyncio.timeout(REPLY_WITHIN_S):
+                return pickle.loads(bytes.fromhex((await process.stdout.readuntil()).decode()))  # noqa: S301 - our own
+    await _kill(process)
+    return None
+
+
+async def _kill(process: asyncio.subprocess.Process) -> None:
+    with suppress(ProcessLookupError):
+        process.kill()
+    await process.wait()
+
+
+async def serve() -> None:
+    """In the second process, write batches until the input ends or a write fails, whose error the server will log."""
+
+    async def write(workspace: str, start: str, packed: bytes, chain: AuditChainState) -> None:
+        batch = EventBatch(workspace, start, [parse_entry(*each) for each in msgspec.msgpack.decode(packed)])
+
+        def work(sql: Any) -> object:
+            write_batch(sql, batch, projections)
+            return append_rows(sql, keys, workspace, batch.entries, chain)
+
+        _reply(await database.write(work))
+
+    try:
+        address, keys, projections = await asyncio.to_thread(pickle.load, sys.stdin.buffer)
+        database = Database(address)
+        _reply("ready")
+        async with asyncio.TaskGroup() as writes:
+            while True:  # also during a write, to notice the end of the server
+                writes.create_task(write(*await asyncio.to_thread(pickle.load, sys.stdin.buffer)))
+    finally:
+        os._exit(0)  # without waiting for the threads
+
+
+def _reply(value: object) -> None:
+    os.write(sys.stdout.fileno(), f"{pickle.dumps(value).hex()}\n".encode())
