@@ -1,4 +1,4 @@
-"""The Python calls and store commands of the three most frequent operations must not grow.
+"""The Python calls and store commands of the most frequent operations must not grow.
 
 Each operation runs alone 25 times. Timers and background loops add to some runs, so the third-lowest count of each
 function and command is used; a rare short run does not set it either. The time of the scripts stands still, so that no
@@ -109,6 +109,12 @@ async def busy_worker(server: Server) -> AsyncIterator[Operation]:
         await asyncio.wait((running,))
 
 
+def enqueue_batch(number: int) -> list[object]:
+    """Return the request of a client that enqueues 16 tasks at the same time."""
+    call = {"jsonrpc": "2.0", "method": "task.create", "params": {"text": "resize", "type": "resize"}}
+    return [{**call, "id": each, "metadata": {"idempotencyKey": f"{number}-{each}"}} for each in range(16)]
+
+
 async def count_operations(folder: Path) -> dict[str, Counter[str]]:
     """Return the calls by function, and the store commands by name, of each operation."""
     async with (
@@ -123,6 +129,7 @@ async def count_operations(folder: Path) -> dict[str, Counter[str]]:
             async with busy_worker(server) as next_task:
                 await meter.measure("worker task", next_task, with_client=True)
             await meter.measure("task.create", lambda n: client.call("task.create", text=f"Fix test {n}"))
+            await meter.measure("batch of 16 task.create", lambda n: client.rpc(enqueue_batch(n)))
             agent = await AgentSession(client).join()
             line = "git diff --stat -- src/cart{}.py | head -20"
             await meter.measure("tool call", lambda n: agent.run(line.format(n), tool_use_id=f"call-{n}"))
@@ -134,7 +141,7 @@ async def count_operations(folder: Path) -> dict[str, Counter[str]]:
 async def test_counts_do_not_grow(
     tmp_path: Path, pytestconfig: pytest.Config, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """No count of `task.create`, a tool call or a worker's task is 5 % above the recorded one."""
+    """No count of `task.create`, a batch, a tool call or a worker's task is 5 % above the recorded one."""
     counts = await count_operations(tmp_path)
     totals = {name: counts[name].total() for name in sorted(counts)}
     if (option := pytestconfig.getoption("counts")) == "write":
