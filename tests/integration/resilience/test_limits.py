@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from contextlib import AsyncExitStack
 from typing import TYPE_CHECKING, Any
 from uuid import uuid4
 
@@ -234,6 +235,19 @@ async def test_producer_meets_no_default_limit(asking: RawClient) -> None:
         "fleet.report", "system.batch.process", "state.sync",
     ):  # fmt: skip
         assert all(each["burst"] >= 100_000 for each in (await limits_of(asking, command))["limits"]), command
+
+
+async def test_flooding_caller_does_not_starve_another(shared: Server, asking: RawClient) -> None:
+    """A small batch that arrives after eight large ones ends long before them, and no call is refused."""
+    call = {"jsonrpc": "2.0", "id": 1, "method": "task.create", "params": {"text": "resize", "type": "resize"}}
+    async with AsyncExitStack() as stack:
+        flood = [await stack.enter_async_context(shared.client(workspace=workspace_of(asking))) for _ in range(8)]
+        await asyncio.gather(*(each.call("task.count") for each in (*flood, asking)))  # connects
+        large = json.dumps([call] * 500).encode()
+        *_, small = await asyncio.gather(*(each.rpc(large) for each in flood), asking.rpc([call] * 40))
+
+    assert int(small[-1]["result"]["id"].removeprefix("t-")) < 2_000
+    assert (await asking.call("task.count"))["pending"] == 4_040
 
 
 async def test_server_without_limits(tmp_path: Path) -> None:

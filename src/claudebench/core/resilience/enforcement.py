@@ -49,7 +49,7 @@ CALLER_ERRORS = (
 )  # fmt: skip
 """Unexpected exceptions that depend on the arguments of a call, so that one caller cannot open a circuit for all."""
 
-CALLERS_MAX = 100  # callers of one command
+CALLERS_MAX, DEMANDS_MAX = 100, 500  # of one command
 REASONS = frozenset({"concurrency", "rate", "loop", "circuit", "timeout"})
 
 RETRY_SOON_MS = 100
@@ -68,15 +68,24 @@ class CallDemands:
         self.overrides: dict[str, tuple[RateLimit, ...]] = {}
         self._name, self._rates, self._breaker = name, policy.rates, policy.breaker
         self._command = "" if decides_first else name
+        self._known: dict[str, tuple[tuple[RateLimit, ...], Demand]] = {}  # by caller, with the limits of that time
 
     def find(self, call: PolicyCall) -> Demand:
         """Return the quotas and the circuit of a call."""
         rates = self.overrides.get(call.workspace, self._rates) if call.is_limited else ()
+        known = self._known.get(call.caller)
+        if known and known[0] is rates:
+            return known[1]
         quotas = tuple([self._make_quota(rate, call) for rate in rates])
         breaker, circuit = self._breaker, ""
         if breaker:
             circuit = (breaker.key(*call.arguments) if callable(breaker.key) else breaker.key) or self._name
-        return Demand(quotas, _shorten(circuit), breaker, self._command)
+        demand = Demand(quotas, _shorten(circuit), breaker, self._command)
+        if not any(part and callable(part.key) for part in (*rates, breaker)):  # else it depends on the arguments
+            if len(self._known) >= DEMANDS_MAX:
+                self._known.clear()
+            self._known[call.caller] = rates, demand
+        return demand
 
     def add_limit(self, call: PolicyCall, error: ClaudeBenchError) -> None:
         """Add the burst and the interval of the rate limit to the error of a call that exceeded it."""
@@ -221,9 +230,21 @@ class PolicyEnforcer:
             if self.policy.concurrency and self.running > self.policy.concurrency:
                 raise self._too_many_calls(self.policy.concurrency)
             demand = self.demands.find(call)
-            if demand.quotas or demand.breaker:
-                return await self._admit_and_run(demand, call, function)
-            return await self._run_admitted(call, function)
+            if not (demand.quotas or demand.breaker):
+                return await self._run_admitted(call, function)
+            if self._needs_store and self._was_store_silent(0):
+                raise circuit_open(demand.circuit, RETRY_SOON_MS / 1000, STORE)
+            strategy = self._find_strategy(call.workspace)
+            permit, result = await strategy.admit(demand), SUCCESS
+            try:
+                if permit.pending:
+                    return await permit.pending.run(partial(self._run_admitted, call, function))
+                return await self._run_admitted(call, function)
+            except BaseException as error:
+                result = classify(error)
+                raise
+            finally:
+                strategy.report(permit, IGNORED if call.is_reused else result)
         except ClaudeBenchError as error:
             self.refusals.count(call.workspace, call.caller, error)
             self.demands.add_limit(call, error)
@@ -235,23 +256,6 @@ class PolicyEnforcer:
             self.running -= 1
             if self._own_changes:
                 self._own_changes.record(call.caller)
-
-    async def _admit_and_run(self, demand: Demand, call: PolicyCall, function: Callable[[], Awaitable[T]]) -> T:
-        """Apply the rate limits and the circuit, and report to the circuit how the call ended."""
-        if self._needs_store and self._was_store_silent(0):
-            raise circuit_open(demand.circuit, RETRY_SOON_MS / 1000, STORE)
-        strategy = self._find_strategy(call.workspace)
-        permit = await strategy.admit(demand)
-        try:
-            if permit.pending:
-                result = await permit.pending.run(partial(self._run_admitted, call, function))
-            else:
-                result = await self._run_admitted(call, function)
-        except BaseException as error:
-            strategy.report(permit, IGNORED if call.is_reused else classify(error))
-            raise
-        strategy.report(permit, IGNORED if call.is_reused else SUCCESS)
-        return result
 
     def _run_admitted(self, call: PolicyCall, function: Callable[[], Awaitable[T]]) -> Awaitable[T]:
         """Apply the cache, the timeout and the retries."""

@@ -54,28 +54,38 @@ class ClientConnection:
 class BatchTurn:
     """The place of a call in a batch. It starts after all calls before it, however long their limits take."""
 
-    __slots__ = ("_has_started", "_is_over", "_previous")
+    __slots__ = ("_ended", "_has_started", "_is_over", "_previous")
 
     def __init__(self, previous: BatchTurn | None = None) -> None:
         self._previous = previous
-        self._has_started = False
-        self._is_over = asyncio.Event()
+        self._has_started = self._is_over = False
+        self._ended: asyncio.Event | None = None  # only if a later call has to wait, which is rare
 
-    async def run(self, function: Callable[[], Awaitable[T]]) -> T:
-        """Wait for the turn of this call, and run its function."""
-        previous, began_ns = self._previous, perf_counter_ns()
-        while previous:
-            await previous._is_over.wait()  # noqa: SLF001 - the same class
-            # A refused call has not waited for those before it.
-            previous = None if previous._has_started else previous._previous  # noqa: SLF001
-        record_wait("earlier calls of the batch", began_ns)
+    def run(self, function: Callable[[], Awaitable[T]]) -> Awaitable[T]:
+        """Run the function of this call when it has its turn."""
+        if self._previous and not self._previous._has_started:  # noqa: SLF001 - the same class
+            return self._run_later(function)
         self._has_started = True
-        self._is_over.set()  # the next call continues when this function waits for the first time
-        return await function()
+        self.end()  # the next call continues when this function waits for the first time
+        return function()
+
+    async def _run_later(self, function: Callable[[], Awaitable[T]]) -> T:
+        previous, began_ns = self._previous, perf_counter_ns()
+        while previous and not previous._has_started:  # noqa: SLF001
+            if not previous._is_over:  # noqa: SLF001
+                previous._ended = previous._ended or asyncio.Event()  # noqa: SLF001
+                await previous._ended.wait()  # noqa: SLF001
+            else:  # a refused call has not waited for those before it
+                previous = previous._previous  # noqa: SLF001
+        record_wait("earlier calls of the batch", began_ns)
+        self._previous = None
+        return await self.run(function)
 
     def end(self) -> None:
         """End the turn of this call, also if it was refused."""
-        self._is_over.set()
+        self._is_over = True
+        if self._ended:
+            self._ended.set()
 
 
 class Caller(msgspec.Struct, frozen=True):
@@ -124,11 +134,15 @@ class Context:
     on after a change without an event sets `has_changed`, which has the same effect.
     """
 
-    __slots__ = ("_changes", "_is_waiting", "_runner", "caller", "fingerprint", "has_changed", "position", "waited_ns")
+    __slots__ = (
+        "_changes", "_is_waiting", "_runner", "caller", "fingerprint", "has_changed", "metadata", "position",
+        "waited_ns", "workspace",
+    )  # fmt: skip
 
     def __init__(self, runner: CommandRunner, caller: Caller) -> None:
         self._runner = runner
-        self.caller = caller
+        self.caller, self.workspace = caller, caller.workspace
+        self.metadata = caller.metadata  # of the request, such as the instance id
         self.position = ""
         self.has_changed = False
         self.fingerprint = b""
@@ -137,24 +151,15 @@ class Context:
         self._is_waiting = False
 
     @property
-    def workspace(self) -> str:
-        return self.caller.workspace
-
-    @property
     def is_operator(self) -> bool:
         """Whether the request carried the operator token."""
         return self.caller.role == "operator"
 
     @property
-    def metadata(self) -> Metadata:
-        """The metadata of the request, such as the instance id."""
-        return self.caller.metadata
-
-    @property
     def traceparent(self) -> str:
         """The current span, which later work for this call continues. Without tracing, it is that of the client."""
         span = current_span()
-        return span.traceparent if span else self.metadata.traceparent
+        return span.trace.traceparent(span.id) if span else self.metadata.traceparent
 
     @property
     def given_ms(self) -> str:
@@ -206,11 +211,11 @@ class Context:
     def origin(self, actor: str = "") -> Origin:
         """Return the origin of the next change, for a store method; `actor` defaults to the caller's instance id."""
         idempotency = (self._next_key(), self.fingerprint) if self.fingerprint else None
-        span_id, traceparent = 0, self.metadata.traceparent
-        if span := current_span():
-            span_id, traceparent = span.trace.next_span()
-        meta = _encode_trace_context(self.caller, traceparent)
-        return Origin(self.workspace, actor or self.metadata.instance_id, meta, self.given_ms, idempotency, span_id)
+        metadata, role = self.metadata, "operator" if self.caller.role == "operator" else ""
+        span_id, traceparent = span.trace.next_span() if (span := current_span()) else (0, metadata.traceparent)
+        trace = TraceContext(metadata.correlation_id, metadata.causation_id, traceparent, metadata.session_id, role)
+        given_ms = self._runner.given_ms()
+        return Origin(self.workspace, actor or metadata.instance_id, trace.encode(), given_ms, idempotency, span_id)
 
     def _next_key(self) -> str:
         """Return the idempotency key of the next change: the caller's key first, then `key#1`, `key#2`."""
@@ -304,10 +309,3 @@ class Context:
         (position,) = await self._runner.log.append(self.origin(), type_, subject, _encode(payload), partition_key)
         self.position = position.decode()
         return self.position
-
-
-def _encode_trace_context(caller: Caller, traceparent: str) -> bytes:
-    metadata, role = caller.metadata, "operator" if caller.role == "operator" else ""
-    if metadata is NO_METADATA and not role and not traceparent:
-        return b""
-    return TraceContext(metadata.correlation_id, metadata.causation_id, traceparent, metadata.session_id, role).encode()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import secrets
 from functools import partial
 from hashlib import sha256
@@ -15,7 +16,7 @@ from claudebench.core.resilience.policy import PolicyCall
 from claudebench.core.rpc.context import Caller, Context
 from claudebench.core.rpc.envelope import CommandResult
 from claudebench.core.rpc.validation import find_issues, format_issue
-from claudebench.core.telemetry.tracing import begin_command, record_failure
+from claudebench.core.telemetry.tracing import NO_SPAN, begin_command, record_failure
 from claudebench.errors import ClaudeBenchError, Internal, InvalidParams, Unauthorized, Unavailable
 from claudebench.machine.build import RESTART, was_replaced
 
@@ -30,6 +31,8 @@ if TYPE_CHECKING:
 log = structlog.get_logger("claudebench")
 MESSAGE_MAX = 300
 FINGERPRINT_BYTES = 16
+SLICES_AT_ONCE = 4
+_decode, _encode_sorted = msgspec.json.Decoder().decode, msgspec.json.Encoder(order="sorted").encode
 
 
 class Dispatcher:
@@ -45,6 +48,7 @@ class Dispatcher:
         self._security_events = security_events
         self.log = event_log
         self.given_ms = given_ms
+        self.batch_slices = asyncio.Semaphore(SLICES_AT_ONCE)  # large JSON-RPC batches take turns
 
     def is_query(self, name: str) -> bool:
         return self.registry.is_query(name)
@@ -56,52 +60,36 @@ class Dispatcher:
             ClaudeBenchError: the command failed. Any other exception is logged and raised as `Internal`.
         """
         bound = self.registry.find(name, caller.transport)
-        traceparent = caller.metadata.traceparent
-        with begin_command(name, caller.workspace, traceparent, is_only=caller.turn is None) as span:
-            if caller.transport and (agent := caller.metadata.instance_id or caller.metadata.session_id):
+        command, metadata, turn = bound.command, caller.metadata, caller.turn
+        with begin_command(name, caller.workspace, metadata.traceparent, is_only=turn is None) as span:
+            if span is not NO_SPAN and caller.transport and (agent := metadata.instance_id or metadata.session_id):
                 span.add(agent=agent)
-            return await self._dispatch(bound, params, caller)
-
-    async def _dispatch(self, bound: BoundCommand, params: bytes | msgspec.Raw, caller: Caller) -> CommandResult:
-        name, started, code = bound.command.name, perf_counter_ns(), 0
-        context = Context(self, caller)
-        try:
-            return await self._run(bound, params, context)
-        except ClaudeBenchError as error:
-            code = error.code
-            if error.outcome == "not_done" and (context.position or context.has_changed):
-                error.outcome = "unknown"  # not `done`: the handler may have had further changes to make
-            if self._security_events:
-                self._security_events.record_denied_command(name, caller, error)
-            raise
-        except Exception as error:
-            code = Internal.code
-            raise log_internal_error(name, error) from error
-        finally:
-            if code:
-                record_failure(code)
-            bound.instrument.finish(started + context.waited_ns, caller.workspace, caller.metadata.traceparent, code)
-            if self._security_events and bound.command.operator and caller.role == "operator" and caller.transport:
-                self._security_events.record_operator_command(name, caller, code, changes=bound.command.changes)
-
-    async def _run(self, bound: BoundCommand, params: bytes | msgspec.Raw, context: Context) -> CommandResult:
-        command, caller = bound.command, context.caller
-        check_role(command, caller)
-        try:
-            request = bound.decode(params)
-        except (msgspec.DecodeError, RecursionError):
-            issues = find_issues(params, command.input)
-            raise InvalidParams(format_issue(issues[0])[:MESSAGE_MAX], errors=issues) from None
-        if command.changes and caller.metadata.idempotency_key:
-            context.fingerprint = fingerprint(command.name, caller, params)
-        if command.policy.cache and caller.transport:
-            return await self._run_shared(bound, request, caller)
-        call = PolicyCall(
-            caller.workspace, caller.limit_key, caller.role, (request, context), is_limited=bool(caller.transport)
-        )
-        function = partial(bound.call, request, context)
-        result = await bound.enforcer.run(call, partial(caller.turn.run, function) if caller.turn else function)
-        return CommandResult(result, context.position)
+            context, started, code = Context(self, caller), perf_counter_ns(), 0
+            try:
+                request = _accept(bound, params, context)
+                if command.policy.cache and caller.transport:
+                    return await self._run_shared(bound, request, caller)
+                arguments, is_limited = (request, context), bool(caller.transport)
+                call = PolicyCall(caller.workspace, caller.limit_key, caller.role, arguments, is_limited=is_limited)
+                function = partial(bound.call, request, context)
+                result = await bound.enforcer.run(call, partial(turn.run, function) if turn else function)
+                return CommandResult(result, context.position)
+            except ClaudeBenchError as error:
+                code = error.code
+                if error.outcome == "not_done" and (context.position or context.has_changed):
+                    error.outcome = "unknown"  # not `done`: the handler may have had further changes to make
+                if self._security_events:
+                    self._security_events.record_denied_command(name, caller, error)
+                raise
+            except Exception as error:
+                code = Internal.code
+                raise log_internal_error(name, error) from error
+            finally:
+                if code:
+                    record_failure(code)
+                bound.instrument.finish(started + context.waited_ns, caller.workspace, metadata.traceparent, code)
+                if command.operator and self._security_events and caller.role == "operator" and caller.transport:
+                    self._security_events.record_operator_command(name, caller, code, changes=command.changes)
 
     async def _run_shared(self, bound: BoundCommand, request: Any, caller: Caller) -> CommandResult:
         """Run a query whose result others can receive, so it must not depend on the connection of this caller."""
@@ -121,6 +109,20 @@ class Dispatcher:
         return CommandResult(shared.result, shared.position, call.age_ms)
 
 
+def _accept(bound: BoundCommand, params: bytes | msgspec.Raw, context: Context) -> Any:
+    """Return the validated request of a caller that may run the command, and set the fingerprint of the call."""
+    command, caller = bound.command, context.caller
+    check_role(command, caller)
+    try:
+        request = bound.decode(params)
+    except (msgspec.DecodeError, RecursionError):
+        issues = find_issues(params, command.input)
+        raise InvalidParams(format_issue(issues[0])[:MESSAGE_MAX], errors=issues) from None
+    if command.changes and caller.metadata.idempotency_key:
+        context.fingerprint = fingerprint(command.name, caller, params)
+    return request
+
+
 def check_role(command: CommandSpec, caller: Caller) -> None:
     """Refuse a caller that may not run a command.
 
@@ -133,9 +135,8 @@ def check_role(command: CommandSpec, caller: Caller) -> None:
 
 def fingerprint(name: str, caller: Caller, params: bytes | msgspec.Raw) -> bytes:
     """Return a hash of command, caller, role and parameters: a repeated idempotency key must have the same one."""
-    normalized = msgspec.json.encode(msgspec.json.decode(params), order="sorted")
-    identity = (name, caller.metadata.instance_id, caller.role)
-    return sha256(b"\0".join((*map(str.encode, identity), normalized))).digest()[:FINGERPRINT_BYTES]
+    identity = f"{name}\0{caller.metadata.instance_id}\0{caller.role}\0".encode()
+    return sha256(identity + _encode_sorted(_decode(params))).digest()[:FINGERPRINT_BYTES]
 
 
 def log_internal_error(name: str, error: BaseException) -> ClaudeBenchError:

@@ -40,8 +40,9 @@ _KEY_FORM = "text of 1 to 256 characters that does not start with batch:"
 IdempotencyKey = Annotated[str, Meta(min_length=1, max_length=256, pattern="^(?!batch:)", extra={"form": _KEY_FORM})]
 
 _SPACED_COLON = re.compile(rb'"\s+:')
+_UNUSUAL_ESCAPE = re.compile(rb"\\u00(00|22|3[aA])")  # NUL, quote and colon
 _ONE_BRACKET = bytes.maketrans(b"{}", b"[]")
-_NO_BRACKET = bytes(set(range(256)) - set(b"[]{}"))
+_NO_STRUCTURE = bytes(set(range(256)) - set(b'[]{},"'))
 
 
 class Metadata(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
@@ -101,6 +102,7 @@ _request = msgspec.json.Decoder(JsonRpcRequest)
 _batch = msgspec.json.Decoder(list[msgspec.Raw])
 _raw = msgspec.json.Decoder(msgspec.Raw)
 _any = msgspec.json.Decoder()
+_encode = msgspec.json.Encoder().encode
 
 
 class CommandResult(NamedTuple):
@@ -128,11 +130,12 @@ def check_body(body: bytes) -> None:
         return
     unescaped = body.replace(rb"\\", b"").replace(rb"\"", b"")
     quotes = unescaped.count(b'"')
-    without_strings = b"".join(unescaped.split(b'"')[::2]) if quotes <= QUOTES_MAX else b""
+    structure = unescaped.translate(None, _NO_STRUCTURE).replace(b'""', b"")  # most strings are empty by now
+    without_strings = b"".join(structure.split(b'"')[::2]) if quotes <= QUOTES_MAX else b""
     if quotes > QUOTES_MAX or without_strings.count(b",") >= VALUES_MAX:
         raise ParseError(f"the body has more than {VALUES_MAX} values; send fewer in one request")
     # Keep only the brackets, then remove the innermost pairs, one level per round.
-    brackets = without_strings.translate(_ONE_BRACKET, _NO_BRACKET)
+    brackets = without_strings.translate(_ONE_BRACKET, b",")
     for _ in range(DEPTH_MAX):
         brackets = brackets.replace(b"[]", b"")
         if not brackets:
@@ -150,21 +153,10 @@ def check_text(body: bytes) -> None:
         decoded = _any.decode(body)
     except msgspec.DecodeError as error:
         raise InvalidParams(f"the body contains invalid text: {error}") from None
-    # Counting keys is fast but can give false alarms, so the full check decides.
-    if b"\\u0000" in body or body.count(b'":') != _count_keys(decoded) or _SPACED_COLON.search(body):
+    # Decoding drops a duplicate key, and with it one `":`. A space or an escape can hide that from the count.
+    is_unusual = _SPACED_COLON.search(body) or (b"\\u00" in body and _UNUSUAL_ESCAPE.search(body))
+    if is_unusual or body.count(b'":') != _encode(decoded).count(b'":'):
         _check_text_fully(body)
-
-
-def _count_keys(value: Any) -> int:
-    keys, values = 0, [value]
-    while values:
-        each = values.pop()
-        if type(each) is dict:
-            keys += len(each)
-            values.extend(each.values())
-        elif type(each) is list:
-            values.extend(each)
-    return keys
 
 
 def _check_text_fully(body: bytes) -> None:

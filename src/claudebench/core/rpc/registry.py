@@ -12,7 +12,6 @@ from claudebench.core.feed.tailer import Tailer
 from claudebench.core.resilience.cache import ResultCache
 from claudebench.core.resilience.event_versions import EventVersions
 from claudebench.core.resilience.resilience_service import ResilienceService
-from claudebench.core.rpc.command import BATCH_MAX
 from claudebench.core.rpc.context import Context
 from claudebench.core.telemetry.instrument import Instrument
 from claudebench.errors import InvalidParams, SettingsError, UnknownCommand, nearest
@@ -65,12 +64,12 @@ class HandlerRegistry:
             SettingsError: two commands are MCP tools of the same name.
         """
         services = {ResilienceService: ResilienceService(), **services}
-        self._bound: dict[str, BoundCommand] = {}
+        self.bound: dict[str, BoundCommand] = {}
         self.tools: dict[str, CommandSpec] = {}
         for command in commands:
-            if command.name in self._bound:
+            if command.name in self.bound:
                 raise TypeError(f"the command {command.name} is declared twice")
-            self._bound[command.name] = _bind(command, services)
+            self.bound[command.name] = _bind(command, services)
             if "mcp" in command.transports:
                 self._add_tool(command)
 
@@ -87,10 +86,10 @@ class HandlerRegistry:
         Raises:
             UnknownCommand: it does not exist; `nearest` is the most similar name.
         """
-        bound = self._bound.get(name)
+        bound = self.bound.get(name)
         if bound is None or (transport and transport not in bound.command.transports):
             name = name[:NAME_MAX]
-            raise UnknownCommand(f"unknown command {name!r}", nearest=nearest(name, self._bound))
+            raise UnknownCommand(f"unknown command {name!r}", nearest=nearest(name, self.bound))
         return bound
 
     def find_tool(self, name: str) -> CommandSpec:
@@ -105,15 +104,11 @@ class HandlerRegistry:
         return self.tools[name]
 
     def is_query(self, name: str) -> bool:
-        return name in self._bound and not self._bound[name].command.changes
-
-    def batch_max(self, name: str) -> int:
-        """Return how many calls of a command one batch can contain."""
-        return self._bound[name].command.batch_max if name in self._bound else BATCH_MAX
+        return name in self.bound and not self.bound[name].command.changes
 
     def all(self) -> list[BoundCommand]:
         """Return every command, sorted by name."""
-        return [self._bound[name] for name in sorted(self._bound)]
+        return [self.bound[name] for name in sorted(self.bound)]
 
 
 def _bind(command: CommandSpec, services: Mapping[type, Any]) -> BoundCommand:

@@ -11,7 +11,7 @@ the request that caused them.
 from __future__ import annotations
 
 from collections import defaultdict, deque
-from functools import partial
+from functools import lru_cache, partial
 from itertools import chain
 from math import ceil
 from random import getrandbits
@@ -55,6 +55,7 @@ class TraceParent(NamedTuple):
     is_sampled: bool
 
 
+@lru_cache(maxsize=1)  # `begin_command` and `Tracer.begin` parse the same text
 def parse_traceparent(text: str) -> TraceParent | None:
     """Parse the header `traceparent` of W3C Trace Context; return None if it is invalid."""
     match = TRACEPARENT.match(text)

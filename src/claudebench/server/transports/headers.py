@@ -95,12 +95,12 @@ def read_metadata(
     Raises:
         InvalidRequest: a header is invalid.
     """
+    if HEADERS.keys().isdisjoint(headers):
+        return in_body
     try:
         found = {name: headers[header].decode() for header, name in HEADERS.items() if header in headers}
     except UnicodeDecodeError:
         raise InvalidRequest("a header is not valid UTF-8") from None
     if "traceparent" in found and not TRACEPARENT.match(found["traceparent"]):
         del found["traceparent"]
-    if not found:
-        return in_body
     return envelope.read_metadata(found | msgspec.to_builtins(in_body), HEADER_LABELS)

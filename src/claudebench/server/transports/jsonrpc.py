@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
+from functools import partial
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
@@ -19,8 +19,9 @@ from claudebench.server.transports.headers import IDEMPOTENCY_KEY, find_caller, 
 from claudebench.server.transports.http import HttpResponse, encode_json, result_headers
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
 
+    from claudebench.core.rpc.dispatcher import Dispatcher
     from claudebench.server.transports.access_policy import CallerAccess, GrantAccess
 
 NO_CONTENT = HttpResponse(204, b"", ())
@@ -28,6 +29,7 @@ NO_HEADERS: Mapping[bytes, bytes] = MappingProxyType({})
 RpcReply = envelope.JsonRpcReply | envelope.JsonRpcErrorReply
 BatchItem = tuple[msgspec.Raw, envelope.JsonRpcRequest | ClaudeBenchError]
 QUERIES_AT_ONCE = 16
+SLICE_CALLS, SLICE_S = 32, 0.05  # a slice whose calls wait gives up its turn after this time
 RESPONSE_BYTES_MAX = 4 * 1_048_576
 
 
@@ -48,7 +50,7 @@ async def answer(body: bytes, grant_access: GrantAccess, headers: Mapping[bytes,
     except ClaudeBenchError as error:
         return _single_response(envelope.make_error_reply(error, envelope.read_id(body)))
     if requests is not None:
-        return await _run_batch(access, requests, headers)
+        return await _run_batch(access, requests, headers, is_checked=_has_valid_text(body))
     message = await _run_request(access, body, _parse_request(body, headers), headers)
     return _single_response(message) if message else NO_CONTENT
 
@@ -62,37 +64,51 @@ def _single_response(message: RpcReply) -> HttpResponse:
     return HttpResponse(200, encode_json(message), result_headers(metadata.position, metadata.age_ms))
 
 
-async def _run_batch(access: CallerAccess, bodies: list[msgspec.Raw], headers: Mapping[bytes, bytes]) -> HttpResponse:
+def _has_valid_text(body: bytes) -> bool:
+    try:
+        envelope.check_text(body)
+    except ClaudeBenchError:
+        return False
+    return True
+
+
+async def _run_batch(
+    access: CallerAccess, bodies: list[msgspec.Raw], headers: Mapping[bytes, bytes], *, is_checked: bool
+) -> HttpResponse:
     """Run the requests in order. If the response is full, the remaining requests are rejected."""
     replies: list[bytes] = []
     size = age_ms = 0
     turn = None
     for chunk in _split_batch(access, bodies, headers):
-        calls = []
+        calls, full = [], size > RESPONSE_BYTES_MAX
         for body, request in chunk:
             turn = BatchTurn(turn)
-            calls.append(_run_in_turn(turn, access, body, request, headers, full=size > RESPONSE_BYTES_MAX))
-        outcomes = await asyncio.gather(*calls, return_exceptions=True)
-        encoded = [
-            reply for item, outcome in zip(chunk, outcomes, strict=True) if (reply := _encode_outcome(item[1], outcome))
-        ]
-        replies += encoded
-        size += sum(map(len, encoded))
-        age_ms = max([age_ms, *map(_find_age_ms, outcomes)])
+            calls.append(partial(_run_request, access, body, request, headers, turn, is_checked=is_checked, full=full))
+        for (_, request), outcome in zip(chunk, await _run_in_slices(access.dispatcher, calls), strict=True):
+            if reply := _encode_outcome(request, outcome):
+                replies.append(reply)
+                size += len(reply)
+            if isinstance(outcome, envelope.JsonRpcReply) and outcome.metadata is not msgspec.UNSET:
+                age_ms = max(age_ms, outcome.metadata.age_ms)
     return HttpResponse(200, b"[" + b",".join(replies) + b"]", result_headers("", age_ms)) if replies else NO_CONTENT
 
 
-async def _run_in_turn(turn: BatchTurn, *arguments: Any, full: bool) -> RpcReply | None:
+async def _run_in_slices(dispatcher: Dispatcher, calls: Sequence[Callable[[], Coroutine[Any, Any, Any]]]) -> list[Any]:
+    """Return the results or exceptions of calls. Each slice after the first takes turns with those of other batches.
+
+    So large batches fill neither the event loop nor the queue of the store, where all other callers would wait.
+    """
+    start = asyncio.get_running_loop().create_task
+    tasks = [start(call()) for call in calls[:SLICE_CALLS]]
     try:
-        return await _run_request(*arguments, turn=turn, full=full)
+        for first in range(SLICE_CALLS, len(calls), SLICE_CALLS):
+            async with dispatcher.batch_slices:
+                tasks += [start(call()) for call in calls[first : first + SLICE_CALLS]]
+                await asyncio.wait(tasks[first:], timeout=SLICE_S)
+        return await asyncio.gather(*tasks, return_exceptions=True)
     finally:
-        turn.end()
-
-
-def _find_age_ms(outcome: object) -> int:
-    """Return the age of a degraded result, else 0."""
-    metadata = outcome.metadata if isinstance(outcome, envelope.JsonRpcReply) else msgspec.UNSET
-    return 0 if metadata is msgspec.UNSET else metadata.age_ms
+        for task in tasks:
+            task.cancel()
 
 
 def _encode_outcome(
@@ -121,17 +137,18 @@ def _split_batch(
     Calls above the `batch_max` of their command are replaced by errors.
     """
     chunk: list[BatchItem] = []
-    queries = 0
-    calls: Counter[str] = Counter()
+    registry, queries = access.dispatcher.registry, 0
+    calls: dict[str, int] = {}
     for body in bodies:
         request = _parse_request(body, headers)
-        if isinstance(request, envelope.JsonRpcRequest):
-            calls[request.method] += 1
-            if calls[request.method] > (batch_max := access.dispatcher.registry.batch_max(request.method)):
-                message = f"a batch can contain {batch_max} calls of {request.method}; send the others in another batch"
+        if isinstance(request, envelope.JsonRpcRequest) and (bound := registry.bound.get(method := request.method)):
+            count = calls[method] = calls.get(method, 0) + 1
+            if count > (batch_max := bound.command.batch_max):
+                message = f"a batch can contain {batch_max} calls of {method}; send the others in another batch"
                 request = LimitReached(message, reason="batch")
+            else:
+                queries += not bound.command.changes
         chunk.append((body, request))
-        queries += isinstance(request, envelope.JsonRpcRequest) and access.dispatcher.is_query(request.method)
         if queries == QUERIES_AT_ONCE:
             yield chunk
             chunk, queries = [], 0
@@ -154,21 +171,27 @@ async def _run_request(
     body: bytes | msgspec.Raw,
     request: envelope.JsonRpcRequest | ClaudeBenchError,
     headers: Mapping[bytes, bytes],
-    *,
     turn: BatchTurn | None = None,
+    *,
+    is_checked: bool = False,
     full: bool = False,
 ) -> RpcReply | None:
+    """Run one request. With `is_checked`, `check_text` has accepted the whole batch."""
     if isinstance(request, ClaudeBenchError):
+        if turn:
+            turn.end()
         return envelope.make_error_reply(request, envelope.read_id(body))
-    reply_to = None if request.id is msgspec.UNSET else request.id
     try:
         if full:
             raise LimitReached("the response to this batch is full; send the remaining requests again", reason="answer")
-        envelope.check_text(bytes(body))
+        if not is_checked:
+            envelope.check_text(bytes(body))
         caller = await find_caller(access, request.method, request.metadata, "jsonrpc", headers)
         caller = replace(caller, turn=turn) if turn else caller
         result = await access.dispatcher.dispatch(request.method, request.params, caller)
-        message: RpcReply = envelope.make_reply(result, reply_to)
+        return None if request.id is msgspec.UNSET else envelope.make_reply(result, request.id)
     except ClaudeBenchError as error:
-        message = envelope.make_error_reply(error, reply_to)
-    return None if request.id is msgspec.UNSET else message
+        return None if request.id is msgspec.UNSET else envelope.make_error_reply(error, request.id)
+    finally:
+        if turn:
+            turn.end()

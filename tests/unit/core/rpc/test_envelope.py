@@ -127,8 +127,15 @@ def test_only_duplicate_keys_are_rejected(pairs: list[tuple[str, int]], colon: s
 
 @pytest.mark.parametrize(
     "body",
-    [b'{"a":1,"\\u0061":2}', b'{"a":{"b":1},"a":{"c":1}}', b'[{"a":1,"a":1}]', b'{"\\"":1,"\\u0022":2}'],
-    ids=["escaped", "objects", "in an array", "quotes"],
+    [
+        b'{"a":1,"\\u0061":2}',
+        b'{"a":{"b":1},"a":{"c":1}}',
+        b'[{"a":1,"a":1}]',
+        b'{"\\"":1,"\\u0022":2}',
+        b'{"a":1,"a":"\\u003a"}',
+        b'{"a":1,"a":"\\u0022:"}',
+    ],
+    ids=["escaped", "objects", "in an array", "quotes", "colon in a value", "quote in a value"],
 )
 def test_duplicate_keys_are_found_if_escaped(body: bytes) -> None:
     """A key and its escaped form are the same key."""
