@@ -112,9 +112,9 @@ class Trial:
         return self._fill("denied", self.options.claims)
 
     def _script_us(self) -> float:
-        """Return the mean time of a script in the store since the last reset: claims, completes, the sweep's ticks."""
+        """Return the mean time of a function in the store since the last reset: claims and completes."""
         lines = self.direct.call("INFO", "commandstats").decode().splitlines()
-        line = next(line for line in lines if line.startswith("cmdstat_evalsha:"))
+        line = next(line for line in lines if line.startswith("cmdstat_fcall:"))
         return float(dict(pair.split("=") for pair in line.partition(":")[2].split(","))["usec_per_call"])
 
     async def _claim(self, client: RawClient, case: Case, expected: list[int]) -> None:

@@ -4,7 +4,7 @@
 
 Two servers on one store. Each round measures, under each strategy, a change, a query and a command that needs no store,
 bare and with the policy directly after each other, so that `ratio` compares neighbouring measurements. The figures are
-medians. CPU is that of both servers and of the store for each call. Store calls are EVALSHA and PUBLISH, bytes those
+medians. CPU is that of both servers and of the store for each call. Store calls are scripts and PUBLISH, bytes those
 that the store received and sent. What idle servers use in the same time is subtracted.
 
 With few `--callers`, each comes near its limit of 100 calls per second, where the hybrid strategy needs a quota from
@@ -142,7 +142,7 @@ class Fleet:
         """Return the CPU time of all processes, and the calls and bytes of the store."""
         stats = parse_info(await self.store.command("INFO", "stats"))
         commands = parse_info(await self.store.command("INFO", "commandstats"))
-        calls = [commands.get(f"cmdstat_{name}", "calls=0,") for name in ("evalsha", "publish")]
+        calls = [commands.get(f"cmdstat_{name}", "calls=0,") for name in ("evalsha", "fcall", "publish")]
         return {
             "server_us": sum(cpu_us(each.process.pid) for each in self.servers),
             "store_us": cpu_us(self.store_pid),

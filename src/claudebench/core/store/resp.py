@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
 import secrets
 from collections import deque
+from contextlib import suppress
 from dataclasses import dataclass
 from time import perf_counter_ns
 from typing import TYPE_CHECKING, Any, Final, cast
@@ -27,7 +29,7 @@ if TYPE_CHECKING:
 
     from claudebench.core.store.idle import IdleState
     from claudebench.core.store.running_clock import RunningClock
-    from claudebench.core.store.script import ScriptText
+    from claudebench.core.store.script import ScriptText, StoreFunction
     from claudebench.core.telemetry.tracing import NoSpan, Span
     from claudebench.errors import Outcome
 
@@ -41,6 +43,9 @@ RECONNECT_FIRST_S: Final = 0.05
 RECONNECT_MAX_S: Final = 0.5  # so that a restarted store is used again within half a second
 CHECK_TIMEOUTS_EVERY_S: Final = 0.05
 SILENCE_S: Final = 0.5  # a reply that takes longer is overdue
+FUNCTION_VERSIONS_KEPT: Final = 4
+# Replies to a call of a script or function that did not start, and that works as EVAL.
+_is_missing = re.compile(r"NOSCRIPT|ERR Function not found$|NOPERM .* the 'fcall' command").match
 _RETRYABLE_ERRORS: Final = (
     "LOADING",
     "BUSY",
@@ -61,6 +66,7 @@ _LOGIN_ERRORS: Final = {
     "ERR AUTH": "it has no password; remove the one in redis_url",
     "ERR Client sent AUTH": "it has no password; remove the one in redis_url",
     "NOPERM": "the user in redis_url lacks a permission",
+    "ERR unknown command": "it has disabled a command",
     "ERR DB index": "the database number in redis_url does not exist",
     "ERR SELECT is not allowed": "it is a cluster, which has only database 0; change redis_url",
 }
@@ -129,6 +135,8 @@ class RespProtocol(StoreSocket):
         self._silent_until_ns = perf_counter_ns()  # before the connection, too
         self._buffer: list[bytes] = []
         self._sent_scripts: set[str] = set()  # their hashes
+        self._functions: dict[ScriptText, str] = {}  # the names of those that are loaded
+        self._loads: dict[ScriptText, asyncio.Task[None]] = {}  # also failed ones, which are not tried again
         self._flush_due = False
         self._writable = True
         self._timeout_handle: asyncio.TimerHandle | None = None
@@ -159,12 +167,28 @@ class RespProtocol(StoreSocket):
         """Call a script. `arguments` are those of EVAL after the text.
 
         The first call sends the text: to load all scripts at once would take 0.15 s of CPU time at each start.
+        Its function is called only after the store has accepted that, so no call waits for it or changes its place.
         """
+        if name := self._functions.get(script):
+            return self.send(("FCALL", name, *arguments), script, arguments, span_id)
+        if script.function and script not in self._loads:
+            self._loads[script] = self.loop.create_task(self._load_function(script, script.function))
         if script.sha in self._sent_scripts:
             return self.send(("EVALSHA", script.sha, *arguments), script, arguments, span_id)
         reply = self.send(("EVAL", script.text, *arguments), script, arguments, span_id)
         self._sent_scripts.add(script.sha)
         return reply
+
+    async def _load_function(self, script: ScriptText, function: StoreFunction) -> None:
+        """Load a function, and delete all versions of it but those that were loaded last."""
+        with suppress(ClaudeBenchError):  # such as a missing permission, or a full memory
+            await self.send(function.load_command())
+            await self.send(("FCALL", function.name, 0))  # it has a permission of its own
+            self._functions[script] = function.name
+            libraries = await self.send(("FUNCTION", "LIST", "LIBRARYNAME", f"{function.family}*"))
+            others = sorted((_loaded_at(each), each[1]) for each in libraries if each[1] != function.name.encode())
+            for _, name in others[: 1 - FUNCTION_VERSIONS_KEPT]:
+                await self.send(("FUNCTION", "DELETE", name))
 
     def send(
         self,
@@ -220,7 +244,7 @@ class RespProtocol(StoreSocket):
             self._transport.write(data)
 
     def _settle(self, call: PendingCall, reply: Any, now: int) -> None:
-        if isinstance(reply, hiredis.ReplyError) and call.script and str(reply).startswith("NOSCRIPT"):
+        if isinstance(reply, hiredis.ReplyError) and call.script and _is_missing(str(reply)):
             self._resend(call, call.script)
             return
         if call.script:
@@ -239,6 +263,8 @@ class RespProtocol(StoreSocket):
             call.future.set_exception(error)
 
     def _resend(self, call: PendingCall, script: ScriptText) -> None:
+        if self._functions.pop(script, None):  # the next call loads it again
+            self._loads.pop(script).cancel()
         self.calls.append(call)
         self._buffer.append(_pack(("EVAL", script.text, *call.eval_arguments)))
         self._flush()
@@ -262,6 +288,8 @@ class RespProtocol(StoreSocket):
     def _close(self) -> None:
         if self._timeout_handle:
             self._timeout_handle.cancel()
+        for load in self._loads.values():
+            load.cancel()
         unsent = len(self._buffer)
         sent = len(self.calls) - unsent
         for index, call in enumerate(self.calls):
@@ -274,6 +302,12 @@ class RespProtocol(StoreSocket):
         self.calls.clear()
         self._buffer.clear()
         super()._close()
+
+
+def _loaded_at(library: list[Any]) -> bytes:
+    """Return the description of the first function in an entry of FUNCTION LIST."""
+    function = library[library.index(b"functions") + 1][0]
+    return function[function.index(b"description") + 1] or b""
 
 
 def _fail(call: PendingCall, error: ClaudeBenchError) -> None:

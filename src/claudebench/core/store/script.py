@@ -11,7 +11,8 @@ include Lua of another domain, and no part of `core` that of any domain.
 Scripts that change data have a second text, `keyed`, for calls with an idempotency key; it includes the part `once`.
 
 Defining a Lua function costs about 0.5 us per call, so unused functions are left out. A part with `when` runs only if
-that condition holds: the parts that it `uses` are included in its block, those that it `needs` before it.
+that condition holds: the parts that it `uses` are included in its block, those that it `needs` before it. A frequent
+script is also a `StoreFunction`, whose functions are defined only once.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from dataclasses import dataclass
 from functools import cache, cached_property
 from hashlib import sha1
 from importlib.resources import files
+from time import time_ns
 from typing import TYPE_CHECKING
 
 from claudebench.core.store.keys import KEYS, Key
@@ -35,6 +37,7 @@ SHARED_PARTS = ("core/store/scripts/lib", "core/ledger", "core/log/scripts/lib",
 IDEMPOTENCY_ARGUMENTS = ["once_key", "fingerprint"]
 _HEADER = re.compile(r"^-- (\w+)(?:: | {2})(.*)$")
 _DEFINITION = re.compile(r"local (?:function (?P<function>\w+)|(?P<variables>\w+(?:, \w+)*))")
+_CONSTANTS = re.compile(r"local [\w, ]+ = (?:(?:-?\d+|'[^']*')(?:, )?)+(?: --.*)?")
 _KEY = re.compile(r"k_(?<!\wk_)(\w+)(?:\(([^()]*)\))?")  # begins with text, which is searched 20 times faster than \b
 _VARIABLE = re.compile(r"""'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|--.*|\.\.\.?|[.:]\w+|(\w+)""")  # not in texts or fields
 _FORBIDDEN = re.compile(r"redis\.p?call\(\s*['\"]((?i:KEYS|\w*SCAN|EVAL\w*|FLUSH\w*))")
@@ -108,11 +111,65 @@ class LuaSource:
             raise ScriptError(f"{self.name}.lua: {match[0]} must have the parts of {key.tail}") from None
 
 
+class StoreFunction:
+    """A script as a library with one function, for FCALL. Both have the `name`: `family` and a hash of the code.
+
+    The parts define their Lua functions when the library is loaded, so the variables that these use belong to the
+    library. Each call assigns all of them before it can read one, and so sees nothing of an earlier call.
+    Without a key, the function only returns 1.
+    """
+
+    def __init__(self, title: str, chunks: list[LuaChunk], flags: list[str]) -> None:
+        """`chunks` are those of the script, the last of which is its body.
+
+        Raises:
+            ScriptError: a name is defined twice. The second definition would receive the assignments of both.
+        """
+        names = [name for chunk in chunks for name in chunk.names]
+        if len(names) > len(set(names)):
+            raise ScriptError(f"{title} and its parts define {max(names, key=names.count)} twice; rename one")
+        once, constants, each_call = ["local KEYS, ARGV"], list[str](), list[str]()
+        for chunk in chunks:
+            declaration = f"local {', '.join(chunk.names)}"
+            if not chunk.names:
+                each_call.append(chunk.text)
+            elif chunk.text.startswith("local function "):
+                once.append(chunk.text)
+            else:
+                once.append(declaration)
+                rest = chunk.text.removeprefix(declaration)
+                assignment = ", ".join(chunk.names) + (rest if rest.lstrip(" ").startswith("=") else f" = nil{rest}")
+                # Apart, because a Lua function can use only 60 variables from outside.
+                (constants if _CONSTANTS.fullmatch(chunk.text) else each_call).append(assignment)
+        begin = ["if not keys[1] then return 1 end", "KEYS, ARGV = keys, arguments", "set_constants()"]
+        self._code = "\n".join(
+            [
+                *once,
+                *("local function set_constants()", *constants, "end"),
+                *("local function run_script(keys, arguments)", *begin, *each_call, "end"),
+                f"local flags = {{{', '.join(map(repr, flags))}}}",
+            ]
+        )
+        self.family = f"claudebench_{title.replace('.', '_')}_v"
+        self.name = self.family + sha1(self._code.encode(), usedforsecurity=False).hexdigest()
+
+    def load_command(self) -> tuple[str, ...]:
+        """Return the command that loads the library. The description of its function is the time in nanoseconds."""
+        fields = f"function_name = '{self.name}', callback = run_script, flags = flags, description = '{time_ns()}'"
+        return (
+            "FUNCTION",
+            "LOAD",
+            "REPLACE",
+            f"#!lua name={self.name}\n{self._code}\nredis.register_function{{{fields}}}",
+        )
+
+
 class ScriptText:
     """The text of a script as it is sent to the store, with its hash. `is_keyed` is for the text `keyed`."""
 
     def __init__(self, text: str, latency: Histogram, *, is_keyed: bool = False, title: str = "script") -> None:
         self.text = text
+        self.function: StoreFunction | None = None
         self.title = title
         self.latency = latency
         self.is_keyed = is_keyed
@@ -137,17 +194,20 @@ class LuaScript:
     """
 
     is_confirmed = True
+    is_frequent = False
 
-    def __init__(self, package: str, name: str, *, is_confirmed: bool = True) -> None:
+    def __init__(self, package: str, name: str, *, is_confirmed: bool = True, is_frequent: bool = False) -> None:
         """Load `scripts/<name>.lua` of `package`.
 
         Without `is_confirmed`, its changes never wait for replicas. That is for what each tool call of an agent writes.
+        With `is_frequent`, its texts have a `function`. That is for scripts that write and include many parts: the
+        store counts each call of a function as a write, and keeps its code with the data.
 
         Raises:
             ScriptError: the file is invalid.
         """
         text = (_scripts_folder(package) / f"{name}.lua").read_text(encoding="utf-8")
-        self.is_confirmed = is_confirmed
+        self.is_confirmed, self.is_frequent = is_confirmed, is_frequent
         own_parts = "/".join([*package.split(".")[1:3], "scripts/lib"])
         self._load(package.rpartition(".")[2], LuaSource(name, text), own_parts)
 
@@ -179,14 +239,19 @@ class LuaScript:
 
     @cached_property
     def plain(self) -> ScriptText:
-        return ScriptText(_assemble(self._source, self._own_parts), self.latency, title=self.title)
+        return self._make_text(is_keyed=False)
 
     @cached_property
     def keyed(self) -> ScriptText | None:
-        if not self.changes:
-            return None
-        text = _assemble(self._source, self._own_parts, keyed=True)
-        return ScriptText(text, self.latency, is_keyed=True, title=self.title)
+        return self._make_text(is_keyed=True) if self.changes else None
+
+    def _make_text(self, *, is_keyed: bool) -> ScriptText:
+        chunks, flags = _assemble(self._source, self._own_parts, keyed=is_keyed), self._source.header_words("flags")
+        shebang = f"#!lua flags={','.join(flags)}\n" if flags else ""
+        text = ScriptText(shebang + _join(chunks), self.latency, is_keyed=is_keyed, title=self.title)
+        if self.is_frequent:
+            text.function = StoreFunction(f"{self.title}.keyed" if is_keyed else self.title, chunks, flags)
+        return text
 
     @property
     def text(self) -> str:
@@ -269,8 +334,8 @@ def _include_parts(names: list[str], own_parts: str, defined: set[str]) -> list[
 
 @cache  # most scripts have the same blocks
 def _conditional_block(part: LuaSource, folder: str, defined: frozenset[str]) -> LuaChunk:
-    block, _ = _join_used([*_include_parts(part.header_words("uses"), folder, set(defined)), *part.chunks])
-    return LuaChunk([], f"if {part.header['when']} then\n{block}\nend")
+    block, _ = _drop_unused([*_include_parts(part.header_words("uses"), folder, set(defined)), *part.chunks])
+    return LuaChunk([], f"if {part.header['when']} then\n{_join(block)}\nend")
 
 
 @cache
@@ -278,29 +343,31 @@ def _identifiers(text: str) -> frozenset[str]:
     return frozenset(_VARIABLE.findall(text))
 
 
-def _join_used(chunks: list[LuaChunk]) -> tuple[str, set[str]]:
-    """Join the chunks without unused definitions; return the text and the identifiers in it."""
-    texts: list[str] = []
+def _join(chunks: list[LuaChunk]) -> str:
+    return "\n".join(chunk.text for chunk in chunks)
+
+
+def _drop_unused(chunks: list[LuaChunk]) -> tuple[list[LuaChunk], set[str]]:
+    """Return the chunks without unused definitions, and the identifiers in them."""
+    kept: list[LuaChunk] = []
     used: set[str] = set()
     for chunk in reversed(chunks):
         if not chunk.names or not used.isdisjoint(chunk.names):
-            texts.append(chunk.text)
+            kept.append(chunk)
             used |= _identifiers(chunk.text)
-    return "\n".join(reversed(texts)), used
+    return kept[::-1], used
 
 
-def _assemble(source: LuaSource, own_parts: str, *, keyed: bool = False) -> str:
+def _assemble(source: LuaSource, own_parts: str, *, keyed: bool) -> list[LuaChunk]:
     arguments = [word for word in source.header_words("ARGV") if word != "..."]
     arguments += IDEMPOTENCY_ARGUMENTS if keyed else []
     values = ", ".join(f"ARGV[{number}]" for number in range(1, len(arguments) + 1))
     head = ["local K = KEYS[1]", *([f"local {', '.join(arguments)} = {values}"] if arguments else [])]
     parts = _include_parts([*source.header_words("uses"), *(["once"] if keyed else [])], own_parts, set())
-    text, used = _join_used([*parts, LuaChunk([], _wrap_idempotent(source.body) if keyed else source.body)])
+    chunks, used = _drop_unused([*parts, LuaChunk([], _wrap_idempotent(source.body) if keyed else source.body)])
     if unused := [name for name in arguments if name not in used and name != "given_ms"]:
         raise ScriptError(f"{source.name}.lua does not use its argument {unused[0]}")
-    flags = source.header_words("flags")
-    shebang = f"#!lua flags={','.join(flags)}\n" if flags else ""
-    return shebang + "\n".join([*head, text])
+    return [*(LuaChunk(_defined_names(line), line) for line in head), *chunks]
 
 
 def _wrap_idempotent(body: str) -> str:

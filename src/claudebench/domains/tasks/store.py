@@ -27,12 +27,12 @@ if TYPE_CHECKING:
     from claudebench.core.store.workspaces import Workspaces
     from claudebench.domains.tasks.stored_task import TaskToCreate
 
-CREATE = LuaScript(__package__, "create")
-CLAIM = LuaScript(__package__, "claim")
+CREATE = LuaScript(__package__, "create", is_frequent=True)
+CLAIM = LuaScript(__package__, "claim", is_frequent=True)
 WAITING = LuaScript(__package__, "waiting")
 ASSIGN = LuaScript(__package__, "assign")
 RENEW = LuaScript(__package__, "renew", is_confirmed=False)  # a missing replica must not cost workers their tasks
-COMPLETE = LuaScript(__package__, "complete")
+COMPLETE = LuaScript(__package__, "complete", is_frequent=True)
 FAIL = LuaScript(__package__, "fail")
 RELEASE = LuaScript(__package__, "release")
 UNASSIGN = LuaScript(__package__, "unassign")

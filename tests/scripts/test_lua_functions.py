@@ -1,0 +1,120 @@
+"""Frequent scripts as functions of the store: loading, versions, state between calls, and the way back to EVALSHA."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING
+
+import pytest
+from tests.scripts.script_ledger import Ledger
+
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection, parse_info
+from claudebench.core.store.resp import FUNCTION_VERSIONS_KEPT
+from claudebench.core.store.script import LuaChunk, ScriptError, StoreFunction
+from claudebench.domains.tasks.store import CREATE
+from claudebench.server.app import SCRIPTS
+from claudebench.testing import eventually
+
+if TYPE_CHECKING:
+    from claudebench.core.store.script import LuaScript
+
+
+def function_of(script: LuaScript) -> StoreFunction:
+    assert script.plain.function
+    return script.plain.function
+
+
+async def count_calls(connection: Connection, command: str) -> int:
+    """Return how often the store has run a command."""
+    line = parse_info(await connection.command("INFO", "commandstats")).get(f"cmdstat_{command}", "calls=0,")
+    return int(line.partition(",")[0].removeprefix("calls="))
+
+
+async def create_until_fcall(ledger: Ledger) -> None:
+    """Create tasks until that takes neither EVAL nor EVALSHA."""
+
+    async def count_scripts() -> int:
+        return await count_calls(ledger.connection, "eval") + await count_calls(ledger.connection, "evalsha")
+
+    async def is_function() -> bool:
+        before = await count_scripts()
+        await ledger.create()
+        return await count_scripts() == before
+
+    await eventually(is_function)
+
+
+async def test_the_store_accepts_every_function(connection: Connection) -> None:
+    """Each text of a frequent script is a valid library, and has a family of its own."""
+    functions = [text.function for script in SCRIPTS for text in script.texts if text.function]
+    for function in functions:
+        await connection.command(*function.load_command())
+        assert await connection.command("FCALL", function.name, 0) == 1
+        assert [each for each in functions if each.name.startswith(function.family)] == [function]
+
+
+async def test_a_call_sees_nothing_of_the_one_before(connection: Connection) -> None:
+    """Each kind of variable has its first value again, also after a call that changed it and then failed."""
+    lines = ["local LIMIT, NAME = 1, 'a' -- constants", "local unset, too", "local seen = {}", "local late\ndo\nend"]
+    chunks = [
+        LuaChunk(names, line)
+        for names, line in zip((["LIMIT", "NAME"], ["unset", "too"], ["seen"], ["late"]), lines, strict=True)
+    ]
+    change = "local function change() LIMIT, NAME, unset, too, late, seen[1] = 2, 'b', 2, 2, 2, 2 end"
+    body = "local reply = {LIMIT, NAME, unset or 0, too or 0, late or 0, #seen} change() assert(ARGV[1]) return reply"
+    function = StoreFunction("test.state", [*chunks, LuaChunk(["change"], change), LuaChunk([], body)], [])
+    await connection.command(*function.load_command())
+
+    calls = [connection.command("FCALL", function.name, 1, "k", *each) for each in (["ok"], ["ok"], [], ["ok"])]
+    first, second, failed, last = await asyncio.gather(*calls, return_exceptions=True)
+
+    assert first == second == last == [1, b"a", 0, 0, 0, 0]
+    assert isinstance(failed, Exception)
+    with pytest.raises(ScriptError, match="define late twice"):
+        StoreFunction("test.state", [*chunks, chunks[-1]], [])
+
+
+async def test_a_deleted_function_is_loaded_again(ledger: Ledger) -> None:
+    """After FUNCTION FLUSH, each call on its way runs once, and later calls use the function again."""
+    await create_until_fcall(ledger)
+    last = await ledger.create()
+
+    await ledger.connection.command("FUNCTION", "FLUSH")
+
+    assert await asyncio.gather(*(ledger.create() for _ in range(20))) == list(range(last + 1, last + 21))
+    await create_until_fcall(ledger)
+
+
+async def test_only_the_latest_versions_are_kept(ledger: Ledger) -> None:
+    """A load deletes the versions of its script that were loaded longest ago, and no other library."""
+    connection, own = ledger.connection, function_of(CREATE)
+    await connection.command("FUNCTION", "FLUSH")
+    foreign = StoreFunction("tasks.create.keyed", [LuaChunk([], "return 0")], [])
+    former = [StoreFunction("tasks.create", [LuaChunk([], f"return {n}")], []) for n in range(8)]
+    for each in (foreign, *former):
+        await connection.command(*each.load_command())
+    kept = {each.name.encode() for each in (foreign, own, *former[1 - FUNCTION_VERSIONS_KEPT :])}
+
+    async def is_cleaned() -> bool:
+        return {each[1] for each in await connection.command("FUNCTION", "LIST")} == kept
+
+    await ledger.create()
+    await eventually(is_cleaned)
+
+
+@pytest.mark.parametrize("rule", ["-function", "-fcall"])
+async def test_a_user_without_functions_sends_scripts(ledger: Ledger, store_socket: str, rule: str) -> None:
+    """Calls succeed in their order if a permission is withdrawn, or is missing from the start."""
+    admin = ledger.connection
+    await admin.command("ACL", "SETUSER", "app", "reset", "on", ">secret", "~*", "&*", "+@all")
+    connection = Connection(StoreAddress(socket=store_socket, username="app", password="secret"))
+    limited = Ledger(connection, ledger.workspace)
+    for is_withdrawn in (True, False):
+        await connection.open()
+        if is_withdrawn:
+            await create_until_fcall(limited)
+            await admin.command("ACL", "SETUSER", "app", rule)
+        numbers = [n for _ in range(6) for n in await asyncio.gather(limited.create(), limited.create())]
+        await connection.close()
+        assert numbers == list(range(numbers[0], numbers[0] + 12))
