@@ -20,8 +20,9 @@ local function first_allowed(sig, i)
 end
 
 local function first_claimable(sig, i)
-  local head = first_allowed(sig, i)
-  for _, n in ipairs(redis.call('ZRANGE', k_denied(sig, i), 0, DENIED_CHECKED_MAX - 1)) do
+  local denied = redis.call('ZRANGE', k_denied(sig, i), 0, DENIED_CHECKED_MAX - 1)
+  local head = denied[1] and first_allowed(sig, i) or redis.call('ZRANGE', k_ready(sig), 0, 0, 'WITHSCORES')
+  for _, n in ipairs(denied) do
     local t = load_task(n)
     if not is_denied(t, i) and (not head[1] or rank(t) < tonumber(head[2])) then return {n, rank(t)} end
   end

@@ -32,7 +32,10 @@ local function set_delay(new, options)
 end
 
 local function new_task(new, aging_setting)
-  redis.call('HSETNX', k_meta, 'aging', aging_setting)
+  if not read_settings()[1] then
+    redis.call('HSET', k_meta, 'aging', aging_setting)
+    settings[1] = aging_setting
+  end
   local t = {n = redis.call('HINCRBY', k_meta, 'seq', 1), was = false, status = 'pending', priority = new.priority,
     owner = '', epoch = 0, attempts = 0, max_attempts = new.max_attempts, sig = new.sig, lease_ms = 0,
     ready_ms = now_ms, created_ms = now_ms, finished_ms = 0, was_released = false, dead = false, deny = {},

@@ -15,7 +15,7 @@ end
 local function remove_hold(t)
   if t.owner ~= '' then
     redis.call('ZREM', k_held(t.owner), t.n)
-    redis.call('ZREM', k_reserved(t.owner), t.n)
+    if t.was == 'pending' then redis.call('ZREM', k_reserved(t.owner), t.n) end
   end
   unmark_placed(t)
   if t.lease_ms > 0 or t.options.limit_ms then redis.call('ZREM', k_lease, t.n) end

@@ -44,18 +44,18 @@ local function deny_for(t, i)
 end
 
 -- Checks the roles, the task types and the capacity of an instance.
--- Defines capabilities(i) -> {roles, has, has_types, capacity, offline} or nil, covers(limits, sig),
+-- Defines capabilities(i) -> {roles, has, has_types, capacity, offline, dead_after_ms} or nil, covers(limits, sig),
 -- not_covered(limits, sig) -> error or nil, and has_room(i, limits). A task type is a role that begins with `@`, and
 -- the first one in `sig`. An instance with types gets only tasks of these types, one without gets only tasks without a
 -- type.
 local AT = 64
 local function capabilities(i)
-  local record = redis.call('HMGET', k_inst(i), 'roles', 'capacity', 'offline')
+  local record = redis.call('HMGET', k_inst(i), 'roles', 'capacity', 'offline', 'deadAfterMs')
   if not record[1] then return nil end
   local has = {}
   for role in string.gmatch(record[1], '[^,]+') do has[role] = true end
   return {roles = record[1], has = has, has_types = string.find(record[1], ',@', 1, true) ~= nil,
-    capacity = tonumber(record[2]), offline = record[3]}
+    capacity = tonumber(record[2]), offline = record[3], dead_after_ms = record[4]}
 end
 
 local function covers(limits, sig)

@@ -21,19 +21,19 @@ end
 -- tasks of one ms by number. It stays below 2^53 until 2109.
 local function priority_rank(t) return (100 - t.priority) * 70368744177664 + t.n end
 local settings
-local function read_settings() return settings or redis.call('HMGET', k_meta, 'aging', 'floor') end
+local function read_settings()
+  settings = settings or redis.call('HMGET', k_meta, 'aging', 'floor')
+  return settings
+end
+
 local function rank(t)
-  settings = read_settings()
-  local aging = tonumber(settings[1] or 0)
+  local aging = tonumber(read_settings()[1] or 0)
   if aging == 0 then return priority_rank(t) end
   return math.floor(t.queued_ms + (100 - t.priority) * 60000 / aging) * 2048 + t.n % 2048
 end
 
 -- Defines next_epoch(t). After a loss, the floor puts it above the epochs that the store may have forgotten.
-local function next_epoch(t)
-  settings = read_settings()
-  return math.max(t.epoch + 1, tonumber(settings[2] or 0))
-end
+local function next_epoch(t) return math.max(t.epoch + 1, tonumber(read_settings()[2] or 0)) end
 
 -- Reads and writes the mutable fields of a task.
 -- Defines load_task(n) -> t or nil, store_task(t, field, value, ...) -> packed row, list_task(t), unlist(t, status),

@@ -3,7 +3,7 @@
 --
 -- flags  allow-oom
 -- uses  presence sweep claiming queue refuse
--- KEYS  task alive session sigs placed wake inst
+-- KEYS  task session sigs placed wake inst
 -- ARGV  given_ms actor meta claims_max lease_ms halted
 -- Returns {position, deadline_ms, n, row, doc, text, metadata, description, arguments, n, ...}; the position is '' if
 -- there was no task. It claims no further task when the reply has BYTES_MAX bytes. If agents are halted, `halted` is
@@ -17,7 +17,7 @@ if halted ~= '' then
   return refuse(CONFLICT, halted .. '; no task can be claimed until `claudebench resume`', 'reason', 'halted')
 end
 
-local deadline_ms = tonumber(redis.call('ZSCORE', k_alive, actor))
+local deadline_ms = now_ms + limits.dead_after_ms -- as `presence` has just set it
 if lease_ms ~= '' then deadline_ms = math.min(deadline_ms, now_ms + lease_ms) end
 local reply, bytes, strategy = {'', deadline_ms}, 0, scheduler()
 local is_assigned = strategy ~= 'distributed' and redis.call('EXISTS', k_session(actor)) == 0
@@ -33,9 +33,8 @@ for count = 1, tonumber(claims_max) do
   local row = store_task(t)
   reply[1] = emit('task.claimed', 't-' .. t.n, '{' .. task_members(t) .. '}')
   local fields = redis.call('HMGET', k_task(t.n), 'doc', 'text', 'metadata', 'description', 'arguments')
-  for _, value in ipairs({t.n, row, unpack(fields)}) do
-    reply[#reply + 1], bytes = value, bytes + #tostring(value)
-  end
+  reply[#reply + 1] = t.n
+  for _, value in ipairs({row, unpack(fields)}) do reply[#reply + 1], bytes = value, bytes + #(value or '') end
 end
 reply.is_repeatable = reply[1] == ''
 return reply
