@@ -50,7 +50,6 @@ if TYPE_CHECKING:
     from claudebench.core.store.origin import Origin
     from claudebench.core.store.resp import Argument, CommandArguments
     from claudebench.core.store.script import LuaScript, ScriptText
-    from claudebench.core.store.script_check import ScriptCheck
 
 log = logging.getLogger("claudebench.core.store")
 
@@ -273,28 +272,20 @@ class Connection:
             raise LimitReached("the disk of the store is nearly full; free some space", reason="disk")
         if workspace not in self.checked and (script.changes or workspace == "_") and self.is_up:
             self.witness.check(self, workspace)  # ahead of each call, until the store has accepted one
-        if self.has_checks and (check := SCRIPT_CHECK.get()):
-            return self._run_checked(check, text, workspace, arguments, span_id)
-        return self._send(text, workspace, arguments, span_id)
-
-    def _run_checked(
-        self, check: ScriptCheck, text: ScriptText, workspace: str, arguments: CommandArguments, span_id: int
-    ) -> asyncio.Future[Any]:
-        is_due = check.is_due(workspace)
-        if is_due:
+        check = SCRIPT_CHECK.get() if self.has_checks else None
+        if check and not check.is_due(workspace):
+            check = None
+        if check:
             text, arguments = text.after(check.script), (*arguments, *check.arguments)
-        reply = self._send(text, workspace, arguments, span_id)
-        if is_due:
-            check.reply = reply
-        return reply
-
-    def _send(self, text: ScriptText, workspace: str, arguments: CommandArguments, span_id: int) -> asyncio.Future[Any]:
         try:
             protocol = self._usable_protocol()
         except Unavailable as error:
             begin_span("script", text.title, span_id).end(error.code)
             raise
-        return protocol.run(text, (1, prefix(workspace), *arguments), span_id)
+        reply = protocol.run(text, (1, prefix(workspace), *arguments), span_id)
+        if check:
+            check.reply = reply
+        return reply
 
     async def add_scripts(self, scripts: Sequence[LuaScript]) -> None:
         """Load further scripts.

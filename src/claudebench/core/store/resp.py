@@ -244,14 +244,17 @@ class RespProtocol(StoreSocket):
             self._transport.write(data)
 
     def _settle(self, call: PendingCall, reply: Any, now: int) -> None:
-        if isinstance(reply, hiredis.ReplyError) and call.script and _is_missing(str(reply)):
-            self._resend(call, call.script)
-            return
+        error = None
+        if isinstance(reply, hiredis.ReplyError):
+            if call.script and _is_missing(str(reply)):
+                self._resend(call, call.script)
+                return
+            self._on_error_reply(str(reply))
+            error = _engine_error(str(reply))
+        elif type(reply) is list and reply and type(reply[0]) is int and reply[0] < 0:
+            error = _script_error(reply)
         if call.script:
             call.script.latency.record((now - call.started_ns) // 1000)
-        if isinstance(reply, hiredis.ReplyError):
-            self._on_error_reply(str(reply))
-        error = _reply_error(reply)
         if self._silent_since_ns:
             call.span.add_wait("silent store", max(self._silent_since_ns, call.started_ns), now)
         call.span.end(error.code if error else 0)
@@ -313,14 +316,6 @@ def _loaded_at(library: list[Any]) -> bytes:
 def _fail(call: PendingCall, error: ClaudeBenchError) -> None:
     if not call.future.done():
         call.future.set_exception(error)
-
-
-def _reply_error(reply: Any) -> ClaudeBenchError | None:
-    if isinstance(reply, hiredis.ReplyError):
-        return _engine_error(str(reply))
-    if type(reply) is list and reply and type(reply[0]) is int and reply[0] < 0:
-        return _script_error(reply)
-    return None
 
 
 def _script_error(reply: list[Any]) -> ClaudeBenchError:

@@ -15,6 +15,7 @@ def _format_second(seconds: int) -> str:
     return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%S")
 
 
+@lru_cache(maxsize=256)  # replies under load share few milliseconds
 def iso(ms: int) -> str:
     """Format milliseconds since 1970 as `2026-01-31T12:00:00.000Z`."""
     seconds, rest = divmod(ms, 1000)
