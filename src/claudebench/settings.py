@@ -76,6 +76,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         "127.0.0.1"
     )
     port: Annotated[int, Meta(ge=0, le=65_535, description="port to listen on; 0 selects a free port")] = 7420
+    processes: Annotated[int, Meta(ge=1, le=64, description="processes that run commands, one for each core")] = 1
     advertise: Annotated[
         Annotated[str, Meta(pattern=r"^https?://[^\s/]+\S*\Z")] | None,
         Meta(description="URL at which other machines reach this server; default: its own address"),

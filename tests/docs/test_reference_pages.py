@@ -42,7 +42,12 @@ PAGES = {
 def test_settings_page() -> None:
     """The settings page has each option of `up`, and no path of the machine that generated it."""
     text = (ROOT / "docs" / "reference" / "settings.md").read_text(encoding="utf-8")
-    options = {each.opts[0] for each in app.load_all().commands["up"].params} - {"--json", "--detach", "--detached"}
+    options = {each.opts[0] for each in app.load_all().commands["up"].params} - {
+        "--json",
+        "--detach",
+        "--detached",
+        "--child",
+    }
 
     assert [each for each in options if f"| `{each}` |" not in text] == []
     assert "`/" not in text

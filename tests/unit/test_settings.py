@@ -180,7 +180,7 @@ def test_an_error_names_the_source(folder: Path, monkeypatch: pytest.MonkeyPatch
 def test_options_have_the_names_of_settings() -> None:
     """Each option of `claudebench up` has the name of its setting."""
     options = app.load_all().commands["up"].params
-    named = {each.name: each.opts[0] for each in options if each.name not in {"json", "detach", "detached"}}
+    named = {each.name: each.opts[0] for each in options if each.name not in {"json", "detach", "detached", "child"}}
     assert named.keys() <= FIELDS.keys()
     assert all(option == f"--{name.replace('_', '-')}" for name, option in named.items())
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, cast
 
 from claudebench import __version__
 from claudebench.backup.before_update import reversible_start
-from claudebench.core.background import Background
+from claudebench.core.background import Background, every
 from claudebench.core.cluster.consensus import ConsensusEngine
 from claudebench.core.cluster.halts import Halts
 from claudebench.core.cluster.servers import Servers
@@ -66,6 +66,7 @@ if TYPE_CHECKING:
     from claudebench.core.telemetry.span_export import SpanExport
     from claudebench.domains.apps.loader import LoadedApps
     from claudebench.domains.system.model import Health
+    from claudebench.server.processes import ChildSpec
     from claudebench.server.transports.access_policy import ServerTokens
     from claudebench.settings import Settings
 
@@ -97,6 +98,7 @@ COMMANDS = tuple(command for domain in ALL for command in domain.commands)
 SCRIPTS = tuple(script for domain in ALL for script in domain.scripts)
 EVENTS = tuple(event for domain in ALL for event in domain.events)
 CATALOGUE = Catalogue(EVENTS)
+MAIN_LOOPS = frozenset({"notices", "probes"})  # a server shows a notice once, and has one URL
 COMMAND_DOCS = {name: docs for domain in ALL for name, docs in domain.examples.items()}
 
 
@@ -112,9 +114,10 @@ class App:
     backlog: BacklogMonitor
     span_export: SpanExport | None = None
 
-    def __init__(self, settings: Settings, given_ms: Callable[[], str] = str) -> None:
-        """`given_ms` returns the time for a test store ('' in production)."""
-        self.settings = settings
+    def __init__(self, settings: Settings, given_ms: Callable[[], str] = str, child: ChildSpec | None = None) -> None:
+        """`given_ms` returns the time for a test store ('' in production). `child` is None in the main process."""
+        self.settings, self.child = settings, child
+        self.owns_store = not (settings.redis_url or child)
         self.build = running_build()
         self.ready = False
         self.tokens: ServerTokens | None = None
@@ -152,13 +155,13 @@ class App:
 
     def save_url(self, url: str) -> None:
         """Publish the URL of this server: in its data directory, and to the other servers of the store."""
-        if not self.settings.redis_url:
+        if self.owns_store:
             self.data_dir.update_lock_file(url=url, build=self.build, package=str(PACKAGE))
         self.services[Servers].url = self.settings.advertise or url
 
     def withdraw_url(self) -> None:
         """Stop counting as ready, so that hooks wait for the next server instead of denying their calls."""
-        if not self.settings.redis_url:
+        if self.owns_store:
             with suppress(OSError):
                 self.data_dir.update_lock_file(url=None)
 
@@ -188,14 +191,14 @@ class App:
 
     async def _start(self) -> None:
         settings = self.settings
-        store = self.store = ServerStore(settings, self.data_dir)
+        store = self.store = ServerStore(settings, self.data_dir, self.child)
         database = DatabaseAddress.from_settings(
             settings.database_url, self.data_dir.path, embedded=not settings.redis_url
         )
         apps = load_apps(settings.app, {command.name for command in COMMANDS}, is_hook)
-        self.tokens = open_data_dir(settings, self.data_dir, self._closing)
+        self.tokens = open_data_dir(self.data_dir, self._closing, lock=self.owns_store)
         closing = await self._closing.enter_async_context(AsyncExitStack())  # stops all but the lock of the directory
-        async with nullcontext() if settings.redis_url else reversible_start(self.data_dir, closing):
+        async with reversible_start(self.data_dir, closing) if self.owns_store else nullcontext():
             await self._start_services(store, database, apps, closing)
 
     async def _start_services(
@@ -211,9 +214,9 @@ class App:
         self.span_export = start_export(self.tracer, name, __version__, settings.otlp_endpoint)
         if self.span_export:
             closing.push_async_callback(asyncio.to_thread, self.span_export.stop)
-        await self.services[DeliveryPause].start(None if settings.redis_url else self.data_dir.path)
+        await self.services[DeliveryPause].start(self.data_dir.path if self.owns_store else None)
         projections = [domain.projection(store.connection) for domain in DOMAINS if domain.projection]
-        self.record = ServerRecord(self.services, database, projections)
+        self.record = ServerRecord(self.services, database, projections, may_project=not self.child)
         closing.push_async_callback(self.record.close)
         await self.record.reconcile_store()
         if self.tokens and settings.redis_url and (settings.token or settings.allowed_hosts):  # others can reach it
@@ -224,12 +227,12 @@ class App:
         background.start({"witness": witness.run})
         self._run(background)
         await self.services[Halts].start(store.halts_file)
-        if not settings.redis_url:  # the directory is locked, so another server in the list was killed
+        if self.owns_store:  # the directory is locked, so another server in the list was killed
             await self.services[Servers].forget_others()
         await self.services[ConsensusEngine].check()  # a server that started at the same time has not seen this one
 
     def _compose(self, store: ServerStore, apps: LoadedApps) -> None:
-        catalogue, process = Catalogue((*EVENTS, *apps.events)), secrets.token_hex(8)
+        catalogue, process = Catalogue((*EVENTS, *apps.events)), self.child.name if self.child else secrets.token_hex(8)
         server = self.services = Services(
             self.settings, store.connection, store.blocking, catalogue, process, self._given_ms
         )
@@ -298,7 +301,10 @@ class App:
         record = self.record
         background.start({"record process": record.offload, "projector": record.run, "record retention": record.expire})
         for domain in ALL:
-            background.start(domain.background(self.services))
+            loops = domain.background(self.services)
+            background.start({name: loop for name, loop in loops.items() if not (self.child and name in MAIN_LOOPS)})
+        if self.child and not self.settings.redis_url:
+            background.start({"disk": partial(every, 1.0, partial(asyncio.to_thread, self.store.reserve.check))})
         background.start(
             {
                 "event loop": partial(self.event_loop.run, lambda: self.store.connection.idle.is_idle),

@@ -229,7 +229,7 @@ class RequestRouter:
         if path == "/metrics":
             from claudebench.server.metrics import prometheus  # noqa: PLC0415 - imports psutil on first use
 
-            return prometheus.answer(app, {"http": self.http_connections, "stream": self._connections})
+            return await prometheus.answer(app, {"http": self.http_connections, "stream": self._connections})
         if path == "/openrpc.json":
             return await asyncio.to_thread(rest.document, app.api, request.headers)  # the first time takes 0.1 s of CPU
         if path in POST_PATHS or path.startswith(HOOKS_PREFIX) or _is_command(app, path):

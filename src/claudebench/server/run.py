@@ -28,6 +28,7 @@ from claudebench.errors import SettingsError
 from claudebench.guard.secrets.redaction import masked
 from claudebench.machine.build import running_build
 from claudebench.server.app import App
+from claudebench.server.processes import ProcessGroup, read_child_spec
 from claudebench.server.router import RequestRouter
 from claudebench.server.transports.connections import HOOK_RESERVE
 from claudebench.server.transports.http_server import BACKLOG, HttpServer
@@ -73,8 +74,9 @@ class LogStream:
 
     def _limit_file(self, path: Path) -> None:
         with self._lock:
-            if os.fstat(sys.stderr.fileno()).st_size > FILE_BYTES_MAX:
-                path.replace(f"{path}.1")
+            if (own := os.fstat(sys.stderr.fileno())).st_size > FILE_BYTES_MAX:
+                if os.path.samestat(own, path.stat()):  # else another process of the server has renamed it
+                    path.replace(f"{path}.1")
                 _redirect_to(path)
 
 
@@ -86,7 +88,9 @@ def _redirect_to(path: Path) -> None:
     os.close(fd)
 
 
-def run(settings: Settings, *, json: bool, on_ready: Callback = lambda: None, on_stop: Callback = lambda: None) -> None:
+def run(
+    given: Settings | None, *, json: bool, on_ready: Callback = lambda: None, on_stop: Callback = lambda: None
+) -> None:
     """Serve until SIGINT, SIGTERM or SIGHUP, then drain and return. `on_stop` is called at the first two.
 
     Raises:
@@ -94,12 +98,14 @@ def run(settings: Settings, *, json: bool, on_ready: Callback = lambda: None, on
     """
     os.umask(0o077)  # commands and their output, which can contain secrets, are in most files
     _freeze_imports()
+    settings, child = (given, None) if given else read_child_spec()  # a child of `--processes` is given none
     log = LogStream()
     _configure_logs(log, to_terminal=sys.stderr.isatty() and not settings.log_file)
+    if child and settings.log_file:
+        log.move_to(settings.log_file)
     settings = _fit_file_limit(settings)
-    listener = _inherit_listener(settings) or _listen(settings)
-    with contextlib.closing(listener):
-        uvloop.run(_serve(settings, listener, log, on_ready, on_stop, json=json))
+    with contextlib.nullcontext() if child else _inherit_listener(settings) or _listen(settings) as listener:
+        uvloop.run(_serve(App(settings, child=child), listener, log, on_ready, on_stop, json=json))
 
 
 def _fit_file_limit(settings: Settings) -> Settings:
@@ -136,15 +142,15 @@ def _fit_file_limit(settings: Settings) -> Settings:
 
 
 async def _serve(
-    settings: Settings, listener: socket.socket, log: LogStream, on_ready: Callback, on_stop: Callback, *, json: bool
+    app: App, listener: socket.socket | None, log: LogStream, on_ready: Callback, on_stop: Callback, *, json: bool
 ) -> None:
-    app = App(settings)
-    router = RequestRouter(app)
+    settings, router = app.settings, RequestRouter(app)
     server = HttpServer(router.answer, router.http_connections, settings)
+    processes = ProcessGroup(app, server)
     stopping: list[asyncio.Task[None]] = []
 
     def stop(number: int) -> None:
-        stopping.append(asyncio.create_task(_drain_and_stop(router, server)))
+        stopping.append(asyncio.create_task(_drain_and_stop(router, server, processes)))
         if number != signal.SIGHUP:
             on_stop()
 
@@ -158,15 +164,15 @@ async def _serve(
             await asyncio.wait((starting,))
         await server.serve(listener)
 
-    starting = asyncio.create_task(app.start())
+    starting = asyncio.create_task(processes.start())
     serving = asyncio.create_task(serve())
     try:
         await asyncio.wait((serving, starting), return_when=asyncio.FIRST_COMPLETED)
         if starting.done():
             await starting
-            if not server.stopping.is_set():  # else the listener is closed
+            _tune_gc()
+            if listener and not server.stopping.is_set():  # else the listener is closed
                 listener.listen(BACKLOG)
-                _tune_gc()
                 url = _url(settings, listener)
                 app.save_url(url)
                 on_ready()
@@ -175,12 +181,13 @@ async def _serve(
                     log.move_to(settings.log_file)
                     structlog.get_logger("claudebench").info("started", url=url, build=running_build())
             await serving
-            if settings.log_file:
+            if listener and settings.log_file:
                 structlog.get_logger("claudebench").info("stopping")
     finally:
         server.stopping.set()
         starting.cancel()
         await asyncio.wait((serving, starting))
+        await processes.stop()
         await app.stop()
         _exit_after_timeout(code=1 if sys.exc_info()[0] else 0)
 
@@ -210,12 +217,13 @@ def _exit_after_timeout(code: int) -> None:
     timer.start()
 
 
-async def _drain_and_stop(router: RequestRouter, server: HttpServer) -> None:
+async def _drain_and_stop(router: RequestRouter, server: HttpServer, processes: ProcessGroup) -> None:
     """Close open streams, which never end on their own, then stop the server."""
     try:
         await router.drain()
     finally:
         server.stopping.set()
+    await processes.stop()
 
 
 def _inherit_listener(settings: Settings) -> socket.socket | None:

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from claudebench.core.cluster.servers import Servers
     from claudebench.core.store.datadir import DataDir
     from claudebench.core.store.script import LuaScript
+    from claudebench.server.processes import ChildSpec
     from claudebench.settings import Settings
 
 log = structlog.get_logger("claudebench")
@@ -47,9 +48,10 @@ class ServerStore:
     durability: str
     halts_file: Path | None
 
-    def __init__(self, settings: Settings, data_dir: DataDir) -> None:
-        self._settings, self._data_dir = settings, data_dir
+    def __init__(self, settings: Settings, data_dir: DataDir, child: ChildSpec | None) -> None:
+        self._settings, self._data_dir, self._child = settings, data_dir, child
         self._embedded: EmbeddedStore | None = None
+        self.reserve = DiskReserve(data_dir.path)
 
     async def start(self, scripts: Sequence[LuaScript], closing: AsyncExitStack) -> None:
         """Start or connect to the store and migrate old data. `closing` undoes everything.
@@ -58,13 +60,13 @@ class ServerStore:
             ClaudeBenchError: the store cannot be started or reached, or its data is newer than this server.
         """
         address = await self._address(closing)
-        if not self._embedded:
+        if self._settings.redis_url:
             await self._check_requirements(create_connection(address, scripts))
         self.connection = create_connection(address, scripts, confirm_replicas=self._settings.confirm_replicas)
         self.blocking = self.connection if self.connection.is_cluster else Connection(address, stream.SCRIPTS)
         self.blocking.idle = self.connection.idle
-        if self._embedded:
-            reserve = self._embedded.reserve
+        if not self._settings.redis_url:
+            reserve = self._embedded.reserve if self._embedded else self.reserve
             self.connection.is_disk_low = lambda: reserve.is_low
             self.connection.on_full_disk = reserve.release
         await self.connection.open(EMBEDDED_WITHIN_S if self._embedded else EXTERNAL_WITHIN_S)
@@ -91,22 +93,29 @@ class ServerStore:
 
     async def start_witness(self, servers: Servers, closing: AsyncExitStack) -> Witness:
         """Compare the store with what the servers of this directory have acknowledged, and keep doing so."""
-        is_embedded = self._embedded is not None
+        is_embedded = not self._settings.redis_url
         is_synced = is_embedded and self._settings.durability == "always"
         suffix = "" if is_embedded else f"-{sha256(str(self.connection.address).encode()).hexdigest()[:12]}"
-        path = self._data_dir.path / f"{WITNESS_FILE}{suffix}"
+        name, folder = f"{WITNESS_FILE}{suffix}", self._data_dir.path
+        path = folder / (f"{name}.{self._child.slot}" if self._child else name)
+        former = {*folder.glob(f"{name}.*")} - {folder / f"{name}.{slot}" for slot in range(self._settings.processes)}
+        is_only = is_embedded and self._settings.processes == 1 and not former  # children have other numbers
         file = WitnessFile(path, must_sync=is_embedded and not is_synced, is_store_synced=is_synced)
         closing.callback(file.close)
-        self.halts_file = file.path and file.path.with_name(f"halts{suffix}.json")
-        witness = Witness(self.connection, file, servers.name, lambda: servers.known, is_embedded=is_embedded)
+        self.halts_file = None if self._child else file.path and file.path.with_name(f"halts{suffix}.json")
+        witness = Witness(self.connection, file, servers.name, lambda: servers.processes, is_embedded=is_only)
         closing.push_async_callback(witness.stop)
         await witness.start()
+        for each in former:
+            each.unlink(missing_ok=True)
         return witness
 
     async def _address(self, closing: AsyncExitStack) -> StoreAddress:
         settings = self._settings
         if settings.redis_url:
             return StoreAddress.from_url(settings.redis_url)
+        if self._child:
+            return StoreAddress(socket=self._child.store_socket)
         if settings.confirm_replicas:
             raise SettingsError("--confirm-replicas needs --redis-url; the embedded store has no replicas")
         store = EmbeddedStore(self._data_dir, durability=settings.durability, max_memory=settings.max_memory)
@@ -136,14 +145,14 @@ class ServerStore:
         return ""
 
 
-def open_data_dir(settings: Settings, data_dir: DataDir, closing: AsyncExitStack) -> ServerTokens:
-    """Create and lock the data directory, and return its tokens. An external store needs no lock.
+def open_data_dir(data_dir: DataDir, closing: AsyncExitStack, *, lock: bool) -> ServerTokens:
+    """Create the data directory, and return its tokens. The owner of an embedded store must `lock` it.
 
     Raises:
         DataDirInUse: another server uses the directory.
         SettingsError: a token file is empty.
     """
-    if settings.redis_url:
+    if not lock:
         data_dir.create()
     else:
         closing.enter_context(data_dir)

@@ -72,7 +72,7 @@ def isolated_environment(config_home: Path) -> dict[str, str]:
 class Server:
     """A `claudebench up` process that can be restarted on the same data directory and port.
 
-    The user's own settings do not apply to it.
+    The user's own settings do not apply to it, except for the variable `CLAUDEBENCH_PROCESSES`.
 
     `launcher` starts the process if it can, unless the server is `fresh`.
     """
@@ -102,6 +102,7 @@ class Server:
         self.options = options
         rules_file = str(data_dir.parent / "rules.toml")
         environment = isolated_environment(data_dir.parent / "config")
+        environment["CLAUDEBENCH_PROCESSES"] = os.environ.get("CLAUDEBENCH_PROCESSES", "")
         self._env = {**environment, "CLAUDEBENCH_RULES_FILE": rules_file, **(env or {})}
 
     @property

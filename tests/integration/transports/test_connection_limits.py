@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import select
 import socket
 import sys
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 RESERVE = 64
+PROCESSES = int(os.environ.get("CLAUDEBENCH_PROCESSES") or 1)
 HOOK = b'{"hook_event_name":"PreToolUse","tool_name":"Bash","tool_input":{"command":"ls"}}'
 UPGRADE = b"Host: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"
 HEAD = b"POST /rpc HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n"
@@ -57,7 +59,8 @@ def read_to_end(connection: socket.socket) -> bytes:
 async def test_clients_that_wait_do_not_lock_out_others(tmp_path: Path, connections: Connections, sent: bytes) -> None:
     """When the limit is reached, the connection that has been idle the longest is closed for a new client."""
     async with serve(tmp_path / "data", env={"CLAUDEBENCH_MAX_CONNECTIONS": "3"}) as server:
-        waiting = [connections.open(server, sent) for _ in range(3 + RESERVE)]
+        processes = PROCESSES if sent else 1  # each process has this limit, and receives commands in turn
+        waiting = [connections.open(server, sent) for _ in range(processes * (3 + RESERVE))]
 
         async with server.client() as client:
             assert (await client.call("task.create", text="a"))["id"] == "t-1"
@@ -228,7 +231,7 @@ async def test_bodies_without_access_do_not_use_up_the_limit(tmp_path: Path) -> 
     size = 2**20
     async with serve(tmp_path / "data") as server, server.client() as client:
         with ExitStack() as opened:
-            others = [opened.enter_context(other_user.connect(server.port)) for _ in range(33)]
+            others = [opened.enter_context(other_user.connect(server.port)) for _ in range(33 * PROCESSES)]
             for connection in others:
                 connection.putrequest("POST", "/rpc")
                 connection.putheader("Content-Type", "application/json")

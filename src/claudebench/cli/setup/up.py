@@ -15,6 +15,7 @@ from claudebench.errors import SettingsError
 @click.command(epilog=example("claudebench up --data-dir ./data --durability always"))
 @click.option("--host", help="Address to listen on [default: 127.0.0.1].")
 @click.option("--port", metavar="PORT", help="Port to listen on; 0 selects a free port [default: 7420].")
+@click.option("--processes", metavar="N", help="Processes that run commands, at most one for each core [default: 1].")
 @click.option("--advertise", metavar="URL", help="URL at which other machines reach this server [default: its own].")
 @data_dir_option
 @redis_url_option
@@ -50,14 +51,20 @@ from claudebench.errors import SettingsError
 @click.option("--log-file", metavar="FILE", help="Write the log there once the server is ready.")
 @click.option("--detach", "-d", is_flag=True, help="Run in the background, and return when ready.")
 @click.option("--detached", is_flag=True, hidden=True, help="This is the process that --detach has started.")
+@click.option("--child", is_flag=True, hidden=True, help="This is a process that --processes has started.")
 @json_option
-def up(detach: bool, detached: bool, json: bool, **given: str | None) -> None:
+def up(detach: bool, detached: bool, child: bool, json: bool, **given: str | None) -> None:
     """Run the server until it is interrupted, or in the background.
 
     The options and `CLAUDEBENCH_*` variables of `--detach` apply to each later start. An empty value removes one.
     """
     gc.disable()  # until `run` has imported the server, as in `entry_point`
     _import_structlog()
+    if child:
+        from claudebench.server.run import run
+
+        run(None, json=json)
+        return
     from claudebench.agents.programs.server_start import REMEMBERED, ServerStarter
     from claudebench.cli.caller import current_workspace
     from claudebench.settings import absolute, load

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Literal, TypeVar
 import msgspec
 
 from claudebench.core.background import every
+from claudebench.core.cluster.servers import server_of
 from claudebench.core.store.fsync import flush_to_disk
 from claudebench.core.store.origin import Origin
 from claudebench.core.store.schema_version import NO_WORKSPACE
@@ -203,8 +204,8 @@ class Halts:
                 await self.refresh()
             raise
         missing, _ = await asyncio.gather(self._request_confirmations(), self._write_events())
-        known = self.servers.known
-        return [known[name].url or name if name in known else name for name in missing if name != self.servers.name]
+        known, names = self.servers.known, sorted({server_of(name) for name in missing if name != self.servers.name})
+        return [known[name].url or name if name in known else name for name in names]
 
     async def _request_confirmations(self) -> list[str]:
         try:

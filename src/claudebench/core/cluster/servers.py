@@ -4,7 +4,8 @@ Each server renews its entry in the store every second; an entry without renewal
 begins when a second server starts, so a server that is alone writes nothing and can become idle.
 
 Requests and replies travel over Pub/Sub, so they can get lost: `request` returns the replies that arrived in time. A
-server whose reply is missing can be dead, slow or cut off.
+server whose reply is missing can be dead, slow or cut off. A server with several processes has one entry, which its
+main process writes. Each of these processes answers requests.
 """
 
 from __future__ import annotations
@@ -48,6 +49,7 @@ class ServerInfo(msgspec.Struct, frozen=True):
     name: str
     url: str = ""
     tokens: str = ""
+    children: tuple[str, ...] = ()  # the names of its other processes
 
 
 class ServerRequest(msgspec.Struct, array_like=True):
@@ -66,7 +68,7 @@ class ServerReply(msgspec.Struct, array_like=True):
 
 
 class Replies(NamedTuple):
-    """The replies by server. `missing` are the servers that run, but did not reply in time."""
+    """The replies by process. `missing` are the processes that run, but did not reply in time."""
 
     received: dict[str, bytes]
     missing: list[str]
@@ -86,13 +88,14 @@ _decode_reply = msgspec.msgpack.Decoder(ServerReply).decode
 
 @dataclass(slots=True)
 class Servers:
-    """`name` is the name of this server. `known` are all running servers, this one included."""
+    """`name` is the name of this process. `known` are all running servers, this one included."""
 
     connection: Connection
     pubsub: PubSub
     name: str
     url: str = ""
     tokens: str = ""
+    children: set[str] = field(default_factory=set)
     known: dict[str, ServerInfo] = field(default_factory=dict)
     read_at_s: float = field(default_factory=monotonic)
     _handlers: dict[str, Callable[[bytes], Awaitable[bytes]]] = field(default_factory=dict)
@@ -100,21 +103,27 @@ class Servers:
     _numbers: count[int] = field(default_factory=lambda: count(1))
     _tasks: set[asyncio.Task[None]] = field(default_factory=set)
 
+    @property
+    def processes(self) -> list[str]:
+        """The names of all processes of all running servers."""
+        return [name for each in self.known.values() for name in (each.name, *each.children)]
+
     def handle(self, topic: str, handler: Callable[[bytes], Awaitable[bytes]]) -> None:
         """Let `handler` answer the requests of a topic, those of this server included."""
         self._handlers[topic] = handler
 
-    async def request(self, topic: str, data: bytes, timeout_s: float) -> Replies:
-        """Send a request to all running servers, and wait for the replies for up to `timeout_s` seconds.
+    async def request(self, topic: str, data: bytes, timeout_s: float, server: str = "") -> Replies:
+        """Send a request to all running servers or to one, and wait for the replies for up to `timeout_s` seconds.
 
         Raises:
             ClaudeBenchError: the store did not reply.
         """
         await self.refresh()
-        number, pending = next(self._numbers), PendingRequest(set(self.known))
+        expected = {name for name in self.processes if server in {"", server_of(name)}}
+        number, pending = next(self._numbers), PendingRequest(expected)
         self._pending[number] = pending
         try:
-            request = _encode(ServerRequest(number, self.name, topic, data))
+            request = _encode(ServerRequest(number, self.name, server + topic, data))
             await self.connection.command("PUBLISH", _channel("requests"), request)
             with suppress(TimeoutError):
                 async with asyncio.timeout(timeout_s):
@@ -135,10 +144,12 @@ class Servers:
 
     async def refresh(self) -> None:
         """Renew the entry of this server, and read those of the others."""
-        document, began_s = msgspec.json.encode(ServerInfo(self.name, self.url, self.tokens)), monotonic()
+        own, began_s = ServerInfo(self.name, self.url, self.tokens, tuple(sorted(self.children))), monotonic()
+        document = msgspec.json.encode(own) if self.name == server_of(self.name) else b""
         documents = await self.connection.run(ANNOUNCE, NO_WORKSPACE, "", self.name, document, LEASE_MS)
         infos = [msgspec.json.decode(each, type=ServerInfo) for each in documents]
-        if max(len(self.known), len(infos)) > 1 and monotonic() - self.read_at_s > LEASE_MS / 1000:
+        was_absent = monotonic() - self.read_at_s > LEASE_MS / 1000 or (self.known and self.name not in self.processes)
+        if max(len(self.known), len(infos)) > 1 and was_absent:
             self.connection.witness.check_again()  # the others may have taken this server off the lists of writers
         self.known, self.read_at_s = {each.name: each for each in infos}, began_s
 
@@ -180,7 +191,7 @@ class Servers:
 
     def _on_request(self, message: bytes) -> None:
         request = _decode_request(message)
-        if handler := self._handlers.get(request.topic):
+        if handler := self._handlers.get(request.topic.removeprefix(server_of(self.name))):
             task = asyncio.create_task(self._answer(request, handler), name=f"answer {request.topic}")
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
@@ -202,6 +213,11 @@ class Servers:
             pending.received[reply.sender] = reply.data
             if pending.expected <= set(pending.received):
                 pending.is_complete.set()
+
+
+def server_of(process: str) -> str:
+    """Return the name of the server of a process. A child has the name `SERVER.NUMBER`."""
+    return process.partition(".")[0]
 
 
 def _channel(name: str) -> str:

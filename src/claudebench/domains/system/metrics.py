@@ -15,6 +15,7 @@ import msgspec
 import structlog
 from msgspec import UNSET
 
+from claudebench.core.cluster.servers import server_of
 from claudebench.core.store.requirements import NO_EVICTION, describe_loss, find_eviction, read_infos
 from claudebench.core.telemetry.histogram import Histogram, HistogramCounts
 from claudebench.domains.system import model
@@ -65,11 +66,6 @@ class ServerMeasurements(msgspec.Struct):
     sockets: model.SocketMetrics
     commands: list[CommandMeasurements]
     scripts: list[ScriptMeasurements]
-
-    @property
-    def latency(self) -> Histogram:
-        """The durations of all calls."""
-        return _merge(each.latency for each in self.commands)
 
 
 def summarise(servers: Sequence[ServerMeasurements], events: int, tasks: dict[str, int]) -> model.Metrics:
@@ -287,29 +283,31 @@ _decode = msgspec.msgpack.Decoder(ServerMeasurements).decode
 
 
 async def measure_fleet(
-    servers: Servers, own: ServerMeasurements, context: Context, timeout_s: float
+    servers: Servers, own: ServerMeasurements, context: Context, timeout_s: float, server: str = ""
 ) -> tuple[list[ServerMeasurements], model.FleetMetrics]:
-    """Return the measurements of this server and of each other one that replies, and the description of the fleet.
+    """Return the measurements of each process that replies, of all servers or one, and the description of these.
 
     Raises:
         ClaudeBenchError: the store did not reply.
     """
-    replies = await servers.request(METRICS_TOPIC, b"", timeout_s)
+    replies = await servers.request(METRICS_TOPIC, b"", timeout_s, server)
     measured, missing = {servers.name: own}, set(replies.missing) - {servers.name}
     for name, data in replies.received.items():
         try:
             measured[name] = _decode(data)
         except msgspec.ValidationError:  # a server of another version
             missing.add(name)
-    infos = servers.known
-    rows = [_describe(name, infos[name].url if name in infos else "", each) for name, each in measured.items()]
+    infos, names = servers.known, dict.fromkeys(map(server_of, measured))
+    rows = [_describe(name, infos[name].url if name in infos else "", measured) for name in names]
+    missing = set(map(server_of, missing))
     fleet = model.FleetMetrics(rows, sorted(missing), await _read_backlog(context), await _read_balance(context))
     return list(measured.values()), fleet
 
 
-def _describe(name: str, url: str, measured: ServerMeasurements) -> model.MeasuredServer:
-    latency = measured.latency
-    row = model.MeasuredServer(name, url, latency.count, measured.memory_mb)
+def _describe(name: str, url: str, measured: dict[str, ServerMeasurements]) -> model.MeasuredServer:
+    own = [each for process, each in measured.items() if server_of(process) == name]
+    latency = _merge(command.latency for each in own for command in each.commands)
+    row = model.MeasuredServer(name, url, latency.count, round(sum(each.memory_mb for each in own), 2))
     if (mean_ms := latency.mean_ms()) is not None:
         row.average_latency = mean_ms
     return row

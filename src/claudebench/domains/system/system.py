@@ -6,7 +6,7 @@ import asyncio
 
 import msgspec
 
-from claudebench.core.cluster.servers import Servers
+from claudebench.core.cluster.servers import Servers, server_of
 from claudebench.core.delivery.pause import DeliveryPause
 from claudebench.core.log.stream import EventLog
 from claudebench.core.patterns.label import Consistency
@@ -90,12 +90,12 @@ async def metrics(  # noqa: PLR0917 - the services
     """Return task counts, and what one or all servers measured since their start, such as latencies and errors."""
     tasks = msgspec.to_builtins(await context.call("task.count"))
     _, events = await log.position(context.workspace)
-    if request.scope == "fleet":
-        measured, fleet = await measure_fleet(servers, collector.measurements(), context, request.timeout_ms / 1000)
-        reply = summarise(measured, events, tasks)
+    measured, server = [collector.measurements()], server_of(servers.name) if request.scope == "server" else ""
+    if not server or collector.settings.processes > 1:
+        measured, fleet = await measure_fleet(servers, measured[0], context, request.timeout_ms / 1000, server)
+    reply = summarise(measured, events, tasks)
+    if not server:
         reply.fleet = fleet
-    else:
-        reply = summarise([collector.measurements()], events, tasks)
     if record.projector:
         reply.record_behind_ms = record.projector.behind_ms
     return reply

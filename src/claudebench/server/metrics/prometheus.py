@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 import resource
 import shutil
 from collections import Counter
+from contextlib import suppress
 from itertools import islice
 from typing import TYPE_CHECKING
 
+import msgspec
 import psutil
 
 from claudebench.core.cluster.halts import Halts
@@ -22,7 +25,7 @@ from claudebench.domains.hooks.chain import HookChain
 from claudebench.domains.system.metrics import MetricsCollector
 from claudebench.domains.tasks.waiting_claims import WaitingClaims
 from claudebench.domains.webhooks.delivery import WebhookSubscriptions
-from claudebench.errors import Internal, TimedOut, Unavailable
+from claudebench.errors import ClaudeBenchError, Internal, TimedOut, Unavailable
 from claudebench.server.health.derived_views import measure_views
 from claudebench.server.metrics import catalogue
 from claudebench.server.metrics.catalogue import CATALOGUE
@@ -48,36 +51,71 @@ CIRCUITS_SHOWN = 20  # an app can have a circuit for each host that it calls
 SERVER_ERRORS = {error.code: 0 for error in (Internal, Unavailable, TimedOut)}
 NO_REFUSALS = dict.fromkeys(sorted(REASONS), 0)
 STARTED_S = psutil.Process().create_time()  # later calls follow changes of the clock
+TOPIC, PROCESSES_WITHIN_S = "samples", 1.0
+# The value of a server is the sum of its processes, or for other gauges than these the maximum.
+ADDED_GAUGES = {catalogue.WAITING_CLAIMS, catalogue.SPOOL_WAITING, catalogue.STORE_CALLS_WAITING, catalogue.MEMORY}
+ADDED_GAUGES |= {catalogue.WORKSPACES_LED}
+COMBINE = {each: sum if each.kind != "gauge" or each in ADDED_GAUGES else max for each in CATALOGUE}
+COMBINE |= dict.fromkeys((catalogue.STORE_UP, catalogue.RECORD_UP, catalogue.SERVICE_UP, catalogue.STARTED), min)
 
 
 class MetricSamples:
     """The values of declared metrics. Series without a value are left out."""
 
     def __init__(self) -> None:
-        self._lines: dict[Metric, list[str]] = {metric: [] for metric in CATALOGUE}
+        self.values: dict[str, dict[str, float]] = {metric.name: {} for metric in CATALOGUE}  # by series
 
     def add(self, metric: Metric, value: float, *labels: str) -> None:
         """Add the value of a metric; `labels` are the values of its labels in their order."""
-        self._lines[metric].append(f"{metric.name}{_labels(metric, labels)} {value}")
+        self.values[metric.name][f"{metric.name}{_labels(metric, labels)}"] = value
 
     def add_histogram(self, metric: Metric, histogram: Histogram, *labels: str) -> None:
         """Add a histogram, unless it is empty."""
         if not histogram.count:
             return
-        lines, own_labels = self._lines[metric], _labels(metric, labels)
+        values, own_labels = self.values[metric.name], _labels(metric, labels)
         bucket = f"{metric.name}_bucket{own_labels[:-1]}," if own_labels else f"{metric.name}_bucket{{"
         counts = zip(_BUCKET_LABELS, histogram.counts_below(BUCKETS_US), strict=True)
-        lines += [f"{bucket}{edge} {count}" for edge, count in counts]
-        lines.append(f'{bucket}le="+Inf"}} {histogram.count}')
-        lines.append(f"{metric.name}_sum{own_labels} {histogram.total_us / 1e6}")
-        lines.append(f"{metric.name}_count{own_labels} {histogram.count}")
+        values |= {f"{bucket}{edge}": count for edge, count in counts}
+        values[f'{bucket}le="+Inf"}}'] = values[f"{metric.name}_count{own_labels}"] = histogram.count
+        values[f"{metric.name}_sum{own_labels}"] = histogram.total_us / 1e6
+
+    def merge(self, other: Mapping[str, Mapping[str, float]], *, with_gauges: bool = True) -> None:
+        """Add the `values` of another process."""
+        for metric in (each for each in CATALOGUE if with_gauges or each.kind != "gauge"):
+            values = self.values[metric.name]
+            for series, value in other[metric.name].items():
+                values[series] = COMBINE[metric]((values[series], value)) if series in values else value
 
     def text(self) -> str:
         """Return all metrics with their descriptions."""
         return "".join(
-            "\n".join((f"# HELP {metric.name} {metric.help}", f"# TYPE {metric.name} {metric.kind}", *lines, ""))
-            for metric, lines in self._lines.items()
+            f"# HELP {metric.name} {metric.help}\n# TYPE {metric.name} {metric.kind}\n"
+            + "".join(f"{series} {value}\n" for series, value in self.values[metric.name].items())
+            for metric in CATALOGUE
         )
+
+
+class ProcessSamples:
+    """The last values of the children. The counters of one that is late or has ended stay, so that no sum falls."""
+
+    def __init__(self, app: App) -> None:
+        self._app, self._servers, self._reading = app, app.services[Servers], asyncio.Lock()
+        self._last, self._ended = dict[str, bytes](), MetricSamples()
+        self._servers.handle(TOPIC, self._answer)
+
+    async def add_to(self, samples: MetricSamples) -> None:
+        async with self._reading:  # an earlier reply must not replace a later one
+            with suppress(ClaudeBenchError, TimeoutError):
+                request = self._servers.request(TOPIC, b"", PROCESSES_WITHIN_S, self._servers.name)
+                self._last |= (await asyncio.wait_for(request, 2 * PROCESSES_WITHIN_S)).received
+            for name in self._last.keys() - self._servers.children:
+                self._ended.merge(msgspec.msgpack.decode(self._last.pop(name)), with_gauges=False)
+        for each in (self._ended.values, *map(msgspec.msgpack.decode, self._last.values())):
+            samples.merge(each)
+
+    async def _answer(self, _: bytes) -> bytes:
+        return msgspec.msgpack.encode((_measure(self._app, {}) if self._app.child else MetricSamples()).values)
 
 
 def _labels(metric: Metric, values: Sequence[str]) -> str:
@@ -91,8 +129,15 @@ def _escape(value: str) -> str:
     return value.replace("\\", r"\\").replace('"', r"\"").replace("\n", r"\n")
 
 
-def answer(app: App, connections: ConnectionsByKind) -> HttpResponse:
+async def answer(app: App, connections: ConnectionsByKind) -> HttpResponse:
     """Return the metrics. Those that describe the store are left out until they are known, and while it is down."""
+    samples = _measure(app, connections)
+    if app.settings.processes > 1:
+        await app.services[ProcessSamples].add_to(samples)
+    return HttpResponse(200, samples.text().encode(), ((b"content-type", CONTENT_TYPE),))
+
+
+def _measure(app: App, connections: ConnectionsByKind) -> MetricSamples:
     samples = MetricSamples()
     if app.services.connection.is_up and app.backlog.is_complete:
         _add_tasks(samples, app)
@@ -108,7 +153,7 @@ def answer(app: App, connections: ConnectionsByKind) -> HttpResponse:
     _add_store_connection(samples, app)
     _add_server(samples, app)
     _add_process(samples, app)
-    return HttpResponse(200, samples.text().encode(), ((b"content-type", CONTENT_TYPE),))
+    return samples
 
 
 def _add_tasks(samples: MetricSamples, app: App) -> None:

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import mmap
 from collections import Counter
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Protocol, cast
 
 from claudebench.core.telemetry.throttled_log import ThrottledLog
 from claudebench.errors import Unavailable
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, MutableSequence
     from typing import Literal
 
     ConnectionKind = Literal["websocket", "sse"]
@@ -47,11 +48,23 @@ class HttpConnections:
         self._idle: dict[HttpConnection, None] = {}  # the longest idle first
         self._busy: set[HttpConnection] = set()
         self._waiting: Counter[asyncio.Future[None]] = Counter()  # the waiting calls of each connection
+        self._slot = 0
+        self._requests: MutableSequence[int] = [0]  # by process: the busy connections that do not wait
+        self._waits: MutableSequence[int] = [0]
+
+    def share(self, file: int, slot: int, processes: int) -> None:
+        """Count busy and waiting connections together with the other processes of the server, in a common file."""
+        counts = cast("MutableSequence[int]", memoryview(mmap.mmap(file, 0)).cast("q"))
+        self._slot, self._requests, self._waits = slot, counts[:processes], counts[processes:]
+
+    def forget(self, slot: int) -> None:
+        """Stop counting the connections of a process that has ended."""
+        self._requests[slot] = self._waits[slot] = 0
 
     @property
     def used_share(self) -> float:
         """The share of the limit that is busy."""
-        return max(len(self._busy) - len(self._waiting), 0) / self._limit
+        return max(sum(self._requests), 0) / self._limit
 
     def add(self, connection: HttpConnection) -> None:
         """Add a new connection, which is idle. It is closed at once if the limit is reached and no other is idle."""
@@ -74,14 +87,15 @@ class HttpConnections:
         elif not busy and connection in self._busy:
             self._busy.remove(connection)
             self._idle[connection] = None
+        self._requests[self._slot] = len(self._busy) - len(self._waiting)
 
     def remove(self, connection: HttpConnection) -> None:
+        self.set_busy(connection, busy=False)
         self._idle.pop(connection, None)
-        self._busy.discard(connection)
 
     def check_limit(self) -> None:
         """Raise Unavailable if only hooks may use the remaining connections."""
-        if len(self._busy) - len(self._waiting) > self._limit:
+        if sum(self._requests) > self._limit:
             raise Unavailable(
                 f"the server is handling {self._limit} requests (max_connections); try again",
                 retryAfterMs=RETRY_AFTER_MS,
@@ -95,19 +109,24 @@ class HttpConnections:
         Raises:
             Unavailable: as many connections wait as the limit allows.
         """
-        if closed not in self._waiting and len(self._waiting) >= self._limit:
+        if closed not in self._waiting and sum(self._waits) >= self._limit:
             raise Unavailable(
                 f"{self._limit} calls wait for tasks (max_connections); try again",
                 retryAfterMs=RETRY_AFTER_MS,
                 reason="waiting",
             )
         self._waiting[closed] += 1
+        self._count_waits()
         try:
             yield
         finally:
             self._waiting[closed] -= 1
             if not self._waiting[closed]:
                 del self._waiting[closed]
+            self._count_waits()
+
+    def _count_waits(self) -> None:
+        self._requests[self._slot], self._waits[self._slot] = len(self._busy) - len(self._waiting), len(self._waiting)
 
 
 class StreamConnection(Protocol):

@@ -65,15 +65,17 @@ class HttpServer:
         self.tasks: set[asyncio.Task[None]] = set()
         self.protocols: dict[asyncio.Future[None], HttpProtocol] = {}  # by the future of their end
         self.stopping = asyncio.Event()
+        self.create_protocol: Callable[..., HttpProtocol] = partial(HttpProtocol, self)
 
-    async def serve(self, listener: socket.socket) -> None:
+    async def serve(self, listener: socket.socket | None) -> None:
         """Accept connections until `stopping` is set. Then close the listener, and give requests 8 s to finish."""
         loop = asyncio.get_running_loop()
-        accepting = await loop.create_server(partial(HttpProtocol, self), sock=listener, backlog=BACKLOG)
+        accepting = listener and await loop.create_server(self.create_protocol, sock=listener, backlog=BACKLOG)
         try:
             await self.stopping.wait()
         finally:
-            accepting.close()
+            if accepting:
+                accepting.close()
         await asyncio.sleep(0)  # connections that were just accepted get their protocol
         for protocol in list(self.protocols.values()):
             protocol.close_if_idle()

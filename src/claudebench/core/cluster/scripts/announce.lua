@@ -7,6 +7,7 @@
 -- Returns {document, ...}. If the clock was set back, the entries of other servers are shortened to their original
 -- duration. The entry of the only server has no end, so its renewal writes nothing; the next server shortens it too.
 local SERVERS_MAX = 1000
+if document == '' then return redis.call('HVALS', k_servers) end -- a child process has no entry of its own
 if redis.call('HLEN', k_servers) == 1 and redis.call('HGET', k_servers, server) == document then
   redis.call('ZADD', k_serverage, '+inf', server)
   return {document}

@@ -1,0 +1,216 @@
+"""`up --processes N`: one server that runs commands in several processes (docs/adr/0119).
+
+The main process has the port, the data directory and the embedded store. Its children run commands only. Hooks, MCP,
+streams and pages keep state in memory, so between two requests a connection moves to a process that serves the next.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import pickle
+import re
+import socket
+import sys
+import tempfile
+from asyncio.subprocess import PIPE, Process
+from collections import deque
+from contextlib import ExitStack, closing, suppress
+from functools import partial
+from itertools import count
+from threading import Thread
+from typing import TYPE_CHECKING, NamedTuple
+
+from claudebench.core.background import Background
+from claudebench.core.cluster.servers import Servers
+from claudebench.domains.system.metrics import MetricsCollector
+from claudebench.errors import Unavailable
+from claudebench.machine.build import RESTART, was_replaced
+from claudebench.server.transports.http_server import HttpProtocol, HttpServer
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from claudebench.server.app import App
+    from claudebench.settings import Settings
+
+CHILD = (sys.executable, "-P", "-m", "claudebench", "up", "--child")
+READ_BYTES_MAX = 2**18  # of one read of the event loop
+STOP_WITHIN_S = 15.0  # longer than the drain of a child
+CHILD_MISSING = "A process of this server has ended, and is not running again yet. The log has the reason."
+_REQUEST = re.compile(rb"(?P<command>POST (?:/w/[^/ ]+)?+/(?:rpc |(?!hooks/)\w+/))|(?:GET|HEAD|POST|DELETE) /")
+_HEALTH = re.compile(rb"system[./]health")  # only the main process knows all problems
+
+
+class ChildSpec(NamedTuple):
+    """What a child receives beside the settings. `slot` begins at 1. `channel` and `counts` are open files."""
+
+    name: str
+    slot: int
+    store_socket: str
+    channel: int
+    counts: int
+
+
+def read_child_spec() -> tuple[Settings, ChildSpec]:
+    """Read standard input. It ends with the main process, and this process then ends at once."""
+    received: tuple[Settings, ChildSpec] = pickle.load(sys.stdin.buffer)  # noqa: S301 - from the main process
+    Thread(target=lambda: os.read(0, 1) or os._exit(1), daemon=True).start()
+    return received
+
+
+class MovableProtocol(HttpProtocol):
+    """`choose` returns the channel to the process for a command or another request, or None for this process."""
+
+    def __init__(self, server: HttpServer, choose: Callable[[bool], PeerLink | None], received: bytes = b"") -> None:
+        super().__init__(server)
+        self._choose, self._received, self._runs_commands = choose, received, False
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        super().data_received(self._received)
+
+    def data_received(self, data: bytes) -> None:
+        has_unfinished = self._requests or self._url or self._pending_bytes or self.transport.get_write_buffer_size()
+        if self._parser and not has_unfinished and (request := _REQUEST.match(data)):
+            is_command = bool(request["command"]) and not _HEALTH.search(data)
+            channel = None if is_command and self._runs_commands else self._choose(is_command)
+            if channel and channel.send(self.transport, data):
+                return
+            self._runs_commands = is_command
+        super().data_received(data)
+
+
+class PeerLink:
+    """Moves connections between two processes. A datagram has the socket, and the bytes that were read from it.
+
+    An empty datagram confirms one, since macOS can shut down a socket that is open nowhere. The first means `ready`.
+    """
+
+    def __init__(self, end: socket.socket, server: HttpServer) -> None:
+        self._end, self._create_protocol, self._loop = end, server.create_protocol, asyncio.get_running_loop()
+        self._sent, self.ready = deque[asyncio.Transport](), self._loop.create_future()
+        end.setblocking(False)
+        for buffer in (socket.SO_SNDBUF, socket.SO_RCVBUF):  # they limit the size of a datagram
+            end.setsockopt(socket.SOL_SOCKET, buffer, 2 * READ_BYTES_MAX)
+        self._loop.add_reader(end, self._receive)
+        end.send(b"")
+
+    def send(self, transport: asyncio.Transport, data: bytes) -> bool:
+        """Move a connection. Return False if the other process has ended, or too many connections wait for it."""
+        try:
+            socket.send_fds(self._end, [data], [transport.get_extra_info("socket").fileno()])
+        except OSError:
+            return False
+        transport.pause_reading()
+        self._sent.append(transport)
+        return True
+
+    def close(self) -> None:
+        self._loop.remove_reader(self._end)
+        self._end.close()
+        while self._sent:
+            self._sent.pop().abort()
+
+    def _receive(self) -> None:
+        with suppress(OSError):  # without a confirmation, the sender closes its copy as an idle connection
+            data, files, *_ = socket.recv_fds(self._end, READ_BYTES_MAX, 1)
+            for file in files:
+                os.set_inheritable(file, False)
+                create = partial(self._create_protocol, data)
+                self._loop.create_task(self._loop.connect_accepted_socket(create, socket.socket(fileno=file)))
+            if data:
+                self._end.send(b"")
+            elif self.ready.done():
+                self._sent.popleft().abort()
+            else:
+                self.ready.set_result(None)
+
+
+class ProcessGroup:
+    """Connects a process to the others. The main process gives connections with commands to all of them in turn."""
+
+    def __init__(self, app: App, server: HttpServer) -> None:
+        self._app, self._server, self._numbers = app, server, count(1)
+        self._turns: deque[PeerLink | None] = deque([None])  # None is this process
+        self._children: dict[int, Process] = {}  # the latest of each slot
+        self._supervisors, self._started = Background(), asyncio.get_running_loop().create_future()
+        self._main: PeerLink | None = None
+        if app.settings.processes > 1:
+            server.create_protocol = partial(MovableProtocol, server, self._choose)
+
+    async def start(self) -> None:
+        """Start the app, then the children. Raise Unavailable if one ends before all are ready."""
+        await self._app.start()
+        processes, child = self._app.settings.processes, self._app.child
+        if processes == 1:
+            return
+        from claudebench.server.metrics.prometheus import ProcessSamples  # noqa: PLC0415 - imports psutil
+
+        self._app.services.add(ProcessSamples(self._app))
+        if child:
+            self._server.connections.share(child.counts, child.slot, processes)
+            self._main = PeerLink(socket.socket(fileno=child.channel), self._server)
+            return
+        self._counts = tempfile.TemporaryFile()  # noqa: SIM115 - open as long as the server runs
+        self._counts.truncate(16 * processes)  # two numbers for each
+        self._server.connections.share(self._counts.fileno(), 0, processes)
+        checks = self._app.services[MetricsCollector].health_checks
+        checks["processes"] = lambda: "" if len(self._turns) == processes else CHILD_MISSING
+        self._supervisors.start({f"process {slot}": partial(self._supervise, slot) for slot in range(1, processes)})
+        await self._started
+
+    async def stop(self) -> None:
+        """Let all children drain, and wait for them. One that takes too long is ended."""
+        self._finish_start()
+        for process in self._children.values():
+            with suppress(ProcessLookupError):
+                process.terminate()
+        with suppress(TimeoutError):
+            await asyncio.wait_for(asyncio.gather(*map(Process.wait, self._children.values())), STOP_WITHIN_S)
+        await self._supervisors.stop()
+
+    def _choose(self, is_command: bool) -> PeerLink | None:  # noqa: FBT001
+        if not is_command or self._server.stopping.is_set():
+            return self._main
+        self._turns.rotate(-1)
+        return self._turns[-1]
+
+    async def _supervise(self, slot: int) -> None:
+        """Run one child. `Background` logs its end, and calls this again."""
+        if self._started.done() and was_replaced():
+            raise Unavailable(f"another version was installed, so an ended process is not replaced; run: {RESTART}")
+        with ExitStack() as undo:
+            process, channel = await self._launch(slot, undo)
+            ended = asyncio.create_task(process.wait())
+            await asyncio.wait((ended, channel.ready), return_when=asyncio.FIRST_COMPLETED)
+            self._turns.append(channel)
+            undo.callback(self._turns.remove, channel)
+            if len(self._turns) == self._app.settings.processes and not ended.done():
+                self._finish_start()
+            error = Unavailable(f"process {process.pid} of the server has ended with the code {await ended}")
+        if not self._started.done():
+            self._started.set_exception(error)
+        elif not self._server.stopping.is_set():
+            raise error
+
+    def _finish_start(self) -> None:
+        if not self._started.done():
+            self._started.set_result(None)
+
+    async def _launch(self, slot: int, undo: ExitStack) -> tuple[Process, PeerLink]:
+        servers, store_socket = self._app.services[Servers], self._app.store.connection.address.socket
+        name, (own_end, child_end) = f"{servers.name}.{next(self._numbers)}", socket.socketpair(type=socket.SOCK_DGRAM)
+        channel = undo.enter_context(closing(PeerLink(own_end, self._server)))
+        servers.children.add(name)
+        undo.callback(servers.children.remove, name)
+        with child_end:
+            await servers.refresh()  # first, so that a halt that begins now is also sent to the child
+            files = child_end.fileno(), self._counts.fileno()
+            process = await asyncio.create_subprocess_exec(*CHILD, stdin=PIPE, pass_fds=files, start_new_session=True)
+        assert process.stdin
+        process.stdin.write(pickle.dumps((self._app.settings, ChildSpec(name, slot, store_socket, *files))))
+        self._children[slot] = process
+        undo.callback(process.stdin.close)
+        undo.callback(self._server.connections.forget, slot)
+        return process, channel
