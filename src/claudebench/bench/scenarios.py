@@ -142,7 +142,9 @@ class RequestEncoder:
         self._heads: dict[str, bytes] = {}
 
     def rpc(self, workspace: str, method: str, params: Any, id_: int) -> bytes:
-        body = _encode({"jsonrpc": "2.0", "id": id_, "method": method, "params": params})
+        return self.post(workspace, _encode({"jsonrpc": "2.0", "id": id_, "method": method, "params": params}))
+
+    def post(self, workspace: str, body: bytes) -> bytes:
         return b"%b%d\r\n\r\n%b" % (self._heads.get(workspace) or self._head(workspace), len(body), body)
 
     def get(self, path: str) -> bytes:

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 CALL_ROWS = {
     BenchmarkRow("tasks", "task_handlers", 12): Pattern.CENTRALIZED,
     BenchmarkRow("gossip reports and votes", "reports_and_votes", 48): Pattern.DISTRIBUTED,
+    BenchmarkRow("the same, 10 calls in a request", "shared_reports_and_votes", 5): Pattern.DISTRIBUTED,
     BenchmarkRow("batches of 10 items and events", "items_and_events", 4): Pattern.HYBRID,
     BenchmarkRow("batches of 1 item and events", "item_and_event", 16): Pattern.HYBRID,
     BenchmarkRow("events alone", "events", 16): Pattern.HYBRID,

@@ -44,7 +44,7 @@ class LoadPlan(NamedTuple):
     failure_s: int = 10
     saturated_s: int = 8
     callers: int = 64
-    calls_s: int = 6
+    calls_s: int = 5
 
 
 QUICK = LoadPlan(steady_s=3, failure_s=0, saturated_s=2, calls_s=2)

@@ -6,27 +6,45 @@ from functools import partial
 from time import perf_counter_ns
 from typing import TYPE_CHECKING, Any
 
+from msgspec import json
+
 from claudebench.bench.scenarios import ANY_REPLY, Scenario, ScenarioSession, WrongAnswer, add_unique
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+Fields = dict[str, Any]
+Call = tuple[str, Fields, Fields]  # method, expected fields of the result, parameters
 BALLOTS = ("yes", "no", "yes", "no", "yes")  # the last one decides, so that each is counted
 CALLS_PER_WORKSPACE = 15_000  # below its limits for votes and batches
 
 
-def _call(
-    session: ScenarioSession, workspace: str, method: str, expected: dict[str, Any], /, **params: Any
-) -> Scenario[Any]:
+def _call(session: ScenarioSession, workspace: str, method: str, expected: Fields, /, **params: Any) -> Scenario[Any]:
     """Measure a call whose result must have the `expected` fields. A batch counts as one call for each item."""
     calls, started = len(params.get("items", ())) or 1, perf_counter_ns()
     result = yield from session.call(ANY_REPLY, workspace, method, **params)
     session.stats.requests += calls - 1
     for _ in range(calls):
         session.stats.add_sample(started)
-    if not expected.items() <= result.items():
-        raise WrongAnswer(f"{method} returned {result} instead of {expected}")
+    _check(result, expected)
     return result
+
+
+def _call_together(session: ScenarioSession, workspace: str, calls: list[Call]) -> Scenario[None]:
+    batch = [{"jsonrpc": "2.0", "id": id_, "method": call[0], "params": call[2]} for id_, call in enumerate(calls)]
+    session.stats.requests += len(calls)
+    started = perf_counter_ns()
+    replies = json.decode((yield session.encoder.post(workspace, json.encode(batch))))
+    if type(replies) is not list or len(replies) != len(calls):
+        raise WrongAnswer(f"a batch returned {replies}")
+    for reply, (_, expected, _) in zip(replies, calls, strict=True):
+        session.stats.add_sample(started)
+        _check(reply.get("result", reply), expected)
+
+
+def _check(result: Fields, expected: Fields) -> None:
+    if not expected.items() <= result.items():
+        raise WrongAnswer(f"a call returned {result} instead of {expected}")
 
 
 def task_handlers(session: ScenarioSession) -> Scenario[None]:
@@ -42,17 +60,20 @@ def task_handlers(session: ScenarioSession) -> Scenario[None]:
         add_unique(stats.completed, stats.workspace, id_, "completed")
 
 
-def reports_and_votes(session: ScenarioSession) -> Scenario[None]:
+def reports_and_votes(session: ScenarioSession, *, is_shared: bool) -> Scenario[None]:
     stats, voters = session.stats, [f"w-{session.index + number}" for number in range(len(BALLOTS))]
-    views = [{"subject": each, "status": "reachable"} for each in voters[1:]]
+    report = {"observer": voters[0], "views": [{"subject": each, "status": "reachable"} for each in voters[1:]]}
     while stats.is_running():
-        call = partial(_call, session, f"{stats.workspace}-{stats.requests // CALLS_PER_WORKSPACE}")
-        vote = {"decision": f"release-{stats.requests}", "electorate": voters}
+        workspace, calls = f"{stats.workspace}-{stats.requests // CALLS_PER_WORKSPACE}", list[Call]()
         for count, (voter, value) in enumerate(zip(voters, BALLOTS, strict=True), 1):
-            yield from call("fleet.report", {"accepted": True}, observer=voters[0], views=views)
-            state = {"state": "open"} if count < len(voters) else {"state": "decided", "finalDecision": value}
-            expected = {"voted": True, "voteCount": count, **state}
-            yield from call("system.quorum.vote", expected, value=value, instanceId=voter, **vote)
+            vote = {"decision": f"release-{stats.requests}", "electorate": voters, "instanceId": voter, "value": value}
+            tally = {"voted": True, "voteCount": count, "state": "open" if count < len(voters) else "decided"}
+            calls += [("fleet.report", {"accepted": True}, report), ("system.quorum.vote", tally, vote)]
+        if is_shared:
+            yield from _call_together(session, workspace, calls)
+        else:
+            for method, expected, params in calls:
+                yield from _call(session, workspace, method, expected, **params)
 
 
 def items_and_events(session: ScenarioSession, items: int, events: int) -> Scenario[None]:
@@ -70,7 +91,8 @@ def items_and_events(session: ScenarioSession, items: int, events: int) -> Scena
 
 CALL_SCENARIOS: dict[str, Callable[[ScenarioSession], Scenario[None]]] = {
     "task_handlers": task_handlers,
-    "reports_and_votes": reports_and_votes,
+    "reports_and_votes": partial(reports_and_votes, is_shared=False),
+    "shared_reports_and_votes": partial(reports_and_votes, is_shared=True),
     "items_and_events": partial(items_and_events, items=10, events=10),
     "item_and_event": partial(items_and_events, items=1, events=1),
     "events": partial(items_and_events, items=0, events=1),

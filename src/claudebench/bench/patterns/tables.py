@@ -47,7 +47,8 @@ when it has checked the reply to the last one. Latency is the time until the cal
 wait for the SQL record, and the CPU time is that of server, record, store and load. A: `task.create`, `task.update`,
 `task.assign` and `task.complete` in turn. B: `fleet.report` on four peers and `system.quorum.vote` in turn; five votes
 make a decision. C: `system.batch.process` runs `task.create` for each item, and as many calls of `event.emit` follow,
-without subscribers. Only the items of a batch share a request: each counts as a call, with the latency of the batch.
+without subscribers. Each call has its own request, except for the items of a batch and the second row of B, which sends
+JSON-RPC batches. Calls that share a request all have its latency.
 
 In the other tables, all components use the strategy of the pattern. An operation is a tool call until the guard has
 decided, a task until a worker has it, or an event until a subscriber has it. Latencies and resources: with {rate:g} of
