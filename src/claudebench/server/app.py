@@ -56,7 +56,7 @@ from claudebench.server.health.derived_views import find_late_views
 from claudebench.server.health.installation import InstallationChecks
 from claudebench.server.health.maintenance import Maintenance
 from claudebench.server.record import ServerRecord
-from claudebench.server.store import ServerStore, open_data_dir
+from claudebench.server.store import ChildSpec, ServerStore, open_data_dir
 from claudebench.server.subscribers import make_subscribers
 
 if TYPE_CHECKING:
@@ -66,7 +66,6 @@ if TYPE_CHECKING:
     from claudebench.core.telemetry.span_export import SpanExport
     from claudebench.domains.apps.loader import LoadedApps
     from claudebench.domains.system.model import Health
-    from claudebench.server.processes import ChildSpec
     from claudebench.server.transports.access_policy import ServerTokens
     from claudebench.settings import Settings
 

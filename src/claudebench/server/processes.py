@@ -19,13 +19,14 @@ from contextlib import ExitStack, closing, suppress
 from functools import partial
 from itertools import count
 from threading import Thread
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from claudebench.core.background import Background
 from claudebench.core.cluster.servers import Servers
 from claudebench.domains.system.metrics import MetricsCollector
 from claudebench.errors import Unavailable
 from claudebench.machine.build import RESTART, was_replaced
+from claudebench.server.store import ChildSpec
 from claudebench.server.transports.http_server import HttpProtocol, HttpServer
 
 if TYPE_CHECKING:
@@ -40,16 +41,6 @@ STOP_WITHIN_S = 15.0  # longer than the drain of a child
 CHILD_MISSING = "A process of this server has ended, and is not running again yet. The log has the reason."
 _REQUEST = re.compile(rb"(?P<command>POST (?:/w/[^/ ]+)?+/(?:rpc |(?!hooks/)\w+/))|(?:GET|HEAD|POST|DELETE) /")
 _HEALTH = re.compile(rb"system[./]health")  # only the main process knows all problems
-
-
-class ChildSpec(NamedTuple):
-    """What a child receives beside the settings. `slot` begins at 1. `channel` and `counts` are open files."""
-
-    name: str
-    slot: int
-    store_socket: str
-    channel: int
-    counts: int
 
 
 def read_child_spec() -> tuple[Settings, ChildSpec]:

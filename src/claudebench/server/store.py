@@ -8,7 +8,7 @@ import tempfile
 from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import structlog
 
@@ -31,13 +31,22 @@ if TYPE_CHECKING:
     from claudebench.core.cluster.servers import Servers
     from claudebench.core.store.datadir import DataDir
     from claudebench.core.store.script import LuaScript
-    from claudebench.server.processes import ChildSpec
     from claudebench.settings import Settings
 
 log = structlog.get_logger("claudebench")
 EMBEDDED_WITHIN_S = 60.0  # includes loading the data
 EXTERNAL_WITHIN_S = 10.0
 SYNC_BEHIND_MAX_S = 2.5
+
+
+class ChildSpec(NamedTuple):
+    """A child of `up --processes`. `slot` begins at 1. `channel` and `counts` are open files."""
+
+    name: str
+    slot: int
+    store_socket: str
+    channel: int
+    counts: int
 
 
 class ServerStore:
