@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import psutil
 
 sys.path.insert(0, str(Path(__file__).parents[1]))
-from benchmarks.queues.measure import WORKERS
+from benchmarks.queues.measure import WARM_UP_S, WORKERS
 from benchmarks.queues.running import RunningSystem, run_system
 from benchmarks.queues.systems import PEERS
 from benchmarks.queues.task_log import PHASE
@@ -51,7 +51,7 @@ LAYERS = {
     "rest of the server": ("claudebench/",),
 }
 """A file belongs to the first layer that has the beginning of its path."""
-SAMPLES_PER_S, WARM_UP_S = 200, 1.5
+SAMPLES_PER_S = 200
 
 
 class LayerCosts(NamedTuple):

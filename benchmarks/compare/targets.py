@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 from benchmarks.compare.commit import CommitNotRunnable, CommitSource, load_commit
-from benchmarks.queues.measure import WORKERS, measure, measure_recovery
+from benchmarks.queues.measure import WARM_UP_S, WORKERS, measure, measure_recovery
 from benchmarks.queues.running import FAILURES, SystemFailed
 from benchmarks.queues.systems import PEERS, install, versions
 from benchmarks.queues.targets import BULLMQ_TARGETS, SpeedTarget
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
 Json = dict[str, Any]
-SINGLES, WARM_UP_S, ALONE_S, KILL_LIMIT_S, BATCH = 30, 1.0, 1.0, 30.0, 100
+SINGLES, ALONE_S, KILL_LIMIT_S, BATCH = 20, 1.0, 30.0, 100
 LOADS = {"create": bench.CREATE, "pre_tool": bench.PRE_TOOL, "alone": bench.PRE_TOOL_ALONE}
 
 
@@ -61,6 +61,8 @@ TARGETS = (
     _from_row("idle memory, MB", "start.mb", bench.IDLE_MEMORY, "mb"),
     SpeedTarget("killed worker's task starts again, s", "kill.recovered_s", goal=1),
     SpeedTarget("limit of the store, a second", "limit.rate"),
+    SpeedTarget("task.create / limit before", "create.to_before"),
+    SpeedTarget("hook.pre_tool / limit before", "pre_tool.to_before"),
     SpeedTarget("task.create a second", "create.rate"),
     SpeedTarget("task.create, server µs", "create.serverUs"),
     SpeedTarget("task.create, store µs", "create.storeUs"),
@@ -208,8 +210,9 @@ def _flatten(round_: dict[str, Json], build: CommitBuild) -> dict[str, float]:
     """Return the figures of a build in a round as `group.name`, with the ratios."""
     groups = round_.get(build.side, {}) | round_.get(build.name, {})
     found = {f"{group}.{name}": x for group, each in groups.items() for name, x in each.items() if x is not None}
-    if "limit" in groups:
-        found |= {f"{name}.ratio": groups[name]["rate"] / found["limit.rate"] for name in LOADS if name in groups}
+    for key, side in (("ratio", build.side), ("to_before", "before")):
+        if limit := round_.get(side, {}).get("limit"):
+            found |= {f"{name}.{key}": groups[name]["rate"] / limit["rate"] for name in LOADS if name in groups}
     if "queue" in groups and (bullmq := round_.get("BullMQ", {}).get("queue")):
         found |= {f"to_bullmq.{each.key}": groups["queue"][each.key] / bullmq[each.key] for each in BULLMQ_TARGETS}
     return found

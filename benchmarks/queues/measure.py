@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 WORKERS = 16
 WARM_UP, MEASURED, SINGLE, LONG = range(0, 4 * PHASE, PHASE)  # first numbers of the tasks
-WARM_UP_S = 1.0
+WARM_UP_S = 3.0  # after this time, the record of ClaudeBench has started its second process
 ENQUEUE_S = 2.5  # after five seconds, ClaudeBench regards the paused worker as dead
 LONG_TASK_S = 8.0  # longer than those five seconds
 
@@ -35,7 +35,7 @@ async def measure(name: str, workers: int, singles: int, peers: Path, python: st
     """
     tasks_max = max(10, SYSTEMS[name].tasks * workers // WORKERS)
     async with run_system(name, workers, peers, python) as system:
-        await warm_up(system, tasks_max // 3)
+        await warm_up(system, tasks_max)
         system.signal_workers(signal.SIGSTOP)
         before = system.usage()
         started, enqueued, count = await system.enqueue(MEASURED, tasks_max, workers, within_s=ENQUEUE_S)

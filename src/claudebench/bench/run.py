@@ -182,6 +182,8 @@ class BenchmarkRound:
         workspace = f"row-{ROWS.index(row)}"
         if row.stored_tasks:
             await asyncio.to_thread(_store_tasks, server, workspace, row.stored_tasks)
+        if row in (CREATE, PRE_TOOL):  # so that the second process of the record has started, as under a longer load
+            await measure_load(server, row, f"{workspace}-warm-up", self.bench.seconds)
         if row is STORE_LIMIT:
             measurements, error = await self._measure_limit(server)
         else:

@@ -33,9 +33,10 @@ _pack = msgspec.msgpack.Encoder().encode
 
 
 def script_command(script: LuaScript, workspace: str, *arguments: Argument) -> StoreCommand:
-    """Return the command that runs a script without an actor or idempotency key."""
+    """Return the command that runs a script without an actor or idempotency key, as a function if the server does."""
     script.check_arity(3 + len(arguments))
-    return ("EVALSHA", script.sha, 1, prefix(workspace), "", "", "", *arguments)
+    call = ("FCALL", script.plain.function.name) if script.plain.function else ("EVALSHA", script.sha)
+    return (*call, 1, prefix(workspace), "", "", "", *arguments)
 
 
 def task_create_command(workspace: str, n: int = 0, priority: int = 50, role: str = "", text: str = "") -> StoreCommand:
@@ -59,7 +60,7 @@ def pack_command(command: StoreCommand) -> bytes:
 class StorePipeline:
     """A blocking connection to the socket of a store that sends many commands at once.
 
-    It loads the scripts of this module, so that commands can name them by their hash.
+    It loads the scripts of this module, so that commands can name them.
     """
 
     def __init__(self, path: str | Path, password: str = "") -> None:
@@ -69,7 +70,8 @@ class StorePipeline:
         self._reader = hiredis.Reader()
         if password:
             self.call("AUTH", password)
-        list(self.run(("SCRIPT", "LOAD", script.text) for script in (CREATE, UPDATE, ASSIGN, UNASSIGN, REGISTER)))
+        for text in (script.plain for script in (CREATE, UPDATE, ASSIGN, UNASSIGN, REGISTER)):
+            self.call(*text.function.load_command() if text.function else ("SCRIPT", "LOAD", text.text))
 
     def __enter__(self) -> Self:
         return self
