@@ -102,7 +102,7 @@ class Server:
         self.options = options
         rules_file = str(data_dir.parent / "rules.toml")
         environment = isolated_environment(data_dir.parent / "config")
-        environment["CLAUDEBENCH_PROCESSES"] = os.environ.get("CLAUDEBENCH_PROCESSES", "")
+        environment |= {name: value for name, value in os.environ.items() if name == "CLAUDEBENCH_PROCESSES"}
         self._env = {**environment, "CLAUDEBENCH_RULES_FILE": rules_file, **(env or {})}
 
     @property
