@@ -30,10 +30,10 @@ VOTERS = ["a", "b", "c", "d", "e"]
 DECISIONS = st.sampled_from(["x", "y"])
 # The script of each bug, the text that it replaces, and the new text.
 BUGS = {
-    "a repeated vote counts": ("vote", "if vote == '' and", "if"),
-    "half is a majority": ("vote", "math.floor(counts[2] / 2) + 1", "math.ceil(counts[2] / 2)"),
-    "ties stay open": ("vote", "if most + counts[2] - votes < majority", "if false"),
-    "late votes count": ("vote", "elseif state == 'open' and until_ms <= now_ms", "elseif false"),
+    "a repeated vote counts": ("vote", "if vote ~= '' or state", "if state"),
+    "half is a majority": ("vote", "math.floor(voters / 2) + 1", "math.ceil(voters / 2)"),
+    "ties stay open": ("vote", "if most + voters - votes < majority", "if false"),
+    "late votes count": ("vote", "elseif until_ms <= now_ms", "elseif false"),
 }
 
 

@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from claudebench.core.store.connection import Connection
     from claudebench.core.store.origin import Origin
 
-VOTE = LuaScript(__package__, "vote")
+VOTE = LuaScript(__package__, "vote", is_frequent=True)
 READ = LuaScript(__package__, "vote_read")
 LIST = LuaScript(__package__, "vote_list")
 ELECTORATE = LuaScript(__package__, "vote_electorate")
