@@ -40,7 +40,7 @@ READ_BYTES_MAX = 2**18  # of one read of the event loop
 STOP_WITHIN_S = 15.0  # longer than the drain of a child
 CHILD_MISSING = "A process of this server has ended, and is not running again yet. The log has the reason."
 _REQUEST = re.compile(rb"(?P<command>POST (?:/w/[^/ ]+)?+/(?:rpc |(?!hooks/)\w+/))|(?:GET|HEAD|POST|DELETE) /")
-_HEALTH = re.compile(rb"system[./]health")  # only the main process knows all problems
+_OF_MAIN = re.compile(rb"system[./]health|limit[./](?:set|list)")  # their replies describe the process that runs them
 
 
 def read_child_spec() -> tuple[Settings, ChildSpec]:
@@ -64,7 +64,7 @@ class MovableProtocol(HttpProtocol):
     def data_received(self, data: bytes) -> None:
         has_unfinished = self._requests or self._url or self._pending_bytes or self.transport.get_write_buffer_size()
         if self._parser and not has_unfinished and (request := _REQUEST.match(data)):
-            is_command = bool(request["command"]) and not _HEALTH.search(data)
+            is_command = bool(request["command"]) and not _OF_MAIN.search(data)
             channel = None if is_command and self._runs_commands else self._choose(is_command)
             if channel and channel.send(self.transport, data):
                 return

@@ -93,7 +93,8 @@ async def test_commands_are_spread_and_hooks_are_not(server: Server) -> None:
 async def test_the_processes_are_one_server(server: Server) -> None:
     """Each process reports one healthy server, and the calls of all processes."""
     for _ in range(2):
-        assert (await call_once(server, "system.health"))["status"] == "healthy"
+        health = await call_once(server, "system.health")
+        assert (health["status"], health["services"]["processes"]) == ("healthy", True)
     for _ in range(2):
         assert [each["id"] for each in (await call_once(server, "fleet.get"))["servers"]] == [
             server.ready_info["server"]
