@@ -75,7 +75,8 @@ class AccessControl:
             Unauthorized: the caller needs a token.
         """
         headers, user = request.headers, request.peer_user
-        role = b"cookie" in headers and self._sessions.find_role(headers, user, is_read=request.method in READ_METHODS)
+        is_read = request.method in READ_METHODS and not request.is_upgrade  # a WebSocket can run any command
+        role = b"cookie" in headers and self._sessions.find_role(headers, user, is_read=is_read)
         return role or self._policy.authenticate(headers, path, user)
 
     def is_own_user(self, request: HttpRequest) -> bool:
