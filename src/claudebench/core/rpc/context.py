@@ -241,7 +241,7 @@ class Context:
         return await self._call(command, _encode(params), self._nested_caller())
 
     async def call_many(self, calls: Sequence[tuple[str, Mapping[str, Any]]]) -> list[Any]:
-        """Run several commands in order for the same caller, with one write to the store, and return their results.
+        """Run several commands in order for the same caller, without waiting in between, and return their results.
 
         The calls are independent: a failed call has its `ClaudeBenchError` as result, and the others still run.
 

@@ -8,13 +8,14 @@ import re
 import secrets
 from collections import deque
 from contextlib import suppress
-from dataclasses import dataclass
 from time import perf_counter_ns
 from typing import TYPE_CHECKING, Any, Final, cast
 
 import hiredis
+import msgspec
 
-from claudebench.core.telemetry.tracing import NO_SPAN, begin_span
+from claudebench.core.store.script import ScriptText
+from claudebench.core.telemetry.tracing import NO_SPAN, NoSpan, Span, begin_span
 from claudebench.errors import (
     ERRORS_BY_CODE,
     ClaudeBenchError,
@@ -29,8 +30,7 @@ if TYPE_CHECKING:
 
     from claudebench.core.store.idle import IdleState
     from claudebench.core.store.running_clock import RunningClock
-    from claudebench.core.store.script import ScriptText, StoreFunction
-    from claudebench.core.telemetry.tracing import NoSpan, Span
+    from claudebench.core.store.script import StoreFunction
     from claudebench.errors import Outcome
 
 log = logging.getLogger("claudebench.core.store")
@@ -42,6 +42,7 @@ RETRY_AFTER_MS: Final = 250
 RECONNECT_FIRST_S: Final = 0.05
 RECONNECT_MAX_S: Final = 0.5  # so that a restarted store is used again within half a second
 CHECK_TIMEOUTS_EVERY_S: Final = 0.05
+FLUSH_COMMANDS: Final = 8  # so that the store works on them while the server prepares the next ones
 SILENCE_S: Final = 0.5  # a reply that takes longer is overdue
 FUNCTION_VERSIONS_KEPT: Final = 4
 # Replies to a call of a script or function that did not start, and that works as EVAL.
@@ -72,8 +73,7 @@ _LOGIN_ERRORS: Final = {
 }
 
 
-@dataclass(slots=True)
-class PendingCall:
+class PendingCall(msgspec.Struct, eq=False):
     """A command without a reply. `script` and `eval_arguments` are used if the store does not know the script."""
 
     future: asyncio.Future[Any]
@@ -197,7 +197,7 @@ class RespProtocol(StoreSocket):
         eval_arguments: CommandArguments = (),
         span_id: int = 0,
     ) -> asyncio.Future[Any]:
-        """Queue a command; all queued commands are written at the end of this turn of the event loop."""
+        """Queue a command. The queue is written at the end of this turn of the event loop, or when it has 8."""
         packed = _pack(command)  # may raise, so it comes before the call is queued
         span = begin_span("script", script.title, span_id) if script else NO_SPAN
         call = PendingCall(
@@ -205,6 +205,8 @@ class RespProtocol(StoreSocket):
         )
         self.calls.append(call)
         self._buffer.append(packed)
+        if len(self._buffer) == FLUSH_COMMANDS:
+            self._write()
         if not self._flush_due:
             self._flush_due = True
             self.loop.call_soon(self._flush)
@@ -238,6 +240,9 @@ class RespProtocol(StoreSocket):
 
     def _flush(self) -> None:
         self._flush_due = False
+        self._write()
+
+    def _write(self) -> None:
         if self._buffer and self._writable and self._transport and not self._transport.is_closing():
             data = b"".join(self._buffer)
             self._buffer.clear()
