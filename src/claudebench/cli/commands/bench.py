@@ -54,9 +54,10 @@ def bench(context: click.Context, seconds: float, rounds: int, only: str | None,
 @click.option("--save", type=PATH, help="Also write the results to this JSON file.")
 @json_option
 def patterns(quick: bool, save: Path | None, json: bool) -> None:
-    """Measure typical calls of each of the three patterns, and the same workload under each.
+    """Measure the three patterns side by side.
 
-    Events, scheduler and resilience all use the same pattern, on one server and on three. Takes about five minutes.
+    It runs the typical calls of each pattern. Then it runs one workload, for which events, scheduler and resilience all
+    use the same pattern, on one server and on three. Takes about five minutes.
     The page Patterns of the dashboard then shows the results.
     """
     from claudebench import settings
