@@ -11,6 +11,7 @@ It ends when that is closed, also within a transaction, so it does not outlive a
 from __future__ import annotations
 
 import asyncio
+import gc
 import os
 import pickle
 import sys
@@ -119,6 +120,8 @@ async def serve() -> None:
     try:
         address, keys, projections = await asyncio.to_thread(pickle.load, sys.stdin.buffer)
         database = Database(address)
+        gc.freeze()  # the imports, which each batch would otherwise make the collector visit
+        gc.set_threshold(20_000, 50, 100)
         _reply("ready")
         async with asyncio.TaskGroup() as writes:
             while True:  # also during a write, to notice the end of the server

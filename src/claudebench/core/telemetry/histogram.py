@@ -33,7 +33,7 @@ class Histogram:
 
     def record(self, us: int) -> None:
         """Add a duration in microseconds; less than 1 counts as 1."""
-        us = max(us, 1)
+        us = us if us > 0 else 1
         shift = us.bit_length() - 1
         index = (shift << _BUCKET_BITS) + ((us << _BUCKET_BITS >> shift) & 7)
         self.buckets[index if index < _BUCKETS else _BUCKETS - 1] += 1

@@ -283,6 +283,8 @@ def begin_command(name: str, workspace: str, traceparent: str, *, is_only: bool)
         trace.is_detailed = trace.tracer.wants_details(name)
     elif trace.workspace != workspace:
         return trace.tracer.begin("command", name, span.traceparent, workspace)
+    elif trace.is_detailed and not is_only:
+        trace.tracer.count_details(trace.command)  # each call of a batch costs as much as a request
     return trace.begin_span("command", name, span.id) if trace.is_detailed else NO_SPAN
 
 
@@ -368,12 +370,16 @@ class Tracer:
 
         A busy server would need a tenth of its time to record them all, and could keep them only for some seconds.
         """
-        now_ns = perf_counter_ns()
         next_ns = self._next_detailed_ns.get(command, 0)
-        if next_ns > now_ns + DETAILED_EVERY_NS * DETAILED_AT_ONCE and not self.on_end:
+        if next_ns > perf_counter_ns() + DETAILED_EVERY_NS * DETAILED_AT_ONCE and not self.on_end:
             return False
-        self._next_detailed_ns[command] = max(next_ns, now_ns) + DETAILED_EVERY_NS
+        self.count_details(command)
         return True
+
+    def count_details(self, command: str) -> None:
+        """Take a token from the bucket of a command, even if it is empty."""
+        next_ns = max(self._next_detailed_ns.get(command, 0), perf_counter_ns())
+        self._next_detailed_ns[command] = next_ns + DETAILED_EVERY_NS
 
     def is_sampled(self, trace_id: str, parent: TraceParent | None) -> bool:
         """Whether a part is exported. Other programs that continue it receive the decision."""

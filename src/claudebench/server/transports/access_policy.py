@@ -13,6 +13,11 @@ from ipaddress import ip_address
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
 
+import msgspec
+
+from claudebench.core.rpc.context import ClientConnection, Role
+from claudebench.core.rpc.dispatcher import Dispatcher
+from claudebench.domains.sessions.directory import SessionDirectory
 from claudebench.errors import Unauthorized
 from claudebench.machine.peer_user import UNKNOWN_USER
 from claudebench.server.transports.http import Refused
@@ -20,9 +25,6 @@ from claudebench.settings import FILE, LOOPBACK, PREFIX
 
 if TYPE_CHECKING:
     from claudebench.agents.adapter import SessionClues
-    from claudebench.core.rpc.context import ClientConnection, Role
-    from claudebench.core.rpc.dispatcher import Dispatcher
-    from claudebench.domains.sessions.directory import SessionDirectory
     from claudebench.domains.sessions.store import Session
     from claudebench.server.transports.http import Header
     from claudebench.settings import Settings
@@ -52,7 +54,7 @@ class ServerTokens(NamedTuple):
         return f"{self.operator} {self.hook} {settings.token}".encode()
 
 
-class CallerAccess(NamedTuple):
+class CallerAccess(msgspec.Struct, frozen=True):
     """What a caller can use. `is_local` is whether its process ids and directories are valid on this machine."""
 
     dispatcher: Dispatcher
@@ -83,6 +85,7 @@ class AccessPolicy:
         self._host_names = LOOPBACK | {settings.host.lower(), advertised, *allowed} - {""}
         self._token = settings.token or ""
         self._tokens = tokens
+        self._user = os.geteuid()
 
     def check_headers(self, headers: Iterable[Header]) -> dict[bytes, bytes]:
         """Return the headers by name.
@@ -120,7 +123,7 @@ class AccessPolicy:
         """
         if header := headers.get(b"authorization", b"").decode("latin-1"):
             return self._check_token(header, path)
-        if reason := "this server needs a token" if self._token else _why_untrusted(headers, peer_user):
+        if reason := "this server needs a token" if self._token else _why_untrusted(headers, peer_user, self._user):
             file = "hook-token" if _accepts_hook_token(path) else "token"
             source = f"the value of {PREFIX}TOKEN" if self._token else f"in the file {file} of its data directory"
             raise Unauthorized(f"{reason}; send it as 'Authorization: Bearer TOKEN'. The token is {source}")
@@ -128,7 +131,7 @@ class AccessPolicy:
 
     def is_own_user(self, headers: dict[bytes, bytes], peer_user: int | None) -> bool:
         """Return whether the user of the server sent a request, directly and on loopback."""
-        return not _why_untrusted(headers, peer_user)
+        return not _why_untrusted(headers, peer_user, self._user)
 
     def _check_token(self, header: str, path: str) -> Role:
         scheme, _, token = header.partition(" ")
@@ -149,7 +152,7 @@ def _accepts_hook_token(path: str) -> bool:
     return path == MCP_PATH or path.startswith(HOOKS_PREFIX)
 
 
-def _why_untrusted(headers: dict[bytes, bytes], peer_user: int | None) -> str:
+def _why_untrusted(headers: dict[bytes, bytes], peer_user: int | None, own_user: int) -> str:
     """Return why a request without a token is refused, or '' for the user of the server.
 
     A proxy connects as its own user, who can be the user of the server, for clients who are not.
@@ -159,9 +162,11 @@ def _why_untrusted(headers: dict[bytes, bytes], peer_user: int | None) -> str:
         return f"requests for {host[:100]} need a token"
     if not PROXY_HEADERS.isdisjoint(headers):
         return "requests through a proxy need a token"
+    if peer_user == own_user:
+        return ""
     if peer_user in {None, UNKNOWN_USER}:
         return "the user of this connection cannot be determined, so it needs a token"
-    return "" if peer_user == os.geteuid() else "this server belongs to another user, so it needs a token"
+    return "this server belongs to another user, so it needs a token"
 
 
 def _wrong_host_message(host: str) -> str:

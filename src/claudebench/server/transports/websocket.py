@@ -9,6 +9,8 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+import msgspec
+
 from claudebench import __version__
 from claudebench.core.log.type_filter import compile_filter
 from claudebench.core.rpc import envelope
@@ -212,7 +214,7 @@ class WebSocketConnection:
         access = self._grant_access()
         if access.connection is None:
             return access
-        return access._replace(connection=replace(access.connection, begin_wait=self._begin_wait))
+        return msgspec.structs.replace(access, connection=replace(access.connection, begin_wait=self._begin_wait))
 
     @contextmanager
     def _begin_wait(self) -> Iterator[None]:
