@@ -10,9 +10,11 @@ from __future__ import annotations
 
 import asyncio
 import json
+import logging
 import os
 import re
 import signal
+import sys
 from collections import Counter, defaultdict
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -38,7 +40,6 @@ RECORDED = Path(__file__).with_name("counts.json")
 COMMAND = "scripts/test tests/integration/system/test_counts.py --counts"
 RUNS = 25
 GROWTH_MAX, FALL_MAX = 0.05, 0.10
-FAILS_AFTER_FALL = False
 
 
 def usual_counts(runs: list[Counter[str]]) -> Counter[str]:
@@ -139,9 +140,12 @@ async def count_operations(folder: Path) -> dict[str, Counter[str]]:
 
 
 async def test_counts_do_not_grow(
-    tmp_path: Path, pytestconfig: pytest.Config, capsys: pytest.CaptureFixture[str]
+    tmp_path: Path, pytestconfig: pytest.Config, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """No count of `task.create`, a batch, a tool call or a worker's task is 5 % above the recorded one."""
+    # What other tests of this process may have left, and what would give the worker more to do.
+    monkeypatch.delitem(sys.modules, "opentelemetry.trace", raising=False)
+    monkeypatch.setattr(logging.getLogger("claudebench.worker"), "disabled", True)
     counts = await count_operations(tmp_path)
     totals = {name: counts[name].total() for name in sorted(counts)}
     if (option := pytestconfig.getoption("counts")) == "write":
@@ -158,5 +162,5 @@ async def test_counts_do_not_grow(
         f"{'; '.join(grown)}. To see what has grown, compare the output of `{COMMAND}=functions` with that on main. "
         f"If the cost is necessary, run `{COMMAND}=write`, and give the reason in the commit."
     )
-    fallen = [rows[name] for name in totals if FAILS_AFTER_FALL and totals[name] < recorded[name] * (1 - FALL_MAX)]
+    fallen = [rows[name] for name in totals if totals[name] < recorded[name] * (1 - FALL_MAX)]
     assert not fallen, f"{'; '.join(fallen)}. To keep this gain, run `{COMMAND}=write`."

@@ -6,7 +6,7 @@ import pytest
 
 from claudebench.core.resilience.circuit import circuit_open
 from claudebench.core.resilience.local import rate_limited
-from claudebench.core.rpc.loop_detection import LOOP_DETECTED
+from claudebench.core.rpc.loop_detection import TASK_REPEATED
 from claudebench.errors import ClaudeBenchError, RateLimited, Unavailable
 from claudebench.server.transports.mcp import tool_error
 
@@ -17,7 +17,7 @@ from claudebench.server.transports.mcp import tool_error
         (rate_limited("session.add_tasks a-1", 0.5), "retry after 500 ms"),
         (circuit_open("session.add_tasks", 30), "retry after 30 s"),
         (Unavailable("the store does not reply", retryAfterMs=250), "Try again in 0.2 s"),
-        (RateLimited(LOOP_DETECTED, reason="loop"), "stop creating it"),
+        (RateLimited(TASK_REPEATED, reason="loop"), "stop creating it"),
     ],
 )
 def test_model_reads_what_to_do(error: ClaudeBenchError, advice: str) -> None:
