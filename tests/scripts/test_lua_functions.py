@@ -6,13 +6,17 @@ import asyncio
 from typing import TYPE_CHECKING
 
 import pytest
+from msgspec.structs import replace
 from tests.scripts.script_ledger import Ledger
 
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection, parse_info
 from claudebench.core.store.resp import FUNCTION_VERSIONS_KEPT
 from claudebench.core.store.script import LuaChunk, ScriptError, StoreFunction
+from claudebench.domains.tasks.model import TaskCreateRequest
 from claudebench.domains.tasks.store import CREATE
+from claudebench.domains.tasks.stored_task import task_to_create
+from claudebench.errors import LimitReached
 from claudebench.server.app import SCRIPTS
 from claudebench.testing import eventually
 
@@ -118,3 +122,26 @@ async def test_a_user_without_functions_sends_scripts(ledger: Ledger, store_sock
         numbers = [n for _ in range(6) for n in await asyncio.gather(limited.create(), limited.create())]
         await connection.close()
         assert numbers == list(range(numbers[0], numbers[0] + 12))
+
+
+async def test_a_repeated_call_gets_its_reply_while_the_memory_is_full(ledger: Ledger) -> None:
+    """The store starts no function then, but a key that was used finds its task. A new key is refused."""
+    connection, task = ledger.connection, task_to_create(TaskCreateRequest(text="a task"))
+
+    async def create(key: str) -> str:
+        return (await ledger.tasks.create(replace(ledger.origin(), idempotency=(key, b"same")), task)).result.id
+
+    async def is_function() -> bool:
+        before = await count_calls(connection, "fcall")
+        await asyncio.gather(create("used"), create("used"))
+        return await count_calls(connection, "fcall") - before >= 2
+
+    await eventually(is_function)
+    await connection.command("CONFIG", "SET", "maxmemory", 1)
+    try:
+        assert await create("used") == "t-1"
+        with pytest.raises(LimitReached, match="memory"):
+            await create("new")
+    finally:
+        await connection.command("CONFIG", "SET", "maxmemory", 0)
+    assert await create("new") == "t-2"

@@ -2,7 +2,7 @@
 
 - Calls are written once per turn of the event loop. Replies arrive in order, so a cancelled call keeps its position.
 - If the connection is lost, a call that was sent fails with the outcome `unknown`, any other one with `not_done`.
-- Calls are never retried, except if the store has lost their script or function, so that nothing ran.
+- Calls are never retried, except if the store has not started their script or function, so that nothing ran.
 - The first call of a script on a connection sends its text, later ones only the hash or a function's name.
 - A store may have lost its latest changes, so `witness` checks a workspace before its first change on a socket.
 - If the oldest call has no reply after `timeout_s`, new calls fail at once until the store replies. After

@@ -82,6 +82,7 @@ class PendingCall(msgspec.Struct, eq=False):
     eval_arguments: CommandArguments
     span: Span | NoSpan = NO_SPAN
     running_s: float = 0.0  # when it was sent, by the `RunningClock`
+    refusal: hiredis.ReplyError | None = None  # of its function; the call then only looks for a stored reply
 
 
 class StoreSocket(asyncio.Protocol):
@@ -251,8 +252,9 @@ class RespProtocol(StoreSocket):
     def _settle(self, call: PendingCall, reply: Any, now: int) -> None:
         error = None
         if isinstance(reply, hiredis.ReplyError):
-            if call.script and _is_missing(str(reply)):
-                self._resend(call, call.script)
+            if call.refusal:
+                reply = call.refusal
+            elif call.script and self._resend(call, call.script, reply):
                 return
             self._on_error_reply(str(reply))
             error = _engine_error(str(reply))
@@ -270,12 +272,21 @@ class RespProtocol(StoreSocket):
         else:
             call.future.set_exception(error)
 
-    def _resend(self, call: PendingCall, script: ScriptText) -> None:
-        if self._functions.pop(script, None):  # the next call loads it again
-            self._loads.pop(script).cancel()
+    def _resend(self, call: PendingCall, script: ScriptText, reply: hiredis.ReplyError) -> bool:
+        """Send the text of a script that did not start, if that can help, and return whether it was sent."""
+        if _is_missing(str(reply)):
+            command = "EVAL"
+            if self._functions.pop(script, None):  # the next call loads it again
+                self._loads.pop(script).cancel()
+        elif script.is_keyed and script.function and str(reply).startswith(("OOM", "MISCONF")):
+            # A full store starts no function, not even to return the reply for a used key. A write would be too late.
+            command, call.refusal = "EVAL_RO", reply
+        else:
+            return False
         self.calls.append(call)
-        self._buffer.append(_pack(("EVAL", script.text, *call.eval_arguments)))
+        self._buffer.append(_pack((command, script.text, *call.eval_arguments)))
         self._flush()
+        return True
 
     def _check_timeouts(self) -> None:
         self._running.tick()
