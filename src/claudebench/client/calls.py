@@ -179,10 +179,11 @@ class Attempts:
         data: dict[str, Any] = error.data
         retry_after_ms = data.get("retryAfterMs")
         is_temporary = retry_after_ms is not None or isinstance(error, TimedOut | Unavailable)
+        is_store_full = data.get("reason") in {"memory", "disk"}  # that can be found before the key is looked up
         if error.outcome != "not_done":
             self._may_be_applied = True
-        elif self._may_be_applied and is_temporary:  # this attempt has not found out what an earlier one did
-            error.outcome = "unknown"
+        elif self._may_be_applied and (is_temporary or is_store_full):
+            error.outcome = "unknown"  # this attempt has not found out what an earlier one did
         if not self._retries or not is_temporary or (error.outcome != "not_done" and not self._is_repeatable):
             raise error
         delay_s: float = (retry_after_ms or 0) / 1000

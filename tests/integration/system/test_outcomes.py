@@ -18,7 +18,7 @@ from claudebench.core.rpc.envelope import Metadata
 from claudebench.core.store.connection import Connection
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.schema_version import NO_WORKSPACE
-from claudebench.errors import ClaudeBenchError, Conflict, Unavailable
+from claudebench.errors import ClaudeBenchError, Conflict, LimitReached, Unavailable
 from claudebench.server.app import COMMAND_DOCS, COMMANDS, App
 from claudebench.settings import load
 
@@ -108,11 +108,12 @@ async def test_a_command_with_the_outcome_not_done_has_changed_nothing(app: App,
 
 
 async def test_a_client_does_not_forget_an_attempt_that_may_have_been_applied() -> None:
-    """If a reply was lost and the server then stays away, the outcome is `unknown`; a refusal keeps its outcome."""
+    """If a reply was lost and the server stays away or is full, the outcome is `unknown`; a refusal keeps its own."""
     attempts, away, refusal = Attempts(3600), Unavailable("no server answers", retryAfterMs=10**9), Conflict()
     attempts.next_delay_s(Unavailable("the connection was lost", outcome="unknown"), was_reached=True)
-    for error in (away, refusal):
+    full = LimitReached(reason="disk")
+    for error in (away, full, refusal):
         with pytest.raises(ClaudeBenchError):
             attempts.next_delay_s(error, was_reached=True)
 
-    assert (away.outcome, refusal.outcome) == ("unknown", "not_done")
+    assert (away.outcome, full.outcome, refusal.outcome) == ("unknown", "unknown", "not_done")
