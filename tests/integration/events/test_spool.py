@@ -12,11 +12,13 @@ from tests.integration import small_spool
 
 from claudebench.core.log.spool import Spool
 from claudebench.core.log.stream import APPEND_ONCE, EventLog
+from claudebench.core.rpc.context import Caller
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection
 from claudebench.core.store.origin import Origin
 from claudebench.errors import Unavailable
-from claudebench.server.app import CATALOGUE, SCRIPTS
+from claudebench.server.app import CATALOGUE, SCRIPTS, App
+from claudebench.settings import load
 from claudebench.testing import RawClient, Server, eventually, serve
 from claudebench.testing.server import wait_until_healthy
 
@@ -277,3 +279,18 @@ async def is_allowed(client: RawClient) -> bool:
     """Whether a shell command is allowed and recorded."""
     (shell,) = await calls(client, "Bash", {"command": "ls"}, 1)
     return bool(shell["allow"] and shell["recorded"])
+
+
+async def test_a_slow_store_does_not_hold_a_denial(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A denial is returned although the store is not away and has not stored its event, so no hook times out."""
+    app = App(load(data_dir=tmp_path / "data", database_url="none"))
+    monkeypatch.setattr(Spool, "send", lambda *_: asyncio.get_running_loop().create_future())
+    await app.start()
+    try:
+        async with asyncio.timeout(20):
+            call = b'{"tool": "Bash", "params": {"command": "rm -rf /"}}'
+            decided = (await app.dispatcher.dispatch("hook.pre_tool", call, Caller("slow", "operator"))).result
+    finally:
+        await app.stop()
+
+    assert (decided.decision, decided.recorded) == ("deny", False)

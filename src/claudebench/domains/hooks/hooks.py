@@ -52,6 +52,7 @@ MESSAGES_HEADING = (
 MESSAGES_ANSWER = "To answer an agent, call comment_task with its name in `to`."
 ORDERED = Consistency.ORDERED
 DECISIONS_IN_BATCH_MAX = 50  # each can take milliseconds
+RECORD_WITHIN_S = 1.0  # for all but an allow: an agent runs the call when its hook times out, which can be after 5 s
 SPOOL_FULL_REASON = (
     "the call cannot be recorded: the store has been unavailable for too long. "
     "Repeat the call when GET /health reports the server as healthy."
@@ -234,9 +235,12 @@ async def pre_tool(  # noqa: PLR0917 - the services
         payload = _encode(fields | {"decision": "allow", "wouldBe": decided.decision})
     else:
         payload = _encode(_decision_payload(request, summary, decision, rule_set.version, took_us))
-    recorded = await spool.send(
-        _origin(context, request), "hook.decided", _subject(request), payload, decision.decision
-    )
+    stored = spool.send(_origin(context, request), "hook.decided", _subject(request), payload, decision.decision)
+    if decision.decision == "allow":
+        recorded = await stored
+    else:
+        await asyncio.wait((stored,), timeout=RECORD_WITHIN_S)
+        recorded = stored.done() and stored.result()
     reply = _decision_reply(decision, rule_set.version, recorded=recorded)
     if decision.rule_id == HALTED:
         reply.stop = explain_stop(halts, context.workspace)
