@@ -113,3 +113,17 @@ async def open_sse(server: Server, path: str = "/events", **headers: str) -> Asy
         yield opened
     finally:
         writer.transport.abort()
+
+
+def is_made_to_wait(transport: asyncio.WriteTransport, data: bytes) -> bool:
+    """Send `data` repeatedly, then abort. Return whether the server stopped reading before 64 MiB."""
+    with transport.get_extra_info("socket").dup() as connection:
+        connection.settimeout(0.5)
+        try:
+            for _ in range(2**26 // len(data)):
+                connection.sendall(data)
+        except TimeoutError:
+            return True
+        finally:
+            transport.abort()
+    return False

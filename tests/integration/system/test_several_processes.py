@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 import psutil
 import pytest
 import pytest_asyncio
+from tests.integration.stream_clients import is_made_to_wait
 
 from claudebench.errors import Unavailable
 from claudebench.testing import Server, eventually, serve
@@ -127,6 +128,20 @@ async def test_the_limit_of_waiting_calls_is_that_of_the_server(server: Server) 
 
 async def has_waiting_claims(server: Server, count: int) -> bool:
     return await read_metric(server, "claudebench_waiting_claims") == count
+
+
+async def test_a_moved_connection_has_back_pressure(server: Server) -> None:
+    """In each process, a body is not read while the request before it waits."""
+    await call_once(server, "system.register", instanceId="flood", roles=[])
+    head = (
+        b"POST /task/claim HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\ncontent-length: %d\r\n\r\n"
+    )
+    claim = b'{"instanceId":"flood","waitMs":30000}'
+    await eventually(partial(has_waiting_claims, server, 0))
+    for _ in range(2):
+        _, writer = await asyncio.open_connection("127.0.0.1", server.port)
+        writer.write(head % len(claim) + claim + head % 2**30)
+        assert is_made_to_wait(writer.transport, bytes(2**17))
 
 
 async def test_a_killed_child_is_replaced(server: Server) -> None:

@@ -11,7 +11,13 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 import pytest_asyncio
-from tests.integration.stream_clients import WebSocketClient, open_subscribed, open_websocket, websocket_url
+from tests.integration.stream_clients import (
+    WebSocketClient,
+    is_made_to_wait,
+    open_subscribed,
+    open_websocket,
+    websocket_url,
+)
 from tests.support.tables import for_each_row
 from websockets.asyncio.client import connect
 from websockets.exceptions import ConnectionClosed, InvalidStatus
@@ -320,6 +326,14 @@ async def test_number_of_sockets_is_limited(tmp_path: Path) -> None:
 
         assert await eventually(can_open)
         assert b'claudebench_connections_open{kind="websocket"}' in (await client.get("/metrics")).body
+
+
+async def test_pings_are_not_read_while_their_replies_are_not(server: Server) -> None:
+    """A client that sends pings and does not read is made to wait, so the replies do not fill the memory."""
+    pings = (b"\x89\xfd\0\0\0\0" + b"x" * 125) * 1_000
+    async with open_websocket(server) as opened:
+        opened.line.transport.pause_reading()
+        assert is_made_to_wait(opened.line.transport, pings)
 
 
 @pytest.mark.soak

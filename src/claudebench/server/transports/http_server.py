@@ -271,7 +271,7 @@ class HttpProtocol(asyncio.Protocol):
         must_pause = len(requests) > 1
         if requests and phase != "busy":
             must_pause = must_pause or len(requests[0].unread) > UNREAD_BYTES_MAX
-        if must_pause != self._is_paused:
+        if must_pause or self._is_paused:  # also if it is paused: uvloop ignores a pause within `connection_made`
             self._is_paused = must_pause
             (self.transport.pause_reading if must_pause else self.transport.resume_reading)()
 

@@ -196,7 +196,7 @@ class WebSocketStream(OpenStream):
         self._has_changed.set()
 
     def _resume_reading(self) -> None:
-        if not (self._messages or self._transport.is_closing()):
+        if not (self._messages or self.is_full or self._transport.is_closing()):
             self._transport.resume_reading()
 
     def _ping(self) -> None:
