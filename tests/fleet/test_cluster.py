@@ -79,7 +79,7 @@ class Team:
         async with server.client(workspace=self.name) as client:
             while self.is_producing:
                 began_s = monotonic()
-                self.created.append((await insist(client, "task.create", text="work"))["id"])
+                self.created.append((await insist(client, "task.create", text=f"work {self.hooks}"))["id"])
                 self.pause_s = max(self.pause_s, monotonic() - began_s)
                 decision = await client.call("hook.pre_tool", tool="Bash", params={"command": "ls"})
                 assert decision["allow"]
