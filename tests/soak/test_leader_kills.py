@@ -10,7 +10,7 @@ import msgspec
 import pytest
 from tests.scripts.private_store import private_store
 
-from claudebench.core.cluster.servers import ServerInfo
+from claudebench.core.cluster.servers import ServerInfo, server_of
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection
 from claudebench.core.store.keys import KEYS, prefix
@@ -41,10 +41,10 @@ async def elections(client: RawClient) -> list[dict[str, Any]]:
 
 
 async def find_server(store: Connection, servers: list[Server], name: str) -> Server | None:
-    """Return the server with a name."""
+    """Return the server that has the process with a name."""
     entries = await store.command("HVALS", prefix(NO_WORKSPACE) + KEYS["servers"].tail)
     urls = {info.name: info.url for info in (msgspec.json.decode(each, type=ServerInfo) for each in entries)}
-    return next((server for server in servers if server.url == urls.get(name)), None)
+    return next((server for server in servers if server.url == urls.get(server_of(name))), None)
 
 
 async def test_a_killed_leader_is_replaced(tmp_path: Path) -> None:
