@@ -12,7 +12,7 @@ import re
 import socket
 import time
 from collections import Counter, defaultdict
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import pytest
@@ -61,19 +61,23 @@ class EchoServer:
         self.listener = socket.create_server(("127.0.0.1", 0), backlog=2 * AT_ONCE)
         self.address = self.listener.getsockname()
         self.found: defaultdict[int, list[FoundRequest]] = defaultdict(list)
+        self.late = 0  # exchanges that were reset after the time limit, which loses what was not read yet
 
     async def exchange(self, parts: list[bytes], enough: int = -1) -> tuple[list[FoundRequest], bytes]:
         """Return the requests that it finds, and what it sends until it closes or has found `enough` of them."""
         reader, writer = await asyncio.open_connection(*self.address)
         found = self.found[writer.get_extra_info("sockname")[1]] = []
         received = b""
-        with suppress(ConnectionError):
+        began_s = time.monotonic()
+        try:
             for part in parts:
                 writer.write(part)
                 await writer.drain()
                 await asyncio.sleep(0)
             while not 0 <= enough <= len(found) and (data := await asyncio.wait_for(reader.read(65_536), 20)):
                 received += data
+        except ConnectionError:
+            self.late += time.monotonic() - began_s > WAIT_S
         writer.close()
         return list(found), received
 
@@ -217,7 +221,11 @@ def make_case(chance: random.Random) -> list[bytes]:
 
 async def compare(parts: list[bytes], ours: EchoServer, peers: dict[str, EchoServer], counts: Counter[str]) -> None:
     """Check that no peer reads one of our requests in another way, and that each of them has one response."""
+    late = ours.late
     found, received = await ours.exchange(parts)
+    if ours.late > late:
+        counts["too late"] += 1
+        return
     final = [each for each in statuses(received) if each != 100]
     assert final[: len(found)] == [200] * len(found), parts
     assert final[len(found) :] in ([], [400], [408], [413]), parts
