@@ -20,7 +20,7 @@ from claudebench.testing import serve
 
 PROCESSES = (1, 2, 4)
 ROWS = (CREATE, PRE_TOOL)
-WARM_UP_S = 0.5
+WARM_UP_S = 3.0  # until the record has its own process
 
 
 async def measure(seconds: float, rounds: int) -> None:
