@@ -47,13 +47,19 @@ PROGRAM = f"import asyncio, sys; sys.modules['rich'] = None; from {__name__} imp
 async def offload(projector: Projector, audit: AuditWriter) -> None:
     """Start and end the process as the load changes. Return if there is one core, or the package was updated."""
     checks, idle = 0, projector.leases.connection.idle
-    while (len(os.sched_getaffinity(0)) if sys.platform == "linux" else os.cpu_count() or 1) > 1:
+    while _count_cores() > 1:
         checks = checks + 1 if await _measure_load(projector, idle.sleep) >= LOAD_PER_S else 0
         if checks >= LOAD_CHECKS:
             if was_replaced():
                 return
             await _run_until_quiet(projector, audit)
             checks = 0
+
+
+def _count_cores() -> int:
+    if sys.platform == "linux":
+        return len(os.sched_getaffinity(0))
+    return os.cpu_count() or 1
 
 
 async def _measure_load(projector: Projector, sleep: Sleep) -> float:

@@ -67,7 +67,7 @@ class LogReader:
     async def read_after(self, workspace: str, after: str, limit: int) -> RawLogPage:
         """Return at most `limit` entries after a position; fewer if they are large."""
         trimmed, newest, count = await self.connection.run(MEASURE_PAGE, workspace, after, limit + 1)
-        position, end, raw = parse_position(after), parse_position(newest.decode()), []
+        position, end, raw = parse_position(after), parse_position(newest.decode()), list[Any]()
         if end > position:
             node, keys = self.connection.at(workspace), prefix(workspace)
             raw, trimmed = await asyncio.gather(

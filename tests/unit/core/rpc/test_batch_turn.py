@@ -18,7 +18,7 @@ async def test_a_refused_call_does_not_let_the_next_one_overtake() -> None:
         started.append(name)
 
     refused.end()
-    waiting = asyncio.create_task(last.run(lambda: start("last")))
+    waiting = asyncio.ensure_future(last.run(lambda: start("last")))
     for _ in range(5):  # turns of the event loop, in which it could start
         await asyncio.sleep(0)
     await first.run(lambda: start("first"))
