@@ -101,6 +101,12 @@ def forks() -> Iterator[ForkLauncher]:
     Server.launcher = None
 
 
+@pytest.fixture(scope="session", autouse=True)
+def _inner_pytest_folder(tmp_path_factory: pytest.TempPathFactory) -> None:
+    """Keep a pytest that a test starts from deleting the folders of earlier runs, which can take minutes."""
+    os.environ["PYTEST_DEBUG_TEMPROOT"] = str(tmp_path_factory.mktemp("inner"))
+
+
 @pytest.fixture
 async def server(tmp_path: Path) -> AsyncIterator[Server]:
     """A server for one test."""
