@@ -145,6 +145,14 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         int,
         Meta(ge=1, le=2**30, description="size of `record.db` in MB above which its oldest rows are deleted earlier"),
     ] = 1024
+    undo: Annotated[
+        Literal["on", "off"],
+        Meta(description="save the files of a checkout before an agent changes them, for `claudebench undo`"),
+    ] = "on"
+    undo_days: Annotated[int, Meta(ge=1, le=3650, description="days for which a call can be undone")] = 7
+    undo_max_mb: Annotated[
+        int, Meta(ge=1, le=2**30, description="size of the snapshots in MB above which the oldest are deleted earlier")
+    ] = 2048
     priority_aging: Annotated[
         int,
         Meta(

@@ -70,7 +70,7 @@ class CheckoutFinder:
 
     def __init__(self, host: str) -> None:
         """`host` identifies this machine."""
-        self._host = host
+        self.host = host
         self._cached: dict[str, tuple[float, FileLocation]] = {}
         self._locate_in_thread = ThreadedFunction(self._locate_all, "checkouts").call
         self._spell_in_thread = ThreadedFunction(self._spell_files, "spellings").call
@@ -79,7 +79,7 @@ class CheckoutFinder:
 
     def is_local(self, location: FileLocation) -> bool:
         """Return whether a location is on this machine."""
-        return location.checkout.startswith(f"{self._host}:")
+        return location.checkout.startswith(f"{self.host}:")
 
     async def locate_files(self, paths: Iterable[str], address: str) -> list[FileLocation]:
         """Return the locations of files, whose absolute paths a client with this IP address has named.
@@ -128,18 +128,18 @@ class CheckoutFinder:
             self._caseless.add(directory)
         repository = find_repository(real)
         if repository is None or not repository.root:
-            return FileLocation(self._host, _readable(real), f"{self._host}:")
+            return FileLocation(self.host, _readable(real), f"{self.host}:")
         inner = "" if real == repository.root else os.path.relpath(real, repository.root)
         if inner and directory in self._caseless:
             inner = self._spell(repository.root, inner)
-        checkout, name = f"{self._host}:{repository.root}", Path(repository.identity).name
+        checkout, name = f"{self.host}:{repository.root}", Path(repository.identity).name
         return FileLocation(repository.id, _readable(inner), _readable(checkout), _readable(name))
 
     def _spell_files(self, parts: list[tuple[str, str]], directories: list[FileLocation]) -> list[tuple[str, str]]:
         return [
             (
                 path,
-                self._spell(located.absolute.removeprefix(f"{self._host}:"), file) if path in self._caseless else file,
+                self._spell(located.absolute.removeprefix(f"{self.host}:"), file) if path in self._caseless else file,
             )
             for (path, file), located in zip(parts, directories, strict=True)
         ]

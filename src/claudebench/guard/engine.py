@@ -29,6 +29,7 @@ from claudebench.guard.facts.tools import (
     listed_lines,
     paths_of,
 )
+from claudebench.guard.facts.writes import PossibleWrites
 from claudebench.guard.model import ALLOW, SEVERITIES, STRICTNESS, Decision, FailMode, SharedEffects, ToolCall, Verdict
 from claudebench.guard.paths.call_paths import PATH_CHARS_MAX, PathClassifier, find_missing_directory
 from claudebench.guard.rules import match_reason
@@ -177,6 +178,7 @@ class _EffectsBuilder:
 
     def __init__(self, paths: PathClassifier) -> None:
         self.changed = ChangedFiles(paths)
+        self.writes = PossibleWrites(paths)
         self._paths = paths
         self._hits: list[Hit] = []
         self._lines: list[str] = []
@@ -194,7 +196,8 @@ class _EffectsBuilder:
 
     def build(self) -> SharedEffects | None:
         files, globs, hits = self.changed.files, self.changed.globs, self._hits
-        if not (files or globs or hits or self.changed.discarded):
+        writes = self.writes.build(files)
+        if not (files or globs or hits or self.changed.discarded or writes):
             return None
         repository_hits = [hit for hit in hits if hit.rule.shared == "repository"]
         # `if_shared` applies to agents in any worktree if one rule concerns the repository, so it then has only those.
@@ -203,7 +206,7 @@ class _EffectsBuilder:
         directories = dict.fromkeys(self._directory(hit.command) for hit in hits)
         discarded = tuple(self.changed.discarded.items())
         return SharedEffects(
-            tuple(files), tuple(globs), if_shared, tuple(directories), bool(repository_hits), discarded
+            tuple(files), tuple(globs), if_shared, tuple(directories), bool(repository_hits), discarded, writes
         )
 
     def _directory(self, command: ShellCommand | None) -> str:
@@ -353,6 +356,7 @@ def _decide_commands(line: str, context: _DecisionContext) -> Decision:
         hits = context.effects.keep_shared(hits, line)
     for command in script.commands:
         context.effects.changed.add_command(command)
+        context.effects.writes.add_command(command)
     warnings = _warnings(hits) if hits else ()
     if script.is_partial:  # the rest may have a command that is denied
         hits = [*hits, Hit(msgspec.structs.replace(BUDGET_RULE, id=BUDGET_RULE.id if hits else UNCERTAIN, reason=LONG))]
@@ -457,4 +461,5 @@ def _decide_write(call: ToolCall, context: _DecisionContext) -> Decision:
         hits += context.effects.keep_shared(found)
     for path in islice(files, FILES_MAX + 1) if is_change(call) else ():
         context.effects.changed.add_file(path)
+        context.effects.writes.add_file(path)
     return _with_hits(_strictest([ALLOW, *_decide_equivalents(call, context)]), hits)

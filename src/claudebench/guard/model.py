@@ -80,6 +80,14 @@ class Decision(msgspec.Struct, frozen=True):
         return text[:1].upper() + text[1:] if text.partition(" ")[0].isalpha() else text  # not `claude-2`
 
 
+class CallWrites(msgspec.Struct, frozen=True):
+    """Where a call may change files. Without `directories`, it changes only the `files`."""
+
+    files: tuple[str, ...] = ()
+    directories: tuple[str, ...] = ()  # in which its commands run
+    runs_git: bool = False
+
+
 class SharedEffects(msgspec.Struct, frozen=True):
     """What a call changes that other agents may be working on. All paths are absolute and without symbolic links."""
 
@@ -89,6 +97,12 @@ class SharedEffects(msgspec.Struct, frozen=True):
     directories: tuple[str, ...] = ()  # `if_shared` is about the checkouts that contain these
     repository_wide: bool = False  # `if_shared` is about all worktrees of the repository
     discarded: tuple[tuple[str, str], ...] = ()  # globs, each with the files that lose changes: tracked, untracked, all
+    writes: CallWrites | None = None  # None if it only reads
+
+    @property
+    def concerns_others(self) -> bool:
+        """Whether the leases of other agents have to be checked."""
+        return bool(self.files or self.globs or self.if_shared or self.discarded)
 
 
 ALLOW = Decision("allow")

@@ -9,7 +9,7 @@ import hashlib
 import os
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Self
 
 from dulwich.errors import NotTreeError
 from dulwich.object_store import tree_lookup_path
@@ -26,11 +26,26 @@ COMMITS_MAX = 100
 class CommittedFiles:
     """The commits of a checkout. Methods block, and raise any exception if the repository is damaged.
 
-    Paths are relative to `root`, the top directory. The caller closes `repository`.
+    Paths are relative to `root`, the top directory. Use it in a `with` statement.
     """
 
     def __init__(self, root: str) -> None:
         self.repository, self._root = Repo(root), Path(root)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.repository.close()
+
+    def find_blob(self, path: str, commit: bytes = b"HEAD") -> str:
+        """Return the id that a path has in a commit, or ''."""
+        return self._find_blob(self._head if commit == b"HEAD" else self._read_commit(commit), path)
+
+    def read(self, path: str, commit: bytes = b"HEAD") -> bytes:
+        """Return the content that a file has in a commit, or b''."""
+        blob = self.find_blob(path, commit)
+        return self.repository[blob.encode()].as_raw_string() if blob else b""
 
     def differs(self, path: str) -> bool:
         """Return whether a file is not as in the last commit. One of more than 20 MB always differs."""

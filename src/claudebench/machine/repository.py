@@ -78,14 +78,14 @@ def _search_upwards(path: str) -> Repository | None:
     for folder in islice((path, *map(str, Path(path).parents)), PARENTS):
         if not project_file and os.path.isfile(candidate := os.path.join(folder, PROJECT_FILE)):
             project_file = candidate
-        if git_directory := _find_git_directory(folder):
+        if git_directory := find_git_directory(folder):
             main, address = _local_identity(git_directory), _read_origin(git_directory)
             return Repository(_usual_address(address) or main, main, folder, project_file, address)
     folder = os.path.dirname(project_file)
     return Repository(folder, folder, "", project_file) if project_file else None
 
 
-def _find_git_directory(folder: str) -> str:
+def find_git_directory(folder: str) -> str:
     """Return the directory that all worktrees of a repository share, '' if the folder is not the top of one."""
     path = os.path.join(folder, ".git")
     if os.path.isfile(path):  # in worktrees and submodules

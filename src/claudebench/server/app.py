@@ -74,6 +74,7 @@ DOMAINS: tuple[Domain, ...] = tuple(
     for name in (
         "tasks",
         "instances",
+        "undo",
         "sessions",
         "hooks",
         "halts",
@@ -97,7 +98,7 @@ COMMANDS = tuple(command for domain in ALL for command in domain.commands)
 SCRIPTS = tuple(script for domain in ALL for script in domain.scripts)
 EVENTS = tuple(event for domain in ALL for event in domain.events)
 CATALOGUE = Catalogue(EVENTS)
-MAIN_LOOPS = frozenset({"notices", "probes"})  # a server shows a notice once, and has one URL
+MAIN_LOOPS = frozenset({"notices", "probes", "snapshots", "old snapshots"})  # a server needs each of these once
 COMMAND_DOCS = {name: docs for domain in ALL for name, docs in domain.examples.items()}
 
 

@@ -40,7 +40,7 @@ READ_BYTES_MAX = 2**18  # of one read of the event loop
 STOP_WITHIN_S = 15.0  # longer than the drain of a child
 CHILD_MISSING = "A process of this server has ended, and is not running again yet. The log has the reason."
 _REQUEST = re.compile(rb"(?P<command>POST (?:/w/[^/ ]+)?+/(?:rpc |(?!hooks/)\w+/))|(?:GET|HEAD|POST|DELETE) /")
-_OF_MAIN = re.compile(rb"system[./]health|limit[./](?:set|list)")  # their replies describe the process that runs them
+_OF_MAIN = re.compile(rb"system[./]health|limit[./](?:set|list)|[/\"]undo[./]")  # these need its memory
 
 
 def read_child_spec() -> tuple[Settings, ChildSpec]:

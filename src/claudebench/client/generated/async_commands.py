@@ -14,18 +14,19 @@ from claudebench.client.generated.types import (
     AuditVerifyResult, Batch, BatchList, CircuitInfo, CircuitPage, CommandLimits, Commands, CommentedTask,
     ComponentStatuses, ConfigDecision, ConsumerGroupDropResult, ConsumerGroupLags, DeadLetterListResult,
     DeadLetterResult, DeliveredMessage, DeniedCalls, Document, EmitResult, EndedSession, EventListResult,
-    EventSearchResult, EventWaitResult, FinishedTask, FoundWorkspace, GossipAccepted, GossipView, HaltList, HaltResult,
-    Health, HeartbeatResult, HookDecision, HookProcessed, ImportedList, InstanceHealth, Instances, LeaderResult,
-    LeaseAnswer, LeaseList, LimitPage, LockList, LockState, LossReview, Metrics, NewTask, PatternShares, PauseResult,
-    PermissionAnswer, Problems, QuestionList, RecentActivity, RecordStatus, RecordStep, RecordedToolUse,
-    RegisterResult, ReleasedLeases, ReportedView, ResolveGapsResult, ResumeResult, RevokedAnswer, RunReport, Schedule,
-    ScheduleDeleteResult, ScheduleDetails, SchedulePage, ScheduleTriggerResult, SessionContext, SessionDetails,
-    SessionList, SessionTimeline, SetPauseResult, StateDeletion, StateEntry, StateKeys, StateWritten, SwitchSteps,
-    SwitchoverResult, TakenTask, Task, TaskAssignResult, TaskBacklog, TaskClaimResult, TaskComment, TaskCounts,
-    TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory, TaskOffer, TaskOutput, TaskOverview, TaskPage,
-    TaskReportResult, Todo, TodoChange, TodoLists, TraceList, TraceTree, TurnAdvice, UnregisterResult,
-    UserPromptResult, Vote, VoteList, VoteResult, WakeState, WebhookAddResult, WebhookDetails, WebhookPage,
-    WebhookRemoveResult, WebhookRotateResult, WebhookTestResult, WorkspaceNames, WorkspaceState,
+    EventSearchResult, EventWaitResult, FinishedTask, ForgottenFiles, FoundWorkspace, GossipAccepted, GossipView,
+    HaltList, HaltResult, Health, HeartbeatResult, HookDecision, HookProcessed, ImportedList, InstanceHealth,
+    Instances, LeaderResult, LeaseAnswer, LeaseList, LimitPage, LockList, LockState, LossReview, Metrics, NewTask,
+    PatternShares, PauseResult, PermissionAnswer, Problems, QuestionList, RecentActivity, RecordStatus, RecordStep,
+    RecordedToolUse, RegisterResult, ReleasedLeases, ReportedView, ResolveGapsResult, ResumeResult, RevokedAnswer,
+    RunReport, SavedCalls, Schedule, ScheduleDeleteResult, ScheduleDetails, SchedulePage, ScheduleTriggerResult,
+    SessionContext, SessionDetails, SessionList, SessionTimeline, SetPauseResult, StateDeletion, StateEntry, StateKeys,
+    StateWritten, SwitchSteps, SwitchoverResult, TakenTask, Task, TaskAssignResult, TaskBacklog, TaskClaimResult,
+    TaskComment, TaskCounts, TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory, TaskOffer, TaskOutput,
+    TaskOverview, TaskPage, TaskReportResult, Todo, TodoChange, TodoLists, TraceList, TraceTree, TurnAdvice, UndoDiff,
+    UndoPlan, UndoStatus, UnregisterResult, UserPromptResult, Vote, VoteList, VoteResult, WakeState, WebhookAddResult,
+    WebhookDetails, WebhookPage, WebhookRemoveResult, WebhookRotateResult, WebhookTestResult, WorkspaceNames,
+    WorkspaceState,
 )
 
 if TYPE_CHECKING:
@@ -1087,6 +1088,43 @@ class AsyncTraceCommands(AsyncCommandGroup):
         return await self._run("trace.list", TraceList, options, about=about, limit=limit, allWorkspaces=all_workspaces)
 
 
+class AsyncUndoCommands(AsyncCommandGroup):
+    """The commands `undo.*`."""
+
+    async def apply(
+        self, fingerprint: str, target: str, *, only: Sequence[str] | None = None, **options: Unpack[CallOptions],
+    ) -> UndoPlan:
+        """Take back the changes of a call, an agent or a task, as in the preview. Needs the operator token."""
+        return await self._run("undo.apply", UndoPlan, options, fingerprint=fingerprint, target=target, only=only)
+
+    async def diff(self, target: str, *, only: Sequence[str] | None = None, **options: Unpack[CallOptions]) -> UndoDiff:
+        """Return what a call, an agent or a task has changed, oldest first. Needs the operator token."""
+        return await self._run("undo.diff", UndoDiff, options, target=target, only=only)
+
+    async def forget(self, path: str, **options: Unpack[CallOptions]) -> ForgottenFiles:
+        """Erase all saved versions of a file or directory, and save it no more. Needs the operator token."""
+        return await self._run("undo.forget", ForgottenFiles, options, path=path)
+
+    async def list(
+        self, *, target: str | None = None, limit: int | None = None, all_workspaces: bool | None = None,
+        **options: Unpack[CallOptions],
+    ) -> SavedCalls:
+        """List the latest tool calls that have changed a checkout. Needs the operator token."""
+        return await self._run(
+            "undo.list", SavedCalls, options, target=target, limit=limit, allWorkspaces=all_workspaces,
+        )
+
+    async def preview(
+        self, target: str, *, only: Sequence[str] | None = None, **options: Unpack[CallOptions],
+    ) -> UndoPlan:
+        """Return what `undo.apply` would do with each file. Needs the operator token."""
+        return await self._run("undo.preview", UndoPlan, options, target=target, only=only)
+
+    async def status(self, **options: Unpack[CallOptions]) -> UndoStatus:
+        """Return the size of the snapshots, and what keeps them from being complete. Needs the operator token."""
+        return await self._run("undo.status", UndoStatus, options)
+
+
 class AsyncVoteCommands(AsyncCommandGroup):
     """The commands `vote.*`."""
 
@@ -1278,6 +1316,11 @@ class AsyncClientCommands:
     def trace(self) -> AsyncTraceCommands:
         """The commands `trace.*`."""
         return AsyncTraceCommands(self)
+
+    @property
+    def undo(self) -> AsyncUndoCommands:
+        """The commands `undo.*`."""
+        return AsyncUndoCommands(self)
 
     @property
     def vote(self) -> AsyncVoteCommands:

@@ -584,6 +584,13 @@ class FleetMetrics(ApiType, kw_only=True):
     load_balance: LoadBalance
 
 
+class ForgottenFiles(ApiType, kw_only=True):
+    """The number of files and of their saved versions that were erased."""
+
+    files: int
+    versions: int
+
+
 class FoundWorkspace(ApiType, kw_only=True):
     """The full name of a workspace, and the others that have this name before their hash."""
 
@@ -1241,6 +1248,38 @@ class RunReport(ApiType, kw_only=True):
     """A call that did not run for lack of an approval"""
     instance_id: str | None = None
     """The session of its agent"""
+
+
+class SavedCall(ApiType, kw_only=True):
+    """A call that has changed a checkout, and the numbers of its files."""
+
+    id: str
+    workspace: str
+    instance_id: str
+    """The agent; '' for an undo, and for changes outside of any call"""
+    task: str
+    """Id of the task of the agent, or ''"""
+    checkout: str
+    summary: str
+    """The command line, or the tool and its paths"""
+    age_ms: int
+    created: int
+    changed: int
+    deleted: int
+    undone: int
+    """How many of these files an undo has taken back"""
+    paths: list[str]
+    """The first 20 of these files, relative to the checkout"""
+    history: str
+    """The branches, tags and stashes that it has removed, or ''"""
+    not_saved: str
+    """Why the snapshot before the call is incomplete, or ''"""
+
+
+class SavedCalls(ApiType, kw_only=True):
+    """The newest call is the first."""
+
+    calls: list[SavedCall]
 
 
 class Schedule(ApiType, kw_only=True):
@@ -1945,6 +1984,55 @@ class TurnAdvice(ApiType, kw_only=True):
     """What the model has to do before it stops, '' for nothing."""
 
     advice: str
+
+
+class UndoDiff(ApiType, kw_only=True):
+    """What the calls have changed, as a unified diff. It is cut off after 1 MB."""
+
+    diff: str
+    is_cut_off: bool
+
+
+class UndoPlan(ApiType, kw_only=True):
+    """The steps of an undo: at most 5,000, those that need attention first."""
+
+    calls: list[str]
+    """The calls that it takes back, newest first"""
+    agents: list[str]
+    """The agents whose changes it takes back or keeps in a merge"""
+    workspace: str
+    checkout: str
+    steps: list[UndoStep]
+    files: int
+    """Number of files, directories and references that it changes"""
+    fingerprint: str
+    """Changes whenever the undo would do something else"""
+    undo_id: str
+    """The id under which this undo can be undone; '' if nothing was changed"""
+
+
+class UndoStatus(ApiType, kw_only=True):
+    """The state of the snapshots on the machine of the server. Each of `problems` also says what to do."""
+
+    is_on: bool
+    folder: str
+    bytes: int
+    bytes_max: int
+    days: int
+    problems: list[str]
+
+
+class UndoStep(ApiType, kw_only=True):
+    """What an undo does with a file, a directory (its path ends with `/`), or a reference of git.
+
+    `skip` leaves a file as it is, and `lost` is a file whose former content was not saved. `note` says why.
+    """
+
+    action: str
+    path: str
+    """Relative to the checkout, or absolute outside of it"""
+    files: int
+    note: str
 
 
 class UnregisterResult(ApiType, kw_only=True):

@@ -105,6 +105,11 @@ class Caller(msgspec.Struct, frozen=True):
     batch_creator: str | None = None
 
     @property
+    def is_local(self) -> bool:
+        """Whether the paths that the caller names are those of the server's user on this machine."""
+        return self.connection is None or self.connection.is_direct
+
+    @property
     def limit_key(self) -> str:
         """What the rate limits of a caller count: its instance, else its session, else its address.
 

@@ -28,6 +28,7 @@ from claudebench.domains.hooks import model as requests
 from claudebench.domains.hooks.chain import HookChain
 from claudebench.domains.hooks.config_change import HookSettingsChecker
 from claudebench.domains.hooks.questions import AgentDialog, CallQuestions, describe_for_dialog
+from claudebench.domains.hooks.saving import SERIAL_AGENTS, CallSaving, name_author, name_call
 from claudebench.domains.leases.model import GIVE_BACK, NOT_CHECKED, WAIT
 from claudebench.domains.tasks.model import task_number
 from claudebench.errors import ClaudeBenchError, join_names
@@ -36,6 +37,7 @@ from claudebench.guard.model import ALLOW, STRICTNESS, Decision, ToolCall
 from claudebench.guard.rules.rule_loader import RuleLoader
 from claudebench.guard.secrets.call_summary import describe_call, is_slow_to_summarise, summarise_call
 from claudebench.guard.secrets.redaction import masked
+from claudebench.undo.snapshots import Snapshots
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -76,7 +78,7 @@ class HookDecided(EventPayload, kw_only=True):
     """The decision on a tool call, and the call as its `command`, `paths` or JSON `input`, with secrets masked.
 
     `tookUs` is the duration of the decision in microseconds. In the mode `watch`, the call is allowed; `wouldBe`, the
-    rule and the reason describe the decision that was not enforced.
+    rule and the reason describe the decision that was not enforced. `notSaved` is why the call cannot be undone.
     """
 
     tool: str
@@ -94,6 +96,7 @@ class HookDecided(EventPayload, kw_only=True):
     paths: list[str] | UnsetType = UNSET
     input: str | UnsetType = UNSET
     would_be: Literal["deny", "ask", "rewrite"] | UnsetType = UNSET
+    not_saved: str | UnsetType = UNSET
 
 
 class ConfigBlocked(EventPayload):
@@ -199,6 +202,7 @@ async def pre_tool(  # noqa: PLR0917 - the services
     halts: Halts,
     spool: Spool,
     questions: CallQuestions,
+    snapshots: Snapshots,
 ) -> requests.HookDecision:
     """Decide whether an agent may run a tool call: allow, deny, ask or rewrite."""
     started = perf_counter_ns()
@@ -212,10 +216,14 @@ async def pre_tool(  # noqa: PLR0917 - the services
         new = tuple(each for each in decision.warnings if chain.is_new_warning(agent, each))
         decision = msgspec.structs.replace(decision, warnings=new)
     is_watching = rule_set.mode == "watch" and decision.rule_id != HALTED and context.workspace != CHECK_WORKSPACE
+    effects = decision.effects
     decided = await protect_other_agents(decision, call, context, is_watching=is_watching)
     decision = ALLOW if is_watching else _require_recording(decided, call, spool)
     took_us = (perf_counter_ns() - started) // 1000
     summary = await asyncio.to_thread(summarise_call, call) if is_slow_to_summarise(call) else summarise_call(call)
+    saving = effects and CallSaving.describe(request, call, effects, summary, context, snapshots)
+    if saving and decision.decision != "deny":
+        await saving.save()
     dialog = AgentDialog(
         request.dialog if request.can_ask else "none", request.wait_ms, request.worker_task is not None
     )
@@ -223,11 +231,13 @@ async def pre_tool(  # noqa: PLR0917 - the services
         decision = msgspec.structs.replace(decision, reason=decision.reason.replace(WAIT, GIVE_BACK))
     must_ask = decision.decision == "ask" and dialog.kind != "open"  # an open dialog sends `hook.permission_request`
     if must_ask:
-        answer = await halts.interrupt(context.workspace, questions.ask(decision, call, dialog, context))
-        decision = answer or decision
+        asking = halts.interrupt(context.workspace, questions.ask(decision, call, dialog, context))
+        decision = await (saving.pause(asking) if saving else asking) or decision
     decision = _deny_unsupported(decision, request, call)
     if decision.rule_id != HALTED:  # a halt can begin while the call waits
         decision = await deny_halted(request, context, halts) or decision
+    if saving:
+        summary = summary | saving.finish(decision)
     questions.remember(call, request.tool_use_id, decision, is_approved=must_ask and decision.allow)
     chain.decisions[decision.decision] += 1
     if is_watching and decision.allow and decided.decision != "allow":
@@ -236,11 +246,7 @@ async def pre_tool(  # noqa: PLR0917 - the services
     else:
         payload = _encode(_decision_payload(request, summary, decision, rule_set.version, took_us))
     stored = spool.send(_origin(context, request), "hook.decided", _subject(request), payload, decision.decision)
-    if decision.decision == "allow":
-        recorded = await stored
-    else:
-        await asyncio.wait((stored,), timeout=RECORD_WITHIN_S)
-        recorded = stored.done() and stored.result()
+    recorded = await (stored if decision.decision == "allow" else _wait_briefly(stored))
     reply = _decision_reply(decision, rule_set.version, recorded=recorded)
     if decision.rule_id == HALTED:
         reply.stop = explain_stop(halts, context.workspace)
@@ -249,7 +255,7 @@ async def pre_tool(  # noqa: PLR0917 - the services
 
 @handler("hook.permission_request", consistency=ORDERED, transports=HOOK_TRANSPORTS, policy=UNLIMITED)
 async def permission_request(
-    request: requests.PermissionRequest, context: Context, questions: CallQuestions, halts: Halts
+    request: requests.PermissionRequest, context: Context, questions: CallQuestions, halts: Halts, snapshots: Snapshots
 ) -> requests.PermissionAnswer:
     """Ask a person in the queue of all questions, while or before an agent asks its own user."""
     dialog = AgentDialog(request.dialog, request.wait_ms, request.worker_task is not None)
@@ -257,7 +263,12 @@ async def permission_request(
     asking = questions.answer_dialog(_tool_call(request, None), dialog, context, in_script=in_script)
     answer = await halts.interrupt(context.workspace, asking)
     if halted := await deny_halted(request, context, halts):
-        return requests.PermissionAnswer("deny", halted.reason or "")
+        answer = requests.PermissionAnswer("deny", halted.reason or "")
+    if answer and answer.decision != "none" and request.agent in SERIAL_AGENTS and not context.is_closed:
+        # The call has not run yet, so what was changed during the wait is not its work.
+        for waiting in snapshots.end(context.workspace, name_author(request, context), has_run=False):
+            if answer.decision == "allow":
+                await snapshots.begin(waiting.key, waiting.start)
     return answer or requests.PermissionAnswer("none")
 
 
@@ -275,10 +286,16 @@ async def config_change(
 
 
 @handler("hook.post_tool", consistency=ORDERED, transports=HOOK_TRANSPORTS, policy=UNLIMITED)
-async def post_tool(
-    request: requests.PostTool, context: Context, reports: HookReports, questions: CallQuestions, log: EventLog
+async def post_tool(  # noqa: PLR0917 - the services
+    request: requests.PostTool,
+    context: Context,
+    reports: HookReports,
+    questions: CallQuestions,
+    log: EventLog,
+    snapshots: Snapshots,
 ) -> requests.RecordedToolUse:
     """Record that a tool call has ended, and return messages that others sent to the session."""
+    snapshots.end(context.workspace, name_author(request, context), name_call(request))
     payload = {"tool": request.tool, "toolUseId": request.tool_use_id, "bytes": len(bytes(request.result))}
     if question := await questions.end_call(request.tool_use_id, context):
         await log.append(_origin(context, request), "hook.dialog_allowed", question, _encode(payload))
@@ -289,23 +306,27 @@ async def post_tool(
 
 
 @handler("hook.event", consistency=ORDERED, transports=HOOK_TRANSPORTS, policy=UNLIMITED)
-async def receive_event(request: requests.ReceivedEvent, context: Context, log: EventLog) -> requests.HookProcessed:
+async def receive_event(
+    request: requests.ReceivedEvent, context: Context, log: EventLog, snapshots: Snapshots
+) -> requests.HookProcessed:
     """Record the name and the size of an event that has no command of its own."""
     payload = {"event": request.event, "bytes": request.bytes, "agent": request.agent}
     await _append(log, context, request, "hook.received", payload)
     if request.event in requests.ABORTS:
+        snapshots.end(context.workspace, name_author(request, context))
         await context.call("lease.report_turn", step="abort", turnId=request.turn_id)
     return requests.HookProcessed(processed=True)
 
 
 @handler("hook.user_prompt", consistency=ORDERED, transports=HOOK_TRANSPORTS, policy=UNLIMITED)
 async def user_prompt(
-    request: requests.UserPrompt, context: Context, reports: HookReports
+    request: requests.UserPrompt, context: Context, reports: HookReports, snapshots: Snapshots
 ) -> requests.UserPromptResult:
     """Record that an agent received a prompt, and return messages that others sent to the session.
 
     Only the hash and the length of the prompt are stored.
     """
+    snapshots.end(context.workspace, name_author(request, context), is_late=True)
     if context.metadata.instance_id:
         await context.call("lease.report_turn", step="begin", turnId=request.turn_id)
     digest = hashlib.sha256(request.prompt.encode()).hexdigest()
@@ -327,6 +348,11 @@ def _tool_call(request: requests.PreTool | requests.PermissionRequest, root: str
         instance_id=request.instance_id,
         root=root,
     )
+
+
+async def _wait_briefly(stored: asyncio.Future[bool]) -> bool:
+    await asyncio.wait((stored,), timeout=RECORD_WITHIN_S)
+    return stored.done() and stored.result()
 
 
 def _require_recording(decision: Decision, call: ToolCall, spool: Spool) -> Decision:
@@ -431,7 +457,7 @@ async def protect_other_agents(
 ) -> Decision:
     """Return the decision on a call after taking leases for the files that it changes."""
     effects = decision.effects
-    if decision.decision == "deny" or not effects:
+    if decision.decision == "deny" or not effects or not effects.concerns_others:
         return decision
     if not context.metadata.instance_id:  # the caller has no session, or the store did not return it in time
         unchecked = (NOT_CHECKED,) if call.session_id else ()

@@ -35,8 +35,7 @@ def keep_uncommitted(candidates: Iterable[tuple[AuthoredFile, set[str]]]) -> lis
                 from claudebench.machine.commits import CommittedFiles  # noqa: PLC0415
 
                 if root not in checkouts:
-                    checkouts[root] = CommittedFiles(root)
-                    opened.enter_context(checkouts[root].repository)
+                    checkouts[root] = opened.enter_context(CommittedFiles(root))
                 files = checkouts[root]
                 is_lost = _has_changes(each, files) and ("tracked" if files.is_tracked(path) else "untracked") in kinds
             except Exception:  # noqa: BLE001 - a repository that cannot be read may have uncommitted changes

@@ -84,7 +84,7 @@ def _inspect(top: str, leased: dict[str, float], commands: Sequence[EndedCommand
     with suppress(Exception):  # the repository can be damaged in any way
         from claudebench.machine.commits import CommittedFiles  # noqa: PLC0415 - it would delay the start
 
-        with (commits := CommittedFiles(top)).repository:
+        with CommittedFiles(top) as commits:
             files = [path for path in leased if not Path(top, path).is_dir()]
             uncommitted = {path for path in files if commits.differs(path)}
             # A call that has leased a file can still be denied, and a file can be a temporary one.

@@ -24,7 +24,7 @@ from claudebench.errors import ClaudeBenchError, TimedOut
 from claudebench.machine.workspace import find_workspace, is_workspace
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
     from claudebench.agents.adapter import HookCall, Json, SessionClues
     from claudebench.core.checkouts import CheckoutFinder
@@ -219,10 +219,16 @@ class SessionRegistration:
 class SessionDirectory:
     """The agent sessions of all workspaces."""
 
-    def __init__(self, store: SessionStore, server_workspace: str, checkouts: CheckoutFinder) -> None:
-        """`server_workspace` is the default one. A request that names another one belongs there."""
+    def __init__(
+        self,
+        store: SessionStore,
+        server_workspace: str,
+        checkouts: CheckoutFinder,
+        on_end: Callable[[str, str], object] = lambda *_: None,
+    ) -> None:
+        """`server_workspace` is the default one; a request can name another. `on_end` is as for `KnownSessions`."""
         self._store = store
-        self._known = KnownSessions()
+        self._known = KnownSessions(on_end)
         self._liveness = SessionLiveness(store, self._known)
         self._registration = SessionRegistration(store, self._known, self._liveness, server_workspace)
         self._activity = ActivityWriter(store, checkouts, on_gone=self._known.set_ended)

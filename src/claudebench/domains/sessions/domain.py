@@ -11,6 +11,7 @@ from claudebench.domains.sessions import checked_work, reports, sessions, store,
 from claudebench.domains.sessions.directory import SessionDirectory
 from claudebench.domains.sessions.processes import host_id
 from claudebench.domains.sessions.store import SessionStore
+from claudebench.undo.snapshots import Snapshots
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -20,7 +21,7 @@ if TYPE_CHECKING:
 
 def _services(server: Services) -> Iterable[object]:
     session_store, checkouts = SessionStore(server.connection, server.given_ms), CheckoutFinder(host_id())
-    directory = SessionDirectory(session_store, server.settings.workspace, checkouts)
+    directory = SessionDirectory(session_store, server.settings.workspace, checkouts, server[Snapshots].end)
     return (
         session_store,
         checkouts,

@@ -17,7 +17,7 @@ from claudebench.domains.sessions.processes import Process, ProcessWatcher, is_r
 from claudebench.errors import ClaudeBenchError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
     from claudebench.domains.sessions.store import Session, SessionStore
 
@@ -44,7 +44,9 @@ class KnownSession:
 class KnownSessions:
     """A cache, so that the requests of a known session need no call to the store."""
 
-    def __init__(self) -> None:
+    def __init__(self, on_end: Callable[[str, str], object] = lambda *_: None) -> None:
+        """`on_end` receives the workspace and the instance of each session and subagent that ends."""
+        self._on_end = on_end
         self._by_id: dict[tuple[str, str], KnownSession] = {}  # session and subagent
         self._by_process: dict[Process, KnownSession] = {}  # the session that used a process last
         self._by_call: dict[str, Session] = {}
@@ -89,6 +91,7 @@ class KnownSessions:
         ]
         for known in ended:
             known.has_ended = True
+            self._on_end(workspace, known.session.instance_id)
             if known.process and self._by_process.get(known.process) is known:
                 del self._by_process[known.process]
         return ended

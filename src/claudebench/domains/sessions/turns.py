@@ -13,11 +13,13 @@ from claudebench.core.resilience.policy import UNLIMITED
 from claudebench.core.rpc.command import HOOK_TRANSPORTS, handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context
+from claudebench.core.store.workspaces import CHECK_WORKSPACE
 from claudebench.domains.hooks.model import BackgroundTasks, HookRequest, TurnId
 from claudebench.domains.sessions.task_store import SessionTaskStore, describe_tasks, describe_work, join_lines
 from claudebench.domains.sessions.tool_model import FOR_WORKER
 from claudebench.domains.tasks.model import TaskComment, TaskId, task_number
 from claudebench.errors import ClaudeBenchError
+from claudebench.undo.snapshots import Snapshots
 
 CONTINUED = ("compact", "resume", "fork")
 
@@ -54,12 +56,14 @@ class TaskOffer(msgspec.Struct):
 
 @handler("hook.session_start", changes=False, transports=HOOK_TRANSPORTS, policy=UNLIMITED)
 async def session_start(
-    request: SessionStart, context: Context, tasks: SessionTaskStore, halts: Halts
+    request: SessionStart, context: Context, tasks: SessionTaskStore, halts: Halts, snapshots: Snapshots
 ) -> SessionContext:
     """Return what a session did before its context was compacted, or before it was resumed."""
     instance = request.instance_id or context.metadata.instance_id
     if not instance:
         return SessionContext("")
+    if request.cwd and context.caller.is_local and context.workspace != CHECK_WORKSPACE:
+        snapshots.prepare(context.workspace, request.cwd)
     worker_task = task_number(request.worker_task) if request.worker_task else None
     work = await tasks.recall(context.workspace, instance, context.given_ms, worker_task)
     if request.worker_task:
@@ -84,12 +88,15 @@ async def _describe_worker_task(task_id: str, context: Context) -> str:
 
 
 @handler("hook.stop", transports=HOOK_TRANSPORTS, policy=UNLIMITED)
-async def stop(request: Stop, context: Context, tasks: SessionTaskStore, halts: Halts) -> TaskOffer:
+async def stop(
+    request: Stop, context: Context, tasks: SessionTaskStore, halts: Halts, snapshots: Snapshots
+) -> TaskOffer:
     """Offer the next free task to a session that works through the list. An offer that it ignores is the last one.
 
     Without an offer, the turn has ended, which frees the files of a session without a task.
     """
     instance = request.instance_id or context.metadata.instance_id
+    snapshots.end(context.workspace, instance)
     may_go_on = instance and not halts.find(context.workspace)
     origin = context.origin(instance)
     task = context.record_change(await tasks.offer(origin, request.turn_id or "")) if may_go_on else None

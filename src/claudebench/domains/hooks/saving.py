@@ -1,0 +1,96 @@
+"""Has the files of a checkout saved before a tool call can change them."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Self
+
+from claudebench.core.store.workspaces import CHECK_WORKSPACE
+from claudebench.undo.model import CallSnapshot, CallStart
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable
+
+    from claudebench.core.rpc.context import Context
+    from claudebench.domains.hooks.model import HookRequest, PostTool, PreTool
+    from claudebench.guard.model import Decision, SharedEffects, ToolCall
+    from claudebench.undo.snapshots import Snapshots
+
+SUMMARY_MAX = 300  # characters
+ELSEWHERE = CallSnapshot("the server runs on another machine, or as another user")
+SERIAL_AGENTS = ("claude-code",)  # one call that changes files at a time, so a new one shows that the last has ended
+
+
+def name_author(request: HookRequest, context: Context) -> str:
+    """Return the name under which the calls of a session are saved."""
+    return request.instance_id or context.metadata.instance_id or request.session_id or request.agent or "agent"
+
+
+def name_call(request: PreTool | PostTool) -> str:
+    """Return what the events before and after a call have in common. Gemini and Copilot send no id."""
+    return request.tool_use_id or request.tool
+
+
+@dataclass(slots=True)
+class CallSaving:
+    """A call that may change a checkout, and its latest `snapshot`."""
+
+    request: PreTool
+    start: CallStart
+    snapshots: Snapshots
+    is_local: bool
+    snapshot: CallSnapshot = ELSEWHERE
+
+    @classmethod
+    def describe(  # noqa: PLR0917 - all are needed
+        cls,
+        request: PreTool,
+        call: ToolCall,
+        effects: SharedEffects,
+        summary: dict[str, Any],
+        context: Context,
+        snapshots: Snapshots,
+    ) -> Self | None:
+        """Return None for a call that only reads, or that is certainly in no checkout."""
+        writes, is_local = effects.writes, context.caller.is_local
+        if not writes or context.workspace == CHECK_WORKSPACE:
+            return None
+        if is_local and not (
+            call.root or snapshots.pid or effects.concerns_others or writes.directories != (call.cwd,)
+        ):
+            return None
+        paths = (path.removeprefix(f"{call.root}/") for path in summary.get("paths", ()))
+        start = CallStart(
+            workspace=context.workspace,
+            agent=name_author(request, context),
+            summary=(summary.get("command") or " ".join((call.tool, *paths)))[:SUMMARY_MAX],
+            files=writes.files,
+            directories=writes.directories,
+            discarded=effects.discarded,
+            runs_git=writes.runs_git,
+        )
+        return cls(request, start, snapshots, is_local)
+
+    async def save(self) -> None:
+        """Take the snapshot. From then on, changes of the checkout count as those of the call."""
+        if self.request.agent in SERIAL_AGENTS:  # a call that the user has refused in the dialog has no end
+            self.snapshots.end(self.start.workspace, self.start.agent, is_late=True)
+        if self.is_local:
+            self.snapshot = await self.snapshots.begin(name_call(self.request), self.start)
+
+    async def pause(self, asking: Awaitable[Decision | None]) -> Decision | None:
+        """Return the answer of a person, and save again. What was changed during the wait is not the call's work."""
+        self._cancel()
+        answer = await asking
+        if answer and answer.decision != "deny":
+            await self.save()
+        return answer
+
+    def finish(self, decision: Decision) -> dict[str, str]:
+        """Take the final decision, and return fields for its event."""
+        if decision.decision == "deny":
+            self._cancel()
+        return {"notSaved": self.snapshot.problem} if self.snapshot.problem and decision.decision != "deny" else {}
+
+    def _cancel(self) -> None:
+        self.snapshots.end(self.start.workspace, self.start.agent, name_call(self.request), has_run=False)

@@ -1,0 +1,53 @@
+"""The parts of the undo domain."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING
+
+from claudebench.core.domain import Domain
+from claudebench.core.patterns.label import Pattern
+from claudebench.domains.undo import undo
+from claudebench.errors import ClaudeBenchError
+from claudebench.undo.model import UndoLimits
+from claudebench.undo.snapshots import Snapshots
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from claudebench.core.domain import Services
+
+FIRST_EXPIRY_S, EXPIRE_EVERY_S = 600.0, 86_400.0
+
+
+def _services(server: Services) -> Iterable[object]:
+    settings = server.settings
+    limits = UndoLimits(settings.undo_days, settings.undo_max_mb * 2**20)
+    snapshots = Snapshots(settings.data_dir.resolve() / "undo", limits, is_on=settings.undo == "on")
+    events = undo.UndoEvents(server.connection, snapshots, server.given_ms)
+    snapshots.on_change = events.record_call
+    return snapshots, events
+
+
+async def _expire(snapshots: Snapshots) -> None:
+    """Remove old snapshots also while no agent works, or undo is switched off."""
+    await asyncio.sleep(FIRST_EXPIRY_S)
+    while True:
+        with suppress(ClaudeBenchError):
+            if snapshots.folder.exists():
+                await snapshots.request("expire")
+        await asyncio.sleep(EXPIRE_EVERY_S)
+
+
+DOMAIN = Domain(
+    name="undo",
+    pattern=Pattern.CENTRALIZED,
+    modules=(undo,),
+    services=_services,
+    background=lambda server: {
+        "snapshots": server[Snapshots].run,
+        "old snapshots": partial(_expire, server[Snapshots]),
+    },
+)

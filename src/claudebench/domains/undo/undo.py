@@ -1,0 +1,215 @@
+"""The commands `undo.*`. They concern the checkouts on the machine of the server that runs them.
+
+Their replies have names of files, and that of `undo.diff` has contents. Events have neither.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Annotated
+
+import msgspec
+from msgspec import Meta, field
+
+from claudebench.core.checkouts import CheckoutFinder
+from claudebench.core.log.event import EventPayload, EventType
+from claudebench.core.resilience.policy import UNLIMITED
+from claudebench.core.rpc.command import handler
+from claudebench.core.rpc.command_docs import CommandDocs, Example
+from claudebench.core.rpc.context import Context
+from claudebench.core.rpc.empty_request import EmptyRequest
+from claudebench.core.store.origin import Origin
+from claudebench.core.store.script import LuaScript
+from claudebench.core.store.workspaces import AllWorkspaces
+from claudebench.errors import ClaudeBenchError, Conflict, NotFound
+from claudebench.undo import model
+from claudebench.undo.snapshots import Snapshots
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from claudebench.core.store.connection import Connection
+
+CALL_ENDED, UNDONE = LuaScript(__package__, "call_ended", is_confirmed=False), LuaScript(__package__, "undone")
+SCRIPTS = (CALL_ENDED, UNDONE)
+NAMED_MAX = 20  # files in the message for an agent
+Target = Annotated[str, Meta(min_length=1, max_length=200, description="A call (c-41), an agent or a task")]
+Path = Annotated[str, Meta(min_length=1, max_length=4096, pattern=r"^[^\x00]*\Z")]
+_encode = msgspec.json.Encoder().encode
+
+
+class ListSavedCalls(msgspec.Struct, rename="camel", forbid_unknown_fields=True):
+    """undo.list."""
+
+    target: Annotated[str, Meta(max_length=200, description="Only this call, or those of this agent or task")] = ""
+    limit: Annotated[int, Meta(ge=1, le=200, description="Maximum number of calls")] = 20
+    all_workspaces: AllWorkspaces = False
+
+
+class SelectChanges(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """undo.preview and undo.diff."""
+
+    target: Target
+    only: Annotated[
+        list[Path],
+        Meta(max_length=100, description="Only these files or directories: absolute, or from the top of the checkout"),
+    ] = field(default_factory=list)
+
+
+class ApplyUndo(SelectChanges):
+    """undo.apply."""
+
+    fingerprint: Annotated[str, Meta(min_length=1, max_length=64, description="That of the preview")]
+
+
+class ForgetFile(msgspec.Struct, forbid_unknown_fields=True):
+    """undo.forget."""
+
+    path: Annotated[
+        str, Meta(max_length=4096, pattern=r"^(/[^/\x00]+)+\Z", description="Absolute path of a file or a directory")
+    ]
+
+
+class CallSaved(EventPayload):
+    """The id of the call for `undo.preview`, and the number of files that it has changed."""
+
+    call: str
+    files: int
+
+
+class UndoApplied(EventPayload):
+    """What was taken back, the number of changed files, and the agents that got a message."""
+
+    target: str
+    files: int
+    agents: list[str]
+
+
+EVENTS = (
+    EventType("undo.saved", "a tool call has changed a checkout, and can be undone", CallSaved),
+    EventType("undo.applied", "a person took back the changes of a call, an agent or a task", UndoApplied),
+)
+
+
+@dataclass(frozen=True, slots=True)
+class UndoEvents:
+    connection: Connection
+    snapshots: Snapshots
+    given_ms: Callable[[], str]
+
+    async def record_call(self, start: model.CallStart, ended: model.EndedCall) -> None:
+        """Append the event of a call, and give the call the task of its agent."""
+        origin = Origin(start.workspace, start.agent, given_ms=self.given_ms())
+        _, n = await self.connection.change(CALL_ENDED, origin, ended.id, _encode(CallSaved(ended.id, ended.files)))
+        if n:
+            await self.snapshots.request("set_task", ended.id, f"t-{n}")
+
+    async def record_undo(self, origin: Origin, target: str, plan: model.UndoPlan) -> str:
+        changed = [step.path for step in plan.steps if step.action in ("restore", "remove", "merge")]
+        names = ", ".join(changed[:NAMED_MAX]) + (", and more" if len(changed) > NAMED_MAX else "")
+        text = (
+            f"The user has undone the changes of {target} in {plan.checkout}: {names[:2000] or 'the history of git'}. "
+            "Read these files again before you change them. Do not repeat what was undone unless the user asks for it."
+        )
+        payload = _encode(UndoApplied(target, plan.files, plan.agents[:100]))
+        (position,) = await self.connection.change(UNDONE, origin, plan.undo_id, payload, _encode(text))
+        return str(position.decode())
+
+
+@handler("undo.list", changes=False, operator=True, policy=UNLIMITED)
+async def list_(request: ListSavedCalls, context: Context, snapshots: Snapshots) -> model.SavedCalls:
+    """List the latest tool calls that have changed a checkout. Needs the operator token."""
+    if not snapshots.folder.exists():
+        return model.SavedCalls([])
+    await snapshots.finish_ends()
+    workspace = "" if request.all_workspaces else context.workspace
+    calls: model.SavedCalls = await snapshots.request("list_calls", workspace, request.target, request.limit)
+    return calls
+
+
+@handler("undo.preview", changes=False, operator=True, policy=UNLIMITED)
+async def preview(
+    request: SelectChanges, context: Context, snapshots: Snapshots, checkouts: CheckoutFinder
+) -> model.UndoPlan:
+    """Return what `undo.apply` would do with each file. Needs the operator token."""
+    plan: model.UndoPlan = await snapshots.request("undo", await _select(request, context, snapshots, checkouts))
+    return plan
+
+
+@handler("undo.apply", operator=True, policy=UNLIMITED)
+async def apply(request: ApplyUndo, context: Context, events: UndoEvents, checkouts: CheckoutFinder) -> model.UndoPlan:
+    """Take back the changes of a call, an agent or a task, as in the preview. Needs the operator token."""
+    selection = await _select(request, context, events.snapshots, checkouts)
+    plan: model.UndoPlan = await events.snapshots.request("undo", selection, request.fingerprint)
+    if plan.undo_id:
+        origin = msgspec.structs.replace(context.origin(), workspace=plan.workspace, idempotency=None)
+        with suppress(ClaudeBenchError):  # the files are back, also while the store is away
+            await events.record_undo(origin, request.target, plan)
+    return plan
+
+
+@handler("undo.diff", changes=False, operator=True, policy=UNLIMITED)
+async def diff(
+    request: SelectChanges, context: Context, snapshots: Snapshots, checkouts: CheckoutFinder
+) -> model.UndoDiff:
+    """Return what a call, an agent or a task has changed, oldest first. Needs the operator token."""
+    found: model.UndoDiff = await snapshots.request("diff", await _select(request, context, snapshots, checkouts))
+    return found
+
+
+@handler("undo.forget", operator=True, policy=UNLIMITED, idempotent=True)
+async def forget(request: ForgetFile, snapshots: Snapshots) -> model.ForgottenFiles:
+    """Erase all saved versions of a file or directory, and save it no more. Needs the operator token."""
+    erased: model.ForgottenFiles = await snapshots.request("forget", request.path)
+    return erased
+
+
+@handler("undo.status", changes=False, operator=True, policy=UNLIMITED)
+async def status(request: EmptyRequest, snapshots: Snapshots) -> model.UndoStatus:  # noqa: ARG001 - no parameters
+    """Return the size of the snapshots, and what keeps them from being complete. Needs the operator token."""
+    folder, limits, problems = snapshots.folder, snapshots.limits, []
+    try:
+        if snapshots.is_on and folder.exists():
+            problems = await asyncio.wait_for(snapshots.request("find_problems"), 2 * model.WAIT_S)
+    except TimeoutError:
+        problems = [
+            f"the process {snapshots.pid} of the snapshots does not reply; kill it, and the next call starts another"
+        ]
+    except ClaudeBenchError as error:
+        problems = [f"{error.message}; remove the cause, or delete {folder} to begin anew"]
+    size = sum(each.stat().st_size for each in folder.glob("*.db"))
+    return model.UndoStatus(
+        is_on=snapshots.is_on,
+        folder=str(folder),
+        bytes=size,
+        bytes_max=limits.bytes,
+        days=limits.days,
+        problems=problems,
+    )
+
+
+async def _select(
+    request: SelectChanges, context: Context, snapshots: Snapshots, checkouts: CheckoutFinder
+) -> model.UndoSelection:
+    await snapshots.finish_ends()
+    leased = {}
+    with suppress(ClaudeBenchError):  # without the store, the check of each file before its write remains
+        for lease in (await context.call("lease.list", allWorkspaces=True)).leases:
+            if lease.checkout.startswith(f"{checkouts.host}:"):
+                leased[f"{lease.checkout.partition(':')[2]}/{lease.path}"] = lease.instance_id
+    return model.UndoSelection(context.workspace, request.target, tuple(request.only), leased)
+
+
+COMMANDS = (list_, preview, apply, diff, forget, status)
+EXAMPLES = {
+    "undo.list": CommandDocs((Example("no agent has changed a checkout", {}, {"calls": []}),)),
+    "undo.preview": CommandDocs(errors=(NotFound,)),
+    "undo.apply": CommandDocs(errors=(NotFound, Conflict)),
+    "undo.diff": CommandDocs(errors=(NotFound,)),
+    "undo.forget": CommandDocs(
+        (Example("a file that was never saved", {"path": "/srv/shop/.env"}, {"files": 0, "versions": 0}),)
+    ),
+    "undo.status": CommandDocs(),
+}

@@ -1,0 +1,106 @@
+"""Decides which call has made a change, and writes the change to the journal.
+
+A call runs from the end of the scan before it to the end of the scan after it. The author of a change is the call
+that names the file; else the only agent whose command runs in that checkout. With several, all of them are recorded,
+and the change is unclear. With none, it is a person's, or that of a command in the background.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from claudebench.machine.repository import find_git_directory
+from claudebench.undo.journal import ABSENT, is_within
+
+if TYPE_CHECKING:
+    from claudebench.undo.journal import FileVersion, Journal
+    from claudebench.undo.model import CallStart
+
+ROOTS_MAX = 8  # checkouts of one call
+OUTSIDE = "outside of any call"
+_WILDCARD = re.compile(r"/[^/]*(\*(?!\])|\?(?!\])|\[[^\]]{2}).*", re.DOTALL)
+_ESCAPED = re.compile(r"\[(.)\]")
+
+
+@dataclass(slots=True)
+class RunningCall:
+    """`trees` are the checkouts and git directories in which its commands can change any file."""
+
+    start: CallStart
+    files: dict[bytes, bytes]  # that it names, each with its checkout
+    trees: list[bytes]
+    discarded: list[bytes]  # it deletes or reverts files at or below these
+    id: int = 0
+    is_sure: bool = True  # False if a person may have made what is found for it
+
+    @classmethod
+    def locate(cls, start: CallStart, known: set[bytes]) -> RunningCall:
+        """Find the checkouts of a call. One that is `known` counts also after it has lost its `.git`."""
+        named = ((os.fsencode(file), find_checkout(os.path.dirname(file), known)) for file in start.files)
+        files = {file: root for file, root in named if root}
+        discarded = [_ESCAPED.sub(r"\1", _WILDCARD.sub("", glob)) for glob, _ in start.discarded]
+        found = [find_checkout(each, known) for each in (*start.directories, *discarded)]
+        trees = [*dict.fromkeys(filter(None, (*found, *files.values())))][:ROOTS_MAX] if start.directories else []
+        for root in trees[: ROOTS_MAX if start.runs_git else 0]:  # that of a worktree is outside of it
+            git = os.fsencode(find_git_directory(os.fsdecode(root)))
+            trees += [git] if git and not any(is_within(git, each) for each in trees) else []
+        return cls(start, files, trees, [os.fsencode(each) for each in discarded if trees])
+
+    @property
+    def roots(self) -> list[bytes]:
+        return self.trees or [*dict.fromkeys(self.files.values())][:ROOTS_MAX]
+
+    def rank(self, path: bytes, new: FileVersion, *, is_history: bool) -> tuple[int, int]:
+        """Return how strong the signs are that this call has made a change; (0, 0) if it cannot have."""
+        if path in self.files or (new.is_directory and any(is_within(file, path) for file in self.files)):
+            return 3, not self.trees
+        depth = max((len(root) for root in self.trees if is_within(path, root)), default=0)
+        if is_history:
+            return bool(depth) + bool(depth and self.start.runs_git), 0
+        deletes = new == ABSENT and any(is_within(path, each) for each in self.discarded)
+        return bool(depth) + bool(depth and deletes), depth
+
+
+def find_checkout(directory: str, known: set[bytes]) -> bytes:
+    """Return the top directory of the checkout that contains a path, or b''. The home directory is never one."""
+    home = os.path.realpath(os.path.expanduser("~")) + "/"
+    while os.path.isabs(directory) and not home.startswith(directory.rstrip("/") + "/"):
+        if not directory.endswith("/.git") and (
+            os.fsencode(directory) in known or os.path.lexists(f"{directory}/.git")
+        ):
+            return os.fsencode(directory)
+        directory = os.path.dirname(directory)
+    return b""
+
+
+class ChangeAuthors:
+    """`running` has the calls by the token that the server gave them."""
+
+    def __init__(self, journal: Journal) -> None:
+        self._journal = journal
+        self.running: dict[str, RunningCall] = {}
+        self._outside = 0  # the call that stands for nobody, until a call begins
+        self._place = "", [b""]
+
+    def enter(self, workspace: str, roots: list[bytes]) -> None:
+        """Set where the next changes outside of any call are listed."""
+        self._outside, self._place = 0, (workspace, roots)
+
+    def record(self, path: bytes, old: FileVersion, new: FileVersion) -> None:
+        is_history = b"/.git/" in path + b"/" and (old.is_directory or new.is_directory or not path.endswith(b"/.git"))
+        if is_history and new != ABSENT and (b"/objects/" in path or path.endswith(b"/index")):
+            return  # no undo takes these back, and they would fill the journal
+        ranks = [(each.rank(path, new, is_history=is_history), each) for each in self.running.values()]
+        (best, _) = highest = max((rank for rank, _ in ranks), default=(0, 0))
+        latest = {each.start.agent: each for rank, each in ranks if best and rank == highest}
+        authors = {each.id: each.is_sure or (best > 1 and not is_history) for each in latest.values()}
+        if not authors:
+            self._outside = self._outside or self._journal.add_call(self._place[0], "", OUTSIDE, self._place[1], None)
+            authors = {self._outside: True}
+        self._journal.add_change(path, old, new, authors, is_history=is_history)
+        if (not is_history and (latest or (new == ABSENT and not old.is_directory))) or path.endswith(b"/.git"):
+            for call in authors:
+                self._journal.update_call(call, is_listed=True)

@@ -1,0 +1,47 @@
+"""A checkout, an agent in it, and the operator, in a workspace of their own on the shared server."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+from uuid import uuid4
+
+import pytest
+from tests.support.undo import Developer, create_shop
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator
+    from pathlib import Path
+
+    from claudebench.testing import RawClient, Server
+
+
+@pytest.fixture
+def shop(tmp_path: Path) -> Path:
+    """A checkout with uncommitted work."""
+    return create_shop(tmp_path / "shop")
+
+
+@pytest.fixture
+def workspace() -> str:
+    """The name of a new workspace."""
+    return uuid4().hex
+
+
+@pytest.fixture
+async def agents(shared: Server, workspace: str) -> AsyncIterator[RawClient]:
+    """The client of the agents."""
+    async with shared.client(workspace=workspace) as client:
+        yield client
+
+
+@pytest.fixture
+async def operator(shared: Server, workspace: str) -> AsyncIterator[RawClient]:
+    """The client of the person."""
+    async with shared.client(workspace=workspace, token=shared.operator_token) as client:
+        yield client
+
+
+@pytest.fixture
+async def ada(agents: RawClient, shop: Path) -> Developer:
+    """A session of Claude Code in the checkout."""
+    return await Developer(agents, shop).join()
