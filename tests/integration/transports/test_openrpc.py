@@ -35,6 +35,7 @@ FIXTURES = Path(__file__).parents[2] / "fixtures"
 JSON_SCHEMA = "https://meta.json-schema.tools"
 TOKEN = "a-token-of-at-least-sixteen"
 WITHOUT_EXAMPLE = {"command.list", "rpc.discover"}  # they return the whole document
+WITHOUT_EXAMPLE |= {"undo.preview", "undo.apply", "undo.diff", "undo.status"}  # they depend on the disk of the server
 VARIES = {
     "createdAt", "updatedAt", "startedAt", "assignedAt", "completedAt", "leaseUntil", "runAt", "deadline", "time",
     "payload",
@@ -234,7 +235,7 @@ async def test_returned_error_is_documented(
 
 
 async def test_every_command_has_an_example(document: dict[str, Any]) -> None:
-    """Every command has an example, except those that return the document itself."""
+    """Every command has an example, except those that return the document itself or describe the disk."""
     shown = {each["name"] for each in document["methods"] if each["examples"]}
 
     assert shown == {command.name for command in COMMANDS} - WITHOUT_EXAMPLE
