@@ -29,7 +29,7 @@ from claudebench.guard.facts.tools import (
     listed_lines,
     paths_of,
 )
-from claudebench.guard.facts.writes import PossibleWrites
+from claudebench.guard.facts.writes import PossibleWrites, is_writing_mcp_tool
 from claudebench.guard.model import ALLOW, SEVERITIES, STRICTNESS, Decision, FailMode, SharedEffects, ToolCall, Verdict
 from claudebench.guard.paths.call_paths import PATH_CHARS_MAX, PathClassifier, find_missing_directory
 from claudebench.guard.rules import match_reason
@@ -127,7 +127,7 @@ class Guard:
 
     def _decide_cached(self, call: ToolCall, rules: RuleSet) -> Decision:
         kind = kind_of(call.tool, call.params)
-        if kind == "other" and not rules.has_rules_for(call.tool) and not _has_lines(call):
+        if kind == "other" and not (rules.has_rules_for(call.tool) or _may_have_effects(call)):
             return ALLOW
         key = _cache_key(call, rules.version)
         if key is not None and (cached := self._find_cached(key)) is not None:
@@ -196,9 +196,9 @@ class _EffectsBuilder:
 
     def build(self) -> SharedEffects | None:
         files, globs, hits = self.changed.files, self.changed.globs, self._hits
-        writes = self.writes.build(files)
-        if not (files or globs or hits or self.changed.discarded or writes):
-            return None
+        writes = self.writes.build(self.changed)
+        if not (files or globs or hits or self.changed.discarded):
+            return writes and SharedEffects(writes=writes)
         repository_hits = [hit for hit in hits if hit.rule.shared == "repository"]
         # `if_shared` applies to agents in any worktree if one rule concerns the repository, so it then has only those.
         hits = repository_hits or hits
@@ -251,11 +251,13 @@ def _decide_other(call: ToolCall, context: _DecisionContext) -> Decision:
     """Check parameters that look like command lines. They may be something else, so unclear syntax is ignored."""
     decisions = [_decide_line(line, context) for line in lines_of(call.params)]
     decisions += _decide_equivalents(call, context)
+    if is_writing_mcp_tool(call.tool):
+        context.effects.writes.directories[""] = None
     return _strictest([ALLOW, *(d for d in decisions if d.decision in ("deny", "ask") and d.rule_id != UNCERTAIN)])
 
 
-def _has_lines(call: ToolCall) -> bool:
-    return bool(lines_of(call.params) or equivalent_lines(call.tool, call.params))
+def _may_have_effects(call: ToolCall) -> bool:
+    return bool(lines_of(call.params) or equivalent_lines(call.tool, call.params) or is_writing_mcp_tool(call.tool))
 
 
 def _decide_equivalents(call: ToolCall, context: _DecisionContext) -> list[Decision]:
@@ -356,7 +358,7 @@ def _decide_commands(line: str, context: _DecisionContext) -> Decision:
         hits = context.effects.keep_shared(hits, line)
     for command in script.commands:
         context.effects.changed.add_command(command)
-        context.effects.writes.add_command(command)
+    context.effects.writes.add_script(script)
     warnings = _warnings(hits) if hits else ()
     if script.is_partial:  # the rest may have a command that is denied
         hits = [*hits, Hit(msgspec.structs.replace(BUDGET_RULE, id=BUDGET_RULE.id if hits else UNCERTAIN, reason=LONG))]

@@ -84,7 +84,7 @@ class CallWrites(msgspec.Struct, frozen=True):
     """Where a call may change files. Without `directories`, it changes only the `files`."""
 
     files: tuple[str, ...] = ()
-    directories: tuple[str, ...] = ()  # in which its commands run
+    directories: tuple[str, ...] = ()  # in which its commands run, or globs that they change; links are not resolved
     runs_git: bool = False
 
 

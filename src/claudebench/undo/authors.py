@@ -42,7 +42,8 @@ class RunningCall:
         named = ((os.fsencode(file), find_checkout(os.path.dirname(file), known)) for file in start.files)
         files = {file: root for file, root in named if root}
         discarded = [_ESCAPED.sub(r"\1", _WILDCARD.sub("", glob)) for glob, _ in start.discarded]
-        found = [find_checkout(each, known) for each in (*start.directories, *discarded)]
+        places = [os.path.realpath(each) for each in start.directories if each[:1] == "/" and "\0" not in each]
+        found = [find_checkout(each, known) for each in (*places, *discarded)]
         trees = [*dict.fromkeys(filter(None, (*found, *files.values())))][:ROOTS_MAX] if start.directories else []
         for root in trees[: ROOTS_MAX if start.runs_git else 0]:  # that of a worktree is outside of it
             git = os.fsencode(find_git_directory(os.fsdecode(root)))

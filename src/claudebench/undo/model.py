@@ -19,7 +19,7 @@ class UndoLimits(msgspec.Struct, frozen=True):
 
 
 class CallStart(msgspec.Struct, frozen=True, kw_only=True):
-    """A tool call that is about to run. All paths are absolute and without symbolic links."""
+    """A tool call that is about to run. All paths are absolute. Only `directories` can have symbolic links."""
 
     workspace: str
     agent: str  # its instance

@@ -2,19 +2,60 @@
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING
 
+from claudebench.guard.facts.tools import words_in_tool_name
 from claudebench.guard.model import CallWrites
 from claudebench.shell.model import has_unknown
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
-
+    from claudebench.guard.facts.changed_files import ChangedFiles
     from claudebench.guard.paths.call_paths import PathClassifier
-    from claudebench.shell import ShellCommand
+    from claudebench.shell import ShellCommand, ShellScript
 
 DIRECTORIES_MAX = 8
-_READING = frozenset({"cat", "cd", "echo", "grep", "head", "ls", "pwd", "rg", "tail", "wc"})
+_DEVICES = ("/dev/null", "/dev/std", "/dev/fd/", "/dev/tty")
+# A wrapper such as `xargs` reads, because the script also has the command that it runs.
+_READING = frozenset({
+    "", ":", "[", "basename", "break", "cat", "cd", "cmp", "column", "comm", "command", "continue", "cut", "date", "df",
+    "diff", "dirname", "du", "echo", "egrep", "env", "exit", "export", "false", "file", "grep", "head", "id", "jq",
+    "ls", "lsof", "nl", "od", "pgrep", "printenv", "printf", "ps", "pwd", "read", "readlink", "realpath", "rg", "seq",
+    "set", "sha256sum", "sleep", "ssh", "stat", "tail", "test", "timeout", "tr", "true", "type", "uname", "wc", "which",
+    "whoami", "xargs",
+})  # fmt: skip
+_READING_ARGUMENTS = {  # each argument is followed by a space
+    "awk": r"(?!.*([>|]|system|(^| )-[-fiE]))",
+    "curl": r"(?!(.* )?(-\w*[oOcDK]|--(output|remote-name|cookie-jar|dump-header|config|trace|stderr)))",
+    "docker": r"(compose )?(ps|logs|images|inspect) ",  # a container can write through a mount
+    "find": r"(?!.*-(delete|fprint|fls))",
+    "gh": r"api |search |\w+ (view|list|diff|checks|status|watch|comment) ",
+    "git": r"(?!.*--output)(-C \S+ |--no-pager )*((status|diff|log|show|blame|grep|shortlog|describe|cat-file|rev-parse"
+    r"|rev-list|merge-base|check-ignore|for-each-ref|ls-\w+|(stash|worktree) (list|show)|remote get-url|config --get) "
+    r"|(branch|tag|remote|reflog) ((-[arvl]+|--(list|all|show-current|sort=\S+)) )*$)",
+    "kubectl": r"(-\S+ [^-]\S* )*(get|describe|logs) ",
+    "sed": r"(?!(.* )?(-\w*[iIf]|--[if]))(?!.*(?<![A-Za-z_.-])[gp]*[wWe]\s)",
+    "sort": r"(?!(.* )?(-\w*o|--o))",
+    "uniq": r"(-\S+ )*$",
+    **dict.fromkeys(("bash", "sh", "zsh"), r"-l?c "),
+}
+_READS_WITH = {program: re.compile(pattern, re.DOTALL).match for program, pattern in _READING_ARGUMENTS.items()}
+_READING_VERBS = frozenset({"get", "list", "read", "search", "find", "view", "show", "describe", "status", "query"})
+_WRITING_WORDS = frozenset({"and", "or", "set", "add", "create", "update", "write", "replace", "delete", "execute"})
+
+
+def only_reads(command: ShellCommand) -> bool:
+    """Whether a program changes no file. Its redirections, and the commands that it runs, are not considered."""
+    name = command.words[0].removeprefix("/usr").removeprefix("/bin/") if command.words else ""  # not `scripts/test`
+    return name in _READING or bool(name in _READS_WITH and _READS_WITH[name](" ".join((*command.words[1:], ""))))
+
+
+def is_writing_mcp_tool(tool: str) -> bool:
+    """Whether a tool belongs to another MCP server than ours, and its name does not show that it only reads."""
+    if not tool.startswith("mcp__") or tool.startswith("mcp__claudebench__"):
+        return False
+    words = words_in_tool_name(tool.rpartition("__")[2])
+    return _READING_VERBS.isdisjoint(words) or not _WRITING_WORDS.isdisjoint(words)
 
 
 class PossibleWrites:
@@ -23,23 +64,30 @@ class PossibleWrites:
     def __init__(self, paths: PathClassifier) -> None:
         self._paths = paths
         self._files: dict[str, None] = {}
-        self._directories: dict[str, None] = {}
+        self.directories: dict[str, None] = {}  # relative to the working directory
         self._runs_git = False
 
-    def add_command(self, command: ShellCommand) -> None:
-        """Add a command that may change files."""
-        if command.program not in _READING or any(each.writes for each in command.redirects):
-            self._directories["" if has_unknown(command.directory) else command.directory] = None
-            self._runs_git |= command.program == "git"
+    def add_script(self, script: ShellScript) -> None:
+        """Add the commands that may change files on this machine."""
+        if script.uncertain or script.unchecked:
+            self.directories[""] = None
+        for command in script.commands:
+            writes = not only_reads(command)
+            for redirect in command.redirects:
+                writes = writes or (redirect.writes and not redirect.target.startswith(_DEVICES))
+            if writes and "ssh" not in command.wrappers:
+                self.directories["" if has_unknown(command.directory) else command.directory] = None
+                self._runs_git |= command.program in ("git", "gh")
 
     def add_file(self, name: str) -> None:
         """Add a file that a tool writes."""
         self._files[self._paths.real(name)] = None
 
-    def build(self, named: Iterable[str]) -> CallWrites | None:
-        """Return None if the call only reads. `named` are the files that its commands name as changed."""
-        if not self._files and not self._directories:
-            return None
-        places = [*self._directories][:DIRECTORIES_MAX] + [""] * bool(self._directories)  # `cd .. && mv shop old`
-        directories = dict.fromkeys(self._paths.real(".", each) for each in places)
-        return CallWrites(tuple(dict.fromkeys((*self._files, *named))), tuple(directories), self._runs_git)
+    def build(self, changed: ChangedFiles) -> CallWrites | None:
+        """Return None if the call only reads. What it names as `changed` can be in another checkout."""
+        if not (self.directories or (self._files and changed.globs)):
+            return CallWrites(tuple(self._files)) if self._files else None
+        places = [*self.directories, "", *changed.globs][:DIRECTORIES_MAX]  # "" for `cd .. && mv shop old`
+        # Resolving links would keep the decision out of the cache.
+        directories = {self._paths.absolute(each) if each else self._paths.cwd or ".": None for each in places}
+        return CallWrites(tuple(self._files | changed.files), tuple(directories), self._runs_git)
