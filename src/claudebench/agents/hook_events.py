@@ -109,6 +109,8 @@ def read_event(name: str, event: Json, agent: str) -> HookCall:
         case _:
             native_name = str(name_of(event))[:EVENT_NAME_MAX]
             command, params = "hook.event", {"event": native_name, "bytes": len(_encode(event)), **_read_turn(event)}
+    call = None if event.get("tool_use_id") else event.get("tool_input")
+    params |= {"params": call, "ranMs": event.get("duration_ms")} if command == "hook.post_tool" else {}
     exited = _read_exit(event, agent) if command == "hook.post_tool" else None
     return HookCall(command, build_call(command, event, agent, **params).params, exited)
 

@@ -1,14 +1,15 @@
 """Decides which call has made a change, and writes the change to the journal.
 
-A call runs from the end of the scan before it to the end of the scan after it. The author of a change is the call
-that names the file; else the only agent whose command runs in that checkout. With several, all of them are recorded,
-and the change is unclear. With none, it is a person's, or that of a command in the background.
+A call runs from the end of the scan before it to the end of the scan after it. The author of a change is the call that
+names the file; else the only agent whose command runs in that checkout. With none, it is a person's, or that of a
+command in the background. It is unclear with several, and until the call reports its end: it may have been refused.
 """
 
 from __future__ import annotations
 
 import os
 import re
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -96,8 +97,9 @@ class ChangeAuthors:
             return  # no undo takes these back, and they would fill the journal
         ranks = [(each.rank(path, new, is_history=is_history), each) for each in self.running.values()]
         (best, _) = highest = max((rank for rank, _ in ranks), default=(0, 0))
-        latest = {each.start.agent: each for rank, each in ranks if best and rank == highest}
-        authors = {each.id: each.is_sure or (best > 1 and not is_history) for each in latest.values()}
+        agents = {each.start.agent for rank, each in ranks if best and rank == highest}
+        latest = {each.start.agent: each for rank, each in ranks if rank[0] and each.start.agent in agents}
+        authors = {each.id: best > 1 and new == ABSENT and not is_history for each in latest.values()}
         if not authors:
             self._outside = self._outside or self._journal.add_call(self._place[0], "", OUTSIDE, self._place[1], None)
             authors = {self._outside: True}
@@ -105,3 +107,26 @@ class ChangeAuthors:
         if (not is_history and (latest or (new == ABSENT and not old.is_directory))) or path.endswith(b"/.git"):
             for call in authors:
                 self._journal.update_call(call, is_listed=True)
+
+    def confirm(self, call: RunningCall, since_s: float) -> None:
+        """Make a call that has run the author of its changes, except of those before the Unix time of its start."""
+        paths = {each.id: each.path for each in self._journal.list_changes([call.id])}
+        changed = set(paths.values())
+        for change, path in paths.items():
+            if since_s and _is_older(path, since_s, changed):
+                self._journal.run("DELETE FROM authors WHERE call = ? AND change = ?", (call.id, change))
+            elif call.is_sure or path in call.files:
+                self._journal.run("UPDATE authors SET is_sure = 1 WHERE call = ? AND change = ?", (call.id, change))
+
+
+def _is_older(path: bytes, since_s: float, changed: set[bytes]) -> bool:
+    """A deleted file has the time of its directory. Moving a directory sets only its own ctime, and not its mtime."""
+    is_nearest = True
+    while path != b"/":
+        with suppress(OSError):
+            status = os.lstat(path)
+            if status.st_ctime >= since_s and (is_nearest or path in changed or status.st_ctime != status.st_mtime):
+                return False
+            is_nearest = False
+        path = os.path.dirname(path)
+    return True

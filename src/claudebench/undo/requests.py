@@ -95,16 +95,17 @@ class UndoRequests:
         return model.CallSnapshot(problem)
 
     def end(
-        self, token: str, *, has_run: bool = True, is_late: bool = False
+        self, token: str, *, has_run: bool = True, is_late: bool = False, since_s: float = 0
     ) -> Generator[None, None, model.EndedCall | None]:
         """Find what a call has changed. It `is_late` if it may have ended long ago, so a person has worked since."""
-        call = self._authors.running.get(token)
-        if not call:
+        if not (call := self._authors.running.pop(token, None)):
             return None
-        call.is_sure &= not is_late
+        self._authors.running[token] = call  # now the latest of its agent, which gets the changes
         yield from self._scan_for(call) if has_run else ()
         del self._authors.running[token]
-        self._journal.update_call(call.id, running=None, **({} if has_run else {"agent": "", "is_listed": False}))
+        if not (is_late and has_run):
+            self._authors.confirm(call, since_s if has_run else time())
+        self._journal.update_call(call.id, running=None)
         if due := [root for root in call.trees if self._scanner.watcher.is_due(root)]:
             self.background.append(self._scanner.scan(due, is_full=True))
         if not (changes := self._journal.list_changes([call.id])):

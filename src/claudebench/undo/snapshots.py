@@ -15,7 +15,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from itertools import count
 from secrets import token_hex
-from time import monotonic
+from time import monotonic, time
 from typing import TYPE_CHECKING, Any
 
 from claudebench.errors import ClaudeBenchError, Unavailable
@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from claudebench.undo.model import CallStart, EndedCall, UndoLimits
 
 REPLY_S = 0.2  # of the wait, for the reply
+LATENCY_S = 1.0  # at most, from the end of a call until its event arrives
 CALL_MAX_S = 3_600.0  # a call whose end was lost must not collect everybody's changes for ever
 SILENT_MAX_S = 300.0  # then the process is taken to hang
 RESTART_AFTER_S = 1.0  # after an error, so that a lasting one starts no process for each call
@@ -44,6 +45,7 @@ class OpenCall:
     token: str
     saved: asyncio.Future[Any]
     timer: asyncio.TimerHandle | None = None
+    has_dialog: bool = False  # in which its agent has asked the user
 
 
 class Snapshots:
@@ -93,17 +95,18 @@ class Snapshots:
         except ClaudeBenchError as error:
             return CallSnapshot(error.message)
 
-    def end(self, workspace: str, agent: str, key: str | None = None, **options: bool) -> list[OpenCall]:
-        """End the oldest call of an instance with a key, or all its calls, and return them. Nothing waits for it.
+    def list_open(self, workspace: str, agent: str) -> list[OpenCall]:
+        return [*self._open.get((workspace, agent), ())]
 
-        `options` are `has_run` and `is_late`, as in `UndoRequests.end`.
+    def end(self, workspace: str, agent: str, key: str = "", ran_ms: float = 0, **options: bool) -> list[OpenCall]:
+        """End the newest call of an instance with a key, or all as late, and return them. Nothing waits for it.
+
+        A call with a dialog has run only for the last `ran_ms`. `options` are those of `UndoRequests.end`.
         """
-        calls = self._open.get((workspace, agent))
-        if not calls:
-            return []
-        ended = calls[:] if key is None else [each for each in calls if each.key == key][:1]
+        ended = [each for each in self.list_open(workspace, agent) if key in ("", each.key)][-1 if key else 0 :]
         for call in ended:
-            self._end(call, **options)
+            since_s = time() - ran_ms / 1000 - LATENCY_S if call.has_dialog and ran_ms else 0
+            self._end(call, since_s=since_s, **{"is_late": not key, **options})
         return ended
 
     async def request(self, name: str, *arguments: object, **options: object) -> Any:
@@ -146,7 +149,7 @@ class Snapshots:
             self._input.write(message)
         return reply
 
-    def _end(self, call: OpenCall, **options: bool) -> None:
+    def _end(self, call: OpenCall, **options: float) -> None:
         calls = self._open[owner := (call.start.workspace, call.start.agent)]
         calls.remove(call)
         if not calls:
@@ -155,7 +158,7 @@ class Snapshots:
         call.timer.cancel()
         self._start_task(self._report_end(call, options))
 
-    async def _report_end(self, call: OpenCall, options: dict[str, bool]) -> None:
+    async def _report_end(self, call: OpenCall, options: dict[str, float]) -> None:
         try:
             await asyncio.shield(call.saved)
             try:

@@ -175,10 +175,11 @@ async def test_a_worktree_has_the_history_of_its_repository(agents: RawClient, o
 
 
 async def test_an_interrupted_call_can_be_undone(ada: Developer, operator: RawClient, shop: Path) -> None:
-    """A call without an end is listed with what it has done so far."""
+    """A call that the user has interrupted is listed with what it has done so far."""
     before = read_tree(shop)
     await ada.run("./tidy", tool_use_id="never-ends")
     await run_shell(shop, "rm -r docs")
+    await ada.hook("Interrupt")
     (call,) = await list_calls(operator)
     await undo(operator, call["id"])
 

@@ -111,9 +111,9 @@ function connect(directory, closeDialog) {
 
   // Returns text for the model.
   async function afterTool(session, id, tool, input, output, metadata) {
-    const { call, notes } = calls.get(id) ?? { call: { tool_name: tool, tool_use_id: id }, notes: [] }
+    const { call, notes, answeredMs } = calls.get(id) ?? { call: { tool_name: tool, tool_use_id: id }, notes: [] }
     const result = { ...call, tool_name: tool, tool_input: input, tool_response: output, exit_code: metadata?.exit }
-    notes.push((await report("PostToolUse", session, result)).context)
+    notes.push((await report("PostToolUse", session, { ...result, duration_ms: Date.now() - answeredMs || 0 })).context)
     if (call.tool_name === "execute" && tool !== "execute") return ""
     calls.delete(id)
     return notes.filter(Boolean).join("\n\n")
@@ -138,6 +138,7 @@ function connect(directory, closeDialog) {
   async function openDialog(session, dialog, callID, tool, input) {
     const call = calls.get(callID)?.call ?? { tool_name: tool, tool_input: input }
     const { answer, message } = await hold("PermissionRequest", session, call, DIALOG_WAIT_S, dialog).catch(() => ({}))
+    if (calls.has(callID)) calls.get(callID).answeredMs = Date.now()
     if (!["allow", "deny"].includes(answer)) return
     const reply = answer === "allow" ? "once" : "reject"
     await closeDialog(session, dialog, reply, message ? { message } : {}).catch(() => {}) // closed meanwhile

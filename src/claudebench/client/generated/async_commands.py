@@ -356,14 +356,14 @@ class AsyncHookCommands(AsyncCommandGroup):
         )
 
     async def post_tool(
-        self, tool: str, result: Any, *, goes_on: bool | None = None, session_id: str | None = None,
-        instance_id: str | None = None, cwd: str | None = None, agent: str | None = None,
-        tool_use_id: str | None = None, **options: Unpack[CallOptions],
+        self, tool: str, result: Any, *, goes_on: bool | None = None, params: Any = None, ran_ms: float | None = None,
+        session_id: str | None = None, instance_id: str | None = None, cwd: str | None = None,
+        agent: str | None = None, tool_use_id: str | None = None, **options: Unpack[CallOptions],
     ) -> RecordedToolUse:
         """Record that a tool call has ended, and return messages that others sent to the session."""
         return await self._run(
-            "hook.post_tool", RecordedToolUse, options, tool=tool, result=result, goesOn=goes_on, sessionId=session_id,
-            instanceId=instance_id, cwd=cwd, agent=agent, toolUseId=tool_use_id,
+            "hook.post_tool", RecordedToolUse, options, tool=tool, result=result, goesOn=goes_on, params=params,
+            ranMs=ran_ms, sessionId=session_id, instanceId=instance_id, cwd=cwd, agent=agent, toolUseId=tool_use_id,
         )
 
     async def pre_tool(

@@ -259,6 +259,8 @@ async def permission_request(
 ) -> requests.PermissionAnswer:
     """Ask a person in the queue of all questions, while or before an agent asks its own user."""
     dialog = AgentDialog(request.dialog, request.wait_ms, request.worker_task is not None)
+    for waiting in snapshots.list_open(context.workspace, name_author(request, context)):
+        waiting.has_dialog = True
     in_script = request.is_headless and not request.worker_task
     asking = questions.answer_dialog(_tool_call(request, None), dialog, context, in_script=in_script)
     answer = await halts.interrupt(context.workspace, asking)
@@ -295,7 +297,7 @@ async def post_tool(  # noqa: PLR0917 - the services
     snapshots: Snapshots,
 ) -> requests.RecordedToolUse:
     """Record that a tool call has ended, and return messages that others sent to the session."""
-    snapshots.end(context.workspace, name_author(request, context), name_call(request))
+    snapshots.end(context.workspace, name_author(request, context), name_call(request), request.ran_ms)
     payload = {"tool": request.tool, "toolUseId": request.tool_use_id, "bytes": len(bytes(request.result))}
     if question := await questions.end_call(request.tool_use_id, context):
         await log.append(_origin(context, request), "hook.dialog_allowed", question, _encode(payload))
@@ -313,7 +315,8 @@ async def receive_event(
     payload = {"event": request.event, "bytes": request.bytes, "agent": request.agent}
     await _append(log, context, request, "hook.received", payload)
     if request.event in requests.ABORTS:
-        snapshots.end(context.workspace, name_author(request, context))
+        calls = snapshots.list_open(context.workspace, author := name_author(request, context))
+        snapshots.end(context.workspace, author, is_late=len(calls) > 1 or any(each.has_dialog for each in calls))
         await context.call("lease.report_turn", step="abort", turnId=request.turn_id)
     return requests.HookProcessed(processed=True)
 
@@ -326,7 +329,7 @@ async def user_prompt(
 
     Only the hash and the length of the prompt are stored.
     """
-    snapshots.end(context.workspace, name_author(request, context), is_late=True)
+    snapshots.end(context.workspace, name_author(request, context))
     if context.metadata.instance_id:
         await context.call("lease.report_turn", step="begin", turnId=request.turn_id)
     digest = hashlib.sha256(request.prompt.encode()).hexdigest()

@@ -94,6 +94,8 @@ class PostTool(HookRequest):
     tool: Tool
     result: Raw
     goes_on: Annotated[bool, Meta(description="Whether the command goes on in the background")] = False
+    params: Annotated[Any, Meta(description="Parameters of a call that has no id")] = None
+    ran_ms: Annotated[float, Meta(description="How long it ran after a dialog was answered; 0 if unknown")] = 0
 
 
 class UserPrompt(HookRequest):

@@ -28,7 +28,8 @@ def name_author(request: HookRequest, context: Context) -> str:
 
 def name_call(request: PreTool | PostTool) -> str:
     """Return what the events before and after a call have in common. Gemini and Copilot send no id."""
-    return request.tool_use_id or request.tool
+    params = request.params if isinstance(request.params, dict) else {}
+    return request.tool_use_id or f"{request.tool} {params.get('file_path') or params.get('path')}"
 
 
 @dataclass(slots=True)
@@ -74,7 +75,7 @@ class CallSaving:
     async def save(self) -> None:
         """Take the snapshot. From then on, changes of the checkout count as those of the call."""
         if self.request.agent in SERIAL_AGENTS:  # a call that the user has refused in the dialog has no end
-            self.snapshots.end(self.start.workspace, self.start.agent, is_late=True)
+            self.snapshots.end(self.start.workspace, self.start.agent)
         if self.is_local:
             self.snapshot = await self.snapshots.begin(name_call(self.request), self.start)
 

@@ -1,0 +1,66 @@
+"""Calls that wait in a dialog, or whose end is never reported, while a person works in the checkout."""
+
+from __future__ import annotations
+
+from time import time
+from typing import TYPE_CHECKING, Any
+
+import pytest
+from tests.support.undo import Developer, describe_steps, run_shell, undo
+
+from claudebench.testing import eventually
+from claudebench.undo.snapshots import LATENCY_S
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from claudebench.testing import RawClient
+
+
+@pytest.mark.parametrize("event", ["Notification", "Stop", "SessionEnd"])
+async def test_a_refused_call_has_no_changes(agents: RawClient, operator: RawClient, shop: Path, event: str) -> None:
+    """What a person does after refusing calls stays, also in a file that they name. The next call is undone."""
+    gemini = await Developer(agents, shop, "gemini").join()
+    for name in ("src/auth.py", "run.sh"):
+        await gemini.hook("PreToolUse", tool_name="write_file", tool_input={"file_path": name, "content": ""})
+    await gemini.hook("PreToolUse", tool_name="run_shell_command", tool_input={"command": "./tidy"})
+    await run_shell(shop, "echo mine >> src/auth.py; rm docs/a.md")
+    call: dict[str, Any] = {"tool_name": "run_shell_command", "tool_input": {"command": "./format"}}
+    await gemini.hook("PreToolUse", **call)
+    await run_shell(shop, "echo formatted >> run.sh")
+    await gemini.hook("PostToolUse", **call)
+    await gemini.hook(event)
+
+    plan = await undo(operator, gemini.name)
+
+    assert describe_steps(plan) == {"src/auth.py": "skip", "docs/a.md": "skip", "run.sh": "restore"}
+
+
+async def test_calls_without_ids_end_by_their_file(agents: RawClient, operator: RawClient, shop: Path) -> None:
+    """Two edits that were announced together, and run one after the other, are both undone."""
+    gemini = await Developer(agents, shop, "gemini").join()
+    for event in ("PreToolUse", "PostToolUse"):
+        for name in ("one", "two"):
+            if event == "PostToolUse":
+                (shop / name).touch()
+            await gemini.hook(event, tool_name="write_file", tool_input={"file_path": name, "content": ""})
+            await operator.call("undo.list")
+
+    assert describe_steps(await undo(operator, gemini.name)) == {"one": "remove", "two": "remove"}
+
+
+async def test_changes_during_a_dialog_stay(ada: Developer, operator: RawClient, shop: Path) -> None:
+    """A call has only what was changed after the answer, which includes old files in a directory that it has moved."""
+    call: dict[str, Any] = {"tool_name": "Bash", "tool_input": {"command": "./tidy"}}
+    await ada.hook("PreToolUse", **call, tool_use_id="asked")
+    await ada.hook("PermissionRequest", **call)
+    await run_shell(shop, "echo mine > idea.md; rm src/auth.py")
+    await eventually(lambda: time() - (shop / "src").stat().st_ctime > LATENCY_S * 1.2)
+    answered_s = time()
+    await run_shell(shop, "mv docs old; touch old/new")
+    await ada.hook("PostToolUse", **call, tool_use_id="asked", duration_ms=(time() - answered_s) * 1000)
+
+    await undo(operator, ada.name)
+
+    names = ("idea.md", "docs/a.md", "src/auth.py", "old")
+    assert [(shop / name).exists() for name in names] == [True, True, False, False]
