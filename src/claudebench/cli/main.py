@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 INTERRUPTED = 128 + signal.SIGINT
 FIRST_HELP = frozenset({
-    "task", "agent", "approval", "open", "halt", "resume", "lease", "guard", "init", "demo", "up", "status", "stop",
+    "task", "agent", "approval", "open", "halt", "resume", "undo", "guard", "init", "demo", "up", "status", "stop",
     "doctor", "uninstall", "work", "review", "restart",
 })  # fmt: skip
 WITHOUT_UPDATE_NOTE = frozenset({"init", "restart", "stop", "uninstall", "help", "completion"})
@@ -123,6 +123,7 @@ app.add_section(
     lazy("task", "commands.task", "Create tasks, follow them, and do them."),
     lazy("work", "commands.worker", "Let agents do the tasks, and collect their checked changes."),
     lazy("review", "commands.review", "Read the work of agents, then merge or reject it."),
+    lazy("undo", "undo", "Take back what a call, an agent or a task did to your files."),
     lazy("agent", "commands.agent", "Show what the agents do, and write to one."),
     lazy("approval", "commands.approval", "Answer the questions of agents. Needs the operator token."),
     lazy("open", "commands.monitoring", "Open the dashboard in a web browser."),

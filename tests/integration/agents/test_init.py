@@ -88,13 +88,13 @@ async def test_init_and_uninstall(shell: Shell, tmp_path: Path) -> None:
     restored = await shell("uninstall")
 
     assert stopped.out.startswith("stopped; the agents that it guards can only read")
-    dashboard = "  dashboard: claudebench open\n"
-    assert (
-        done.out
-        == f"  found claude · server started · hooks and tools added (undo: claudebench uninstall)\n{dashboard}"
-    )
+    first, copies, switch, dashboard = done.out.splitlines(keepends=True)
+    assert first == "  found claude · server started · hooks and tools added (to remove them: claudebench uninstall)\n"
+    assert "/undo, unencrypted and with .env" in copies
+    assert 'undo = "off"' in switch
+    assert dashboard == "  dashboard: claudebench open\n"
     assert hooks["ConfigChange"][0]["hooks"][0]["url"].startswith(f"{url}/hooks/claude-code?by=user&")
-    assert again.out == f"  found claude · server running · hooks and tools are up to date\n{dashboard}"
+    assert again.out == f"  found claude · server running · hooks and tools are up to date\n{copies}{switch}{dashboard}"
     assert (restored.code, restored.err) == (0, "")
     assert not (tmp_path / ".claude").exists()
     assert not (tmp_path / ".claude.json").exists()

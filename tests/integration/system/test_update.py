@@ -64,6 +64,7 @@ async def test_init_finishes_an_update(shell: Shell, tmp_path: Path) -> None:
     written = {file: file.read_text() for file in (gemini, codex)}
     for file, text in written.items():
         file.write_text(text.replace("/bin/python", "/bin/old"))
+    (tmp_path / "data/undo").mkdir(exist_ok=True)
     pid = pretend_update(tmp_path / "data")
 
     listed = await shell("task", "list", "--json")
@@ -79,6 +80,7 @@ async def test_init_finishes_an_update(shell: Shell, tmp_path: Path) -> None:
     assert (await shell("task", "list", "--json")).out.count("Fix login") == 1
     (copy,) = before_update.list_backups(tmp_path / "data")
     assert all((copy / name).exists() for name in (*FILES, "token"))
+    assert not (copy / "undo").exists()
 
 
 @pytest.mark.skipif(sys.platform == "darwin", reason="imitates systemd")

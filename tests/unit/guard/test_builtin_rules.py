@@ -72,6 +72,7 @@ LINES: dict[str, tuple[str, str]] = {
     "landing-branch": ("git checkout -B claudebench/landed main", "git checkout claudebench/landed -- src/a.py"),
     "server-other-rules": ("claudebench up --rules-file /tmp/none.toml", "claudebench up --detach"),
     "operator-command": ("claudebench webhook add https://x.example", "claudebench webhook list"),
+    "undo-command": ("claudebench undo c-41 --yes", "claudebench undo --help"),
     "server-secrets": ("cat ~/.local/share/claudebench/token", "cat ~/.local/share/applications/a.desktop"),
     "agent-settings": ("yq -i 'del(.hooks)' .claude/settings.json", "yq .hooks .claude/settings.json"),
     "agent-plugins": ("claude plugin enable helper", "claude plugin list"),

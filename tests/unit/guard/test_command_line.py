@@ -88,14 +88,15 @@ def test_the_commands_of_the_operator_are_found() -> None:
 
 @for_each_row("name", PROTECTED)
 def test_no_spelling_lets_an_agent_run_a_command_of_the_operator(name: str) -> None:
-    """The command is denied, also if `--help` or `-h` is only an argument or the value of an option."""
+    """The command is denied, or asks for an undo, also if `--help` or `-h` is only an argument or a value."""
+    expected = {"ask", "deny"} if name.startswith("undo") else {"deny"}
     line = f"{name} {WITH_ARGUMENTS.get(name, 'x')}"
     spellings = [line, f"{line} -- --help", f"{line} -- -h"]
     for option in _options(ALL[name], are_flags=False):
         spellings += [f"{line} {option} --help", f"{line} {option} -h", f"{name} {option} x {line.removeprefix(name)}"]
 
     for program in ("claudebench", "python3 -m claudebench"):
-        assert [each for each in spellings if decide(f"{program} {each}") != "deny"] == []
+        assert [each for each in spellings if decide(f"{program} {each}") not in expected] == []
 
 
 @for_each_row("name", ["", *ALL])

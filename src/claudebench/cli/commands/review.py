@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import click
 
 from claudebench.cli import output
-from claudebench.cli.parsing.groups import SectionedGroup
+from claudebench.cli.parsing.groups import GroupWithDefault
 from claudebench.cli.parsing.options import example, json_option, with_client
 from claudebench.errors import count_noun
 
@@ -16,16 +16,7 @@ if TYPE_CHECKING:
 
 REASON_BYTES_MAX = 4000
 
-
-class ReviewGroup(SectionedGroup):
-    """Runs `show` unless the first word names a command."""
-
-    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        is_named = args[:1] and args[0] in {*self.commands, *ctx.help_option_names, "--"}
-        return super().parse_args(ctx, args if is_named or ctx.resilient_parsing else ["show", *args])
-
-
-review = ReviewGroup("review", epilog=example("claudebench review --diff"))
+review = GroupWithDefault("review", default="show", epilog=example("claudebench review --diff"))
 
 
 def _as_id(_context: click.Context, _parameter: click.Parameter, value: str | None) -> str | None:

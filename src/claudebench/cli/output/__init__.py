@@ -17,7 +17,9 @@ if TYPE_CHECKING:
 
 NAME_WIDTH = 16
 _WORKSPACE_OPTION = re.compile(r" --workspace[ =]([a-z0-9-]+)")
-_HINT = re.compile(r": claudebench (task|lease|schedule|webhook|batch|event|state|instance|limit|circuit) [^;,]*\Z")
+_HINT = re.compile(
+    r": claudebench (task|lease|schedule|webhook|batch|event|state|instance|limit|circuit|undo) [^;,]*\Z"
+)
 WIDTH_MIN = 80  # a narrower terminal wraps the lines; rich would leave out the text
 
 

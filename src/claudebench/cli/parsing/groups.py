@@ -82,5 +82,17 @@ class SectionedGroup(click.Group):
         click.Command.format_options(self, ctx, formatter)
 
 
+class GroupWithDefault(SectionedGroup):
+    """Runs the command `default` unless the first word names another one."""
+
+    def __init__(self, name: str, default: str, **options: Any) -> None:
+        super().__init__(name, **options)
+        self.default = default
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        is_named = args[:1] and args[0] in {*self.commands, *ctx.help_option_names, "--"}
+        return super().parse_args(ctx, args if is_named or ctx.resilient_parsing else [self.default, *args])
+
+
 def create_group(name: str, example_line: str, help_text: str | None = None) -> SectionedGroup:
     return SectionedGroup(name, help=help_text, epilog=example(example_line))

@@ -1,4 +1,4 @@
-"""Prints the tasks under review. Their texts and diffs are hostile, so `_print` makes control characters visible."""
+"""Prints the tasks under review. Their texts and diffs are hostile, so `print_lines` escapes control characters."""
 
 from __future__ import annotations
 
@@ -29,11 +29,12 @@ def print_json(items: list[ReviewItem], state: dict[str, Any]) -> None:
 
 
 def print_summary(items: list[ReviewItem], state: dict[str, Any], workspace: str) -> None:
-    _print([*_summarise(items, state), *_suggest(items, workspace)])
+    print_lines([*_summarise(items, state), *_suggest(items, workspace)])
 
 
 def print_changes(items: list[ReviewItem]) -> None:
-    _print([line for each in items for line in _describe(each)] or [("same", "No change waits for review.")], page=True)
+    lines = [line for each in items for line in _describe(each)]
+    print_lines(lines or [("same", "No change waits for review.")], page=True)
 
 
 def _summarise(items: list[ReviewItem], state: dict[str, Any]) -> Iterator[Line]:
@@ -99,7 +100,8 @@ def indent_end(text: str) -> str:
     return _indent("\n".join(text.strip().split("\n")[-OUTPUT_LINES:]))
 
 
-def _print(lines: Iterable[Line], *, page: bool = False) -> None:
+def print_lines(lines: Iterable[Line], *, page: bool = False) -> None:
+    """Print lines, on a terminal in the colours of their kinds."""
     is_coloured = sys.stdout.isatty() and not os.environ.get("NO_COLOR")
     text = "\n".join(
         f"\x1b[{COLOURS[kind]}m{line}\x1b[0m" if is_coloured and kind in COLOURS and line else line

@@ -28,7 +28,7 @@ from claudebench.errors import SettingsError, Unauthorized, Unavailable, Unknown
 from claudebench.machine.lock_file import describe_old_server
 from claudebench.machine.repository import find_root
 from claudebench.machine.workspace import expand_workspace, find_workspace, join_workspace, read_names
-from claudebench.settings import load
+from claudebench.settings import load, user_file
 
 if TYPE_CHECKING:
     from claudebench.agents.checks import AgentCheck
@@ -153,6 +153,11 @@ def _set_up(options: InitOptions, agents: list[Agent], home: Path, data_dir: Pat
         remember_tools(server.url)
     notes += ["server restarted after the update"] if is_update else []
     notes += [f"commit {change.path}" for change in changes] if options.scope == "project" else []
+    if options.server:
+        notes.append("there is no undo with a server on another machine")
+    elif server and load().undo == "on":
+        notes.append(f"for `claudebench undo`, your checkouts are copied to {data_dir}/undo, unencrypted and with .env")
+        notes.append(f'to switch this off, write undo = "off" into {user_file()}, and type: claudebench restart')
     if options.server and options.scope == "user":
         notes.append(f"for your own commands, add to the profile of your shell: {_shell_variables(link)}")
     if options.service and "service" not in failures:
@@ -227,14 +232,14 @@ def _print_failures(failures: dict[str, str], state: str) -> None:
 
 
 def _print_setup(setup: Setup, scope: Scope) -> None:
-    undo = {"user": "", "project": " --project", "managed": " --managed"}[scope]
+    option = {"user": "", "project": " --project", "managed": " --managed"}[scope]
     if scope == "managed":
         found, done = "Claude Code", "guarded for all users of this machine"
     else:
         found = f"found {', '.join(agent.program for agent in setup.agents)}"
         done = "hooks and tools added" if setup.changes else "hooks and tools are up to date"
     state = "" if not setup.server else "server started · " if setup.server.is_new else "server running · "
-    hint = f" (undo: claudebench uninstall{undo})" if setup.changes else ""
+    hint = f" (to remove them: claudebench uninstall{option})" if setup.changes else ""
     output.print_text(f"  {found} · {state}{done}{hint}")
     for note in setup.notes:
         output.print_text(f"  {note}")
@@ -302,5 +307,7 @@ def _print_restored(paths: list[str], programs: list[str], data_dir: Path) -> No
     output.print_text(f"  restored {', '.join(paths)}")
     if DataDir(data_dir).find_holder():
         output.print_text("  the server keeps running (stop it: claudebench stop)")
+    if (data_dir / "undo").exists():
+        output.print_text(f"  copies of your checkouts remain in {data_dir}/undo; stop the server, and delete it")
     if programs:
         output.print_text(f"  restart open sessions of {', '.join(programs)}: they can still have the hooks")

@@ -2015,6 +2015,8 @@ class UndoStatus(ApiType, kw_only=True):
     """The state of the snapshots on the machine of the server. Each of `problems` also says what to do."""
 
     is_on: bool
+    is_local: bool
+    """Whether the caller is the user of the server, on its machine"""
     folder: str
     bytes: int
     bytes_max: int

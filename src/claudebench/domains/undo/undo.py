@@ -167,7 +167,7 @@ async def forget(request: ForgetFile, snapshots: Snapshots) -> model.ForgottenFi
 
 
 @handler("undo.status", changes=False, operator=True, policy=UNLIMITED)
-async def status(request: EmptyRequest, snapshots: Snapshots) -> model.UndoStatus:  # noqa: ARG001 - no parameters
+async def status(request: EmptyRequest, context: Context, snapshots: Snapshots) -> model.UndoStatus:  # noqa: ARG001 - none
     """Return the size of the snapshots, and what keeps them from being complete. Needs the operator token."""
     folder, limits, problems = snapshots.folder, snapshots.limits, []
     try:
@@ -182,6 +182,7 @@ async def status(request: EmptyRequest, snapshots: Snapshots) -> model.UndoStatu
     size = sum(each.stat().st_size for each in folder.glob("*.db"))
     return model.UndoStatus(
         is_on=snapshots.is_on,
+        is_local=context.caller.is_local,
         folder=str(folder),
         bytes=size,
         bytes_max=limits.bytes,

@@ -136,8 +136,9 @@ def test_operator_commands_are_denied(data_dir: Path, command: CommandSpec) -> N
 
     assert called == ("deny" if command.operator else "allow")
     if command.operator:
-        assert decide(data_dir, "Bash", command=f"claudebench {typed} x") == "deny"
-        assert decide(data_dir, "Bash", command=f"python3 -m claudebench {typed} x") == "deny"
+        expected = "ask" if command.name.startswith("undo.") else "deny"
+        assert decide(data_dir, "Bash", command=f"claudebench {typed} x") == expected
+        assert decide(data_dir, "Bash", command=f"python3 -m claudebench {typed} x") == expected
 
 
 USER_COMMANDS = {
@@ -156,7 +157,8 @@ def test_each_command_of_the_command_line_is_for_agents_or_not(data_dir: Path) -
     """Commands that change the guard, the server or its data are denied to agents. Each command needs a decision."""
     commands = app.load_all().commands
 
-    assert set(commands) == USER_COMMANDS | AGENT_COMMANDS
+    assert set(commands) == USER_COMMANDS | AGENT_COMMANDS | {"undo"}
+    assert decide(data_dir, "Bash", command="claudebench undo") == "ask"
     for name in USER_COMMANDS:
         assert decide(data_dir, "Bash", command=f"claudebench {name}") == "deny"
         assert decide(data_dir, "Bash", command=f"claudebench {name} --help") != "deny"
@@ -224,3 +226,10 @@ def test_the_program_of_a_worker_is_checked(data_dir: Path, line: str, decision:
 def test_an_agent_cannot_use_the_screen(data_dir: Path, line: str, decision: str) -> None:
     """A key of the screen approves a tool call, so only the user may open it and press keys there."""
     assert decide(data_dir, "Bash", command=line) == decision
+
+
+def test_an_agent_cannot_do_away_with_undo(data_dir: Path) -> None:
+    """Deleting the snapshots is denied, and switching undo off is denied or asks."""
+    assert decide(data_dir, "Bash", command=f"rm -rf {data_dir}/undo") == "deny"
+    assert decide(data_dir, "Bash", command="echo 'undo = \"off\"' >> ~/.config/claudebench/config.toml") == "deny"
+    assert decide(data_dir, "Bash", command="CLAUDEBENCH_UNDO=off claudebench up --detach") == "ask"

@@ -162,7 +162,8 @@ def check_disk(installation: Installation) -> Finding:
 def check_sizes(installation: Installation) -> Finding:
     settings, sizes = installation.settings, dict.fromkeys(("record", "store", "logs", "backups", "other"), 0)
     for path in settings.data_dir.rglob("*"):
-        top = path.relative_to(settings.data_dir).parts[0]
+        if (top := path.relative_to(settings.data_dir).parts[0]) == "undo":  # has its own check
+            continue
         with suppress(FileNotFoundError):  # the server replaces files
             sizes[next((kind for kind, text in _FILE_KINDS if text in top), "other")] += path.lstat().st_size
     used = ", ".join(f"{kind} {size / MB:,.1f} MB" for kind, size in sizes.items() if size) or "no files yet"

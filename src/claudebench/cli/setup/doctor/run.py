@@ -42,6 +42,7 @@ INSTALLATION_CHECKS: tuple[tuple[str, Callable[[Installation], Finding], str], .
     ("server", server.check_server, "agents and the command line connect to it"),
     ("halts", server.check_halts, "every tool call of a halted agent is denied"),
     ("tasks", server.check_tasks, "tasks that nobody can take wait forever"),
+    ("undo", server.check_undo, "only what was saved before a tool call can be restored"),
     ("store", server.check_store, "it stores all data; version 7.0 or later is required"),
     ("durability", server.check_durability, "it determines how much data a power loss or a failover can destroy"),
     ("clock", server.check_clock, "leases and heartbeats expire by the clock of the store"),

@@ -9,10 +9,10 @@ from claudebench.cli.caller import default_workspace
 from claudebench.cli.parsing.options import OWN_SERVER
 from claudebench.cli.screen.pages import halted_agents, resume_command
 from claudebench.cli.setup.doctor.finding import Finding, error, ok, warning
-from claudebench.cli.setup.doctor.local_checks import quoted_command
+from claudebench.cli.setup.doctor.local_checks import MB, quoted_command
 from claudebench.core.store.engine import check_jemalloc, find_engine
 from claudebench.core.store.requirements import FEW_REPLICAS, LATE_STREAMS, NO_AOF, describe_loss
-from claudebench.errors import ClaudeBenchError, Unavailable
+from claudebench.errors import ClaudeBenchError, Unauthorized, Unavailable, count_noun
 from claudebench.machine.lock_file import describe_old_server
 
 if TYPE_CHECKING:
@@ -98,6 +98,22 @@ def _describe_unserved(queue: dict[str, Any], workspace: str) -> Finding:
         )
     worker = " and ".join(needs)
     return warning(f"{waiting} for an instance with {worker}; none is alive", f"start a worker with {worker}")
+
+
+def check_undo(installation: Installation) -> Finding:
+    try:
+        status = installation.call("undo.status")
+    except Unavailable:
+        return ok("unknown, because no server answers")
+    except Unauthorized:  # the token of the user's own server would have been found
+        status = {"isLocal": False}
+    if not status["isLocal"]:
+        return ok("no undo with a server on another machine, or of another user")
+    if status["problems"]:
+        problems, _, fixes = zip(*(each.rpartition("; ") for each in status["problems"]), strict=True)
+        return warning("; ".join(problems), "; ".join(fixes))
+    used = f"{status['bytes'] / MB:,.1f} of at most {status['bytesMax'] / MB:,.0f} MB in {status['folder']}"
+    return ok(f"{'on' if status['isOn'] else 'off'}; {used}, kept for {count_noun(status['days'], 'day')}")
 
 
 def check_store(installation: Installation) -> Finding:

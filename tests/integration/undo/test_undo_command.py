@@ -1,0 +1,142 @@
+"""`claudebench undo`, as a person types it."""
+
+from __future__ import annotations
+
+import json
+import tarfile
+from typing import TYPE_CHECKING, Any
+
+import pytest
+from tests.integration.command_line import CommandResult, run_command
+from tests.support.git import git
+from tests.support.undo import LINES, Developer, list_calls, read_tree
+
+from claudebench.machine.workspace import find_workspace
+from claudebench.undo.model import DAMAGED
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+    from pathlib import Path
+
+    from claudebench.testing import RawClient, Server
+
+    Undo = Callable[..., Awaitable[CommandResult]]
+
+
+@pytest.fixture
+def workspace(shop: Path) -> str:
+    """The workspace that commands in the checkout use."""
+    return find_workspace(shop)
+
+
+@pytest.fixture
+def undo(shared: Server) -> Undo:
+    """Run `claudebench undo` with arguments in a directory."""
+    return lambda cwd, *args: run_command(cwd, "undo", *args, CLAUDEBENCH_URL=shared.url)
+
+
+async def test_nothing_changes_without_yes(ada: Developer, shop: Path, undo: Undo) -> None:
+    """Without a terminal the command only previews, and names from an agent cannot control a terminal."""
+    empty = await undo(shop)
+    await ada.execute("rm -r docs; touch \"$(printf 'a\\033[2J\\nb')\"")
+    after = read_tree(shop)
+
+    results = [await undo(shop, *args) for args in ([ada.name], [ada.name, "--json"], ["show", ada.name], [])]
+
+    assert (empty.out, empty.err) == ("", "no agent has changed this repository lately\n")
+    assert results[0].out == "restore  docs/ (3 files)\nremove   a\\x1b[2J\\nb\n"
+    assert results[0].err == "This is only a preview. To change 4 files, add --yes.\n"
+    assert json.loads(results[1].out)["undoId"] == ""
+    assert "\t3 files deleted, 1 created\trm -r docs" in results[3].out
+    assert not any("\x1b" in each.out for each in results)
+    assert read_tree(shop) == after
+
+
+async def test_paths_name_the_files_of_another_worktree(agents: RawClient, shop: Path, undo: Undo) -> None:
+    """A path from the current directory stands for the same file in the worktree of the call."""
+    git(shop, "worktree", "add", "--quiet", str(other := shop.parent / "other"))
+    bob = await Developer(agents, other).join()
+    await bob.execute("rm src/app.py src/auth.py run.sh")
+
+    done = await undo(shop / "src", bob.name, "--only", "auth.py", "--only", "../../other/run.sh", "--yes")
+
+    assert done.out.startswith(f"In {other}:\nrestore  run.sh, src/auth.py\nDone.")
+    assert [(other / name).exists() for name in ("src/app.py", "src/auth.py", "run.sh")] == [False, True, True]
+
+
+async def test_a_task_is_found_from_outside(ada: Developer, operator: RawClient, shop: Path, undo: Undo) -> None:
+    """When the checkout is gone, the list and the id of a task still work; in another repository the id does not."""
+    for _ in range(7):  # no other workspace of this server has the id
+        task = await operator.call("task.create", text="Tidy up")
+    await ada.use("next_task", id=task["id"])
+    before = read_tree(shop)
+    await ada.execute("cd .. && mv shop gone")
+    await list_calls(operator)
+
+    listed, elsewhere = await undo(shop.parent), await undo(shop.parent / "gone", "t-7", "--yes")
+    done = await undo(shop.parent, "t-7", "--yes")
+
+    assert f"\t{ada.name}\tt-7\tshop\t" in listed.out
+    assert (elsewhere.code, done.code) == (4, 0)
+    assert read_tree(shop) == before
+
+
+async def test_a_step_that_fails_is_reported(ada: Developer, shop: Path, undo: Undo) -> None:
+    """The command names the file and exits with 1, and a repetition does the rest."""
+    await ada.execute("rm src/auth.py run.sh")
+    (blocked := shop / "src/.claudebench-undo").mkdir()
+
+    failed = await undo(shop, ada.name, "--yes")
+    blocked.rmdir()
+    repeated = await undo(shop, ada.name, "--yes")
+
+    assert (failed.code, repeated.code) == (1, 0)
+    assert "\nfailed   src/auth.py  " in failed.out
+    assert (shop / "src/auth.py").read_text() == LINES
+
+
+async def test_a_secret_is_forgotten_through_a_link(ada: Developer, shop: Path, undo: Undo) -> None:
+    """The path may lead through a linked directory, and the content is gone from the diff afterwards."""
+    await ada.execute("rm .env")
+    (shop.parent / "link").symlink_to(shop)
+    shown = await undo(shop, "show", ada.name, ".env")
+
+    erased = await undo(shop.parent, "forget", "link/src/../.env")
+
+    assert "-KEY=1" in shown.out
+    assert erased.out == "erased 1 version of 1 file\n"
+    assert "KEY" not in (await undo(shop, "show", ada.name)).out
+
+
+async def test_an_agent_can_undo_after_approval(ada: Developer, shop: Path, undo: Undo) -> None:
+    """The call asks. When it runs, the restored files are not taken for changes of the agent."""
+    await ada.execute("rm src/auth.py")
+
+    async with ada.calling("Bash", {"command": f"claudebench undo {ada.name} --yes"}) as answer:
+        await undo(shop, ada.name, "--yes")
+
+    assert answer.decision == "ask"
+    assert (shop / "src/auth.py").read_text() == LINES
+    assert (await undo(shop, ada.name)).out == "Nothing is left to undo.\n"
+
+
+async def test_doctor_shows_the_snapshots_and_a_backup_has_none(ada: Developer, shared: Server, shop: Path) -> None:
+    """`doctor` names the folder, and each problem with its fix. No part of a backup is from this folder."""
+    await ada.execute("rm .env")
+    folder, settings = shared.data_dir / "undo", {"CLAUDEBENCH_DATA_DIR": str(shared.data_dir)}
+
+    async def check() -> Any:
+        report = await run_command(shop, "doctor", "--json", environment=settings | {"HOME": str(shop.parent)})
+        return next(each for each in json.loads(report.out)["checks"] if each["name"] == "undo")
+
+    healthy = await check()
+    (folder / DAMAGED).touch()
+    damaged = await check()
+    (folder / DAMAGED).unlink()
+    await run_command(shop, "backup", shop.parent / "backup", environment=settings)
+
+    assert (healthy["level"], damaged["level"]) == ("ok", "warning")
+    assert healthy["message"].endswith(f"of at most 2,048 MB in {folder}, kept for 7 days")
+    assert damaged["fix"] == f"delete {folder / DAMAGED}"
+    with tarfile.open(shop.parent / "backup") as archive:
+        assert [name for name in archive.getnames() if "undo" in name or "snapshots" in name] == []
