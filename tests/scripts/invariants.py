@@ -51,6 +51,7 @@ NO_INDEX = {
     "lease_paths",
     "leased",
     "awaited",
+    "destroyed",
     "authors",
     "active",
     "workplace",

@@ -174,7 +174,7 @@ def read_pauses(client: TerminalClient) -> list[dict[str, str]]:
 
 
 def read_alerts(client: TerminalClient) -> list[str]:
-    """Return one line about a loss, each halt, each paused worker and the first tasks with a question."""
+    """Return one line about a loss, each halt and paused worker, the first questions and destructive calls."""
     found = client.call("problem.list", allWorkspaces=True, limit=QUESTIONS_SHOWN)
     pauses = (f"{each['instanceId']}: {each['reason']}; to try now: claudebench resume" for each in found["pauses"])
     questions = (
@@ -182,8 +182,13 @@ def read_alerts(client: TerminalClient) -> list[str]:
         f"to answer: claudebench task answer {each['id']} TEXT --workspace {each['workspace']}"
         for each in found["asking"][:QUESTIONS_SHOWN]
     )
+    destroyed = (
+        f"{each['instanceId']} destroyed {each['what']} {format_duration(each['ageMs'])} ago; "
+        f"to undo it: claudebench undo {each['call']}; to dismiss it: claudebench open"
+        for each in found.get("destroyed", [])[:QUESTIONS_SHOWN]
+    )
     halts = map(describe_halt, client.call("agent.list_halts")["halts"])
-    return [*filter(None, [found.get("loss")]), *halts, *pauses, *questions]
+    return [*filter(None, [found.get("loss")]), *destroyed, *halts, *pauses, *questions]
 
 
 def describe_halt(halt: dict[str, Any]) -> str:

@@ -616,7 +616,7 @@ class AsyncProblemCommands(AsyncCommandGroup):
     async def list(
         self, *, all_workspaces: bool | None = None, limit: int | None = None, **options: Unpack[CallOptions],
     ) -> Problems:
-        """List what a person decides about: failed tasks, open circuits, undelivered events, pauses and questions."""
+        """List what a person decides about: lost work, failed tasks, open circuits, dead letters, pauses, questions."""
         return await self._run("problem.list", Problems, options, allWorkspaces=all_workspaces, limit=limit)
 
 
@@ -1100,6 +1100,10 @@ class AsyncUndoCommands(AsyncCommandGroup):
     async def diff(self, target: str, *, only: Sequence[str] | None = None, **options: Unpack[CallOptions]) -> UndoDiff:
         """Return what a call, an agent or a task has changed, oldest first. Needs the operator token."""
         return await self._run("undo.diff", UndoDiff, options, target=target, only=only)
+
+    async def dismiss(self, call: str, **options: Unpack[CallOptions]) -> EmitResult:
+        """Remove a call from `problem.list`. It can still be undone. Needs the operator token."""
+        return await self._run("undo.dismiss", EmitResult, options, call=call)
 
     async def forget(self, path: str, **options: Unpack[CallOptions]) -> ForgottenFiles:
         """Erase all saved versions of a file or directory, and save it no more. Needs the operator token."""

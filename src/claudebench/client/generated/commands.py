@@ -602,7 +602,7 @@ class ProblemCommands(CommandGroup):
     def list(
         self, *, all_workspaces: bool | None = None, limit: int | None = None, **options: Unpack[CallOptions],
     ) -> Problems:
-        """List what a person decides about: failed tasks, open circuits, undelivered events, pauses and questions."""
+        """List what a person decides about: lost work, failed tasks, open circuits, dead letters, pauses, questions."""
         return self._run("problem.list", Problems, options, allWorkspaces=all_workspaces, limit=limit)
 
 
@@ -1072,6 +1072,10 @@ class UndoCommands(CommandGroup):
     def diff(self, target: str, *, only: Sequence[str] | None = None, **options: Unpack[CallOptions]) -> UndoDiff:
         """Return what a call, an agent or a task has changed, oldest first. Needs the operator token."""
         return self._run("undo.diff", UndoDiff, options, target=target, only=only)
+
+    def dismiss(self, call: str, **options: Unpack[CallOptions]) -> EmitResult:
+        """Remove a call from `problem.list`. It can still be undone. Needs the operator token."""
+        return self._run("undo.dismiss", EmitResult, options, call=call)
 
     def forget(self, path: str, **options: Unpack[CallOptions]) -> ForgottenFiles:
         """Erase all saved versions of a file or directory, and save it no more. Needs the operator token."""

@@ -437,6 +437,17 @@ class DeniedCalls(ApiType, kw_only=True):
     calls: list[DeniedCall]
 
 
+class DestroyedWork(ApiType, kw_only=True):
+    """A tool call of the last 24 hours that has destroyed `what`. `undo.apply` and `undo.dismiss` settle it."""
+
+    workspace: str
+    age_ms: int
+    call: str
+    instance_id: str
+    summary: str
+    what: str
+
+
 class Document(ApiType, kw_only=True):
     """An OpenRPC document."""
 
@@ -1057,6 +1068,7 @@ class Problems(ApiType, kw_only=True):
     pauses: list[WorkerPause]
     asking: list[AskingTask]
     loss: str
+    destroyed: list[DestroyedWork]
 
 
 class Question(ApiType, kw_only=True):

@@ -284,6 +284,7 @@ KEYS: dict[str, Key] = {
             "zset",
             "i -> ms until which session i is active in a checkout or repository",
         ),
+        Key("destroyed", "destroyed", "zset", "`ms JSON` of a call that destroyed work -> its number; 20, for a day"),
         Key("questions", "questions", "zset", "id of an open question -> ms at which it was asked"),
         Key(
             "question",

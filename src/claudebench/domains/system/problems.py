@@ -90,6 +90,17 @@ class WorkerPause(msgspec.Struct, rename="camel"):
     reason: str
 
 
+class DestroyedWork(msgspec.Struct, rename="camel"):
+    """A tool call of the last 24 hours that has destroyed `what`. `undo.apply` and `undo.dismiss` settle it."""
+
+    workspace: str
+    age_ms: int
+    call: str
+    instance_id: str
+    summary: str
+    what: str
+
+
 class Problems(msgspec.Struct, rename="camel"):
     """The failed tasks, the latest first, the open circuits, groups with dead letters, pauses and questions.
 
@@ -102,6 +113,7 @@ class Problems(msgspec.Struct, rename="camel"):
     pauses: list[WorkerPause]
     asking: list[AskingTask]
     loss: str
+    destroyed: list[DestroyedWork]
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,7 +121,7 @@ class ProblemStore:
     connection: Connection
 
     async def list(self, workspace: str, given_ms: str, limit: int) -> Problems:
-        tasks, circuits, groups, pauses, asking = await self.connection.run(PROBLEMS, workspace, given_ms, limit)
+        tasks, circuits, groups, pauses, asking, lost = await self.connection.run(PROBLEMS, workspace, given_ms, limit)
         return Problems(
             [_failed_task(workspace, *task) for task in tasks],
             [
@@ -123,6 +135,7 @@ class ProblemStore:
                 for n, epoch, text, question in asking
             ],
             "",
+            [DestroyedWork(workspace, age_ms, *msgspec.json.decode(loss)) for age_ms, loss in lost],
         )
 
 
@@ -158,7 +171,7 @@ def _read_error(stored: bytes) -> str:
 async def list_(
     request: ListProblems, context: Context, problems: ProblemStore, workspaces: Workspaces, health: MetricsCollector
 ) -> Problems:
-    """List what a person decides about: failed tasks, open circuits, undelivered events, pauses and questions."""
+    """List what a person decides about: lost work, failed tasks, open circuits, dead letters, pauses, questions."""
     names = await workspaces.select(context.workspace, all_workspaces=request.all_workspaces)
     found = await asyncio.gather(*(problems.list(name, context.given_ms, request.limit) for name in names))
     return Problems(
@@ -168,6 +181,7 @@ async def list_(
         list(chain.from_iterable(each.pauses for each in found)),
         list(chain.from_iterable(each.asking for each in found)),
         health.health_checks["loss"](),
+        sorted(chain.from_iterable(each.destroyed for each in found), key=lambda each: each.age_ms),
     )
 
 
@@ -198,6 +212,7 @@ EXAMPLES = {
                     "pauses": [],
                     "asking": [],
                     "loss": "",
+                    "destroyed": [],
                 },
                 given=(
                     ("task.create", {"text": "Publish the release", "maxAttempts": 1}),

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, cast
 
 import msgspec
 from msgspec import Meta, field
@@ -23,6 +23,7 @@ from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.core.store.origin import Origin
 from claudebench.core.store.script import LuaScript
 from claudebench.core.store.workspaces import AllWorkspaces
+from claudebench.domains.events.model import EmitResult
 from claudebench.errors import ClaudeBenchError, Conflict, NotFound
 from claudebench.undo import model
 from claudebench.undo.snapshots import Snapshots
@@ -34,7 +35,7 @@ if TYPE_CHECKING:
 
 CALL_ENDED, UNDONE = LuaScript(__package__, "call_ended", is_confirmed=False), LuaScript(__package__, "undone")
 SCRIPTS = (CALL_ENDED, UNDONE)
-NAMED_MAX = 20  # files in the message for an agent
+NAMED_MAX, SETTLED_MAX = 20, 5_000  # files in the message for an agent; calls whose losses one undo settles
 Target = Annotated[str, Meta(min_length=1, max_length=200, description="A call (c-41), an agent or a task")]
 Path = Annotated[str, Meta(min_length=1, max_length=4096, pattern=r"^[^\x00]*\Z")]
 _encode = msgspec.json.Encoder().encode
@@ -72,6 +73,12 @@ class ForgetFile(msgspec.Struct, forbid_unknown_fields=True):
     ]
 
 
+class DismissLoss(msgspec.Struct, forbid_unknown_fields=True):
+    """undo.dismiss."""
+
+    call: Annotated[str, Meta(pattern=r"^c-[0-9]{1,15}\Z", description="The call, such as c-41")]
+
+
 class CallSaved(EventPayload):
     """The id of the call for `undo.preview`, and the number of files that it has changed."""
 
@@ -90,32 +97,45 @@ class UndoApplied(EventPayload):
 EVENTS = (
     EventType("undo.saved", "a tool call has changed a checkout, and can be undone", CallSaved),
     EventType("undo.applied", "a person took back the changes of a call, an agent or a task", UndoApplied),
+    EventType("undo.dismissed", "a person accepted that a tool call has destroyed uncommitted work", EventPayload),
 )
 
 
 @dataclass(frozen=True, slots=True)
 class UndoEvents:
+    """`lists` keeps the replies of `undo.list` for pages, by workspace and target, until the next change."""
+
     connection: Connection
     snapshots: Snapshots
     given_ms: Callable[[], str]
+    lists: dict[tuple[str, str], asyncio.Task[tuple[list[model.SavedCall] | None, int]]]
 
     async def record_call(self, start: model.CallStart, ended: model.EndedCall) -> None:
-        """Append the event of a call, and give the call the task of its agent."""
+        """Append the event of a call, report its loss, and give the call the task of its agent."""
+        self.lists.clear()
         origin = Origin(start.workspace, start.agent, given_ms=self.given_ms())
-        _, n = await self.connection.change(CALL_ENDED, origin, ended.id, _encode(CallSaved(ended.id, ended.files)))
+        text = f"You have destroyed {ended.loss}. Tell the user now that `claudebench undo {ended.id}` takes it back."
+        loss = _encode((ended.id, start.agent, start.summary, ended.loss)) if ended.loss else ""
+        payload = _encode(CallSaved(ended.id, ended.files))
+        _, n = await self.connection.change(CALL_ENDED, origin, ended.id, payload, loss, _encode(text))
         if n:
             await self.snapshots.request("set_task", ended.id, f"t-{n}")
 
-    async def record_undo(self, origin: Origin, target: str, plan: model.UndoPlan) -> str:
+    async def record_undo(self, origin: Origin, request: ApplyUndo, plan: model.UndoPlan) -> None:
+        self.lists.clear()
+        # One file of an agent or a task says nothing about the losses of its other calls.
+        settled = "" if request.only and plan.calls != [request.target] else " ".join(plan.calls[:SETTLED_MAX])
         changed = [step.path for step in plan.steps if step.action in ("restore", "remove", "merge")]
-        names = ", ".join(changed[:NAMED_MAX]) + (", and more" if len(changed) > NAMED_MAX else "")
+        names = ", ".join(changed[:NAMED_MAX])[:2000] + ", and more" * (len(changed) > NAMED_MAX) or "git's history"
         text = (
-            f"The user has undone the changes of {target} in {plan.checkout}: {names[:2000] or 'the history of git'}. "
+            f"The user has undone the changes of {request.target} in {plan.checkout}: {names}. "
             "Read these files again before you change them. Do not repeat what was undone unless the user asks for it."
         )
-        payload = _encode(UndoApplied(target, plan.files, plan.agents[:100]))
-        (position,) = await self.connection.change(UNDONE, origin, plan.undo_id, payload, _encode(text))
-        return str(position.decode())
+        payload = _encode(UndoApplied(request.target, plan.files, plan.agents[:100]))
+        await self.connection.change(UNDONE, origin, plan.undo_id, payload, _encode(text), settled)
+
+    async def dismiss(self, origin: Origin, call: str) -> str:
+        return str((await self.connection.change(UNDONE, origin, "", "", "", call))[0].decode())
 
 
 @handler("undo.list", changes=False, operator=True, policy=UNLIMITED)
@@ -125,8 +145,7 @@ async def list_(request: ListSavedCalls, context: Context, snapshots: Snapshots)
         return model.SavedCalls([])
     await snapshots.finish_ends()
     workspace = "" if request.all_workspaces else context.workspace
-    calls: model.SavedCalls = await snapshots.request("list_calls", workspace, request.target, request.limit)
-    return calls
+    return cast("model.SavedCalls", await snapshots.request("list_calls", workspace, request.target, request.limit))
 
 
 @handler("undo.preview", changes=False, operator=True, policy=UNLIMITED)
@@ -146,8 +165,14 @@ async def apply(request: ApplyUndo, context: Context, events: UndoEvents, checko
     if plan.undo_id:
         origin = msgspec.structs.replace(context.origin(), workspace=plan.workspace, idempotency=None)
         with suppress(ClaudeBenchError):  # the files are back, also while the store is away
-            await events.record_undo(origin, request.target, plan)
+            await events.record_undo(origin, request, plan)
     return plan
+
+
+@handler("undo.dismiss", operator=True, policy=UNLIMITED)
+async def dismiss(request: DismissLoss, context: Context, events: UndoEvents) -> EmitResult:
+    """Remove a call from `problem.list`. It can still be undone. Needs the operator token."""
+    return EmitResult(await events.dismiss(context.origin(), request.call))
 
 
 @handler("undo.diff", changes=False, operator=True, policy=UNLIMITED)
@@ -162,8 +187,7 @@ async def diff(
 @handler("undo.forget", operator=True, policy=UNLIMITED, idempotent=True)
 async def forget(request: ForgetFile, snapshots: Snapshots) -> model.ForgottenFiles:
     """Erase all saved versions of a file or directory, and save it no more. Needs the operator token."""
-    erased: model.ForgottenFiles = await snapshots.request("forget", request.path)
-    return erased
+    return cast("model.ForgottenFiles", await snapshots.request("forget", request.path))
 
 
 @handler("undo.status", changes=False, operator=True, policy=UNLIMITED)
@@ -203,11 +227,12 @@ async def _select(
     return model.UndoSelection(context.workspace, request.target, tuple(request.only), leased)
 
 
-COMMANDS = (list_, preview, apply, diff, forget, status)
+COMMANDS = (list_, preview, apply, dismiss, diff, forget, status)
 EXAMPLES = {
     "undo.list": CommandDocs((Example("no agent has changed a checkout", {}, {"calls": []}),)),
     "undo.preview": CommandDocs(errors=(NotFound,)),
     "undo.apply": CommandDocs(errors=(NotFound, Conflict)),
+    "undo.dismiss": CommandDocs((Example("the work was not needed", {"call": "c-41"}, {"id": "1764000000000-0"}),)),
     "undo.diff": CommandDocs(errors=(NotFound,)),
     "undo.forget": CommandDocs(
         (Example("a file that was never saved", {"path": "/srv/shop/.env"}, {"files": 0, "versions": 0}),)

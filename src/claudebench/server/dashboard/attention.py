@@ -82,6 +82,9 @@ class Attention:
     def _describe_waiting(self) -> Iterator[AttentionItem]:
         if self.problems.loss:
             yield AttentionItem("", "loss", self.problems.loss)
+        for work in self.problems.destroyed:
+            text = f"{work.instance_id} destroyed {work.what}. To undo it: claudebench undo {work.call}"
+            yield AttentionItem(work.workspace, f"destroyed-{work.workspace}-{work.call}", text)
         for halt in self.halts:
             yield AttentionItem(halt.workspace, f"halt-{halt.workspace}", f"{halted_agents(halt)} are halted")
         for question in self.questions:

@@ -13,7 +13,8 @@ from claudebench.core.log.stream import EventLog
 from claudebench.core.record.queries import RecordQueries
 from claudebench.core.rpc.context import Caller
 from claudebench.core.store.workspaces import Workspaces
-from claudebench.errors import TimedOut, Unavailable
+from claudebench.domains.undo.undo import UndoEvents
+from claudebench.errors import ClaudeBenchError, TimedOut, Unavailable
 from claudebench.server.transports.http import encode_json
 
 if TYPE_CHECKING:
@@ -120,3 +121,23 @@ async def read_record(page: PageRequest, command: str, workspace: str, **params:
     position, _ = await page.app.services[EventLog].position(workspace)
     with suppress(TimedOut, Unavailable):
         return await page.read(command, workspace, after=position, timeoutMs=WAIT_MS, **params)
+
+
+async def read_saved_calls(page: PageRequest, workspace: str, target: str) -> dict[str, Any] | None:
+    """Return the values of `saved_calls.html`, or None unless the operator requests the page.
+
+    The process of the snapshots gets one request after each change, so an open page does not keep it running.
+    """
+
+    async def read() -> tuple[Any, int]:
+        with suppress(ClaudeBenchError):
+            return (await page.read("undo.list", workspace, target=target)).calls, page.now_ms
+        return None, page.now_ms
+
+    if page.role != "operator":
+        return None
+    lists = page.app.services[UndoEvents].lists
+    reading = lists[workspace, target] = lists.get((workspace, target)) or asyncio.create_task(read())
+    await asyncio.wait([reading], timeout=WAIT_MS / 1000)
+    calls, at_ms = reading.result() if reading.done() else (None, 0)
+    return {"workspace": workspace, "target": target, "calls": calls, "at_ms": at_ms}

@@ -20,7 +20,9 @@ def agent(
 def attention(*, failed: int = 0, halted: tuple[str, ...] = (), agents: tuple[AgentRow, ...] = ()) -> Attention:
     """Return what needs a person."""
     tasks = [FailedTask("shop", f"t-{n}", "Deploy", "", "", 1, 1, 0, dead_letter=False, epoch=1) for n in range(failed)]
-    return Attention([HaltInfo(name, "", 0) for name in halted], [], Problems(tasks, [], [], [], [], ""), list(agents))
+    return Attention(
+        [HaltInfo(name, "", 0) for name in halted], [], Problems(tasks, [], [], [], [], "", []), list(agents)
+    )
 
 
 def test_the_first_sentence_counts_what_needs_a_person() -> None:

@@ -2,12 +2,13 @@
 --
 -- flags  allow-oom
 -- uses  circuit task
--- KEYS  task ls circuits groups letters alive inst asking
+-- KEYS  task ls circuits groups letters alive inst asking destroyed
 -- ARGV  given_ms limit
--- Returns {tasks, circuits, groups, pauses, questions}. A task is {n, text, agent, error, attempts, max_attempts, ms
--- since it failed, dead, epoch}; its text and its error are JSON that is cut off. A circuit is {name, state, ms until
--- half-open, reason}, a group {name, dead letters}, a pause {instance, reason}. Tasks that failed more than FAILED_MS
--- ago are left out. A question is {n, epoch, text, question (JSON)}; those of the oldest tasks come first.
+-- Returns {tasks, circuits, groups, pauses, questions, losses}. A task is {n, text, agent, error, attempts,
+-- max_attempts, ms since it failed, dead, epoch}; its text and its error are JSON that is cut off. A circuit is {name,
+-- state, ms until half-open, reason}, a group {name, dead letters}, a pause {instance, reason}, a loss {its age in ms,
+-- JSON}. Tasks and losses that are older than FAILED_MS are left out. A question is {n, epoch, text, question (JSON)};
+-- those of the oldest tasks come first.
 local FAILED_MS, SCANNED_MAX, TEXT_BYTES, INSTANCES_MAX = 86400000, 200, 1000, 1000
 local tasks, circuits, groups = {}, {}, {}
 local function read_task(n, field)
@@ -45,4 +46,10 @@ end
 
 local questions = redis.call('ZRANGE', k_asking, 0, limit - 1)
 for at, n in ipairs(questions) do questions[at] = {tonumber(n), load_task(n).epoch, read_task(n, 'result')} end
-return {tasks, circuits, groups, pauses, questions}
+
+local losses = {}
+for _, entry in ipairs(redis.call('ZREVRANGE', k_destroyed, 0, limit - 1)) do
+  local at_ms, loss = string.match(entry, '^(%d+) (.*)$')
+  if now_ms - at_ms < FAILED_MS then losses[#losses + 1] = {math.max(now_ms - at_ms, 0), loss} end
+end
+return {tasks, circuits, groups, pauses, questions, losses}

@@ -16,7 +16,7 @@ from claudebench.domains.sessions.model import SessionInfo, SessionTask
 from claudebench.errors import NotFound
 from claudebench.server.dashboard.agent_rows import AgentRow, read_agents_and_questions
 from claudebench.server.dashboard.formats import describe_input
-from claudebench.server.dashboard.page import PageContent
+from claudebench.server.dashboard.page import PageContent, read_saved_calls
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -205,6 +205,7 @@ async def read_agent(page: PageRequest, workspace: str, instance: str) -> dict[s
         "begin_ms": page.now_ms - TIMELINE_MS,
         "todos": next((each.todos for each in todos.todo_lists if each.instance_id == instance), []),
         "calls": [_describe(each) for each in calls.events],
+        "saved": await read_saved_calls(page, workspace, instance) if found.session.agent else None,
     }
 
 

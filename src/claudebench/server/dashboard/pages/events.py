@@ -23,7 +23,7 @@ from claudebench.core.record.queries import RecordQueries
 from claudebench.core.telemetry.timestamps import unix_ms
 from claudebench.domains.hooks.hooks import HookDecided
 from claudebench.domains.traces.summary import trace_id_of
-from claudebench.errors import InvalidParams, NotFound
+from claudebench.errors import InvalidParams, NotFound, count_noun
 from claudebench.machine.workspace import is_workspace
 from claudebench.server.dashboard.formats import begin_sentence, describe_input, describe_value
 from claudebench.server.dashboard.page import PageContent
@@ -75,6 +75,10 @@ def describe_event(event: Event, catalogue: Catalogue, task_text: str) -> EventT
     payload = event.data
     if event.type.startswith(APP_PREFIX) or not isinstance(payload, dict):
         return EventText("", describe_value(payload))
+    if event.type in {"undo.saved", "undo.applied"}:
+        verb = f"Undid {payload['target']} in" if "target" in payload else "Changed"
+        files = count_noun(payload["files"], "file") if payload["files"] else "the history of git"
+        return EventText(f"{verb} {files}. To take it back:", f"claudebench undo {event.subject}")
     code = "" if event.type.startswith("task.") else _first(payload, CODE_FIELDS)
     detail = "" if code else _first(payload, TEXT_FIELDS)
     if event.type.startswith("task.") and (text := task_text or payload.get("doc", {}).get("text")):

@@ -93,6 +93,8 @@ def summarise(attention: Attention, *, is_past: bool = False) -> str:
     asking = len({(each.workspace, each.instance_id) for each in attention.questions}) + len(attention.asking_agents)
     parts = [f"{_halted(attention)} {are} halted"] if attention.halts else []
     parts += [f"a loss {is_} not yet accepted"] if attention.problems.loss else []
+    if destroyed := len(attention.problems.destroyed):
+        parts.append(f"{count_noun(destroyed, 'call')} destroyed uncommitted work")
     if asking:
         verb = "waited" if is_past else "waits" if asking == 1 else "wait"
         parts.append(f"{count_noun(asking, 'agent')} {verb} for your answer")

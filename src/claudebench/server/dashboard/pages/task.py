@@ -13,7 +13,7 @@ from claudebench.domains.tasks.history import LEFT_OUT
 from claudebench.errors import ClaudeBenchError, NotFound, Unavailable
 from claudebench.machine.workspace import is_workspace
 from claudebench.server.dashboard.formats import describe_json, describe_value
-from claudebench.server.dashboard.page import PageContent, read_record
+from claudebench.server.dashboard.page import PageContent, read_record, read_saved_calls
 from claudebench.server.transports.http import encode_json
 from claudebench.worker.landing.review import read_item
 
@@ -246,6 +246,7 @@ async def read_task(page: PageRequest) -> PageContent:
         "history": list(describe_events(events[-EVENTS_SHOWN:])),
         "is_complete": bool(events) and events[-EVENTS_SHOWN:][0].type == "task.created",
         "files": _find_files(page, attempts, sessions),
+        "saved": await read_saved_calls(page, workspace, id_) if attempts else None,
         "output": output,
         "result": describe_json(task.result) if task.result else "",
     }

@@ -71,7 +71,7 @@ function change(from, to) {
   if (from.isEqualNode(to)) return;
   if (keyOf(from) !== keyOf(to)) return from.replaceWith(to.cloneNode(true));
   if (from.nodeType !== Node.ELEMENT_NODE) return void (from.nodeValue = to.nodeValue);
-  if (from.hasAttribute("data-keep")) return;
+  if (from.hasAttribute("data-keep") || to.hasAttribute("data-late")) return; // the server had nothing newer in time
   changeAttributes(from, to);
   if (from.matches("ol, ul, tbody")) keepPlaces(from, to);
   changeChildren(from, to);

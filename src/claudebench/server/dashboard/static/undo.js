@@ -1,0 +1,38 @@
+// A button with `data-undo` shows what an undo of that call, agent or task would do. A second click carries it out.
+
+import { call } from "./calls.js";
+
+const dialog = document.getElementById("undo");
+const [title, status, list, close, apply] = dialog.querySelectorAll("h2, p, ol, button");
+const count = (files) => `${files.toLocaleString("en")} file${files === 1 ? "" : "s"}`;
+const element = (name, className, textContent) => Object.assign(document.createElement(name), { className, textContent });
+let latest = 0; // a late reply must not appear under the title of another undo
+
+addEventListener("click", ({ target }) => target.matches("[data-undo]") && request(target));
+
+// Requests the preview, or with its fingerprint the undo.
+async function request(button, fingerprint) {
+  const number = ++latest, { undo: target, workspace } = button.dataset;
+  title.textContent = `Undo ${target}`;
+  dialog.showModal();
+  show(fingerprint ? "The files are being restored." : "The files are being compared.");
+  const plan = await call(fingerprint ? "undo.apply" : "undo.preview", workspace, { target, fingerprint }).catch((error) => error);
+  if (plan.undoId) button.dispatchEvent(new CustomEvent("called", { bubbles: true }));
+  if (number !== latest) return;
+  if (plan instanceof Error) return show(plan.message.replace(/^./, (first) => first.toUpperCase()));
+  if (plan.undoId) return show(`Done: ${count(plan.files)} changed. To take this back: claudebench undo ${plan.undoId}`, plan.steps);
+  show(plan.files ? `In ${plan.checkout}, the undo would do this:` : "Nothing is left that an undo can change.", plan.steps);
+  Object.assign(apply, { hidden: !plan.files, textContent: `Change ${count(plan.files)}`, onclick: () => request(button, plan.fingerprint) });
+}
+
+function show(text, steps = []) {
+  status.textContent = text;
+  apply.hidden = true;
+  close.focus();
+  list.replaceChildren();
+  for (const { action, path, files, note } of steps) {
+    const detail = [path.endsWith("/") && files && count(files), note].filter(Boolean).join(", ");
+    const style = { lost: "is-danger", skip: "is-unsure" }[action] ?? "";
+    list.appendChild(document.createElement("li")).append(element("b", style, action), element("code", "", path), element("span", "quiet", detail));
+  }
+}
