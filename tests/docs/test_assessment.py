@@ -394,8 +394,8 @@ def test_every_command_line_runs() -> None:
 def _is_valid(command: Any, words: list[str]) -> bool:
     """Return whether the words are a subcommand and options that it has."""
     subcommands = getattr(command, "commands", None)
-    if subcommands and command.name == "review" and words and words[0].startswith(("-", "t-")):
-        words = ["show", *words]  # its default command
+    if hasattr(command, "default") and words and words[0].startswith(("-", "t-", "c-")):
+        words = [command.default, *words]
     if subcommands and words and not words[0].startswith("-"):
         return words[0] in subcommands and _is_valid(subcommands[words[0]], words[1:])
     options = {option for each in command.params for option in each.opts}
