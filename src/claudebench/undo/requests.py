@@ -103,7 +103,7 @@ class UndoRequests:
         self._authors.running[token] = call  # now the latest of its agent, which gets the changes
         yield from self._scan_for(call) if has_run else ()
         del self._authors.running[token]
-        if not (is_late and has_run):
+        if not is_late:
             self._authors.confirm(call, since_s if has_run else time())
         self._journal.update_call(call.id, running=None)
         if due := [root for root in call.trees if self._scanner.watcher.is_due(root)]:
@@ -137,6 +137,9 @@ class UndoRequests:
     def undo(self, selection: model.UndoSelection, fingerprint: str = "") -> Generator[None, None, model.UndoPlan]:
         """Return the steps of an undo. With the fingerprint of these steps, carry them out."""
         calls, workspace, roots = yield from self._select(selection)
+        changed = {each.path for each in self._journal.list_changes(calls, with_undone=True)}
+        if not (calls := {call: own for call, own in calls.items() if own[1] in changed or os.path.isdir(own[1])}):
+            raise Conflict("the checkout is gone; to revert a task that has landed, use `claudebench review reject`")
         planner = UndoPlanner(self._journal, calls, selection)
         steps, undo_id = planner.plan(), ""
         found = restore.fingerprint(steps)

@@ -98,16 +98,14 @@ class Snapshots:
     def list_open(self, workspace: str, agent: str) -> list[OpenCall]:
         return [*self._open.get((workspace, agent), ())]
 
-    def end(self, workspace: str, agent: str, key: str = "", ran_ms: float = 0, **options: bool) -> list[OpenCall]:
-        """End the newest call of an instance with a key, or all as late, and return them. Nothing waits for it.
+    def end(self, workspace: str, agent: str, key: str = "", ran_ms: float = 0, **options: bool) -> None:
+        """End the newest call of an instance with a key, or all its calls as late. Nothing waits for it.
 
         A call with a dialog has run only for the last `ran_ms`. `options` are those of `UndoRequests.end`.
         """
-        ended = [each for each in self.list_open(workspace, agent) if key in ("", each.key)][-1 if key else 0 :]
-        for call in ended:
+        for call in [each for each in self.list_open(workspace, agent) if key in ("", each.key)][-1 if key else 0 :]:
             since_s = time() - ran_ms / 1000 - LATENCY_S if call.has_dialog and ran_ms else 0
             self._end(call, since_s=since_s, **{"is_late": not key, **options})
-        return ended
 
     async def request(self, name: str, *arguments: object, **options: object) -> Any:
         """Return the result of a method of `UndoRequests`, or raise its error.

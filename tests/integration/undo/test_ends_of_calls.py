@@ -1,4 +1,4 @@
-"""Calls that wait in a dialog, or whose end is never reported, while a person works in the checkout."""
+"""Calls that wait in a dialog, whose end is never reported, or whose worktree is gone."""
 
 from __future__ import annotations
 
@@ -6,8 +6,10 @@ from time import time
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from tests.support.git import git
 from tests.support.undo import Developer, describe_steps, run_shell, undo
 
+from claudebench.errors import Conflict
 from claudebench.testing import eventually
 from claudebench.undo.snapshots import LATENCY_S
 
@@ -64,3 +66,15 @@ async def test_changes_during_a_dialog_stay(ada: Developer, operator: RawClient,
 
     names = ("idea.md", "docs/a.md", "src/auth.py", "old")
     assert [(shop / name).exists() for name in names] == [True, True, False, False]
+
+
+async def test_a_removed_worktree_stays_removed(agents: RawClient, operator: RawClient, shop: Path) -> None:
+    """The undo of work in a worktree that somebody else has removed is refused, and creates no part of it."""
+    git(shop, "worktree", "add", "--quiet", str(worktree := shop.with_name("t-1")))
+    ada = await Developer(agents, worktree).join()
+    await ada.execute("rm -r src")
+    await operator.call("undo.list")
+    git(shop, "worktree", "remove", "--force", str(worktree))
+
+    with pytest.raises(Conflict, match="claudebench review reject"):
+        await undo(operator, ada.name)

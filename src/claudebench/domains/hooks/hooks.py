@@ -268,7 +268,8 @@ async def permission_request(
         answer = requests.PermissionAnswer("deny", halted.reason or "")
     if answer and answer.decision != "none" and request.agent in SERIAL_AGENTS and not context.is_closed:
         # The call has not run yet, so what was changed during the wait is not its work.
-        for waiting in snapshots.end(context.workspace, name_author(request, context), has_run=False):
+        for waiting in snapshots.list_open(context.workspace, author := name_author(request, context)):
+            snapshots.end(context.workspace, author, waiting.key, has_run=False)
             if answer.decision == "allow":
                 await snapshots.begin(waiting.key, waiting.start)
     return answer or requests.PermissionAnswer("none")
