@@ -13,31 +13,31 @@ import sqlite3
 import stat
 import zlib
 from contextlib import suppress
+from itertools import groupby
 from time import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-if TYPE_CHECKING:
-    from collections.abc import Iterable
+from claudebench.undo.model import FIRST_SCAN_SHARE, GROWTH_SHARE, HISTORY_SHARE, KEPT_S, UndoLimits
 
-    from claudebench.undo.model import UndoLimits
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
 
 FILE = "snapshots.db"
 FREE_BYTES, FREE_SHARE = 2**30, 0.05  # of the disk stay free, whichever is less
-# Shares of the size limit. History gives way first, so that new checkouts and new changes always find room.
-HISTORY_SHARE, FIRST_SCAN_SHARE = 0.6, 0.8
-KEPT_S = 3_600  # the size limit removes nothing that is younger
+LOG_BYTES = 32_000_000  # the write-ahead log with the largest content, and its copy in the database
 LISTED, UNSAVED, EXCLUDED, FORGOTTEN = b"", b"?", b"-", b"!"
 """In place of a content: a directory whose entries are known; not read; never saved; erased by the user."""
 HASH_BYTES = 20
 _SCHEMA = """
 PRAGMA auto_vacuum = FULL;
 PRAGMA journal_mode = WAL;
-PRAGMA journal_size_limit = 8000000;
+PRAGMA journal_size_limit = 4000000;
 PRAGMA synchronous = NORMAL;
 PRAGMA secure_delete = ON;
 PRAGMA foreign_keys = ON;
 CREATE TABLE IF NOT EXISTS contents (id BLOB UNIQUE, data BLOB);
 CREATE TABLE IF NOT EXISTS roots (path BLOB PRIMARY KEY, used_s REAL);
+CREATE TABLE IF NOT EXISTS forgotten (path BLOB PRIMARY KEY);
 CREATE TABLE IF NOT EXISTS files (
     directory BLOB, name BLOB, signature INT, mode INT, content BLOB, PRIMARY KEY (directory, name)
 ) WITHOUT ROWID;
@@ -58,7 +58,14 @@ CREATE TABLE IF NOT EXISTS authors (
 ) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS authors_of_change ON authors (change);
 """
-_USED = "SELECT content FROM files UNION SELECT old_content FROM changes UNION SELECT new_content FROM changes"
+_USED = "SELECT content FROM files UNION ALL SELECT old_content FROM changes UNION ALL SELECT new_content FROM changes"
+# The former contents of each path, oldest first, without those that an undo is most needed for: deleted or cut to half.
+_REPLACED = """WITH steps AS (SELECT path, changes.id AS number, old_content, new_content, length(old.data) AS size,
+        NOT new_mode OR length(new.data) * 2 < length(old.data) AS is_cut
+        FROM changes JOIN contents AS old ON old.id = old_content LEFT JOIN contents AS new ON new.id = new_content)
+    SELECT path, old_content, size FROM steps WHERE old_content NOT IN (SELECT content FROM files
+        UNION SELECT old_content FROM steps WHERE is_cut UNION SELECT new_content FROM steps WHERE is_cut)
+    GROUP BY old_content ORDER BY path, number"""
 _BELOW = "(directory = :path OR directory BETWEEN :first AND :last)"
 
 
@@ -113,7 +120,10 @@ class Journal:
         os.makedirs(self._links, exist_ok=True)
         database = sqlite3.connect(f"{folder}/{FILE}")
         database.executescript(_SCHEMA)
-        self.run, self.commit = database.execute, database.commit
+        self.run, self.commit, self._define = database.execute, database.commit, database.create_function
+        self.forgotten: set[bytes] = {path for (path,) in self.run("SELECT path FROM forgotten")}
+        self._unused: set[bytes] = set()  # contents that are about to be deleted
+        self.growth = 0.0  # the share of the size limit that was added since this was reset
 
     def read_value(self, query: str, *values: object) -> Any:
         """Return the first column of the first row, or None."""
@@ -152,7 +162,10 @@ class Journal:
         """Return a file at or below a path that could not be saved, or b''. Git's own files do not count."""
         query = f"""SELECT directory, name FROM files WHERE content IN (x'3f', x'21') AND {_BELOW}
             AND NOT instr(CAST(directory || '/' AS BLOB), CAST('/.git/' AS BLOB))"""
-        is_unsaved = self.get(path)[1].content in (UNSAVED, FORGOTTEN)
+        known = path  # the entries of a directory that was not listed are not absent
+        while (version := self.get(known)[1]) == ABSENT and known.strip(b"/"):
+            known = os.path.dirname(known)
+        is_unsaved = version.content in (UNSAVED, FORGOTTEN)
         return path if is_unsaved else b"/".join(self.run(query, _range(path)).fetchone() or ())
 
     # -- calls and their changes
@@ -198,24 +211,24 @@ class Journal:
     def save(self, data: bytes, share: float = 1.0) -> bytes:
         """Return the id of a content, or UNSAVED if it does not fit into a share of the size limit."""
         content = hashlib.sha1(b"blob %d\0%b" % (len(data), data), usedforsecurity=False).digest()
+        self._unused.discard(content)
         if not self.read_value("SELECT 1 FROM contents WHERE id = ?", content):
             if not self.has_room(share):
                 return UNSAVED
-            self.run("INSERT INTO contents VALUES (?, ?)", (content, zlib.compress(data, 1)))
+            self.run("INSERT INTO contents VALUES (?, ?)", (content, data := zlib.compress(data, 1)))
+            self.growth += len(data) / self._limits.bytes
         return content
 
     def link(self, path: bytes, status: os.stat_result) -> bytes:
         """Keep a file by a hard link, and return the id of its content, or UNSAVED on another file system."""
-        try:
-            os.link(path, f"{self._links}/{status.st_ino}", follow_symlinks=False)
-        except FileExistsError:
-            pass
-        except OSError:
-            return UNSAVED
-        return _name_link(status) if os.path.samestat(status, os.lstat(f"{self._links}/{status.st_ino}")) else UNSAVED
+        link = f"{self._links}/{status.st_ino}"
+        with suppress(OSError):  # also if it exists
+            os.link(path, link, follow_symlinks=False)
+            self.growth += status.st_size / self._limits.bytes
+        return _name_link(status) if os.path.lexists(link) and os.path.samestat(status, os.lstat(link)) else UNSAVED
 
     def read(self, version: FileVersion) -> bytes | None:
-        """Return a copied content, or None if there is none or it is damaged."""
+        """Return a copied content, or None if it was thinned out or is damaged."""
         with suppress(zlib.error):
             return zlib.decompress(self.read_value("SELECT data FROM contents WHERE id = ?", version.content) or b"")
         return None
@@ -231,39 +244,59 @@ class Journal:
 
     @property
     def is_disk_full(self) -> bool:
-        disk = shutil.disk_usage(self.folder)
-        return disk.free < min(FREE_BYTES, disk.total * FREE_SHARE)
+        disk = shutil.disk_usage(f"{self.folder}/{FILE}")  # raises if it was deleted, so that a new process begins anew
+        return disk.free < min(FREE_BYTES, disk.total * FREE_SHARE) + LOG_BYTES
 
     @property
     def size(self) -> int:
-        """The bytes of the database."""
         return int(self.read_value("PRAGMA page_count") * self.read_value("PRAGMA page_size"))
 
     def has_room(self, share: float = 1.0) -> bool:
         return self.size < self._limits.bytes * share and not self.is_disk_full
 
-    def expire(self) -> None:
-        """Remove calls that are too old, and then the oldest ones until there is room."""
+    def expire(self) -> Iterator[None]:
+        """Remove calls that are too old. Until there is room, thin out versions, and then remove the oldest calls."""
         delete, now_s = "DELETE FROM calls WHERE running IS NULL AND began_s <= ?", time()
         self.run(delete, (now_s - self._limits.days * 86_400,))
-        self.remove_unused()
+        yield from self._remove_unused()
+        self._remove_links()
         while not self.has_room(HISTORY_SHARE):
             rows = self.run("SELECT began_s FROM calls WHERE running IS NULL AND began_s < ?", (now_s - KEPT_S,))
-            if not (times := sorted(rows)):
+            times, thinned = sorted(rows), set(self._thin_out())
+            if not (thinned or times):
                 break
-            self.run(delete, times[len(times) // 4])
-            self.remove_unused()
-        # A link takes space only after its file was deleted, which set its ctime.
-        deleted = [(each.stat(), each.path) for each in os.scandir(self._links) if each.stat().st_nlink == 1]
-        excess = self.size + sum(status.st_size for status, _ in deleted) - self._limits.bytes
-        for status, path in sorted(deleted, key=lambda each: each[0].st_ctime):
-            if (excess > 0 and status.st_ctime < now_s - KEPT_S) or self.is_disk_full:
-                os.unlink(path)
-                excess -= status.st_size
+            if not thinned:
+                self.run(delete, times[len(times) // 4])
+            yield from self._remove_unused(thinned)
 
-    def remove_unused(self) -> None:
+    def _thin_out(self) -> Iterator[bytes]:
+        """Return every second version of the files that take too much room. The first and the last stay."""
+        for _, rows in groupby(self.run(_REPLACED).fetchall(), key=lambda row: row[0]):
+            _, contents, sizes = zip(*rows, strict=True)
+            if sum(sizes) > self._limits.bytes * GROWTH_SHARE:
+                yield from contents[1:-1:2]
+
+    def _remove_links(self) -> None:
+        """Remove the oldest links that do not fit. The last version of a path that was deleted just now stays."""
+        query = f"SELECT old_content, max(id) FROM changes WHERE length(old_content) > {HASH_BYTES} GROUP BY path"
+        last = {int(content.split()[0]) for content, _ in self.run(query)}
+        # A link takes space only after its file was deleted, which set its ctime.
+        deleted = [each.stat() for each in os.scandir(self._links) if each.stat().st_nlink == 1]
+        excess = self.size + sum(each.st_size for each in deleted) - self._limits.bytes * FIRST_SCAN_SHARE
+        for each in sorted(deleted, key=lambda each: each.st_ctime):
+            is_kept = each.st_ino in last and each.st_ctime > time() - KEPT_S
+            if (excess > 0 and not is_kept) or self.is_disk_full:
+                os.unlink(f"{self._links}/{each.st_ino}")
+                excess -= each.st_size
+
+    def _remove_unused(self, thinned: Iterable[bytes] = ()) -> Iterator[None]:
+        """Yield after each content. One transaction would hold up calls, and need as much room as it frees."""
         self.run("DELETE FROM changes WHERE id NOT IN (SELECT change FROM authors)")
-        self.run(f"DELETE FROM contents WHERE id NOT IN ({_USED})")
+        unused = self.run(f"SELECT id FROM contents WHERE id NOT IN ({_USED})")
+        self._unused.update(thinned, (content for (content,) in unused))
+        while self._unused:
+            self.run("DELETE FROM contents WHERE id = ?", (self._unused.pop(),))
+            yield
         self.commit()
         linked = self.run(f"SELECT content FROM ({_USED}) WHERE length(content) > {HASH_BYTES}")
         for name in set(os.listdir(self._links)) - {str(int(content.split()[0])) for (content,) in linked}:
@@ -271,20 +304,19 @@ class Journal:
 
     def forget(self, path: bytes) -> tuple[int, int]:
         """Erase all versions at and below a path, and save it no more. Return the numbers of files and versions."""
-        own, changed = self.get(path), "FROM changes WHERE path = :path OR path BETWEEN :first AND :last"
-        rows = [(path, own[1]), *self.remove_below(path)]
+        changed = "FROM changes WHERE path = :path OR path BETWEEN :first AND :last"
+        rows = [(path, self.get(path)[1]), *self.remove_below(path)]
         query = f"SELECT path, old_mode, old_content {changed} UNION SELECT path, new_mode, new_content {changed}"
         rows += [(file, FileVersion(*version)) for file, *version in self.run(query, _range(path))]
         saved = {(file, version.content) for file, version in rows if version.is_copied or version.is_linked}
-        self.run("CREATE TEMP TABLE erased (id BLOB PRIMARY KEY)")
-        for content in {content for _, content in saved} - {self.save(b"")}:
-            self.run("INSERT INTO erased VALUES (?)", (content,))
-        self.run("UPDATE files SET content = ? WHERE content IN erased", (UNSAVED,))
+        erased = {content for _, content in saved} - {self.save(b"")}
+        self._define("is_erased", 1, erased.__contains__)
+        self.run("UPDATE files SET content = ? WHERE is_erased(content)", (UNSAVED,))
         for column in ("old_content", "new_content"):
-            self.run(f"UPDATE changes SET {column} = ? WHERE {column} IN erased", (FORGOTTEN,))
-        self.run("DROP TABLE erased")
-        self.put(path, own[0], own[1]._replace(content=FORGOTTEN))
-        self.remove_unused()
+            self.run(f"UPDATE changes SET {column} = ? WHERE is_erased({column})", (FORGOTTEN,))
+        self.run("REPLACE INTO forgotten VALUES (?)", (path,))
+        self.forgotten.add(path)
+        list(self._remove_unused())
         self.flush()
         return len({file for file, _ in saved}), len(saved)
 

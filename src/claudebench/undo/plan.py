@@ -158,7 +158,7 @@ class UndoPlanner:
             return ""
         if not old.is_linked:
             is_damaged = old.is_copied and self._journal.read(old) is None
-            return "is damaged in the snapshots" if is_damaged else _NOT_SAVED.get(old.content, "")
+            return "was thinned out or is damaged" if is_damaged else _NOT_SAVED.get(old.content, "")
         link, is_intact = self._journal.find_link(old)
         if link and not is_intact and step.now == ABSENT:
             step.note = "as it was when it was deleted"

@@ -11,58 +11,49 @@ import os
 import shutil
 import sqlite3
 import sys
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
 from multiprocessing.connection import Connection
+from select import select
 from time import monotonic
-from typing import Any
 
 from claudebench.errors import ClaudeBenchError
 from claudebench.undo.journal import FILE, Journal
-from claudebench.undo.model import DAMAGED
+from claudebench.undo.model import DAMAGED, GROWTH_SHARE, KEPT_S
 from claudebench.undo.requests import UndoRequests
 
-TURN_S = 0.002
-QUIET_S = 5.0  # without requests, before old snapshots are removed
+TURN_S = 0.005
 EXPIRE_EVERY_S, EXPIRE_IF_FULL_S = 600.0, 30.0
-IDLE_S = 1_800.0  # then the process ends, and frees its memory and its watches
+IDLE_S = KEPT_S + 2 * EXPIRE_EVERY_S  # then the process ends: no call is running, and the size limit is met
 _DAMAGE = (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
 
 
-def _run(work: UndoRequests, name: str, arguments: tuple[Any, ...], options: Any) -> Generator[None, None, Any]:
+def _answer(journal: Journal, work: UndoRequests, requests: Connection, replies: Connection) -> Iterator[None]:
+    number, name, arguments, options = requests.recv()
     try:
         result = getattr(work, name)(*arguments, **options)
-        return (yield from result) if isinstance(result, Generator) else result
+        result = (yield from result) if isinstance(result, Generator) else result
     except ClaudeBenchError as error:
-        return error
+        result = error
+    journal.commit()
+    replies.send((number, result))
 
 
 def _serve(journal: Journal, work: UndoRequests, requests: Connection, replies: Connection) -> None:
-    jobs: list[tuple[int, Any]] = []
-    expired_s, used_s = -EXPIRE_EVERY_S, monotonic()
-    while work.has_calls or jobs or monotonic() - used_s < IDLE_S:
-        jobs += [(0, work.background.pop()) for _ in range(len(work.background))]
-        is_quiet = not jobs and not requests.poll(QUIET_S)
-        while requests.poll(0):
-            number, *request = requests.recv()
-            jobs.append((number, _run(work, *request)))
+    """A new request has the next turn, and most need no second one."""
+    jobs, expired_s, used_s = work.background, monotonic() - EXPIRE_EVERY_S, monotonic()
+    while jobs or monotonic() - used_s < IDLE_S:
+        if select([requests], [], [], 0 if jobs else EXPIRE_IF_FULL_S)[0]:
+            jobs.insert(0, _answer(journal, work, requests, replies))
             used_s = monotonic()
-        finished = []
-        for job in list(jobs):
-            until_s = monotonic() + TURN_S
-            try:
-                while monotonic() < until_s:
-                    next(job[1])
-            except StopIteration as end:
-                jobs.remove(job)
-                finished += [(job[0], end.value)] if job[0] else []
-        journal.commit()
-        for reply in finished:
-            replies.send(reply)
-        waited_s = monotonic() - expired_s
-        is_full = waited_s > EXPIRE_IF_FULL_S and not journal.has_room(0.9)
-        if not jobs and (is_full or (is_quiet and waited_s > EXPIRE_EVERY_S)):
-            work.expire()
-            expired_s = monotonic()
+        every_s = EXPIRE_IF_FULL_S if journal.is_disk_full else EXPIRE_EVERY_S
+        if journal.growth > GROWTH_SHARE or monotonic() - expired_s > every_s:
+            jobs.append(work.expire())
+            expired_s, journal.growth = monotonic(), 0
+        if jobs:
+            job, until_s = jobs.pop(0), monotonic() + TURN_S
+            if any(monotonic() > until_s for _ in job):
+                jobs.append(job)
+            journal.commit()
 
 
 def main() -> None:
@@ -73,7 +64,7 @@ def main() -> None:
     folder.mkdir(mode=0o700, exist_ok=True)
     folder.chmod(0o700)
     fcntl.flock(os.open(folder, os.O_RDONLY), fcntl.LOCK_EX)  # the process of a killed server may still be ending
-    for left in folder.glob("tmp*"):
+    for left in folder.glob("tmp*"):  # of a merge
         shutil.rmtree(left)
     try:
         (folder / FILE).touch(0o600)
@@ -85,8 +76,9 @@ def main() -> None:
         return
     except sqlite3.DatabaseError as error:
         if getattr(error, "sqlite_errorcode", 0) & 0xFF in _DAMAGE:
-            (folder / FILE).replace(folder / DAMAGED)
-            (folder / f"{FILE}-wal").unlink(missing_ok=True)
+            for each in folder.glob(f"{FILE}*"):  # a copy would keep secrets that nothing can erase
+                each.unlink()
+            (folder / DAMAGED).touch(0o600)
         sys.exit(f"{folder / FILE}: {error}")
 
 

@@ -16,8 +16,8 @@ import msgspec
 
 from claudebench.errors import Conflict, InvalidParams, NotFound
 from claudebench.undo import history, model, restore
-from claudebench.undo.authors import ChangeAuthors, RunningCall, find_checkout
-from claudebench.undo.journal import ABSENT, FIRST_SCAN_SHARE, KEPT_S, is_within
+from claudebench.undo.authors import ChangeAuthors, RunningCall
+from claudebench.undo.journal import ABSENT, is_within
 from claudebench.undo.losses import describe_loss
 from claudebench.undo.plan import WRITES, UndoPlanner
 from claudebench.undo.scanner import Scanner
@@ -31,7 +31,8 @@ PATHS_MAX = 20
 DIFF_BYTES_MAX, DIFF_LINES_MAX = 1_000_000, 20_000
 TOO_SLOW = f"the checkout was not scanned within {model.WAIT_S:g} seconds"
 DISK_FULL = "the disk of the snapshots is nearly full"
-NO_ROOM = "raise undo_max_mb, or put a file CACHEDIR.TAG into directories that need no undo"
+EXCLUDE = "put a file CACHEDIR.TAG into directories that need no undo"
+LATE_CALLS_MIN = 30  # fewer are usual during the first snapshot
 _CALL_ID = re.compile(r"c-(\d{1,15})")
 _OF_TARGET = """(id = :id OR :workspace IN (workspace, '')
     AND (:target IN ('', task, agent) OR agent BETWEEN :target || '.' AND :target || '.~'))"""
@@ -49,10 +50,6 @@ class UndoRequests:
         self._scanner = Scanner(journal, self._authors.record)
         self.background: list[Iterator[None]] = []
 
-    @property
-    def has_calls(self) -> bool:
-        return bool(self._authors.running)
-
     def resume(self, tokens: set[str]) -> None:
         """Take over from a process that has ended. Of its calls, those with one of the tokens are still running."""
         for id_, running in self._journal.run("SELECT id, running FROM calls WHERE running NOT NULL").fetchall():
@@ -64,11 +61,11 @@ class UndoRequests:
             if token not in tokens:
                 self.background.append(self.end(token, is_late=True))
 
-    def prepare(self, workspace: str, directory: str) -> Iterator[None]:
-        """Take the first snapshot of a checkout."""
+    def prepare(self, workspace: str, directory: str) -> None:
+        """Begin the first snapshot of a checkout."""
         places = (os.path.realpath(directory),)
         start = model.CallStart(workspace=workspace, agent="", summary="", directories=places, runs_git=True)
-        yield from self._scan(workspace, RunningCall.locate(start, self._scanner.roots).roots)
+        self.background.append(self._scan(workspace, RunningCall.locate(start, self._scanner.roots).roots))
 
     def begin(self, token: str, start: model.CallStart, until_s: float) -> Generator[None, None, model.CallSnapshot]:
         """Save what a call can change. At the monotonic time `until_s`, it runs whether or not that is done."""
@@ -177,8 +174,6 @@ class UndoRequests:
         path = os.fsencode(name)
         if any(is_within(root, path) for root in self._scanner.roots if os.path.lexists(root)):
             raise InvalidParams(f"{name} is or contains a whole checkout; name a file or a directory in it")
-        if root := find_checkout(os.path.dirname(name), self._scanner.roots):
-            self._scanner.scan_file(root, path)
         self._scanner.watcher.reset()  # copies of it have to be saved again
         return model.ForgottenFiles(*self._journal.forget(path))
 
@@ -186,20 +181,20 @@ class UndoRequests:
         """Return what keeps snapshots from being complete, each with what to do."""
         journal, damaged = self._journal, f"{self._journal.folder}/{model.DAMAGED}"
         unsaved = next(filter(None, map(journal.find_unsaved, self._scanner.roots)), b"").decode(errors="replace")
-        is_at_limit = not journal.is_disk_full and not journal.has_room(FIRST_SCAN_SHARE)
+        is_at_limit = not journal.is_disk_full and not journal.has_room(model.FIRST_SCAN_SHARE)
+        late = journal.read_value("SELECT sum(not_saved = ?) FROM calls WHERE began_s > ?", TOO_SLOW, time() - 3_600)
         problems = {
+            f"for {late} calls of the last hour, {TOO_SLOW}; {EXCLUDE}": (late or 0) >= LATE_CALLS_MIN,
             f"{DISK_FULL}, so nothing new is saved; free some space": journal.is_disk_full,
             f"the snapshots were damaged, so earlier calls cannot be undone; delete {damaged}": os.path.exists(damaged),
-            f"some files, such as {unsaved}, do not fit; {NO_ROOM}": unsaved and is_at_limit,
+            f"some files, such as {unsaved}, do not fit; raise undo_max_mb, or {EXCLUDE}": unsaved and is_at_limit,
         }
         return [text for text, applies in problems.items() if applies]
 
-    def expire(self) -> None:
-        if not self._authors.running:
-            is_short = not self._journal.has_room(0.7)
-            self._scanner.expire_roots(time() - (KEPT_S if is_short else self._limits.days * 86_400))
-        self._authors.enter("", [b""])
-        self._journal.expire()
+    def expire(self) -> Iterator[None]:
+        is_short = not self._journal.has_room(model.FIRST_SCAN_SHARE)
+        self._scanner.expire_roots(time() - (model.KEPT_S if is_short else self._limits.days * 86_400))
+        yield from self._journal.expire()
 
     def _scan(self, workspace: str, roots: list[bytes]) -> Iterator[None]:
         self._authors.enter(workspace, roots)

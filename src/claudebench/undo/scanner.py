@@ -10,19 +10,11 @@ from __future__ import annotations
 
 import os
 import stat
-from time import time_ns
+from time import time, time_ns
 from typing import TYPE_CHECKING
 
-from claudebench.undo.journal import (
-    ABSENT,
-    EXCLUDED,
-    FIRST_SCAN_SHARE,
-    FORGOTTEN,
-    LISTED,
-    UNSAVED,
-    FileVersion,
-    is_within,
-)
+from claudebench.undo.journal import ABSENT, EXCLUDED, FORGOTTEN, LISTED, UNSAVED, FileVersion, is_within
+from claudebench.undo.model import CHANGE_SHARE, FIRST_SCAN_SHARE, KEPT_S, NEW_FILE_SHARE
 from claudebench.undo.watcher import TreeWatcher
 
 if TYPE_CHECKING:
@@ -45,14 +37,14 @@ class Scanner:
         self._journal, self._on_change = journal, on_change
         self._own = os.fsencode(os.path.dirname(journal.folder))
         self._pending: dict[bytes, int] = {}  # each with the number of the first scan that needs it
-        self._scans = 0
+        self._scans, self._is_short = 0, False
         self.roots: set[bytes] = {path for (path,) in journal.run("SELECT path FROM roots")}
         self.watcher = TreeWatcher()
 
     def expire_roots(self, before_s: float) -> None:
-        """Forget the files of trees that are gone, or were last used before a Unix time."""
+        """Forget the files of trees that were last used before a Unix time, or are gone and no call still uses."""
         for root, used_s in self._journal.run("SELECT path, used_s FROM roots").fetchall():
-            if used_s < before_s or self._journal.get(root)[1] == ABSENT or not os.path.lexists(root):
+            if used_s < (before_s if os.path.lexists(root) else time() - KEPT_S):
                 self.roots.remove(root)
                 self._journal.run("DELETE FROM roots WHERE path = ?", (root,))
                 if not any(is_within(root, other) for other in self.roots):
@@ -63,6 +55,9 @@ class Scanner:
     def scan(self, roots: Sequence[bytes], *, is_full: bool = False) -> Iterator[None]:
         """Look at everything in some trees that may have changed until now. Yields after each path."""
         self._scans = scan = self._scans + 1
+        was_short, self._is_short = self._is_short, not self._journal.has_room(FIRST_SCAN_SHARE)
+        if was_short and not self._is_short:
+            self.watcher.reset()  # no event names the files that did not fit
         for root in roots:
             self._use_root(root)
             for path in self.watcher.find_changed(root, scans=is_full):
@@ -71,11 +66,12 @@ class Scanner:
         while paths := [
             path for path, first in self._pending.items() if first <= scan and (path + b"/").startswith(starts)
         ]:
-            for path in sorted(paths):  # a directory before its entries
-                if path in self._pending:
+            paths.sort(reverse=True)  # a directory before its entries
+            while paths:
+                if (path := paths.pop()) in self._pending:
                     first = self._pending.pop(path)
-                    if self._look(path):
-                        self._list(path, first)
+                    if self._look(path, FIRST_SCAN_SHARE):
+                        paths += self._list(path, first, FIRST_SCAN_SHARE)  # so that few paths are pending
                     yield
 
     def scan_file(self, root: bytes, path: bytes) -> None:
@@ -84,8 +80,8 @@ class Scanner:
         names = path[len(root) :].split(b"/")
         for each in (root + b"/".join(names[: at + 1]) for at in range(len(names))):
             former = self._journal.get(each)[1]
-            if self._look(each) and (not former.is_directory or former.content != LISTED):
-                self._list(each, 0)
+            if self._look(each, CHANGE_SHARE) and (not former.is_directory or former.content != LISTED):
+                self._list(each, 0, CHANGE_SHARE)
 
     def is_unchanged(self, path: bytes, version: FileVersion) -> bool:
         """Return whether a path still has a version. Nothing is recorded."""
@@ -110,6 +106,8 @@ class Scanner:
     def _read(self, path: bytes, status: os.stat_result, share: float) -> tuple[int, FileVersion]:
         """Save a file or a symbolic link, and return its signature and version."""
         content, mode = UNSAVED, status.st_mode
+        if path in self._journal.forgotten:
+            return _sign(status), FileVersion(mode, FORGOTTEN)
         # Git replaces its index for each command, and never writes to it.
         if stat.S_ISREG(mode) and (status.st_size > COPIED_BYTES_MAX or path.endswith(b"/.git/index")):
             content = self._journal.link(path, status)
@@ -122,13 +120,16 @@ class Scanner:
 
     def _use_root(self, root: bytes) -> None:
         self.roots.add(root)
-        self._journal.run("REPLACE INTO roots VALUES (?, ?)", (root, time_ns() / SECOND_NS))
+        self._journal.run("REPLACE INTO roots VALUES (?, ?)", (root, time()))
         if self._journal.get(root)[1] == ABSENT and os.path.isdir(root):
             self._journal.put(root, 0, FileVersion(os.lstat(root).st_mode, UNSAVED))
             self._pending[root] = 0
 
-    def _look(self, path: bytes) -> bool:
-        """Update one path in the journal, and return whether it is a directory that has to be listed."""
+    def _look(self, path: bytes, share: float) -> bool:
+        """Update one path in the journal, and return whether it is a directory that has to be listed.
+
+        A file that is not saved yet may fill a `share` of the size limit.
+        """
         parent = self._journal.get(os.path.dirname(path))[1]
         if self._is_ignored(path) or not (path in self.roots or (parent.is_directory and parent.content == LISTED)):
             return False
@@ -137,61 +138,63 @@ class Scanner:
         except OSError:
             return False
         signature, old = self._journal.get(path)
-        is_same = status is not None and _sign(status) == signature
-        if status is None:
-            new = ABSENT
-        elif old.content == FORGOTTEN and old.is_directory == stat.S_ISDIR(status.st_mode):
-            signature, new, is_same = _sign(status), FileVersion(status.st_mode, FORGOTTEN), is_same or old.is_directory
-        elif stat.S_ISDIR(status.st_mode):
-            new = FileVersion(status.st_mode, self._describe_directory(path, old))
-            signature, is_same = 0, old.mode == new.mode or (new.content == EXCLUDED and not old.mode)
-        elif is_same and old.content != UNSAVED:
-            return False
-        else:
-            signature, new = self._read(path, status, FIRST_SCAN_SHARE if is_same else 1.0)
-        if old.is_directory and (not new.is_directory or new.content == EXCLUDED != old.content):
-            self._remove_entries(path, are_deleted=not new.is_directory)
-        if not is_same and (new != old or new.content in (UNSAVED, FORGOTTEN)):
+        if status and stat.S_ISDIR(status.st_mode):
+            return self._update_directory(path, status.st_mode, old)
+        if not status or _sign(status) != signature:
+            self._update_file(path, status, old, CHANGE_SHARE if old.is_copied else max(share, NEW_FILE_SHARE))
+        elif old.content == UNSAVED and self._journal.has_room(share):
+            self._journal.put(path, *self._read(path, status, share))
+        return False
+
+    def _update_file(self, path: bytes, status: os.stat_result | None, old: FileVersion, share: float) -> None:
+        signature, new = self._read(path, status, share) if status else (0, ABSENT)
+        for entry, version in self._journal.remove_below(path) if old.is_directory else ():
+            self._on_change(entry, version, ABSENT)
+        if new != old or new.content in (UNSAVED, FORGOTTEN):  # what was not read may differ
             self._on_change(path, old, new)
-        if new != old or not new.is_directory:
-            self._journal.put(path, signature, new)
-        return new.is_directory and new.content in (LISTED, UNSAVED)
+        self._journal.put(path, signature, new)
 
-    def _remove_entries(self, directory: bytes, *, are_deleted: bool) -> None:
-        for path, version in self._journal.remove_below(directory):
-            if are_deleted:
-                self._on_change(path, version, ABSENT)
-
-    def _describe_directory(self, path: bytes, old: FileVersion) -> bytes:
+    def _update_directory(self, path: bytes, mode: int, old: FileVersion) -> bool:
         is_installed = os.path.basename(path) in INSTALLED or any(os.access(path + each, os.F_OK) for each in MARKERS)
-        if is_installed and path not in self.roots:
-            return EXCLUDED
-        if old.is_directory:
-            return LISTED if old.content == LISTED else UNSAVED
-        return LISTED if self._journal.has_room() else UNSAVED  # it is new, so it is known to have been empty
+        if path in self._journal.forgotten:
+            content = FORGOTTEN
+        elif is_installed and path not in self.roots:
+            content = EXCLUDED
+        elif old.is_directory:
+            content = LISTED if old.content == LISTED else UNSAVED
+        else:  # it is new, so it is known to have been empty
+            content = LISTED if self._journal.has_room(CHANGE_SHARE) else UNSAVED
+        if (new := FileVersion(mode, content)) != old:
+            if content == EXCLUDED:
+                self._journal.remove_below(path)
+            if mode != old.mode and (old != ABSENT or content != EXCLUDED):
+                self._on_change(path, old, new)
+            self._journal.put(path, 0, new)
+        return content in (LISTED, UNSAVED)
 
-    def _list(self, directory: bytes, scan: int) -> None:
-        """Add the subdirectories and the changed entries of a directory to the paths of a scan."""
+    def _list(self, directory: bytes, scan: int, share: float) -> list[bytes]:
+        """Add the subdirectories and the changed files of a directory to the paths of a scan, and return the files."""
         version = self._journal.get(directory)[1]
+        if version.content == UNSAVED and not self._journal.has_room(share):
+            return []
         self.watcher.watch(directory)
         try:
             found = {name: _read_status(b"%b/%b" % (directory, name)) for name in os.listdir(directory)}
         except OSError:
-            return
+            return []
         if version.content == UNSAVED:
-            if not self._journal.has_room(FIRST_SCAN_SHARE):
-                return
             self._journal.put(directory, 0, version._replace(content=LISTED))
             for name, status in found.items():
                 path = b"%b/%b" % (directory, name)
                 if status and not self._is_ignored(path) and self._journal.get(path)[1] == ABSENT:
                     self._journal.put(path, _sign(status), FileVersion(status.st_mode, UNSAVED))
         known = self._journal.list_signatures(directory)
-        for name in found.keys() | known.keys():
-            status = found.get(name)
-            if not status or stat.S_ISDIR(status.st_mode) or _sign(status) != known.get(name):
-                path = b"%b/%b" % (directory, name)
-                self._pending[path] = min(scan, self._pending.get(path, scan))
+        directories = {name for name, status in found.items() if status and stat.S_ISDIR(status.st_mode)}
+        unchanged = {name for name, status in found.items() if status and _sign(status) == known.get(name)}
+        files = [b"%b/%b" % (directory, name) for name in (found.keys() | known.keys()) - directories - unchanged]
+        for path in (*files, *(b"%b/%b" % (directory, name) for name in directories)):
+            self._pending[path] = min(scan, self._pending.get(path, scan))
+        return files
 
     def _is_ignored(self, path: bytes) -> bool:
         is_lock_of_git = path.endswith(b".lock") and b"/.git/" in path
@@ -217,7 +220,7 @@ def _read_bytes(path: bytes, mode: int) -> bytes | None:
             return os.readlink(path)
         # A pipe or a link may have replaced the file just now.
         with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOFOLLOW), "rb") as file:
-            data = file.read(os.fstat(file.fileno()).st_size + 1)
+            data = file.read(min(os.fstat(file.fileno()).st_size, COPIED_BYTES_MAX) + 1)
     except OSError:
         return None
     return data if data is not None and len(data) <= COPIED_BYTES_MAX else None

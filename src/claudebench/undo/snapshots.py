@@ -54,7 +54,7 @@ class Snapshots:
     def __init__(self, folder: Path, limits: UndoLimits, *, is_on: bool) -> None:
         self.folder, self.limits, self.is_on = folder, limits, is_on
         self.on_change: Callable[[CallStart, EndedCall], Awaitable[None]] | None = None
-        self.failure = ""  # why the last process has ended, until another one replies
+        self.failure, self.failed_s = "", 0.0  # why and when a process last ended by an error
         self.pid = 0
         self._open: dict[tuple[str, str], list[OpenCall]] = {}  # by workspace and instance
         self._tokens: set[str] = set()  # of the calls whose end the process has not confirmed
@@ -66,13 +66,8 @@ class Snapshots:
 
     def prepare(self, workspace: str, directory: str) -> None:
         """Begin the first snapshot of the checkout in which a session starts."""
-
-        async def prepare() -> None:
-            if await asyncio.to_thread(find_repository, directory):
-                await self.request("prepare", workspace, directory)
-
         if self.is_on:
-            self._start_task(prepare())
+            self._start_task(self._prepare(workspace, directory))
 
     async def begin(self, key: str, start: CallStart) -> CallSnapshot:
         """Save what a call can change, and count the changes as its own until `end`. Never raises."""
@@ -132,9 +127,9 @@ class Snapshots:
                 elif code != 0:
                     logger.error("the process of the snapshots has ended: %s", self.failure)
                     self._fail_waiting()
-                    await asyncio.sleep(RESTART_AFTER_S * (code > 0))
+                    await asyncio.sleep(RESTART_AFTER_S if code > 0 else 0)
         finally:
-            self._is_active = False
+            self._is_active, self.failure = False, "the server stops"
             self._fail_waiting()
 
     def _send(self, name: str, *arguments: object, **options: object) -> asyncio.Future[Any]:
@@ -146,6 +141,10 @@ class Snapshots:
         if self._input and not self._input.is_closing():
             self._input.write(message)
         return reply
+
+    async def _prepare(self, workspace: str, directory: str) -> None:
+        if await asyncio.to_thread(find_repository, directory):
+            await self.request("prepare", workspace, directory)
 
     def _end(self, call: OpenCall, **options: float) -> None:
         calls = self._open[owner := (call.start.workspace, call.start.agent)]
@@ -193,7 +192,8 @@ class Snapshots:
                 process.kill()
             code = await process.wait()
             if code:
-                self.failure = (await errors).decode(errors="replace").strip().rpartition("\n")[2] or "it was killed"
+                last_line = (await errors).decode(errors="replace").strip().rpartition("\n")[2]
+                self.failure, self.failed_s = last_line or "it was killed", monotonic()
             return code
         finally:
             self.pid, self._input = 0, None
@@ -213,11 +213,10 @@ class Snapshots:
                 continue
             number, result = pickle.loads(await output.readexactly(length))  # noqa: S301 - from our own process
             self._waiting.pop(number)[1].set_result(result)
-            self.failure = ""
 
     def _fail_waiting(self) -> None:
         while self._waiting:
-            message = f"the process of the snapshots has ended: {self.failure or 'the server stops'}"
+            message = f"the process of the snapshots has ended: {self.failure}"
             self._waiting.popitem()[1][1].set_result(Unavailable(message, outcome="unknown", reason="undo"))
 
 

@@ -5,6 +5,7 @@ The kernel queues an event before the write returns, so one read of the queue is
 
 from __future__ import annotations
 
+import errno
 import os
 import sys
 from contextlib import suppress
@@ -22,6 +23,7 @@ class TreeWatcher:
     def __init__(self) -> None:
         self._directories: dict[int, bytes] = {}  # by the number of their watch
         self._roots: dict[bytes, tuple[int, float]] = {}  # with a watch on each directory: inode, time of the scan
+        self._too_large: set[bytes] = set()  # trees that have reached the limit of watches
         self._watches_max = 0
         with suppress(OSError):  # the user has too many instances
             if sys.platform == "linux":
@@ -43,13 +45,12 @@ class TreeWatcher:
         The caller must then `watch` each directory before it lists it.
         """
         changed = self._read_events() if self._watches_max else set()
-        try:
+        inode = 0
+        with suppress(OSError):
             inode = os.lstat(root).st_ino  # a directory above it may have been moved, which is no event
-        except OSError:
-            inode = 0
         if not scans and self._roots.get(root, (-1,))[0] == inode:
             return changed
-        if self._watches_max and inode and _find_file_system(root) in LOCAL:
+        if self._watches_max and inode and root not in self._too_large and _find_file_system(root) in LOCAL:
             self._roots[root] = inode, monotonic()
         else:
             self._roots.pop(root, None)
@@ -57,12 +58,18 @@ class TreeWatcher:
 
     def watch(self, directory: bytes) -> None:
         trees = [root for root in self._roots if is_within(directory, root)]
-        with suppress(OSError):
-            if trees and len(self._directories) < self._watches_max:
+        try:
+            if trees:
                 self._directories[self._inotify.add_watch(directory, self._mask)] = directory
-                return
-        for root in trees:
-            del self._roots[root]
+            is_at_limit = len(self._directories) > self._watches_max
+        except OSError as error:  # if it is gone or unreadable, its parent reports when that changes
+            is_at_limit = error.errno in (errno.ENOSPC, errno.ENOMEM)
+        if is_at_limit:  # these trees are scanned from now on, and the others get their watches anew
+            self._too_large.update(trees)
+            self.reset()
+            while self._directories:
+                with suppress(OSError):
+                    self._inotify.rm_watch(self._directories.popitem()[0])
 
     def reset(self) -> None:
         """Let each tree be scanned before it is used again."""
@@ -82,5 +89,5 @@ class TreeWatcher:
 
 def _find_file_system(path: bytes) -> str:
     mounts = (line.split() for line in Path("/proc/self/mounts").read_bytes().splitlines())
-    found = [(len(place), kind) for _, place, kind, *_ in mounts if is_within(path, place.rstrip(b"/"))]
-    return max(reversed(found), key=lambda each: each[0])[1].decode() if found else ""
+    kinds = {place.replace(rb"\040", b" ").rstrip(b"/"): kind.decode() for _, place, kind, *_ in mounts}
+    return kinds.get(max((place for place in kinds if is_within(path, place)), default=b""), "")

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 from dataclasses import dataclass
+from time import monotonic
 from typing import TYPE_CHECKING, Annotated, cast
 
 import msgspec
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
 
 CALL_ENDED, UNDONE = LuaScript(__package__, "call_ended", is_confirmed=False), LuaScript(__package__, "undone")
 SCRIPTS = (CALL_ENDED, UNDONE)
+FAILURE_SHOWN_S = 600.0
 NAMED_MAX, SETTLED_MAX = 20, 5_000  # files in the message for an agent; calls whose losses one undo settles
 Target = Annotated[str, Meta(min_length=1, max_length=200, description="A call (c-41), an agent or a task")]
 Path = Annotated[str, Meta(min_length=1, max_length=4096, pattern=r"^[^\x00]*\Z")]
@@ -197,13 +199,18 @@ async def status(request: EmptyRequest, context: Context, snapshots: Snapshots) 
     try:
         if snapshots.is_on and folder.exists():
             problems = await asyncio.wait_for(snapshots.request("find_problems"), 2 * model.WAIT_S)
+            if snapshots.failure and monotonic() - snapshots.failed_s < FAILURE_SHOWN_S:
+                problems += [f"the process of the snapshots was restarted: {snapshots.failure}; act only if it repeats"]
     except TimeoutError:
         problems = [
             f"the process {snapshots.pid} of the snapshots does not reply; kill it, and the next call starts another"
         ]
     except ClaudeBenchError as error:
         problems = [f"{error.message}; remove the cause, or delete {folder} to begin anew"]
-    size = sum(each.stat().st_size for each in folder.glob("*.db"))
+    size = 0
+    for path in folder.rglob("*"):
+        with suppress(FileNotFoundError):  # a link to a file that still exists takes no room
+            size += found.st_size if (found := path.stat()).st_nlink == 1 else 0
     return model.UndoStatus(
         is_on=snapshots.is_on,
         is_local=context.caller.is_local,
