@@ -29,7 +29,7 @@ from claudebench.guard.facts.tools import (
     listed_lines,
     paths_of,
 )
-from claudebench.guard.facts.writes import PossibleWrites, is_writing_mcp_tool
+from claudebench.guard.facts.writes import PossibleWrites, is_plain_discard, is_writing_mcp_tool, only_reads
 from claudebench.guard.model import ALLOW, SEVERITIES, STRICTNESS, Decision, FailMode, SharedEffects, ToolCall, Verdict
 from claudebench.guard.paths.call_paths import PATH_CHARS_MAX, PathClassifier, find_missing_directory
 from claudebench.guard.rules import match_reason
@@ -51,6 +51,7 @@ WARNINGS_MAX = 10  # of one check
 REWRITES_MAX = 4  # of one command line, so that nested wrappers end
 FILE_HITS_MAX = 8  # in a question about one file; each is checked again
 QUOTED_COMMAND_MAX = 120  # characters
+DISCARD_RULES = {"unsaved-work": "warn", "unsaved-files": "warn", "unsaved-everything": "ask"}  # unless overridden
 UNCERTAIN = "unsure"
 UNCHECKED = "unchecked"
 LONG = "this line is too large to check completely. Split it, and write long text with a tool for files."
@@ -204,9 +205,16 @@ class _EffectsBuilder:
         hits = repository_hits or hits
         if_shared = _with_hits(ALLOW, hits, "\n".join(self._lines)) if hits else None
         directories = dict.fromkeys(self._directory(hit.command) for hit in hits)
-        discarded = tuple(self.changed.discarded.items())
+        discarded, destroyed = tuple(self.changed.discarded.items()), tuple(self.changed.destroyed)
         return SharedEffects(
-            tuple(files), tuple(globs), if_shared, tuple(directories), bool(repository_hits), discarded, writes
+            tuple(files),
+            tuple(globs),
+            if_shared,
+            tuple(directories),
+            bool(repository_hits),
+            discarded,
+            writes,
+            destroyed,
         )
 
     def _directory(self, command: ShellCommand | None) -> str:
@@ -234,7 +242,24 @@ def _decide(call: ToolCall, kind: Kind, context: _DecisionContext) -> Decision:
     elif decision.decision == "ask":
         decision = _with_cause(decision, call, context)
     effects = context.effects.build() if decision.decision != "deny" else None
+    if effects and (decision.warnings or decision.decision == "ask"):
+        return _with_discards(decision, effects, context)
     return msgspec.structs.replace(decision, effects=effects) if effects else decision
+
+
+def _with_discards(decision: Decision, effects: SharedEffects, context: _DecisionContext) -> Decision:
+    """Add the effects to a decision, and which parts of it a snapshot can make needless."""
+    scripts = [each.script for each in context.checked if each.script]
+    hits = [hit for each in context.checked for hit in each.hits if not hit.rule.shared]
+    git = [each for script in scripts for each in script.commands if each.program == "git" and not only_reads(each)]
+    has_doubts = context.rules.load_error or any(each.uncertain or each.unchecked for each in scripts)
+    known = git if not has_doubts and all(map(is_plain_discard, git)) else []  # not after `git stash pop`
+    others = [hit.rule for hit in hits if hit.command not in known or DISCARD_RULES.get(hit.rule.id) != hit.rule.action]
+    reasons = tuple({hit.rule.reason for hit in hits} - {rule.reason for rule in others})
+    if any(hit.rule.id in DISCARD_RULES and hit.command and runs_here(hit.command) for hit in hits):
+        effects = msgspec.structs.replace(effects, discard_reasons=reasons)
+    is_only = bool(reasons) and all(rule.action == "warn" for rule in others)
+    return msgspec.structs.replace(decision, effects=effects, only_discards=is_only)
 
 
 def _with_cause(decision: Decision, call: ToolCall, context: _DecisionContext) -> Decision:

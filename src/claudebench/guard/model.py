@@ -66,6 +66,7 @@ class Decision(msgspec.Struct, frozen=True):
     command: str = ""  # the one that the rule matches, as the end of `reason` quotes it
     because: str = ""  # what the rule found, for the person who decides on an `ask`
     file_use: str = ""  # such as `changing /home/ada/.zshrc`, if nothing else causes an `ask`
+    only_discards: bool = False  # nothing but discarded files causes an `ask`
 
     @property
     def allow(self) -> bool:
@@ -98,6 +99,8 @@ class SharedEffects(msgspec.Struct, frozen=True):
     repository_wide: bool = False  # `if_shared` is about all worktrees of the repository
     discarded: tuple[tuple[str, str], ...] = ()  # globs, each with the files that lose changes: tracked, untracked, all
     writes: CallWrites | None = None  # None if it only reads
+    destroyed: tuple[tuple[str, str], ...] = ()  # `discarded` without stashes; the kind `ignored` is for `git clean -x`
+    discard_reasons: tuple[str, ...] | None = None  # that a snapshot can make needless; None without a rule on discards
 
     @property
     def concerns_others(self) -> bool:

@@ -7,16 +7,19 @@ from __future__ import annotations
 
 import hashlib
 import os
-from functools import cached_property
+from functools import cache, cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
 from dulwich.errors import NotTreeError
+from dulwich.ignore import IgnoreFilterManager
 from dulwich.object_store import tree_lookup_path
 from dulwich.objects import Commit
 from dulwich.repo import Repo
 
 if TYPE_CHECKING:
+    from collections.abc import Container, Iterator
+
     from dulwich.index import Index
 
 FILE_BYTES_MAX = 20_000_000
@@ -31,6 +34,7 @@ class CommittedFiles:
 
     def __init__(self, root: str) -> None:
         self.repository, self._root = Repo(root), Path(root)
+        self._read_tree = cache(self.repository.object_store.__getitem__)
 
     def __enter__(self) -> Self:
         return self
@@ -64,6 +68,30 @@ class CommittedFiles:
         """Return whether a file is in the last commit, or staged."""
         return bool(self._find_blob(self._head, path)) or os.fsencode(path) in self._index
 
+    def has_work(self, path: str) -> bool:
+        """Return whether a file exists, and it or its staged version is not as in the last commit."""
+        file, entry = self._root / path, os.fsencode(path) in self._index and self._index[os.fsencode(path)]
+        if getattr(entry, "sha", None) != self.find_blob(path).encode():  # a conflict has none
+            return os.path.lexists(file)
+        # As in git, a file that has the time of its entry is not read.
+        return file.is_file() and divmod(file.lstat().st_ctime_ns, 10**9) != entry.ctime and self.differs(path)  # type: ignore[union-attr]
+
+    def list_files(self, start: str, kind: str, skipped: Container[bytes]) -> Iterator[str]:
+        """Yield the files of a kind at or below a path. An untracked repository counts as one file."""
+        rules, pending = IgnoreFilterManager.from_repo(self.repository), [start] * (kind != "tracked")
+        while pending:
+            file = self._root / (path := pending.pop())
+            slash = "/" * (file.is_dir() and not file.is_symlink())
+            is_left_out = file.name == ".git" or os.fsencode(file.name) in skipped or os.fsencode(path) in self._index
+            if path and (is_left_out or (kind != "ignored" and rules.is_ignored(path + slash))):
+                continue
+            if slash and not (path and (file / ".git").exists()):
+                pending += (f"{path}/{each.name}".lstrip("/") for each in file.iterdir())
+            else:
+                yield path
+        if kind in ("tracked", "all"):
+            yield from (path for path in map(os.fsdecode, self._index) if path.startswith(start))
+
     def was_committed_since(self, path: str, since_s: float) -> bool:
         """Return whether one of the last 100 commits has changed a file since a Unix time."""
         commit = self._head
@@ -88,8 +116,7 @@ class CommittedFiles:
         return commit if isinstance(commit, Commit) else None
 
     def _find_blob(self, commit: Commit | None, path: str) -> str:
-        read = self.repository.object_store.__getitem__
         try:
-            return tree_lookup_path(read, commit.tree, os.fsencode(path))[1].decode() if commit else ""
+            return tree_lookup_path(self._read_tree, commit.tree, os.fsencode(path))[1].decode() if commit else ""
         except (KeyError, NotTreeError):
             return ""

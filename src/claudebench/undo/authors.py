@@ -42,7 +42,7 @@ class RunningCall:
         """Find the checkouts of a call. One that is `known` counts also after it has lost its `.git`."""
         named = ((os.fsencode(file), find_checkout(os.path.dirname(file), known)) for file in start.files)
         files = {file: root for file, root in named if root}
-        discarded = [_ESCAPED.sub(r"\1", _WILDCARD.sub("", glob)) for glob, _ in start.discarded]
+        discarded = [find_fixed_part(glob) for glob, _ in start.discarded]
         places = [os.path.realpath(each) for each in start.directories if each[:1] == "/" and "\0" not in each]
         found = [find_checkout(each, known) for each in (*places, *discarded)]
         trees = [*dict.fromkeys(filter(None, (*found, *files.values())))][:ROOTS_MAX] if start.directories else []
@@ -64,6 +64,11 @@ class RunningCall:
             return bool(depth) + bool(depth and self.start.runs_git), 0
         deletes = new == ABSENT and any(is_within(path, each) for each in self.discarded)
         return bool(depth) + bool(depth and deletes), depth
+
+
+def find_fixed_part(glob: str) -> str:
+    """Return the path up to the first name that has a wildcard."""
+    return _ESCAPED.sub(r"\1", _WILDCARD.sub("", glob))
 
 
 def find_checkout(directory: str, known: set[bytes]) -> bytes:

@@ -11,17 +11,21 @@ import os
 import re
 import string
 from contextlib import suppress
+from fnmatch import fnmatchcase
 from itertools import takewhile
+from time import monotonic
 from typing import TYPE_CHECKING
 
 from claudebench.machine.commits import CommittedFiles
 from claudebench.undo import history
-from claudebench.undo.authors import find_checkout
+from claudebench.undo.authors import RunningCall, find_checkout, find_fixed_part
 from claudebench.undo.journal import ABSENT, FileVersion, is_within
 from claudebench.undo.restore import relative
+from claudebench.undo.scanner import IGNORED, INSTALLED
 
 if TYPE_CHECKING:
-    from claudebench.undo.authors import RunningCall
+    from collections.abc import Iterator
+
     from claudebench.undo.journal import Journal, SavedChange
 
 LITTLE_LINES, BINARY_LINES = 30, 10
@@ -96,3 +100,18 @@ def _find_origin(journal: Journal, call: RunningCall, change: SavedChange) -> Fi
 def _split(data: bytes | None) -> set[bytes]:
     """Return the lines of a text without their layout. A binary file has none."""
     return set(data.translate(None, _LAYOUT).split(b"\n")) - {b""} if data and b"\0" not in data else set()
+
+
+def find_uncommitted(glob: str, kind: str, until_s: float) -> Iterator[tuple[str, str]]:
+    """Yield the uncommitted files that a command would destroy, with their committed ids. It needs no snapshot."""
+    start, pattern = find_fixed_part(glob), glob.replace("/**/", "/*")
+    root = os.fsdecode(find_checkout(start, set()))
+    if root and os.path.lexists(start):
+        with CommittedFiles(root) as commits:
+            for name in commits.list_files(start[len(root) + 1 :], kind, IGNORED | INSTALLED):
+                if monotonic() > until_s:
+                    raise TimeoutError
+                if any(fnmatchcase(f"{root}/{name}", pattern + end) for end in ("", "/*")) and commits.has_work(name):
+                    yield f"{root}/{name}", commits.find_blob(name)
+    elif not root and kind != "all":  # git also works in the home directory, which is never saved
+        yield start, ""

@@ -118,6 +118,21 @@ class UndoRequests:
         files = self._journal.read_value(f"SELECT count(*) {_FILES}", call.id)
         return model.EndedCall(f"c-{call.id}", files, describe_loss(self._journal, call, changes))
 
+    def is_own_work(self, start: model.CallStart, committed: dict[str, str]) -> bool:
+        """Return whether the session of a call alone has changed some files since they had their `committed` ids."""
+        query = """SELECT change, old_mode, lower(hex(old_content)), new_content, workspace, agent, is_sure FROM changes
+            JOIN authors ON change = changes.id JOIN calls ON call = calls.id WHERE path = ? ORDER BY change DESC"""
+        deleted = {content for (content,) in self._journal.run("SELECT old_content FROM changes WHERE new_mode = 0")}
+        own = start.workspace, start.agent.partition(".")[0], True
+        for path, blob in committed.items():
+            rows = self._journal.run(query, (os.fsencode(path),)).fetchall()
+            # A new file with the content of a deleted one was moved, and may be anybody's.
+            first = next((id_ for id_, mode, old, new, *_ in rows if old == blob and (mode or new not in deleted)), 0)
+            authors = {(space, agent.partition(".")[0], sure) for id_, *_, space, agent, sure in rows if id_ >= first}
+            if not first or authors != {own} or not self._journal.get(os.fsencode(path))[1].is_copied:
+                return False
+        return True
+
     def set_task(self, call: str, task: str) -> None:
         self._journal.update_call(int(call[2:]), task=task)
 

@@ -301,8 +301,8 @@ def _apply_decision(decision: Decision, state: _ChainState) -> bool:
     state.warnings += [warning for warning in decision.warnings if warning not in state.warnings]
     state.effects = decision.effects or state.effects
     if decision.decision == "ask":  # with a second one, the question is about more than a file
-        first = state.strictest
-        state.strictest = decision if first is ALLOW else msgspec.structs.replace(first, file_use="")
+        first = msgspec.structs.replace(state.strictest, file_use="", only_discards=False)
+        state.strictest = decision if state.strictest is ALLOW else first
     if decision.decision == "rewrite":
         state.call = state.call.with_params(decision.modified)
         state.rewrite = decision

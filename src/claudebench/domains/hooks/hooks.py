@@ -211,19 +211,20 @@ async def pre_tool(  # noqa: PLR0917 - the services
     rule_set, root, _ = await rules.load(request.cwd)
     call = _tool_call(request, root)
     decision = await deny_halted(request, context, halts) or questions.recall(await chain.decide(call, rule_set), call)
-    if decision.warnings and context.metadata.instance_id:
-        agent = f"{context.metadata.session_id}/{context.metadata.instance_id}"  # subagents share a session
-        new = tuple(each for each in decision.warnings if chain.is_new_warning(agent, each))
-        decision = msgspec.structs.replace(decision, warnings=new)
     is_watching = rule_set.mode == "watch" and decision.rule_id != HALTED and context.workspace != CHECK_WORKSPACE
     effects = decision.effects
     decided = await protect_other_agents(decision, call, context, is_watching=is_watching)
-    decision = ALLOW if is_watching else _require_recording(decided, call, spool)
     took_us = (perf_counter_ns() - started) // 1000
     summary = await asyncio.to_thread(summarise_call, call) if is_slow_to_summarise(call) else summarise_call(call)
     saving = effects and CallSaving.describe(request, call, effects, summary, context, snapshots)
-    if saving and decision.decision != "deny":
+    if saving and (is_watching or decided.decision != "deny"):
         await saving.save()
+        decided = await saving.reconsider(decided)
+    if decision.warnings and context.metadata.instance_id:
+        agent = f"{context.metadata.session_id}/{context.metadata.instance_id}"  # subagents share a session
+        new = (each for each in decided.warnings if each not in decision.warnings or chain.is_new_warning(agent, each))
+        decided = msgspec.structs.replace(decided, warnings=tuple(new))
+    decision = ALLOW if is_watching else _require_recording(decided, call, spool)
     dialog = AgentDialog(
         request.dialog if request.can_ask else "none", request.wait_ms, request.worker_task is not None
     )
@@ -495,7 +496,8 @@ def _in_shared_checkout(decision: Decision, effects: SharedEffects, others: Sequ
     assert shared
     warnings = (*decision.warnings, *shared.warnings)
     if STRICTNESS[shared.decision] <= STRICTNESS[decision.decision]:
-        return msgspec.structs.replace(decision, warnings=warnings)
+        only_discards = decision.only_discards and shared.allow
+        return msgspec.structs.replace(decision, warnings=warnings, only_discards=only_discards)
     names = join_names([*others[:NAMES_MAX], "others"] if len(others) > NAMES_MAX else others)
     place = "repository" if effects.repository_wide else "checkout"
     reason = f"{names} {'are' if len(others) > 1 else 'is'} working in this {place}, and {shared.reason}"

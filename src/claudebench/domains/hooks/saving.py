@@ -2,11 +2,20 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import asyncio
+import os
+from contextlib import suppress
+from dataclasses import dataclass, field
+from itertools import islice
+from time import monotonic
 from typing import TYPE_CHECKING, Any, Self
 
+from msgspec.structs import replace
+
 from claudebench.core.store.workspaces import CHECK_WORKSPACE
-from claudebench.undo.model import CallSnapshot, CallStart
+from claudebench.guard.model import ALLOW
+from claudebench.undo.model import WAIT_S, CallSnapshot, CallStart
+from claudebench.undo.snapshots import SWITCHED_OFF
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable
@@ -17,6 +26,7 @@ if TYPE_CHECKING:
     from claudebench.undo.snapshots import Snapshots
 
 SUMMARY_MAX = 300  # characters
+LOOK_S = 0.5  # for uncommitted work, if the snapshot has used up the wait
 ELSEWHERE = CallSnapshot("the server runs on another machine, or as another user")
 SERIAL_AGENTS = ("claude-code",)  # one call that changes files at a time, so a new one shows that the last has ended
 
@@ -40,7 +50,9 @@ class CallSaving:
     start: CallStart
     snapshots: Snapshots
     is_local: bool
+    effects: SharedEffects
     snapshot: CallSnapshot = ELSEWHERE
+    began_s: float = field(default_factory=monotonic)
 
     @classmethod
     def describe(  # noqa: PLR0917 - all are needed
@@ -70,7 +82,7 @@ class CallSaving:
             discarded=effects.discarded,
             runs_git=writes.runs_git,
         )
-        return cls(request, start, snapshots, is_local)
+        return cls(request, start, snapshots, is_local, effects)
 
     async def save(self) -> None:
         """Take the snapshot. From then on, changes of the checkout count as those of the call."""
@@ -78,6 +90,40 @@ class CallSaving:
             self.snapshots.end(self.start.workspace, self.start.agent)
         if self.is_local:
             self.snapshot = await self.snapshots.begin(name_call(self.request), self.start)
+
+    async def reconsider(self, decision: Decision) -> Decision:
+        """Let a call discard its agent's own saved work, and ask before it discards any work that is not saved."""
+        problem, reasons = self.snapshot.problem, self.effects.discard_reasons
+        is_at_stake = reasons is not None  # without a look at the disk, the rules decide
+        if self.is_local and self.snapshot.is_in_checkout and self.effects.destroyed and (reasons or problem):
+            is_at_stake |= problem != SWITCHED_OFF
+            with suppress(Exception):  # too slow, or a damaged repository, which raises any error
+                is_at_stake = await self._is_work_at_stake()
+        if problem and is_at_stake:
+            cause = f"this cannot be undone, because {problem}, and"
+            if decision.decision == "ask":
+                return replace(decision, reason=f"{cause} {decision.reason}")
+            reason = f"{cause} it can discard uncommitted work. Commit or stash that work first."
+            return replace(decision, decision="ask", reason=reason, rule_id="not-undoable", severity="high")
+        if problem or is_at_stake or not reasons or decision.modified is not None:
+            return decision
+        decision = replace(decision, warnings=tuple(each for each in decision.warnings if each not in reasons))
+        return replace(ALLOW, warnings=decision.warnings) if decision.only_discards else decision
+
+    async def _is_work_at_stake(self) -> bool:
+        problem, until_s = self.snapshot.problem, max(self.began_s + WAIT_S, monotonic() + LOOK_S)
+
+        def find() -> dict[str, str]:
+            from claudebench.undo.losses import find_uncommitted  # noqa: PLC0415 - it would delay the start
+
+            # Who has switched undo off does not want a question for each `rm scratch.txt`.
+            globs = [each for each in self.effects.destroyed if problem != SWITCHED_OFF or not os.path.isfile(each[0])]  # noqa: PTH113
+            found = (file for glob, kind in globs for file in find_uncommitted(glob, kind, until_s))
+            return dict(islice(found, 1 if problem else None))
+
+        async with asyncio.timeout(until_s - monotonic()):
+            files = await asyncio.to_thread(find)
+            return bool(files) if problem else not await self.snapshots.request("is_own_work", self.start, files)
 
     async def pause(self, asking: Awaitable[Decision | None]) -> Decision | None:
         """Return the answer of a person, and save again. What was changed during the wait is not the call's work."""

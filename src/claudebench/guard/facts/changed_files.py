@@ -42,6 +42,7 @@ _ELSEWHERE = frozenset({
 })  # fmt: skip
 _UNREADABLE = re.compile(rf"{UNKNOWN}|{UNKNOWN_NONEMPTY}|\{{\}}|^/dev/|^$")  # find replaces {} by names
 _OUTPUT = re.compile(r"\.(log|out|pid|tmp)$|/(node_modules|__pycache__)/")  # of programs, which hold no work
+_WITH_IGNORED = re.compile(r"-[a-z]*[xX]")  # of `git clean`
 _BRACES = re.compile(r"\{[^/{}]*\}")  # quoted, so that the program expands them
 
 
@@ -70,6 +71,7 @@ class ChangedFiles:
         self.files: dict[str, None] = {}
         self.globs: dict[str, None] = {}
         self.discarded: dict[str, str] = {}
+        self.destroyed: dict[tuple[str, str], None] = {}
 
     def add_command(self, command: ShellCommand) -> None:
         """Add the files that a command changes on this machine."""
@@ -87,6 +89,9 @@ class ChangedFiles:
                 if not _UNREADABLE.search(word) and (path := self._resolve(word, command.directory, removed=True)):
                     glob = _BRACES.sub("*", path) if "*" in path or "?" in path else escape(path)
                     self.discarded[glob] = kind if self.discarded.get(glob, kind) == kind else "all"
+                    if "stash" not in command.words[:4] and len(self.destroyed) < FILES_MAX:
+                        is_thorough = kind == "untracked" and any(map(_WITH_IGNORED.match, command.words))
+                        self.destroyed[glob, "ignored" if is_thorough else kind] = None
 
     def add_file(self, name: str) -> None:
         """Add a file that a tool writes, whose name can contain any character, or a directory that it moves."""

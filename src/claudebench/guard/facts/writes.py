@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from claudebench.shell import ShellCommand, ShellScript
 
 DIRECTORIES_MAX = 8
-_DEVICES = ("/dev/null", "/dev/std", "/dev/fd/", "/dev/tty")
+_DEVICE = re.compile("/dev/(?!shm)")
 # A wrapper such as `xargs` reads, because the script also has the command that it runs.
 _READING = frozenset({
     "", ":", "[", "basename", "break", "cat", "cd", "cmp", "column", "comm", "command", "continue", "cut", "date", "df",
@@ -37,11 +37,19 @@ _READING_ARGUMENTS = {  # each argument is followed by a space
     "sed": r"(?!(.* )?(-\w*[iIf]|--[if]))(?!.*(?<![A-Za-z_.-])[gp]*[wWe]\s)",
     "sort": r"(?!(.* )?(-\w*o|--o))",
     "uniq": r"(-\S+ )*$",
-    **dict.fromkeys(("bash", "sh", "zsh"), r"-l?c "),
-}
+} | dict.fromkeys(("bash", "sh", "zsh"), r"-l?c ")
 _READS_WITH = {program: re.compile(pattern, re.DOTALL).match for program, pattern in _READING_ARGUMENTS.items()}
 _READING_VERBS = frozenset({"get", "list", "read", "search", "find", "view", "show", "describe", "status", "query"})
 _WRITING_WORDS = frozenset({"and", "or", "set", "add", "create", "update", "write", "replace", "delete", "execute"})
+_PLAIN_DISCARD = re.compile(
+    r"git (-C \S+ )?(reset( -q| --hard| HEAD)+|(clean|checkout|restore)( -[dfqxX]+| --| :/| [^-: ][^ ]*)+)"
+)
+
+
+def is_plain_discard(command: ShellCommand) -> bool:
+    """Whether a command of git only discards files, which are known before it runs."""
+    text, is_direct = " ".join(command.words), {*command.wrappers} <= {"bash", "sh", "zsh"} and not command.assignments
+    return is_direct and not has_unknown(text + command.directory) and bool(_PLAIN_DISCARD.fullmatch(text))
 
 
 def only_reads(command: ShellCommand) -> bool:
@@ -72,10 +80,8 @@ class PossibleWrites:
         if script.uncertain or script.unchecked:
             self.directories[""] = None
         for command in script.commands:
-            writes = not only_reads(command)
-            for redirect in command.redirects:
-                writes = writes or (redirect.writes and not redirect.target.startswith(_DEVICES))
-            if writes and "ssh" not in command.wrappers:
+            files = command.redirects and [r for r in command.redirects if r.writes and not _DEVICE.match(r.target)]
+            if (files or not only_reads(command)) and "ssh" not in command.wrappers:
                 self.directories["" if has_unknown(command.directory) else command.directory] = None
                 self._runs_git |= command.program in ("git", "gh")
 
