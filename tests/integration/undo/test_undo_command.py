@@ -30,9 +30,10 @@ def workspace(shop: Path) -> str:
 
 
 @pytest.fixture
-def undo(shared: Server) -> Undo:
-    """Run `claudebench undo` with arguments in a directory."""
-    return lambda cwd, *args: run_command(cwd, "undo", *args, CLAUDEBENCH_URL=shared.url)
+def undo(shared: Server, tmp_path: Path) -> Undo:
+    """Run `claudebench undo` with arguments in a directory. Its own files are outside of the checkout."""
+    variables = {"CLAUDEBENCH_URL": shared.url, "XDG_CONFIG_HOME": str(tmp_path / "config")}
+    return lambda cwd, *args: run_command(cwd, "undo", *args, environment=variables)
 
 
 async def test_nothing_changes_without_yes(ada: Developer, shop: Path, undo: Undo) -> None:
