@@ -142,10 +142,11 @@ class User:
         self.variables: dict[str, str] = {}
 
     async def claudebench(self, *words: str, **variables: str) -> str:
-        """Run a command of claudebench in the repository, and return what it prints."""
+        """Run a command of claudebench in the repository, or at home if that is gone, and return what it prints."""
         variables = {**self._variables(), "CLAUDEBENCH_DATA_DIR": str(self._server.data_dir), **variables}
         command = (sys.executable, "-m", "claudebench", *words)
-        return (await asyncio.to_thread(subprocess.check_output, command, env=variables, cwd=self.repository)).decode()
+        folder = self.repository if self.repository.exists() else self.home
+        return (await asyncio.to_thread(subprocess.check_output, command, env=variables, cwd=folder)).decode()
 
     async def work(self, agent: str, *steps: Step, options: str = "", **variables: str) -> ScriptedApi:
         """Run a worker that starts an agent for each task, until no task is left. `variables` are for the agent."""
