@@ -14,11 +14,12 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from claudebench.machine.repository import find_git_directory
+from claudebench.undo.history import HEAD
 from claudebench.undo.journal import ABSENT, is_within
+from claudebench.undo.model import CallStart  # noqa: TC001 - a saved call is decoded by these types
 
 if TYPE_CHECKING:
     from claudebench.undo.journal import FileVersion, Journal
-    from claudebench.undo.model import CallStart
 
 ROOTS_MAX = 8  # checkouts of one call
 OUTSIDE = "outside of any call"
@@ -55,9 +56,10 @@ class RunningCall:
     def roots(self) -> list[bytes]:
         return self.trees or [*dict.fromkeys(self.files.values())][:ROOTS_MAX]
 
-    def rank(self, path: bytes, new: FileVersion, *, is_history: bool) -> tuple[int, int]:
+    def rank(self, path: bytes, old: FileVersion, new: FileVersion, *, is_history: bool) -> tuple[int, int]:
         """Return how strong the signs are that this call has made a change; (0, 0) if it cannot have."""
-        if path in self.files or (new.is_directory and any(is_within(file, path) for file in self.files)):
+        is_made = new.is_directory and not old.is_directory
+        if path in self.files or (is_made and any(is_within(file, path) for file in self.files)):
             return 3, not self.trees
         depth = max((len(root) for root in self.trees if is_within(path, root)), default=0)
         if is_history:
@@ -75,9 +77,8 @@ def find_checkout(directory: str, known: set[bytes]) -> bytes:
     """Return the top directory of the checkout that contains a path, or b''. The home directory is never one."""
     home = os.path.realpath(os.path.expanduser("~")) + "/"
     while os.path.isabs(directory) and not home.startswith(directory.rstrip("/") + "/"):
-        if not directory.endswith("/.git") and (
-            os.fsencode(directory) in known or os.path.lexists(f"{directory}/.git")
-        ):
+        is_top = os.fsencode(directory) in known or os.path.lexists(f"{directory}/.git")
+        if is_top and not directory.endswith("/.git"):
             return os.fsencode(directory)
         directory = os.path.dirname(directory)
     return b""
@@ -100,7 +101,7 @@ class ChangeAuthors:
         is_history = b"/.git/" in path + b"/" and (old.is_directory or new.is_directory or not path.endswith(b"/.git"))
         if is_history and new != ABSENT and (b"/objects/" in path or path.endswith(b"/index")):
             return  # no undo takes these back, and they would fill the journal
-        ranks = [(each.rank(path, new, is_history=is_history), each) for each in self.running.values()]
+        ranks = [(each.rank(path, old, new, is_history=is_history), each) for each in self.running.values()]
         (best, _) = highest = max((rank for rank, _ in ranks), default=(0, 0))
         agents = {each.start.agent for rank, each in ranks if best and rank == highest}
         latest = {each.start.agent: each for rank, each in ranks if rank[0] and each.start.agent in agents}
@@ -109,13 +110,14 @@ class ChangeAuthors:
             self._outside = self._outside or self._journal.add_call(self._place[0], "", OUTSIDE, self._place[1], None)
             authors = {self._outside: True}
         self._journal.add_change(path, old, new, authors, is_history=is_history)
-        if (not is_history and (latest or (new == ABSENT and not old.is_directory))) or path.endswith(b"/.git"):
+        is_repository = path.endswith(b"/.git") or (new == ABSENT and HEAD.search(path))
+        if is_repository or (not is_history and (latest or (new == ABSENT and not old.is_directory))):
             for call in authors:
                 self._journal.update_call(call, is_listed=True)
 
     def confirm(self, call: RunningCall, since_s: float) -> None:
         """Make a call that has run the author of its changes, except of those before the Unix time of its start."""
-        paths = {each.id: each.path for each in self._journal.list_changes([call.id])}
+        paths = {each.id: each.path for each in self._journal.list_changes([call.id], with_undone=True)}
         changed = set(paths.values())
         for change, path in paths.items():
             if since_s and _is_older(path, since_s, changed):

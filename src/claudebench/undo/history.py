@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import re
-import stat
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -17,16 +16,16 @@ from dulwich.objects import ObjectID
 from dulwich.repo import Repo
 
 from claudebench.machine.repository import read_start
-from claudebench.undo.journal import ABSENT, UNSAVED, FileVersion
+from claudebench.undo.journal import ABSENT, UNSAVED, FileVersion, SavedChange
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from claudebench.undo.journal import Journal, SavedChange
+    from claudebench.undo.journal import Journal
 
-MODE = stat.S_IFREG | 0o644
 PACKED_BYTES_MAX = 10_000_000
-_REFERENCE_FILE = re.compile(rb"(.*/\.git)/(packed-refs|logs/refs/stash|refs/(?:heads|tags)/.*)", re.DOTALL)
+HEAD = re.compile(rb"/\.git/((worktrees|modules)/(?!.*/(logs|refs)/).*/)?HEAD$")  # each git directory has one
+_REFERENCE_FILE = re.compile(rb"(.*/\.git)/(packed-refs|refs/(?:heads|tags)/.*)", re.DOTALL)
 _PACKED = re.compile(rb"^([0-9a-f]+) (refs/(?:heads|tags)/(?!.*\.\.)\S+)$", re.MULTILINE)
 _LOG_LINE = re.compile(rb"^([0-9a-f]+) ([0-9a-f]+) .*> (\d+) \S+\t?(.*)\n", re.MULTILINE)
 
@@ -41,34 +40,31 @@ class LostReference(NamedTuple):
     files: dict[bytes, bytes]
 
 
-class HeadMove(NamedTuple):
-    """A call has moved HEAD from a commit. With `replaces_files`, it was more than a commit or a reset."""
-
-    commit: bytes
-    replaces_files: bool
-
-
 def find_lost_references(journal: Journal, changes: list[SavedChange]) -> Iterator[LostReference]:
-    """Return what the changes of one call, newest first, have removed and is still missing."""
-    before: dict[bytes, dict[bytes, bytes]] = {}  # by git directory and file
+    """Return what some changes, newest first, have removed and is still missing."""
+    before: dict[tuple[int, bytes], dict[bytes, bytes]] = {}  # by call, git directory and file
+    dropped: dict[bytes, dict[bytes, re.Match[bytes]]] = {}  # lines of stashes, by git directory and commit
     for change in changes:
-        if (found := _REFERENCE_FILE.fullmatch(change.path)) and not change.old.is_directory:
-            before.setdefault(found[1], {})[found[2]] = journal.read(change.old) or b""
-    for git, files in before.items():
+        if change.path.endswith(b"/.git/logs/refs/stash"):
+            old, new = (_list_stashes(journal.read(each)) for each in (change.old, change.new))
+            lines = dropped.setdefault(change.path.removesuffix(b"/logs/refs/stash"), {})
+            lines |= {commit: line for commit, line in old.items() if commit not in new}
+        elif (found := _REFERENCE_FILE.fullmatch(change.path)) and not change.old.is_directory:
+            before.setdefault((change.call, found[1]), {})[found[2]] = journal.read(change.old) or b""
+    for git, lines in dropped.items():
+        now = _list_stashes(_read(git + b"/logs/refs/stash"))
+        if (lost := [line for commit, line in lines.items() if commit not in now]) and os.path.exists(git + b"/HEAD"):
+            log = sorted([*now.values(), *lost], key=lambda line: int(line[3]))
+            files = {b"logs/refs/stash": b"".join(line[0] for line in log), b"refs/stash": log[-1][2] + b"\n"}
+            note = "brings back: " + b"; ".join(line[4][:200] for line in lost)[:1000].decode(errors="replace")
+            yield from (LostReference(git, "stash", note, line[2], files) for line in lost)
+    for (call, git), files in before.items():
         if os.path.exists(git + b"/HEAD"):
-            after = next((journal.read(each.new) for each in changes if each.path == git + b"/logs/refs/stash"), b"")
-            yield from _find_stashes(git, files.pop(b"logs/refs/stash", b""), after or b"")
-            yield from _find_branches(git, files, f"c-{changes[0].call}")
+            yield from _find_branches(git, files, f"c-{call}")
 
 
-def _find_stashes(git: bytes, before: bytes, after: bytes) -> Iterator[LostReference]:
-    now = _read(git + b"/logs/refs/stash")
-    kept = {line[2] for line in _LOG_LINE.finditer(now + after)}
-    lost = [line for line in _LOG_LINE.finditer(before) if line[2] not in kept]
-    lines = sorted([*_LOG_LINE.finditer(now), *lost], key=lambda line: int(line[3]))
-    for line in lost:
-        files = {b"logs/refs/stash": b"".join(each[0] for each in lines), b"refs/stash": lines[-1][2] + b"\n"}
-        yield LostReference(git, "stash", f"brings back: {line[4][:200].decode(errors='replace')}", line[2], files)
+def _list_stashes(log: bytes | None) -> dict[bytes, re.Match[bytes]]:
+    return {line[2]: line for line in _LOG_LINE.finditer(log or b"")}
 
 
 def _find_branches(git: bytes, files: dict[bytes, bytes], call: str) -> Iterator[LostReference]:
@@ -86,32 +82,32 @@ def _find_branches(git: bytes, files: dict[bytes, bytes], call: str) -> Iterator
             yield LostReference(git, shown, f"{note} ({commit[:7].decode()})", commit, {kept_as: commit + b"\n"})
 
 
-def find_head_move(journal: Journal, changes: list[SavedChange], root: bytes) -> HeadMove | None:
-    """Return how the changes of one call, newest first, have moved HEAD of a checkout, according to its log."""
+def find_left_commit(journal: Journal, changes: list[SavedChange], root: bytes, *unless: bytes) -> bytes:
+    """Return the commit that HEAD has left in one call, or b''. `unless` are commands in its log that do not count."""
     _, is_worktree, named = _read(root + b"/.git").strip().partition(b"gitdir: ")
     log = os.path.realpath(os.path.join(root, named if is_worktree else b".git", b"logs/HEAD"))
     if not (own := [each for each in changes if each.path == log]):
-        return None
+        return b""
     added = (journal.read(own[0].new) or b"").removeprefix(journal.read(own[-1].old) or b"")
     moves = [line for line in _LOG_LINE.finditer(added) if line[1] != line[2] and line[1].strip(b"0")]
-    replaces_files = any(not line[4].startswith((b"commit", b"reset")) for line in moves)
-    return HeadMove(moves[0][1], replaces_files) if moves else None
+    return moves[0][1] if any(not line[4].startswith(unless) for line in moves) else b""
 
 
-def find_deleted_objects(
-    journal: Journal, changes: list[SavedChange], lost: list[LostReference]
-) -> Iterator[tuple[bytes, FileVersion]]:
-    """Return the object files that were deleted in a call or since, if HEAD or a lost commit is missing."""
+def find_lost_objects(journal: Journal, changes: list[SavedChange], lost: list[LostReference]) -> Iterator[SavedChange]:
+    """Return the deletions of object files in some calls or since, if HEAD or a lost commit is missing."""
     deleted = (each.path.partition(b"/.git/objects/") for each in changes if each.new == ABSENT)
-    query = "SELECT path, old_mode, old_content FROM changes WHERE id >= ? AND path BETWEEN ? AND ? AND new_mode = 0"
+    query = """SELECT id, path, old_mode, old_content, undone_by FROM changes
+        WHERE id >= ? AND path BETWEEN ? AND ? AND new_mode = 0"""
     for git in {each.git for each in lost} | {root + b"/.git" for root, found, _ in deleted if found}:
+        rows = journal.run(query, (changes[-1].id, git + b"/objects/", git + b"/objects/\xff")).fetchall()
+        is_begun = any(undone_by for *_, undone_by in rows)  # a commit may be back, but not yet its files
         with suppress(Exception), Repo(os.fsdecode(git), bare=True) as repository:  # a damaged one raises any error
             commits = (*(ObjectID(each.commit) for each in lost if each.git == git), repository.head())
-            if all(each in repository.object_store for each in commits):
+            if not is_begun and all(each in repository.object_store for each in commits):
                 continue
-        for path, *old in journal.run(query, (changes[-1].id, git + b"/objects/", git + b"/objects/\xff")).fetchall():
-            if old[1] != UNSAVED and os.path.exists(git + b"/HEAD") and not os.path.lexists(path):
-                yield path, FileVersion(*old)
+        for id_, path, mode, content, _ in rows:
+            if content != UNSAVED and os.path.exists(git + b"/HEAD") and not os.path.lexists(path):
+                yield SavedChange(id_, 0, path, FileVersion(mode, content), ABSENT, is_history=True, is_unclear=False)
 
 
 def _contains(git: bytes, commit: bytes | None, ancestor: bytes) -> bool:

@@ -45,7 +45,7 @@ def describe_loss(journal: Journal, call: RunningCall, changes: list[SavedChange
     """Return what the changes of a call, newest first, have destroyed, or ''."""
     root, lost = call.roots[0], dict[bytes, int]()
     is_gone = any(each.path == root + b"/.git" and each.new == ABSENT for each in changes)
-    if is_gone or any(history.find_deleted_objects(journal, changes, [])):
+    if is_gone or any(history.find_lost_objects(journal, changes, [])):
         return "the repository"
     if any(each.path.endswith(b"/refs/stash") and each.new != ABSENT for each in changes):
         return ""  # git has the work
@@ -66,7 +66,7 @@ def _count_lost_lines(
     moved = {each.new.content for each in changes}
     suspects = [each for each in files if each.old.content not in moved and (each.old.is_copied or each.old.is_linked)]
     remaining = {line for each in files[:FILES_MAX] if suspects for line in _split(journal.read(each.new))}
-    move, lost = history.find_head_move(journal, changes, root), {}
+    commit, lost = history.find_left_commit(journal, changes, root) or b"HEAD", {}
     discards_all = any(os.fsencode(glob.removesuffix("/*")) == root for glob, _ in call.start.discarded)
     for each in suspects[:FILES_MAX]:
         is_named = each.path in call.files or any(is_within(each.path, path) for path in call.discarded)
@@ -78,7 +78,7 @@ def _count_lost_lines(
         is_in_git = not discards_all and each.old.is_copied and each.old.content.hex().encode() in commits.repository
         if origin == ABSENT or is_in_git or find_checkout(os.path.dirname(os.fsdecode(each.path)), set()) != root:
             continue
-        committed = commits.read(os.fsdecode(each.path[len(root) + 1 :]), move.commit if move else b"HEAD")
+        committed = commits.read(os.fsdecode(each.path[len(root) + 1 :]), commit)
         data, is_precious = journal.read(each.old), _PRECIOUS.search(each.path)
         work = _split(data) - _split(committed)
         if each.path in call.files or each.path in call.discarded:

@@ -1,7 +1,8 @@
 """Works out what an undo does with each file. It changes nothing in the checkout.
 
 The changes of a file are taken back newest first. What others have changed since is kept by a three-way merge. If
-that is not possible, or the present content could not be saved, the file is left alone.
+that is not possible, or the present content could not be saved, the file is left alone. So are the files that depend
+on it: its directory, the other files of its database, and a file to which its content was moved.
 """
 
 from __future__ import annotations
@@ -17,26 +18,30 @@ from typing import TYPE_CHECKING
 
 from claudebench.machine.commits import CommittedFiles
 from claudebench.undo import history
-from claudebench.undo.journal import ABSENT, EXCLUDED, FORGOTTEN, UNSAVED, FileVersion, is_within
-from claudebench.undo.scanner import IGNORED
+from claudebench.undo.journal import ABSENT, EXCLUDED, FORGOTTEN, LISTED, UNSAVED, FileVersion, is_within
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from claudebench.undo.journal import Journal, SavedChange
     from claudebench.undo.model import Action, UndoSelection
+    from claudebench.undo.scanner import Scanner
 
 MERGE_WITHIN_S = 10
+MOVED_LINES_MIN = 5  # fewer can be in two files by chance
 WRITES = ("restore", "remove", "merge", "history")
 _NOT_SAVED = {
     EXCLUDED: "is never saved; install or build it again",
     FORGOTTEN: "was erased by `undo forget`",
     UNSAVED: "was not saved",
 }
-_OF_DATABASE = (b"", b"-wal", b"-shm", b"-journal")  # the files of one SQLite database
+_OF_DATABASE = (b"-wal", b"-shm", b"-journal", b"")  # the files of one SQLite database
 _UNDONE_AGENTS = """SELECT DISTINCT agent FROM authors AS own JOIN changes ON undone_by = own.change
     JOIN authors ON authors.change = changes.id JOIN calls ON calls.id = authors.call WHERE own.call = ?"""
+_LATER = "SELECT 1 FROM changes WHERE path = ? AND id > ?"
+_LAST_MODE = f"SELECT old_mode FROM changes WHERE path = ? AND old_mode & {stat.S_IFDIR} ORDER BY id DESC"
 ANYWAY = "to take it back anyway, name it with --only"
+SelectedCalls = dict[int, tuple[str, bytes]]  # the agent and the checkout of each
 
 
 @dataclass(slots=True)
@@ -51,82 +56,73 @@ class FileStep:
     changes: list[SavedChange] = field(default_factory=list)  # that it takes back
     name: str = ""
 
+    @property
+    def writes(self) -> bool:
+        return self.action in WRITES
+
+    def skip(self, reason: str) -> None:
+        self.action, self.note = "skip", reason
+
 
 class UndoPlanner:
-    """`calls` has the agent and the checkout of each selected call."""
+    """`only` has the paths that the person names."""
 
-    def __init__(self, journal: Journal, calls: dict[int, tuple[str, bytes]], selection: UndoSelection) -> None:
-        self._journal, self._calls, self._leased = journal, calls, selection.leased
-        self._only = [
-            os.path.normpath(os.path.join(root, os.fsencode(path)))
-            for path in selection.only
-            for root in {root for _, root in calls.values()}
-        ]
+    def __init__(self, journal: Journal, scanner: Scanner, calls: SelectedCalls, selection: UndoSelection) -> None:
+        self._journal, self._scanner, self._calls, self._leased = journal, scanner, calls, selection.leased
+        self._steps: dict[bytes, FileStep] = {}
+        roots = {root for _, root in calls.values()}
+        named = {os.path.normpath(os.path.join(root, os.fsencode(path))) for path in selection.only for root in roots}
+        self.only = {file for path in named for file in _name_database_files(path)}
         self.agents = {agent for agent, _ in calls.values()} - {""}
         for call in calls:  # if it is an undo, it has taken back the work of these
             self.agents |= {agent for (agent,) in journal.run(_UNDONE_AGENTS, (call,)) if agent}
         self._sessions = {agent.partition(".")[0] for agent in self.agents}
 
     def plan(self) -> list[FileStep]:
-        by_call: dict[int, list[SavedChange]] = {}
-        for change in self._journal.list_changes(self._calls):
-            by_call.setdefault(change.call, []).append(change)
+        changes = self._journal.list_changes(self._calls)
+        kept = {each.path: "somebody else may have changed it" for each in changes if each.is_unclear}
+        for call, (_, root) in self._calls.items():
+            kept |= self._find_kept(self._journal.list_changes([call]), root)
+        for path, own in sorted(self._select(changes).items(), reverse=True):  # entries before their directory
+            if step := self._plan_file(path, own, kept.get(path, "")):
+                self._steps[path] = step
+        for step in self._plan_history(changes) if not self.only else ():
+            self._steps.setdefault(step.path, step)
+        writes = None
+        while writes != (writes := [step for step in self._steps.values() if step.writes]):  # a skip can cause others
+            self._keep_databases_whole(writes)
+            self._keep_moved_files(writes)
+            self._keep_directories(writes)
+        return [*self._steps.values()]
+
+    def _select(self, changes: list[SavedChange]) -> dict[bytes, list[SavedChange]]:
+        """Git's own files count if a call has deleted their whole directory, or the person names them."""
+        heads = [each.path for each in changes if history.HEAD.search(each.path) and each.new == ABSENT]
+        of_git = [os.path.dirname(path) for path in heads if not os.path.lexists(path)]
+        of_git += [path for path in self.only if b"/.git/" in path]
         by_path: dict[bytes, list[SavedChange]] = {}
-        kept: dict[bytes, str] = {}
-        for call, changes in by_call.items():
-            kept |= self._find_kept(call, changes)
-            for change in self._select(changes):
-                by_path.setdefault(change.path, []).append(change)
-        steps: dict[bytes, FileStep] = {}
-        for path in sorted(by_path, reverse=True):  # entries before their directory
-            step = self._plan_file(path, sorted(by_path[path], reverse=True), kept.get(path, ""))
-            if step and not (step.now.is_directory and step.action == "remove" and not _is_emptied(path, steps)):
-                steps[path] = step
-        self._keep_databases_whole(steps)
-        for changes in by_call.values() if not self._only else ():
-            steps |= {step.path: step for step in self._plan_history(changes) if step.path not in steps}
-        return [*steps.values()]
-
-    def _select(self, changes: list[SavedChange]) -> Iterator[SavedChange]:
-        """Git's own files count if the call has deleted their whole directory, or the person names them."""
-        gone = [
-            os.path.dirname(each.path)
-            for each in changes
-            if each.path.endswith(b"/HEAD") and each.new == ABSENT == self._journal.get(each.path)[1]
-            if b"/logs/" not in each.path and b"/refs/" not in each.path
-        ]
         for each in changes:
-            named = [path for path in self._only if is_within(each.path, path)]
-            is_above = (
-                each.old.is_directory and each.new == ABSENT and any(is_within(path, each.path) for path in self._only)
-            )
-            is_gone = any(is_within(each.path, path) or is_within(path, each.path) for path in gone)
-            if not each.is_history or is_gone or any(b"/.git/" in path for path in named):
-                yield from [each] if named or is_above or not self._only else []
+            is_named = not self.only or any(is_within(each.path, path) for path in self.only)
+            if is_named and (not each.is_history or any(is_within(each.path, path) for path in of_git)):
+                by_path.setdefault(each.path, []).append(each)
+        return by_path
 
-    def _find_kept(self, call: int, changes: list[SavedChange]) -> dict[bytes, str]:
-        """Return the files of a call that stay unless the person names them, each with the reason."""
-        if self._only:
-            return {}
-        files, root = [each for each in changes if not each.is_history], self._calls[call][1]
-        kept = {each.path: f"somebody else may have changed it; {ANYWAY}" for each in files if each.is_unclear}
+    def _find_kept(self, changes: list[SavedChange], root: bytes) -> dict[bytes, str]:
+        """Return the files of one call that stay unless the person names them, each with the reason."""
+        files, kept = [each for each in changes if not each.is_history], {}
         if lost := next((each for each in files if each.new == ABSENT and each.old.content in _NOT_SAVED), None):
-            reason = f"may be {_show(os.path.basename(lost.path))} under another name; {ANYWAY}"
-            kept |= {each.path: reason for each in files if each.old == ABSENT}
-        move = history.find_head_move(self._journal, changes, root)
-        if move and move.replaces_files:
-            reason = f"git changed it when c-{call} left commit {move.commit[:7].decode()}; {ANYWAY}"
+            kept = {each.path: f"may be {_show(lost.path)} under another name" for each in files if each.old == ABSENT}
+        if commit := history.find_left_commit(self._journal, changes, root, b"commit", b"reset"):
+            reason = f"git changed it when c-{changes[0].call} left commit {commit[:7].decode()}"
             with suppress(Exception), CommittedFiles(os.fsdecode(root)) as commits:  # a damaged one raises any error
                 for each in files:
-                    blob = commits.find_blob(os.fsdecode(each.path[len(root) + 1 :]), move.commit)
+                    blob = commits.find_blob(os.fsdecode(each.path[len(root) + 1 :]), commit)
                     if blob == each.old.content.hex() or (blob and not each.old.is_copied):
                         kept[each.path] = reason
         return kept
 
     def _plan_file(self, path: bytes, changes: list[SavedChange], kept: str) -> FileStep | None:
-        now = self._journal.get(path)[1]
-        if now == ABSENT and os.path.lexists(path):  # where no scan looks
-            now = FileVersion(stat.S_IFREG, UNSAVED)
+        now = self._find_present(path)
         step = FileStep("restore", path, now, now, changes=changes)
         for new, old in _join(changes):
             if problem := self._check(old, step):
@@ -134,23 +130,34 @@ class UndoPlanner:
                 return step
             target = self._take_back(new, step.target, old)
             if target is None:
-                step.action, step.note = "skip", self._describe_conflict(step)
+                step.skip(self._describe_conflict(step))
                 return step
             if target != old:
                 author = self._journal.find_last_author(path, self._calls)
-                step.action, step.note = "merge", f"keeps the later change by {author or 'you'}"
+                step.action = "merge"
+                step.note = f"keeps the later change by {author}" if author else "keeps your later change"
                 self.agents |= {author} - {""}
             step.target = target
         if step.target == now:
             return None
+        step.action, step.note = "remove" if step.target == ABSENT else step.action, kept or step.note
         holder = self._leased.get(os.fsdecode(path))
         if holder and holder not in self._sessions:
-            kept = f"{holder} is changing it; repeat the undo when it has finished"
-        if kept or now.content in _NOT_SAVED:
-            step.action, step.note = "skip", kept or "its present content is not saved, so it would be lost"
-        elif step.target == ABSENT:
-            step.action, step.note = "remove", ""
+            step.skip(f"{holder} is changing it; repeat the undo when it has finished")
+        elif kept and not self.only:
+            step.skip(f"{kept}; {ANYWAY}")
+        elif now.content in _NOT_SAVED:
+            step.skip("its present content is not saved, so it would be lost")
         return step
+
+    def _find_present(self, path: bytes) -> FileVersion:
+        """Return the version of a path. It counts as not saved where no scan looks, or if it has changed just now."""
+        if not is_real_directory(os.path.dirname(path)):
+            return ABSENT
+        with suppress(OSError):
+            if self._scanner.is_unchanged(path, seen := self._journal.get(path)[1]):
+                return seen
+        return FileVersion(stat.S_IFREG, UNSAVED)
 
     def _check(self, old: FileVersion, step: FileStep) -> str:
         """Return why a former version cannot come back, or ''."""
@@ -168,10 +175,10 @@ class UndoPlanner:
 
     def _take_back(self, new: FileVersion, now: FileVersion, old: FileVersion) -> FileVersion | None:
         """Return `now` without the change from `old` to `new`, or None for a conflict."""
-        if now in (new, old):
-            return old
+        if now in (new, old) or (now == ABSENT and new.is_directory != old.is_directory):
+            return old  # the latter also finishes an undo that was killed while it replaced a directory
         if not stat.S_IFMT(new.mode) == stat.S_IFMT(now.mode) == stat.S_IFMT(old.mode):
-            return now if now.is_directory and (old.is_directory or new.is_directory) else None
+            return now if now.is_directory and (old.is_directory or old == ABSENT) else None
         mode = old.mode if now.mode == new.mode else now.mode
         if now.is_directory or old.content in (new.content, now.content):
             return FileVersion(mode, now.content)
@@ -196,34 +203,60 @@ class UndoPlanner:
 
     def _describe_conflict(self, step: FileStep) -> str:
         author = self._journal.find_last_author(step.path, self._calls) or "you"
-        if step.now == ABSENT:
-            return f"{author} deleted it later"
-        if step.changes[0].new == ABSENT:
-            return f"{author} created it again"
-        is_text = all(each.is_copied for each in (step.now, step.changes[-1].old)) and b"\0" not in (
-            self._journal.read(step.now) or b""
-        )
+        if ABSENT in (step.now, step.changes[0].new):
+            return f"{author} {'deleted it later' if step.now == ABSENT else 'created it again'}"
+        is_text = step.changes[-1].old.is_copied and b"\0" not in (self._journal.read(step.now) or b"\0")
         return f"{author} changed {'the same lines' if is_text else 'it later'}"
 
-    def _keep_databases_whole(self, steps: dict[bytes, FileStep]) -> None:
+    def _keep_databases_whole(self, writes: list[FileStep]) -> None:
         """A database beside the write-ahead log of another version would be damaged."""
-        for path in list(steps):
-            base = next(path.removesuffix(end) for end in reversed(_OF_DATABASE) if path.endswith(end))
-            own = [steps[base + end] for end in _OF_DATABASE if base + end in steps]
-            has_other_log = base + b"-wal" not in steps and os.path.lexists(base + b"-wal")
-            if has_other_log or any(each.action not in WRITES for each in own):
-                for each in (each for each in own if each.action in WRITES):
-                    each.action, each.note = "skip", "the other files of this database have changed, or it is open"
+        for step in writes:
+            for path in _name_database_files(step.path) if step.changes else ():
+                has_changed = os.path.isfile(path) and self._journal.read_value(_LATER, path, step.changes[0].id)
+                if not self._steps[path].writes if path in self._steps else has_changed:
+                    step.skip("the other files of this database have changed, or it is open")
+
+    def _keep_moved_files(self, writes: list[FileStep]) -> None:
+        """If content cannot go back to its former file, the file that has it now has the only copy."""
+        staying, moved = [change for step in self._steps.values() if not step.writes for change in step.changes], []
+        for change in staying if writes else ():
+            old = self._read_lines(change.old)
+            if len(lines := old - self._read_lines(change.new)) >= min(len(old), MOVED_LINES_MIN):
+                moved.append((change.path, lines))
+        for step in (each for each in writes if moved and each.now != ABSENT):
+            dropped = self._read_lines(step.now) - self._read_lines(step.target)
+            if path := next((path for path, lines in moved if len(lines & dropped) > len(lines) / 2), None):
+                step.skip(f"has content of {_show(path)}, which cannot go back; {ANYWAY}")
+
+    def _read_lines(self, version: FileVersion) -> set[bytes]:
+        return {version.content} if version.is_linked else set((self._journal.read(version) or b"").splitlines())
+
+    def _keep_directories(self, writes: list[FileStep]) -> None:
+        """Each file needs its directory, and a directory stays while anything is in it."""
+        needed = {os.path.dirname(step.path) for step in writes if step.target != ABSENT}
+        for path in needed - self._steps.keys():
+            if not is_real_directory(path) and self._find_present(path) == ABSENT:
+                target = FileVersion(self._journal.read_value(_LAST_MODE, path) or stat.S_IFDIR | 0o755, LISTED)
+                self._steps[path] = FileStep("restore", path, ABSENT, target, name="-" * (b"/.git/" in path))
+        for step in writes:
+            parent = self._steps.get(directory := os.path.dirname(step.path))
+            if not (is_real_directory(directory) or (parent and parent.writes and parent.target.is_directory)):
+                step.skip(f"its directory {_show(directory)} was replaced or deleted later")
+            if step.now.is_directory and not step.target.is_directory:
+                names = self._journal.list_signatures(step.path)
+                entries = [self._steps.get(b"%b/%b" % (step.path, name)) for name in names]
+                if step.path in needed or not all(each and each.action == "remove" for each in entries):
+                    step.skip("has other files now")
 
     def _plan_history(self, changes: list[SavedChange]) -> Iterator[FileStep]:
         lost = list(history.find_lost_references(self._journal, changes))
         for reference in lost:
             for at, (name, data) in enumerate(reference.files.items()):
-                path, target = b"%b/%b" % (reference.git, name), FileVersion(history.MODE, self._journal.save(data))
-                shown = "-" if at else reference.name
-                yield FileStep("history", path, self._journal.get(path)[1], target, reference.note, name=shown)
-        for path, version in history.find_deleted_objects(self._journal, changes, lost):
-            yield FileStep("restore", path, ABSENT, version)
+                path, shown = b"%b/%b" % (reference.git, name), "-" if at else reference.name
+                target = FileVersion(stat.S_IFREG | 0o644, self._journal.save(data))
+                yield FileStep("history", path, self._find_present(path), target, reference.note, name=shown)
+        for change in history.find_lost_objects(self._journal, changes, lost):
+            yield FileStep("restore", change.path, ABSENT, change.old, changes=[change])
 
 
 def _join(changes: list[SavedChange]) -> list[tuple[FileVersion, FileVersion]]:
@@ -235,12 +268,15 @@ def _join(changes: list[SavedChange]) -> list[tuple[FileVersion, FileVersion]]:
     return [(new, old) for new, old in joined if new != old or old.content in _NOT_SAVED]
 
 
-def _is_emptied(directory: bytes, steps: dict[bytes, FileStep]) -> bool:
-    with suppress(OSError):
-        entries = (steps.get(b"%b/%b" % (directory, name)) for name in os.listdir(directory) if name not in IGNORED)
-        return all(each and each.action == "remove" for each in entries)
-    return False
+def is_real_directory(path: bytes) -> bool:
+    """Return whether a path is a directory, and no part of it is a symbolic link."""
+    return os.path.isdir(path) and os.path.realpath(path) == path
+
+
+def _name_database_files(path: bytes) -> list[bytes]:
+    database = next(path.removesuffix(end) for end in _OF_DATABASE if path.endswith(end))
+    return [database + end for end in _OF_DATABASE]
 
 
 def _show(path: bytes) -> str:
-    return path.decode(errors="replace")
+    return os.path.basename(path).decode(errors="replace")

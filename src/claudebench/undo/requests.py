@@ -19,7 +19,7 @@ from claudebench.undo import history, model, restore
 from claudebench.undo.authors import ChangeAuthors, RunningCall
 from claudebench.undo.journal import ABSENT, is_within
 from claudebench.undo.losses import describe_loss
-from claudebench.undo.plan import WRITES, UndoPlanner
+from claudebench.undo.plan import WRITES, SelectedCalls, UndoPlanner
 from claudebench.undo.scanner import Scanner
 
 if TYPE_CHECKING:
@@ -33,8 +33,8 @@ TOO_SLOW = f"the checkout was not scanned within {model.WAIT_S:g} seconds"
 DISK_FULL = "the disk of the snapshots is nearly full"
 EXCLUDE = "put a file CACHEDIR.TAG into directories that need no undo"
 LATE_CALLS_MIN = 30  # fewer are usual during the first snapshot
-_CALL_ID = re.compile(r"c-(\d{1,15})")
-_OF_TARGET = """(id = :id OR :workspace IN (workspace, '')
+_NO_NEWLINE = "\n\\ No newline at end of file\n"
+_OF_TARGET = """('c-' || id = :target OR :workspace IN (workspace, '')
     AND (:target IN ('', task, agent) OR agent BETWEEN :target || '.' AND :target || '.~'))"""
 _COUNTS = """SELECT count(*) FILTER (WHERE old_mode = 0), count(*) FILTER (WHERE old_mode AND new_mode),
     count(*) FILTER (WHERE new_mode = 0), count(undone_by)"""
@@ -105,12 +105,12 @@ class UndoRequests:
         self._journal.update_call(call.id, running=None)
         if due := [root for root in call.trees if self._scanner.watcher.is_due(root)]:
             self.background.append(self._scanner.scan(due, is_full=True))
-        if not (changes := self._journal.list_changes([call.id])):
+        if not (changes := self._journal.list_changes([call.id], with_undone=True)):
             self._journal.run("DELETE FROM calls WHERE id = ? AND not_saved = ''", (call.id,))
             self._journal.update_call(call.id, is_listed=has_run)
             return None
         lost = list(history.find_lost_references(self._journal, changes))
-        objects = ["objects"] if any(history.find_deleted_objects(self._journal, changes, lost)) else []
+        objects = ["objects"] if any(history.find_lost_objects(self._journal, changes, lost)) else []
         if names := dict.fromkeys([each.name for each in lost] + objects):
             self._journal.update_call(call.id, history=", ".join(names)[:200], is_listed=True)
         if not self._journal.read_value("SELECT is_listed FROM calls WHERE id = ?", call.id):
@@ -143,7 +143,7 @@ class UndoRequests:
             yield from takewhile(lambda _: monotonic() < until_s, self._scan_for(call))
         columns = "id, began_s, roots, workspace, agent, task, summary, history, not_saved"
         query = f"SELECT {columns} FROM calls WHERE is_listed AND {_OF_TARGET} ORDER BY id DESC LIMIT {limit:d}"
-        rows = self._journal.run(query, _name_target(workspace, target)).fetchall()
+        rows = self._journal.run(query, {"workspace": workspace, "target": target}).fetchall()
         return model.SavedCalls([self._describe_call(*row) for row in rows])
 
     def undo(self, selection: model.UndoSelection, fingerprint: str = "") -> Generator[None, None, model.UndoPlan]:
@@ -152,12 +152,12 @@ class UndoRequests:
         changed = {each.path for each in self._journal.list_changes(calls, with_undone=True)}
         if not (calls := {call: own for call, own in calls.items() if own[1] in changed or os.path.isdir(own[1])}):
             raise Conflict("the checkout is gone; to revert a task that has landed, use `claudebench review reject`")
-        planner = UndoPlanner(self._journal, calls, selection)
+        planner = UndoPlanner(self._journal, self._scanner, calls, selection)
         steps, undo_id = planner.plan(), ""
         found = restore.fingerprint(steps)
         if fingerprint and fingerprint != found:
             raise Conflict("the files have changed since the preview, so nothing was undone; repeat the command")
-        if fingerprint and any(step.action in WRITES for step in steps):
+        if fingerprint and any(step.writes for step in steps):
             call = self._journal.add_call(workspace, "", f"undo {selection.target}", roots, b"")
             restore.carry_out(self._journal, self._scanner, call, steps)
             undo_id = f"c-{call}"
@@ -175,7 +175,7 @@ class UndoRequests:
 
     def diff(self, selection: model.UndoSelection) -> Generator[None, None, model.UndoDiff]:
         calls, _, roots = yield from self._select(selection)
-        only, text = [os.path.normpath(os.path.join(roots[0], os.fsencode(each))) for each in selection.only], ""
+        only, text = UndoPlanner(self._journal, self._scanner, calls, selection).only, ""
         for change in reversed(self._journal.list_changes(calls, with_undone=True)):
             is_named = not only or any(is_within(change.path, each) for each in only)
             if is_named and not (change.is_history or change.old.is_directory or change.new.is_directory):
@@ -222,12 +222,11 @@ class UndoRequests:
             self._scanner.scan_file(root, path)
             yield
 
-    def _select(
-        self, selection: model.UndoSelection
-    ) -> Generator[None, None, tuple[dict[int, tuple[str, bytes]], str, list[bytes]]]:
+    def _select(self, selection: model.UndoSelection) -> Generator[None, None, tuple[SelectedCalls, str, list[bytes]]]:
         """Scan the checkouts of a target. Return its calls with agent and checkout, its workspace, and its roots."""
-        query = f"SELECT id, agent, roots, workspace FROM calls WHERE {_OF_TARGET} ORDER BY id DESC"
-        if not (rows := self._journal.run(query, _name_target(selection.workspace, selection.target)).fetchall()):
+        shown = "TRUE" if selection.only else "(is_listed OR running NOT NULL)"  # others changed only git's own files
+        query = f"SELECT id, agent, roots, workspace FROM calls WHERE {shown} AND {_OF_TARGET} ORDER BY id DESC"
+        if not (rows := self._journal.run(query, msgspec.structs.asdict(selection)).fetchall()):
             raise NotFound(f"no changes of {selection.target} are saved; `claudebench undo` lists the latest")
         roots = [*dict.fromkeys(root for row in rows for root in row[2].split(b"\0"))]
         yield from self._scan(rows[0][3], roots)
@@ -252,23 +251,11 @@ class UndoRequests:
     def _compare(self, name: str, call: int, *versions: FileVersion) -> str:
         (old, new), texts = versions, [b"" if each == ABSENT else self._journal.read(each) for each in versions]
         head = f"diff c-{call} {name}\n"
-        head += (
-            f"old mode {old.mode:o}\nnew mode {new.mode:o}\n" if old.mode and new.mode and old.mode != new.mode else ""
-        )
+        if old.mode and new.mode and old.mode != new.mode:
+            head += f"old mode {old.mode:o}\nnew mode {new.mode:o}\n"
         if any(text is None or b"\0" in text or text.count(b"\n") > DIFF_LINES_MAX for text in texts):
             return f"{head}The file is binary, large or not saved.\n"
         before, after = (re.findall(r"[^\n]*\n|[^\n]+", (text or b"").decode(errors="replace")) for text in texts)
-        lines = unified_diff(
-            before, after, f"a/{name}" if old.mode else os.devnull, f"b/{name}" if new.mode else os.devnull
-        )
-        return head + "".join(
-            line if line.endswith("\n") else f"{line}\n\\ No newline at end of file\n" for line in lines
-        )
-
-
-def _name_target(workspace: str, target: str) -> dict[str, object]:
-    return {
-        "workspace": workspace,
-        "target": target,
-        "id": int(found[1]) if (found := _CALL_ID.fullmatch(target)) else 0,
-    }
+        names = f"a/{name}" if old.mode else os.devnull, f"b/{name}" if new.mode else os.devnull
+        lines = unified_diff(before, after, *names)
+        return head + "".join(line if line.endswith("\n") else line + _NO_NEWLINE for line in lines)

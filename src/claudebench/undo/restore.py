@@ -13,13 +13,14 @@ import stat
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from claudebench.undo.journal import ABSENT, LISTED
+from claudebench.undo.history import HEAD
+from claudebench.undo.journal import ABSENT, HASH_BYTES
 from claudebench.undo.model import UndoStep
-from claudebench.undo.plan import WRITES
+from claudebench.undo.plan import is_real_directory
 from claudebench.undo.scanner import IGNORED, TEMPORARY
 
 if TYPE_CHECKING:
-    from claudebench.undo.journal import Journal
+    from claudebench.undo.journal import FileVersion, Journal
     from claudebench.undo.plan import FileStep
     from claudebench.undo.scanner import Scanner
 
@@ -28,7 +29,7 @@ ORDER = ("lost", "skip", "merge", "history", "restore", "remove")
 
 
 def fingerprint(steps: list[FileStep]) -> str:
-    written = sorted((step.path, *step.now, *step.target) for step in steps if step.action in WRITES)
+    written = sorted((step.path, *step.now, *step.target) for step in steps if step.writes)
     return hashlib.sha256(repr(written).encode()).hexdigest()[:16]
 
 
@@ -36,12 +37,12 @@ def describe(steps: list[FileStep], root: bytes) -> list[UndoStep]:
     """Return the steps for people. A directory stands for the files in it that share its fate."""
     shown: dict[bytes, UndoStep] = {}
     for step in sorted((each for each in steps if each.name != "-"), key=lambda each: each.path.split(b"/")):
-        is_directory = any(each.is_directory for each in (step.now, *(change.old for change in step.changes)))
+        versions = (step.target, step.now, *(change.old for change in step.changes))
+        is_directory = next((each.is_directory for each in versions if each != ABSENT), False)
         parent = shown.get(os.path.dirname(step.path))
         if not parent or (parent.action, parent.note) != (step.action, step.note) or step.name:
-            name = relative(step.path, root) + "/" * (is_directory or step.target.is_directory)
-            parent = UndoStep(step.action, step.name or name, 0, step.note)
-        parent.files += not is_directory and not step.target.is_directory
+            parent = UndoStep(step.action, step.name or relative(step.path, root) + "/" * is_directory, 0, step.note)
+        parent.files += not is_directory
         shown[step.path] = parent
     unique = {id(each): each for each in shown.values()}.values()
     return sorted(unique, key=lambda each: ORDER.index(each.action))[:STEPS_MAX]
@@ -53,38 +54,43 @@ def relative(path: bytes, root: bytes) -> str:
 
 def carry_out(journal: Journal, scanner: Scanner, call: int, steps: list[FileStep]) -> None:
     """Make the changes of an undo as `call`. A step that fails becomes a `skip` with the reason."""
-    steps = [step for step in steps if step.action in WRITES]
+    steps = [step for step in steps if step.writes]
     for step in steps:
         is_history = b"/.git/" in step.path + b"/" * step.target.is_directory
         change = journal.add_change(step.path, step.now, step.target, {call: True}, is_history=is_history)
         for undone in step.changes:
             journal.run("UPDATE changes SET undone_by = ? WHERE id = ?", (change, undone.id))
     journal.flush()
+    for step in (each for each in steps if each.now.is_directory):
+        with suppress(OSError):  # a directory is writable until `settle`
+            os.chmod(step.path, stat.S_IMODE(step.now.mode) | stat.S_IRWXU)
     removals = sorted((each for each in steps if each.target == ABSENT), key=lambda each: each.path, reverse=True)
-    # While HEAD is missing, a repeated undo still knows that the repository is gone.
-    writes = sorted(
-        (each for each in steps if each.target != ABSENT), key=lambda each: (each.path.endswith(b"/HEAD"), each.path)
-    )
-    for step in (*removals, *writes):
+    # While HEAD or the log of the stashes is not back, a repeated undo still sees what is missing.
+    last = {each.path for each in steps if HEAD.search(each.path) or each.path.endswith(b"/logs/refs/stash")}
+    writes = sorted((each for each in steps if each.target != ABSENT), key=lambda each: (each.path in last, each.path))
+    for step in removals + writes:
         try:
             _write(journal, scanner, step)
         except OSError as error:
-            step.action, step.note = "skip", error.strerror or str(error)
-    for step in reversed(writes):  # a directory may not be writable in the end
-        with suppress(OSError):
-            if step.target.is_directory and step.action in WRITES:
-                os.chmod(step.path, stat.S_IMODE(step.target.mode))
+            step.skip(error.strerror or str(error))
     settle(journal, scanner, call)
 
 
 def settle(journal: Journal, scanner: Scanner, call: int) -> None:
     """End an undo: keep the changes that are on the disk, and let what they have taken back count as undone."""
-    for change in journal.list_changes([call]):
+    for change in sorted(journal.list_changes([call]), key=lambda each: each.path, reverse=True):
+        path, found, directory = change.path, ABSENT, change.new if change.new.is_directory else change.old
         with suppress(OSError):
-            os.unlink(os.path.join(os.path.dirname(change.path), TEMPORARY))
-        with suppress(OSError):
-            if scanner.accept(change.path) == change.old:
-                journal.run("DELETE FROM changes WHERE id = ?", (change.id,))
+            if is_real_directory(os.path.dirname(path)):
+                _unlink(os.path.join(os.path.dirname(path), TEMPORARY))
+                if directory.is_directory and is_real_directory(path):
+                    os.chmod(path, stat.S_IMODE(directory.mode))
+                found = scanner.accept(path)
+        # Of a large file the inode counts, because it can have been written to.
+        if (found.mode, found.content[:HASH_BYTES]) != (change.new.mode, change.new.content[:HASH_BYTES]):
+            journal.run("DELETE FROM changes WHERE id = ?", (change.id,))
+            if found != change.old:  # half a replacement, or the work of somebody else
+                journal.add_change(path, change.old, found, {call: found == ABSENT}, is_history=change.is_history)
     query = "SELECT id FROM changes JOIN authors ON undone_by = change WHERE call = ?"
     journal.run(f"UPDATE changes SET undone_by = NULL WHERE undone_by IN ({query})", (call,))  # an undo was undone
     journal.update_call(call, running=None, is_listed=True)
@@ -93,38 +99,41 @@ def settle(journal: Journal, scanner: Scanner, call: int) -> None:
 
 def _write(journal: Journal, scanner: Scanner, step: FileStep) -> None:
     path, target, directory = step.path, step.target, os.path.dirname(step.path)
-    if os.path.realpath(directory) != directory:
-        raise OSError("a directory above it is a symbolic link now")
-    temporary = os.path.join(directory, TEMPORARY)
-    if target != ABSENT:
-        os.makedirs(directory, exist_ok=True)
-    if target != ABSENT and not target.is_directory:
-        _write_temporary(journal, temporary, step)
+    if not is_real_directory(directory):
+        raise OSError("its directory is gone, or is a symbolic link now")
+    temporary, is_file = os.path.join(directory, TEMPORARY), target != ABSENT and not target.is_directory
+    if is_file:
+        _write_temporary(journal, temporary, target)
     if not scanner.is_unchanged(path, step.now):
         raise OSError("it was changed during the undo")
     if step.now.is_directory and not target.is_directory:
         for name in IGNORED:
             shutil.rmtree(os.path.join(path, name), ignore_errors=True)
+            _unlink(os.path.join(path, name))
         os.rmdir(path)
-    elif step.now != ABSENT and not step.now.is_directory and target.content == LISTED:  # absent, or a directory
+    elif step.now != ABSENT and not step.now.is_directory and not is_file:
         os.unlink(path)
-    if target.is_directory and not step.now.is_directory:
-        os.mkdir(path, stat.S_IMODE(target.mode) | stat.S_IRWXU)
-    elif target != ABSENT and not target.is_directory:
+    if is_file:
+        if stat.S_ISREG(target.mode):  # not before the check, since a hard link shares its mode with the file
+            os.chmod(temporary, stat.S_IMODE(target.mode))
         os.rename(temporary, path)
+    elif target.is_directory and not step.now.is_directory:
+        os.mkdir(path, stat.S_IRWXU)
 
 
-def _write_temporary(journal: Journal, path: bytes, step: FileStep) -> None:
-    with suppress(FileNotFoundError):
-        os.unlink(path)
-    if step.target.is_linked:
-        os.link(journal.find_link(step.target)[0], path)
-    elif (data := journal.read(step.target)) is None:
+def _write_temporary(journal: Journal, path: bytes, version: FileVersion) -> None:
+    _unlink(path)
+    if version.is_linked:
+        os.link(journal.find_link(version)[0], path)
+    elif (data := journal.read(version)) is None:
         raise OSError("its content is not in the snapshots")
-    elif stat.S_ISLNK(step.target.mode):
+    elif stat.S_ISLNK(version.mode):
         os.symlink(data, path)
-        return
     else:
         with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
             file.write(data)
-    os.chmod(path, stat.S_IMODE(step.target.mode))
+
+
+def _unlink(path: bytes) -> None:
+    with suppress(OSError):
+        os.unlink(path)

@@ -93,13 +93,11 @@ class Scanner:
     def accept(self, path: bytes) -> FileVersion:
         """Take the present version of a path as known, without a change, and return it."""
         signature, version = self._journal.get(path)
-        if not (status := _read_status(path)):
-            self._journal.remove_below(path)
-            version = ABSENT
-        elif stat.S_ISDIR(status.st_mode):
+        if (status := _read_status(path)) and stat.S_ISDIR(status.st_mode):
             version = FileVersion(status.st_mode, version.content if version.is_directory else LISTED)
         else:
-            signature, version = self._read(path, status, 1.0)
+            self._journal.remove_below(path)
+            signature, version = self._read(path, status, 1.0) if status else (0, ABSENT)
         self._journal.put(path, signature, version)
         return version
 

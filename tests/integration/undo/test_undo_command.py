@@ -111,6 +111,7 @@ async def test_a_secret_is_forgotten_through_a_link(ada: Developer, shop: Path, 
 
 async def test_an_agent_can_undo_after_approval(ada: Developer, shop: Path, undo: Undo) -> None:
     """The call asks. When it runs, the restored files are not taken for changes of the agent."""
+    await undo(shop)  # in these tests, the first command writes its settings into the checkout
     await ada.execute("rm src/auth.py")
 
     async with ada.calling("Bash", {"command": f"claudebench undo {ada.name} --yes"}) as answer:

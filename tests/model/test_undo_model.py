@@ -1,0 +1,84 @@
+"""Whatever three agents and a person do to a checkout, an undo takes back only what it names, and all it can."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections import Counter
+from typing import TYPE_CHECKING, Any
+
+import pytest
+from tests.model.undo_model import SharedCheckout
+
+from claudebench.undo import watcher
+from claudebench.undo.authors import ChangeAuthors
+from claudebench.undo.journal import Journal
+from claudebench.undo.plan import UndoPlanner
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+UNDOS = 12  # in a run
+CHECKED = {"restore", "remove", "merge", "skip", "undone undos", "edits taken back", "all taken back"}
+_list_changes, _record = Journal.list_changes, ChangeAuthors.record
+FAULTS: dict[str, tuple[type, str, Any]] = {
+    "a merge takes the old version": (UndoPlanner, "_merge", lambda _, *versions: versions[-1].content),
+    "each of two commands counts as the only author": (
+        Journal,
+        "list_changes",
+        lambda *given, **options: [each._replace(is_unclear=False) for each in _list_changes(*given, **options)],
+    ),
+    "a change of the mode is not recorded": (
+        ChangeAuthors,
+        "record",
+        lambda self, path, old, new: (
+            (old.mode and new.mode and old.content == new.content) or _record(self, path, old, new)
+        ),
+    ),
+    "a renamed file is removed although it cannot get its name back": (UndoPlanner, "_keep_moved_files", lambda *_: 0),
+}
+
+
+@pytest.fixture(params=["inotify", "scan"])
+def _watching(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    if request.param == "scan":
+        monkeypatch.setattr(watcher, "LOCAL", frozenset())
+
+
+def run_seeds(folder: Path, seeds: range) -> Counter[str]:
+    """Make one run for each seed, and return what they have seen."""
+    seen: Counter[str] = Counter()
+    for seed in seeds:
+        checkout = SharedCheckout(folder / str(seed), seed)
+        try:
+            checkout.run(UNDOS)
+        except AssertionError as error:
+            error.add_note("\n".join((f"seed {seed}", *checkout.log)))
+            raise
+        finally:
+            checkout.snapshots.close()
+        seen += checkout.seen
+        shutil.rmtree(folder / str(seed))
+    return seen
+
+
+@pytest.mark.usefixtures("_watching")
+def test_random_undos_lose_nothing(tmp_path: Path) -> None:
+    """The changes of others stay, the preview is what happens, and the undo of an undo gives the former tree."""
+    assert run_seeds(tmp_path, range(4)).keys() >= CHECKED
+
+
+@pytest.mark.soak
+@pytest.mark.usefixtures("_watching")
+def test_many_random_undos_lose_nothing(tmp_path: Path) -> None:
+    """The same is true in many more runs."""
+    run_seeds(tmp_path, range(100, 100 + 100 * int(os.environ.get("SOAK_RUNS", "10"))))
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("fault", FAULTS)
+def test_the_model_finds_a_planted_fault(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fault: str) -> None:
+    """Each fault breaks a check."""
+    monkeypatch.setattr(*FAULTS[fault])
+    with pytest.raises(AssertionError):
+        run_seeds(tmp_path, range(300))

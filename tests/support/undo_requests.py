@@ -1,0 +1,71 @@
+"""Serves the requests of the snapshots in the process of a test."""
+
+from __future__ import annotations
+
+import math
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, TypeVar
+
+from claudebench.undo.journal import Journal
+from claudebench.undo.model import CallStart, UndoLimits, UndoSelection
+from claudebench.undo.requests import UndoRequests
+
+if TYPE_CHECKING:
+    from collections.abc import Generator, Iterator
+    from pathlib import Path
+
+    from claudebench.undo.model import UndoPlan
+
+Result = TypeVar("Result")
+LIMITS = UndoLimits(days=7, bytes=2**30)
+
+
+class LocalSnapshots:
+    """Takes over the snapshots in a data directory as a new process does, and commits after each request."""
+
+    def __init__(self, data: Path, *running: str) -> None:
+        (data / "undo").mkdir(parents=True, exist_ok=True)
+        self.journal = Journal(str(data / "undo"), LIMITS)
+        self.requests = UndoRequests(self.journal, LIMITS)
+        self.requests.resume(set(running))
+        self.commits_each_step = False
+
+    def run(self, request: Generator[None, None, Result]) -> Result:
+        """Return the result of a request."""
+        try:
+            while True:
+                next(request)
+                if self.commits_each_step:
+                    self.journal.commit()
+        except StopIteration as end:
+            self.journal.commit()
+            return end.value  # type: ignore[no-any-return]
+
+    def begin(self, checkout: Path, agent: str = "ada") -> None:
+        """Begin a shell command, whose token is the name of its agent."""
+        start = CallStart(workspace="w", agent=agent, summary="", directories=(str(checkout),), runs_git=True)
+        assert not self.run(self.requests.begin(agent, start, math.inf)).problem
+
+    @contextmanager
+    def calling(self, checkout: Path, agent: str = "ada") -> Iterator[None]:
+        """Let a block count as a shell command."""
+        self.begin(checkout, agent)
+        yield
+        self.run(self.requests.end(agent))
+
+    def preview(self, target: str, *only: str) -> UndoPlan:
+        """Return the steps of an undo."""
+        return self.run(self.requests.undo(UndoSelection("w", target, only)))
+
+    def undo(self, target: str, *only: str) -> UndoPlan:
+        """Carry out an undo, which must do what its preview shows."""
+        preview = self.preview(target, *only)
+        done = self.run(self.requests.undo(UndoSelection("w", target, only), preview.fingerprint))
+        assert done.steps == preview.steps
+        return done
+
+    def close(self) -> None:
+        """Close the database without a commit, and inotify, as the end of the process does."""
+        self.journal.run("SELECT 1").connection.close()
+        if inotify := getattr(self.requests._scanner.watcher, "_inotify", None):
+            inotify.close()
