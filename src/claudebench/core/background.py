@@ -28,6 +28,10 @@ PAUSE_FACTOR = 10  # housekeeping takes less than a tenth of the time
 PAUSE_MAX_S = 30.0  # a round can last for hours if the store or this process is suspended
 
 
+class RestartLoop(Exception):
+    """A loop ends for a reason that is no fault of its code, so the log gets the message without a traceback."""
+
+
 class Background:
     def __init__(self, draw: Callable[[], float] = random.random) -> None:
         """Create an empty set of loops; `draw` returns the jitter of restart delays, from 0 to 1."""
@@ -50,6 +54,8 @@ class Background:
             began_s = monotonic()
             try:
                 await loop()
+            except RestartLoop as error:
+                log.error(str(error), loop=name)  # noqa: TRY400
             except Exception:
                 log.exception("background loop failed; restarting", loop=name)
             else:

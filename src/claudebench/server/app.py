@@ -156,7 +156,8 @@ class App:
     def save_url(self, url: str) -> None:
         """Publish the URL of this server: in its data directory, and to the other servers of the store."""
         if self.owns_store:
-            self.data_dir.update_lock_file(url=url, build=self.build, package=str(PACKAGE))
+            processes = self.settings.processes
+            self.data_dir.update_lock_file(url=url, build=self.build, package=str(PACKAGE), processes=processes)
         self.services[Servers].url = self.settings.advertise or url
 
     def withdraw_url(self) -> None:

@@ -21,7 +21,7 @@ from itertools import count
 from threading import Thread
 from typing import TYPE_CHECKING
 
-from claudebench.core.background import Background
+from claudebench.core.background import Background, RestartLoop
 from claudebench.core.cluster.servers import Servers
 from claudebench.domains.system.metrics import MetricsCollector
 from claudebench.errors import Unavailable
@@ -170,7 +170,7 @@ class ProcessGroup:
     async def _supervise(self, slot: int) -> None:
         """Run one child. `Background` logs its end, and calls this again."""
         if self._started.done() and was_replaced():
-            raise Unavailable(f"another version was installed, so an ended process is not replaced; run: {RESTART}")
+            raise RestartLoop(f"another version was installed, so an ended process is not replaced; run: {RESTART}")
         with ExitStack() as undo:
             process, channel = await self._launch(slot, undo)
             ended = asyncio.create_task(process.wait())
@@ -179,11 +179,11 @@ class ProcessGroup:
             undo.callback(self._turns.remove, channel)
             if len(self._turns) == self._app.settings.processes and not ended.done():
                 self._finish_start()
-            error = Unavailable(f"process {process.pid} of the server has ended with the code {await ended}")
+            message = f"process {process.pid} of the server has ended with the code {await ended}"
         if not self._started.done():
-            self._started.set_exception(error)
+            self._started.set_exception(Unavailable(message))
         elif not self._server.stopping.is_set():
-            raise error
+            raise RestartLoop(message)
 
     def _finish_start(self) -> None:
         if not self._started.done():

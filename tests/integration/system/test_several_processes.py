@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 import psutil
 import pytest
 import pytest_asyncio
+from tests.integration.command_line import run_command
 from tests.integration.stream_clients import is_made_to_wait
 
 from claudebench.errors import Unavailable
@@ -19,6 +20,7 @@ from claudebench.testing import Server, eventually, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
+    from pathlib import Path
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 APP = """
@@ -144,6 +146,13 @@ async def test_a_moved_connection_has_back_pressure(server: Server) -> None:
         assert is_made_to_wait(writer.transport, bytes(2**17))
 
 
+async def test_status_shows_the_processes(server: Server, tmp_path: Path) -> None:
+    """`status` names the main process and the number of all."""
+    result = await run_command(tmp_path, "status", "--data-dir", server.data_dir)
+
+    assert f"process {server.pid}, the main one of 2" in result.out
+
+
 async def test_a_killed_child_is_replaced(server: Server) -> None:
     """Another process takes the place of a killed one, and the counters of the server do not fall."""
     series = 'claudebench_command_seconds_count{command="process.get"'
@@ -156,6 +165,9 @@ async def test_a_killed_child_is_replaced(server: Server) -> None:
     assert await read_metric(server, series) == before
     assert child not in await eventually(partial(find_children, server))
     assert await read_metric(server, series) > before
+    log = server.log_path.read_text()
+    assert f"process {child} of the server has ended with the code -9" in log
+    assert "Traceback" not in log
 
 
 async def test_children_end_with_a_killed_server(server: Server) -> None:

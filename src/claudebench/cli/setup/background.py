@@ -133,9 +133,10 @@ def status(data_dir: str | None, json: bool) -> int:
     elif other:
         output.print_text(f"running at {other['url']} · version {other['version'] or 'unknown'} · {ELSEWHERE}")
     elif holder:
+        several = f", the main one of {holder.processes}" if holder.processes > 1 else ""
         output.print_text(
             f"running at {facts['url'] or 'an unknown address'} · version {facts['version'] or 'unknown'} · "
-            f"process {facts['pid']} · log {facts['log']}"
+            f"process {facts['pid']}{several} · log {facts['log']}"
         )
     else:
         output.print_text("not running; start it with: claudebench up --detach")
@@ -194,7 +195,8 @@ def _find_other() -> dict[str, Any] | None:
         version = None
     except ClaudeBenchError:
         return None
-    return {"running": True, "url": client.url, "version": version, "pid": None, "dataDir": None, "log": None}
+    unknown = dict.fromkeys(("pid", "processes", "dataDir", "log"))
+    return {"running": True, "url": client.url, "version": version} | unknown
 
 
 def _facts(holder: LockHolder, data_dir: Path) -> dict[str, Any]:
@@ -204,6 +206,7 @@ def _facts(holder: LockHolder, data_dir: Path) -> dict[str, Any]:
         "url": holder.url,
         "version": find_version(holder.url) if holder.url else None,
         "pid": holder.pid,
+        "processes": holder.processes,
         "dataDir": str(data_dir),
         "log": str(log) if log.exists() else None,
     }

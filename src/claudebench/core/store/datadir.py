@@ -59,6 +59,7 @@ class LockHolder:
     pid: int | None
     url: str | None
     store_socket: str | None
+    processes: int = 1
 
 
 class DataDir:
@@ -79,7 +80,8 @@ class DataDir:
             if _try_lock(fd, fcntl.LOCK_SH):
                 return None
             data = read_lock_file(fd)
-            return LockHolder(data.get("pid"), data.get("url"), (data.get("store") or {}).get("socket"))
+            store_socket = (data.get("store") or {}).get("socket")
+            return LockHolder(data.get("pid"), data.get("url"), store_socket, data.get("processes", 1))
         finally:
             os.close(fd)
 
