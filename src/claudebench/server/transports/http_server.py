@@ -279,6 +279,7 @@ class HttpProtocol(asyncio.Protocol):
         try:
             refusal = request.failure and problem_response(Refused(400, request.failure))
             response = refusal or await self._server.answer(request)
+            await asyncio.sleep(0)  # the responses of this turn are written in a row, which takes less CPU time
         except BaseException:
             self.abort()
             raise
