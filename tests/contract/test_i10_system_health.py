@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from typing import TYPE_CHECKING
 
 import pytest
@@ -84,7 +85,8 @@ async def test_every_service_is_reported(api: ContractClient) -> None:
     answer = await api.call("system.health")
 
     assert answer["status"] in STATUSES
-    assert {name: type(value) for name, value in answer["services"].items()} == dict.fromkeys(SERVICES, bool)
+    services = {*SERVICES, "processes"} if os.environ.get("CLAUDEBENCH_PROCESSES", "1") != "1" else SERVICES
+    assert {name: type(value) for name, value in answer["services"].items()} == dict.fromkeys(services, bool)
 
 
 @row("I.10.7")
