@@ -1,6 +1,6 @@
 """The time that undo adds to a tool call, and its disk and memory, in real checkouts.
 
-    .venv/bin/python -m benchmarks.undo DIR... [--calls 200] [--seconds 6] [--save FILE]
+    .venv/bin/python -m benchmarks.undo DIR... [--calls 200] [--seconds 3] [--save FILE]
 
 A server with undo and one without get the hooks of Claude Code in turn. The time of a call is that of its two hooks;
 the table has the differences of the percentiles. The server is then restarted without inotify, and has to scan.
@@ -16,6 +16,7 @@ import asyncio
 import json
 import os
 import shutil
+import signal
 from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
@@ -124,7 +125,7 @@ async def measure_start(server: Server, tree: Path, copies: Copies) -> dict[str,
         commands = asyncio.create_task(run_commands(Session(two, tree, "two")))
         while not commands.done():
             edits.append(await Session(one, tree).call(*copies.edit, copies.change))
-            await asyncio.wait([commands], timeout=0.05)
+            await asyncio.wait([commands], timeout=0.25)
     p50, p99 = find_percentiles(edits)
     times = {"s": perf_counter() - started, "CPU s": read_cpu_s(server), "commands not saved": commands.result()}
     return {**times, "edit p50 ms": p50, "edit p99 ms": p99, **read_usage(server)}
@@ -183,9 +184,10 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("trees", nargs="+", type=Path, metavar="DIR", help="the top directory of a clone")
     parser.add_argument("--calls", type=int, default=200, help="of each kind, at most")
-    parser.add_argument("--seconds", type=float, default=6, help="for each kind, at most")
+    parser.add_argument("--seconds", type=float, default=3, help="for each kind, at most")
     parser.add_argument("--save", type=Path)
     options, results = parser.parse_args(), {}
+    signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))  # so that the copies are removed
     for tree in map(Path.resolve, options.trees):
         files = [Path(top, name) for top, _, names in os.walk(tree) if "/.git/" not in f"{top}/" for name in names]
         size = {"files": len(files), "MB": sum(each.lstat().st_size for each in files) // 2**20}
