@@ -210,6 +210,7 @@ class SharedCheckout:
         self.check_steps(done, before, after)
         if self.version == version:
             assert done.steps == preview.steps, "the preview is what happens"
+        if self.version == version and not set(calls) & set(self.open):  # only its end confirms the work of a call
             self.check_taken_back(calls, before, after)
         self.seen.update(["undos", *(each.action for each in done.steps)])
         if not done.undo_id:
