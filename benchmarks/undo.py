@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 CHANGED = 20
+LATE_MAX = {"inotify": 300, "scan": 3}  # commands at the start. The scan of a large tree may never be in time.
 SHELL = "Bash", {"command": "make"}
 
 
@@ -110,12 +111,12 @@ def read_usage(server: Server) -> dict[str, float]:
     }
 
 
-async def measure_start(server: Server, tree: Path, copies: Copies) -> dict[str, float]:
+async def measure_start(server: Server, tree: Path, copies: Copies, late_max: int) -> dict[str, float]:
     """Start a session. Send shell commands until one is saved in time, and edits from another session meanwhile."""
 
     async def run_commands(session: Session) -> int:
         late = 0
-        while await session.call(*SHELL) > (WAIT_S - REPLY_S) * 1000:
+        while late < late_max and await session.call(*SHELL) > (WAIT_S - REPLY_S) * 1000:
             late += 1
         return late
 
@@ -170,7 +171,7 @@ async def measure_tree(tree: Path, options: argparse.Namespace) -> dict[str, Any
         async with serve(folder / "off", env={"CLAUDEBENCH_UNDO": "off"}) as off:
             for way, start, env in (("inotify", "first snapshot", {}), ("scan", "restart", {"PYTHONPATH": outside})):
                 async with serve(folder / "on", env=env) as on:
-                    rows = {start: await measure_start(on, tree, copies)}
+                    rows = {start: await measure_start(on, tree, copies, LATE_MAX[way])}
                     rows |= await measure_calls(on, off, tree, copies, options)
                     found[way] = rows | {"in the end": read_usage(on)}
                 for name, row in found[way].items():
