@@ -36,7 +36,6 @@ async def test_the_commands_of_the_page_work(server: Server, tmp_path: Path) -> 
         await claude.use("next_task")
         await claude.execute("git clean -fdx")
         await claude.execute("sed -i.old 3d src/*.py && rm src/*.old")  # the form that macOS also has
-        await run_command(shop, "undo", CLAUDEBENCH_URL=server.url)  # waits for the scan after the call
         await claude.use("finish_task", outcome="completed", summary="Tidy")
         await run_shell(shop, "tail -n +5 src/app.py > new && mv new src/app.py")
         codex = await Developer(client, shop, "codex").join()

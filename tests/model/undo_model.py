@@ -203,7 +203,7 @@ class SharedCheckout:
         finally:
             self.paused = ""
         self.log.append(
-            f"undo {target} as {done.undo_id}: {[(each.action, each.path, each.note) for each in done.steps]}"
+            f"undo {target} as {done.undo_id}: {[(each.action, each.path, each.detail) for each in done.steps]}"
         )
         before, after = self.tree, read_entries(self.root)
         self.check_nothing_is_lost(calls, before, after)

@@ -166,10 +166,10 @@ def _print_steps(steps: list[dict[str, Any]]) -> None:
     lines: dict[tuple[str, str], list[str]] = {}
     for step in steps:
         count = f" ({count_noun(step['files'], 'file')})" if step["path"].endswith("/") and step["files"] else ""
-        lines.setdefault((step["action"], step["note"]), []).append(step["path"] + count)
-    width = max((len(paths[0]) for (_, note), paths in lines.items() if note), default=0)
-    for (action, note), paths in lines.items():
-        output.print_text(format_cell(f"{action:<8} {', '.join(paths):<{width}}  {note}".rstrip()))
+        lines.setdefault((step["action"], step["detail"]), []).append(step["path"] + count)
+    width = max((len(paths[0]) for (_, detail), paths in lines.items() if detail), default=0)
+    for (action, detail), paths in lines.items():
+        output.print_text(format_cell(f"{action:<8} {', '.join(paths):<{width}}  {detail}".rstrip()))
 
 
 def _confirm(files: int) -> bool:

@@ -35,7 +35,7 @@ class LostReference(NamedTuple):
 
     git: bytes
     name: str
-    note: str
+    detail: str
     commit: bytes
     files: dict[bytes, bytes]
 
@@ -56,8 +56,8 @@ def find_lost_references(journal: Journal, changes: list[SavedChange]) -> Iterat
         if (lost := [line for commit, line in lines.items() if commit not in now]) and os.path.exists(git + b"/HEAD"):
             log = sorted([*now.values(), *lost], key=lambda line: int(line[3]))
             files = {b"logs/refs/stash": b"".join(line[0] for line in log), b"refs/stash": log[-1][2] + b"\n"}
-            note = "brings back: " + b"; ".join(line[4][:200] for line in lost)[:1000].decode(errors="replace")
-            yield from (LostReference(git, "stash", note, line[2], files) for line in lost)
+            detail = "brings back: " + b"; ".join(line[4][:200] for line in lost)[:1000].decode(errors="replace")
+            yield from (LostReference(git, "stash", detail, line[2], files) for line in lost)
     for (call, git), files in before.items():
         if os.path.exists(git + b"/HEAD"):
             yield from _find_branches(git, files, f"c-{call}")
@@ -78,8 +78,8 @@ def _find_branches(git: bytes, files: dict[bytes, bytes], call: str) -> Iterator
         kept_as = b"refs/undo/%b/%b" % (call.encode(), short) if now else name
         if commit.isalnum() and not _contains(git, now, commit) and not os.path.lexists(b"%b/%b" % (git, kept_as)):
             shown = short.decode(errors="replace")
-            note = f"stays; its former commit gets the name undo/{call}/{shown}" if now else "comes back"
-            yield LostReference(git, shown, f"{note} ({commit[:7].decode()})", commit, {kept_as: commit + b"\n"})
+            detail = f"stays; its former commit gets the name undo/{call}/{shown}" if now else "comes back"
+            yield LostReference(git, shown, f"{detail} ({commit[:7].decode()})", commit, {kept_as: commit + b"\n"})
 
 
 def find_left_commit(journal: Journal, changes: list[SavedChange], root: bytes, *unless: bytes) -> bytes:

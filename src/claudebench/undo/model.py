@@ -80,13 +80,13 @@ Action = Literal["restore", "remove", "merge", "history", "skip", "lost"]
 class UndoStep(msgspec.Struct):
     """What an undo does with a file, a directory (its path ends with `/`), or a reference of git.
 
-    `skip` leaves a file as it is, and `lost` is a file whose former content was not saved. `note` says why.
+    `skip` leaves a file as it is, and `lost` is a file whose former content was not saved. `detail` has the reason.
     """
 
     action: Action
     path: Annotated[str, Meta(description="Relative to the checkout, or absolute outside of it")]
     files: int
-    note: str
+    detail: str
 
 
 class UndoPlan(msgspec.Struct, rename="camel", kw_only=True):

@@ -52,7 +52,7 @@ class FileStep:
     path: bytes
     now: FileVersion
     target: FileVersion
-    note: str = ""
+    detail: str = ""
     changes: list[SavedChange] = field(default_factory=list)  # that it takes back
     name: str = ""
 
@@ -61,7 +61,7 @@ class FileStep:
         return self.action in WRITES
 
     def skip(self, reason: str) -> None:
-        self.action, self.note = "skip", reason
+        self.action, self.detail = "skip", reason
 
 
 class UndoPlanner:
@@ -126,7 +126,7 @@ class UndoPlanner:
         step = FileStep("restore", path, now, now, changes=changes)
         for new, old in _join(changes):
             if problem := self._check(old, step):
-                step.action, step.note = "lost", problem
+                step.action, step.detail = "lost", problem
                 return step
             target = self._take_back(new, step.target, old)
             if target is None:
@@ -135,12 +135,12 @@ class UndoPlanner:
             if target != old:
                 author = self._journal.find_last_author(path, self._calls)
                 step.action = "merge"
-                step.note = f"keeps the later change by {author}" if author else "keeps your later change"
+                step.detail = f"keeps the later change by {author}" if author else "keeps your later change"
                 self.agents |= {author} - {""}
             step.target = target
         if step.target == now:
             return None
-        step.action, step.note = "remove" if step.target == ABSENT else step.action, kept or step.note
+        step.action, step.detail = "remove" if step.target == ABSENT else step.action, kept or step.detail
         holder = self._leased.get(os.fsdecode(path))
         if holder and holder not in self._sessions:
             step.skip(f"{holder} is changing it; repeat the undo when it has finished")
@@ -168,7 +168,7 @@ class UndoPlanner:
             return "was thinned out or is damaged" if is_damaged else _NOT_SAVED.get(old.content, "")
         link, is_intact = self._journal.find_link(old)
         if link and not is_intact and step.now == ABSENT:
-            step.note = "as it was when it was deleted"
+            step.detail = "as it was when it was deleted"
         elif not is_intact:
             return "is larger than 10 MB, and was changed in place" if link else "has made room for newer snapshots"
         return ""
@@ -254,7 +254,7 @@ class UndoPlanner:
             for at, (name, data) in enumerate(reference.files.items()):
                 path, shown = b"%b/%b" % (reference.git, name), "-" if at else reference.name
                 target = FileVersion(stat.S_IFREG | 0o644, self._journal.save(data))
-                yield FileStep("history", path, self._find_present(path), target, reference.note, name=shown)
+                yield FileStep("history", path, self._find_present(path), target, reference.detail, name=shown)
         for change in history.find_lost_objects(self._journal, changes, lost):
             yield FileStep("restore", change.path, ABSENT, change.old, changes=[change])
 

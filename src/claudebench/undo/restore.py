@@ -40,8 +40,8 @@ def describe(steps: list[FileStep], root: bytes) -> list[UndoStep]:
         versions = (step.target, step.now, *(change.old for change in step.changes))
         is_directory = next((each.is_directory for each in versions if each != ABSENT), False)
         parent = shown.get(os.path.dirname(step.path))
-        if not parent or (parent.action, parent.note) != (step.action, step.note) or step.name:
-            parent = UndoStep(step.action, step.name or relative(step.path, root) + "/" * is_directory, 0, step.note)
+        if not parent or (parent.action, parent.detail) != (step.action, step.detail) or step.name:
+            parent = UndoStep(step.action, step.name or relative(step.path, root) + "/" * is_directory, 0, step.detail)
         parent.files += not is_directory
         shown[step.path] = parent
     unique = {id(each): each for each in shown.values()}.values()

@@ -23,7 +23,7 @@ from claudebench.machine.repository import find_repository
 from claudebench.undo.model import WAIT_S, CallSnapshot
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Coroutine
+    from collections.abc import Awaitable, Callable
     from pathlib import Path
 
     from claudebench.undo.model import CallStart, EndedCall, UndoLimits
@@ -49,11 +49,11 @@ class OpenCall:
 
 
 class Snapshots:
-    """Works while `run` is active. `on_change` receives each call that has changed a checkout."""
+    """Works while `run` is active. `on_end` receives each call that ends, and must await the result of its scan."""
 
     def __init__(self, folder: Path, limits: UndoLimits, *, is_on: bool) -> None:
         self.folder, self.limits, self.is_on = folder, limits, is_on
-        self.on_change: Callable[[CallStart, EndedCall], Awaitable[None]] | None = None
+        self.on_end: Callable[[CallStart, Awaitable[EndedCall | None]], Awaitable[object]] = lambda _, scan: scan
         self.failure, self.failed_s = "", 0.0  # why and when a process last ended by an error
         self.pid = 0
         self._open: dict[tuple[str, str], list[OpenCall]] = {}  # by workspace and instance
@@ -153,21 +153,19 @@ class Snapshots:
             del self._open[owner]
         assert call.timer
         call.timer.cancel()
-        self._start_task(self._report_end(call, options))
+        self._start_task(self.on_end(call.start, self._scan_after(call, options)))
 
-    async def _report_end(self, call: OpenCall, options: dict[str, float]) -> None:
+    async def _scan_after(self, call: OpenCall, options: dict[str, float]) -> Any:
         try:
             await asyncio.shield(call.saved)
             try:
-                ended = await self.request("end", call.token, **options)
+                return await self.request("end", call.token, **options)
             except Unavailable:  # the process was killed; the next one has the call from the journal
-                ended = await self.request("end", call.token, **options)
+                return await self.request("end", call.token, **options)
         finally:
             self._tokens.discard(call.token)
-        if ended and self.on_change:
-            await self.on_change(call.start, ended)
 
-    def _start_task(self, work: Coroutine[Any, Any, None]) -> None:
+    def _start_task(self, work: Awaitable[object]) -> None:
         async def run() -> None:
             with suppress(ClaudeBenchError):
                 await work

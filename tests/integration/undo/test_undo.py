@@ -89,7 +89,7 @@ async def test_later_changes_of_others_stay(ada: Developer, agents: RawClient, o
     plan = await undo(operator, ada.name)
 
     assert describe_steps(leased)["src/auth.py"] == "skip"
-    assert [(step["action"], step["path"], step["note"]) for step in plan["steps"]] == [
+    assert [(step["action"], step["path"], step["detail"]) for step in plan["steps"]] == [
         ("skip", "src/app.py", "you changed the same lines"),
         ("merge", "src/auth.py", f"keeps the later change by {bob.name}"),
         ("restore", ".env", ""),
@@ -111,15 +111,16 @@ async def test_only_what_was_previewed_is_done(ada: Developer, operator: RawClie
 
 
 async def test_a_task_has_its_own_calls(ada: Developer, operator: RawClient, shop: Path) -> None:
-    """The undo of a task leaves what its agent did before it."""
-    await ada.write("before.txt", "stays\n")
-    await list_calls(operator)
+    """The undo of a task has the calls from its start to its end, however long their scans take."""
     await operator.call("task.create", text="Tidy up")
+    async with ada.calling("Bash", {"command": "make"}):
+        write_files(shop, {f"before/{n}": "stays" for n in range(500)})
     await ada.use("next_task")
     await ada.execute("rm -r docs")
+    await ada.use("finish_task", outcome="completed", summary="done")
 
     assert describe_steps(await undo(operator, "t-1")) == {"docs/": "restore"}
-    assert (shop / "before.txt").exists()
+    assert (shop / "before").exists()
 
 
 async def test_commands_at_the_same_time(ada: Developer, agents: RawClient, operator: RawClient, shop: Path) -> None:

@@ -105,7 +105,7 @@ def test_only_selects_nothing_but_the_calls(snapshots: LocalSnapshots, shop: Pat
         call(snapshots, shop, "rm .env run.sh docs/a.md")
 
     assert describe(snapshots.preview("ada", "../other", "docs/../.env")) == {".env": "restore"}
-    assert {step.note for step in snapshots.preview("ada", "..").steps} == {"somebody else may have changed it"}
+    assert {step.detail for step in snapshots.preview("ada", "..").steps} == {"somebody else may have changed it"}
 
 
 def test_rewritten_commits_get_a_name(snapshots: LocalSnapshots, shop: Path) -> None:

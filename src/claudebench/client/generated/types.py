@@ -2039,14 +2039,14 @@ class UndoStatus(ApiType, kw_only=True):
 class UndoStep(ApiType, kw_only=True):
     """What an undo does with a file, a directory (its path ends with `/`), or a reference of git.
 
-    `skip` leaves a file as it is, and `lost` is a file whose former content was not saved. `note` says why.
+    `skip` leaves a file as it is, and `lost` is a file whose former content was not saved. `detail` has the reason.
     """
 
     action: str
     path: str
     """Relative to the checkout, or absolute outside of it"""
     files: int
-    note: str
+    detail: str
 
 
 class UnregisterResult(ApiType, kw_only=True):

@@ -68,9 +68,8 @@ class CallSaving:
         writes, is_local = effects.writes, context.caller.is_local
         if not writes or context.workspace == CHECK_WORKSPACE:
             return None
-        if is_local and not (
-            call.root or snapshots.pid or effects.concerns_others or writes.directories != (call.cwd,)
-        ):
+        names_places = writes.files or effects.discarded or writes.directories != (call.cwd,)
+        if is_local and not (call.root or snapshots.pid or names_places):
             return None
         paths = (path.removeprefix(f"{call.root}/") for path in summary.get("paths", ()))
         start = CallStart(

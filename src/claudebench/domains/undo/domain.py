@@ -27,7 +27,7 @@ def _services(server: Services) -> Iterable[object]:
     limits = UndoLimits(settings.undo_days, settings.undo_max_mb * 2**20)
     snapshots = Snapshots(settings.data_dir.resolve() / "undo", limits, is_on=settings.undo == "on")
     events = undo.UndoEvents(server.connection, snapshots, server.given_ms, {})
-    snapshots.on_change = events.record_call
+    snapshots.on_end = events.record_call
     return snapshots, events
 
 

@@ -30,12 +30,13 @@ from claudebench.undo import model
 from claudebench.undo.snapshots import Snapshots
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
 
     from claudebench.core.store.connection import Connection
 
 CALL_ENDED, UNDONE = LuaScript(__package__, "call_ended", is_confirmed=False), LuaScript(__package__, "undone")
-SCRIPTS = (CALL_ENDED, UNDONE)
+TASK_OF_CALL = LuaScript(__package__, "task_of_call")
+SCRIPTS = (CALL_ENDED, UNDONE, TASK_OF_CALL)
 FAILURE_SHOWN_S = 600.0
 NAMED_MAX, SETTLED_MAX = 20, 5_000  # files in the message for an agent; calls whose losses one undo settles
 Target = Annotated[str, Meta(min_length=1, max_length=200, description="A call (c-41), an agent or a task")]
@@ -112,16 +113,22 @@ class UndoEvents:
     given_ms: Callable[[], str]
     lists: dict[tuple[str, str], asyncio.Task[tuple[list[model.SavedCall] | None, int]]]
 
-    async def record_call(self, start: model.CallStart, ended: model.EndedCall) -> None:
-        """Append the event of a call, report its loss, and give the call the task of its agent."""
+    async def record_call(self, start: model.CallStart, ending: Awaitable[model.EndedCall | None]) -> None:
+        """Give a call the task of its agent. If it has changed something, append its event and report its loss."""
+        # By the end of the scan, the agent may have finished the task, or taken another.
+        n, ended = await asyncio.gather(
+            self.connection.run(TASK_OF_CALL, start.workspace, self.given_ms(), start.agent), ending
+        )
+        if not ended:
+            return
+        if n:
+            await self.snapshots.request("set_task", ended.id, f"t-{n}")
         self.lists.clear()
         origin = Origin(start.workspace, start.agent, given_ms=self.given_ms())
         text = f"You have destroyed {ended.loss}. Tell the user now that `claudebench undo {ended.id}` takes it back."
         loss = _encode((ended.id, start.agent, start.summary, ended.loss)) if ended.loss else ""
         payload = _encode(CallSaved(ended.id, ended.files))
-        _, n = await self.connection.change(CALL_ENDED, origin, ended.id, payload, loss, _encode(text))
-        if n:
-            await self.snapshots.request("set_task", ended.id, f"t-{n}")
+        await self.connection.change(CALL_ENDED, origin, ended.id, payload, loss, _encode(text))
 
     async def record_undo(self, origin: Origin, request: ApplyUndo, plan: model.UndoPlan) -> None:
         self.lists.clear()

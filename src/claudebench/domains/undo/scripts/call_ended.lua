@@ -1,12 +1,9 @@
 -- call_ended: records that a tool call of the session `actor` has changed a checkout.
 --
--- uses  agent_sessions runs event
+-- uses  agent_sessions event
 -- KEYS  destroyed
 -- ARGV  given_ms actor meta call payload loss text
--- `loss` (JSON, or '') is what it has destroyed, `text` the message about that. Returns {position, its task or 0}.
-local n = current_task(actor)
-if n == 0 then n = current_task(session_of(actor)) end
-if n == 0 then n = tonumber(started_for(session_of(actor)) or 0) end
+-- `loss` (JSON, or '') is what it has destroyed, `text` the message about that. Returns {position}.
 if loss ~= '' then
   local KEPT_MS, KEPT_MAX = 86400000, 20
   redis.call('ZADD', k_destroyed, string.sub(call, #'c-' + 1), string.format('%d ', now_ms) .. loss)
@@ -14,4 +11,4 @@ if loss ~= '' then
   redis.call('PEXPIRE', k_destroyed, KEPT_MS)
   send_message(session_of(actor), '', nil, text)
 end
-return {emit('undo.saved', call, payload), n}
+return {emit('undo.saved', call, payload)}

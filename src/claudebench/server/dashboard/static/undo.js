@@ -30,9 +30,9 @@ function show(text, steps = []) {
   apply.hidden = true;
   close.focus();
   list.replaceChildren();
-  for (const { action, path, files, note } of steps) {
-    const detail = [path.endsWith("/") && files && count(files), note].filter(Boolean).join(", ");
+  for (const { action, path, files, detail } of steps) {
+    const text = [path.endsWith("/") && files && count(files), detail].filter(Boolean).join(", ");
     const style = { lost: "is-danger", skip: "is-unsure" }[action] ?? "";
-    list.appendChild(document.createElement("li")).append(element("b", style, action), element("code", "", path), element("span", "quiet", detail));
+    list.appendChild(document.createElement("li")).append(element("b", style, action), element("code", "", path), element("span", "quiet", text));
   }
 }
