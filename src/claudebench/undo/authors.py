@@ -49,7 +49,8 @@ class RunningCall:
         trees = [*dict.fromkeys(filter(None, (*found, *files.values())))][:ROOTS_MAX] if start.directories else []
         for root in trees[: ROOTS_MAX if start.runs_git else 0]:  # that of a worktree is outside of it
             git = os.fsencode(find_git_directory(os.fsdecode(root)))
-            trees += [git] if git and not any(is_within(git, each) for each in trees) else []
+            # A file `.git` can point to any directory, and only one of this name is known as history.
+            trees += [git] if b"/.git/" in git + b"/" and not any(is_within(git, each) for each in trees) else []
         return cls(start, files, trees, [os.fsencode(each) for each in discarded if trees])
 
     @property

@@ -36,9 +36,12 @@ _NOT_SAVED = {
     UNSAVED: "was not saved",
 }
 _OF_DATABASE = (b"-wal", b"-shm", b"-journal", b"")  # the files of one SQLite database
+_REPOSITORY_PARTS = ((b"/HEAD", b"/objects", b"/refs"), (b"/repo/op_store",))  # of git, and of Jujutsu
 _UNDONE_AGENTS = """SELECT DISTINCT agent FROM authors AS own JOIN changes ON undone_by = own.change
     JOIN authors ON authors.change = changes.id JOIN calls ON calls.id = authors.call WHERE own.call = ?"""
 _LATER = "SELECT 1 FROM changes WHERE path = ? AND id > ?"
+_CALLS_BELOW = """SELECT DISTINCT call FROM changes JOIN authors ON change = id
+    WHERE path > ? AND path < ? AND id > ? AND NOT is_history"""
 _LAST_MODE = f"SELECT old_mode FROM changes WHERE path = ? AND old_mode & {stat.S_IFDIR} ORDER BY id DESC"
 ANYWAY = "to take it back anyway, name it with --only"
 SelectedCalls = dict[int, tuple[str, bytes]]  # the agent and the checkout of each
@@ -83,6 +86,7 @@ class UndoPlanner:
         kept = {each.path: "somebody else may have changed it" for each in changes if each.is_unclear}
         for call, (_, root) in self._calls.items():
             kept |= self._find_kept(self._journal.list_changes([call]), root)
+        kept |= self._find_used_checkouts(changes)
         for path, own in sorted(self._select(changes).items(), reverse=True):  # entries before their directory
             if step := self._plan_file(path, own, kept.get(path, "")):
                 self._steps[path] = step
@@ -101,7 +105,8 @@ class UndoPlanner:
         of_git = [os.path.dirname(path) for path in heads if not os.path.lexists(path)]
         of_git += [path for path in self.only if b"/.git/" in path]
         by_path: dict[bytes, list[SavedChange]] = {}
-        for each in changes:
+        repositories = _find_other_repositories(changes, self._scanner.roots)
+        for each in (each for each in changes if each.is_history or not each.path.startswith(repositories)):
             is_named = not self.only or any(is_within(each.path, path) for path in self.only)
             if is_named and (not each.is_history or any(is_within(each.path, path) for path in of_git)):
                 by_path.setdefault(each.path, []).append(each)
@@ -119,6 +124,18 @@ class UndoPlanner:
                     blob = commits.find_blob(os.fsdecode(each.path[len(root) + 1 :]), commit)
                     if blob == each.old.content.hex() or (blob and not each.old.is_copied):
                         kept[each.path] = reason
+        return kept
+
+    def _find_used_checkouts(self, changes: list[SavedChange]) -> dict[bytes, str]:
+        """Return the files of the worktrees and clones that the calls have created, if others have worked there."""
+        kept: dict[bytes, str] = {}
+        for made in (each for each in changes if each.path.endswith(b"/.git") and each.old == ABSENT):
+            top = os.path.dirname(made.path)
+            if {call for (call,) in self._journal.run(_CALLS_BELOW, (top + b"/", top + b"0", made.id))} - {
+                *self._calls
+            }:
+                reason = f"somebody else has worked in the checkout {_show(top)}"
+                kept |= {each.path: reason for each in changes if is_within(each.path, top) and each.old == ABSENT}
         return kept
 
     def _plan_file(self, path: bytes, changes: list[SavedChange], kept: str) -> FileStep | None:
@@ -223,9 +240,10 @@ class UndoPlanner:
             old = self._read_lines(change.old)
             if len(lines := old - self._read_lines(change.new)) >= min(len(old), MOVED_LINES_MIN):
                 moved.append((change.path, lines))
-        for step in (each for each in writes if moved and each.now != ABSENT):
-            dropped = self._read_lines(step.now) - self._read_lines(step.target)
-            if path := next((path for path, lines in moved if len(lines & dropped) > len(lines) / 2), None):
+        missing = {line for _, lines in moved for line in lines}
+        for step in (each for each in writes if missing and each.now != ABSENT):
+            found = (self._read_lines(step.now) - self._read_lines(step.target)) & missing
+            if found and (path := next((path for path, lines in moved if len(lines & found) > len(lines) / 2), None)):
                 step.skip(f"has content of {_show(path)}, which cannot go back; {ANYWAY}")
 
     def _read_lines(self, version: FileVersion) -> set[bytes]:
@@ -257,6 +275,20 @@ class UndoPlanner:
                 yield FileStep("history", path, self._find_present(path), target, reference.detail, name=shown)
         for change in history.find_lost_objects(self._journal, changes, lost):
             yield FileStep("restore", change.path, ABSENT, change.old, changes=[change])
+
+
+def _find_other_repositories(changes: list[SavedChange], roots: set[bytes]) -> tuple[bytes, ...]:
+    """Return the repositories not named `.git` in which changes were made. Taking some back would damage them."""
+    directories, deleted = set(roots), {each.path for each in changes if each.new == ABSENT}
+    for path in (each.path for each in changes if not each.is_history):
+        while (path := os.path.dirname(path)) not in directories:  # a worktree can be inside of its repository
+            directories.add(path)
+    return tuple(
+        directory + b"/"
+        for directory in directories - roots
+        for parts in _REPOSITORY_PARTS
+        if all(os.path.lexists(path := directory + part) and path not in deleted for part in parts)
+    )
 
 
 def _join(changes: list[SavedChange]) -> list[tuple[FileVersion, FileVersion]]:

@@ -82,6 +82,8 @@ class UndoRequests:
             call.is_sure, problem = False, TOO_SLOW
         elif self._journal.is_disk_full:
             problem = DISK_FULL
+        elif b"/.git/" in call.roots[0]:  # all its files count as git's own
+            problem = "the checkout is inside of a directory .git"
         elif unsaved := next(filter(None, map(self._journal.find_unsaved, (*call.files, *call.discarded))), b""):
             problem = f"{restore.relative(unsaved, call.roots[0])[-200:]} could not be saved"
         running = msgspec.msgpack.encode((token, call))
@@ -109,6 +111,7 @@ class UndoRequests:
             self._journal.run("DELETE FROM calls WHERE id = ? AND not_saved = ''", (call.id,))
             self._journal.update_call(call.id, is_listed=has_run)
             return None
+        self._journal.commit()  # if a damaged repository ends this process, the next one must not read it again
         lost = list(history.find_lost_references(self._journal, changes))
         objects = ["objects"] if any(history.find_lost_objects(self._journal, changes, lost)) else []
         if names := dict.fromkeys([each.name for each in lost] + objects):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import sqlite3
 import subprocess
@@ -15,6 +16,8 @@ from tests.support.git import git
 from tests.support.tables import for_each_row
 from tests.support.undo import GIT_USER, LINES, create_shop, read_tree, write_files
 from tests.support.undo_requests import LocalSnapshots
+
+from claudebench.undo.model import CallStart
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -77,6 +80,63 @@ def test_one_undo_brings_everything_back(accident: tuple[str, list[str], str]) -
 
         assert (read_tree(shop), run(shop, check)) == before
         assert snapshots.preview("ada").steps == []
+
+
+@pytest.mark.parametrize(
+    "layout", ["git init -q --separate-git-dir ../shop.git", "git init -q --separate-git-dir .bare"]
+)
+def test_commits_stay_whatever_the_git_directory_is_named(snapshots: LocalSnapshots, shop: Path, layout: str) -> None:
+    """The objects of the agent's commit are not removed like files, since a later commit needs them."""
+    run(shop, layout)
+    call(snapshots, shop, "touch new && git add new && git commit -qm agent")
+    run(shop, "git commit -qam person")
+
+    assert describe(snapshots.undo("ada")) == {"new": "remove"}
+    run(shop, "git fsck")
+
+
+def test_a_worktree_inside_of_a_bare_repository_is_undone(snapshots: LocalSnapshots, shop: Path) -> None:
+    """Its files are not those of the repository around it."""
+    run(shop, "git clone -q --bare . ../bare && git -C ../bare worktree add -q main")
+    call(snapshots, shop.parent / "bare/main", "git rm -q run.sh && git commit -qm agent")
+
+    assert describe(snapshots.undo("ada")) == {"run.sh": "restore"}
+
+
+def test_nothing_outside_is_undone_through_a_git_file(snapshots: LocalSnapshots, shop: Path) -> None:
+    """A repository cannot make another directory a part of its checkout."""
+    run(shop, "mkdir ../other && echo ../../other > .git/commondir")
+    call(snapshots, shop, "touch new ../other/mine")
+
+    assert describe(snapshots.undo("ada")) == {"new": "remove"}
+
+
+def test_a_worktree_in_which_others_work_stays(snapshots: LocalSnapshots, shop: Path) -> None:
+    """Of two worktrees that an agent has added, only the unused one is removed."""
+    call(snapshots, shop, "git worktree add -q used && git worktree add -q unused")
+    with snapshots.calling(shop / "used", "bob"):
+        run(shop, "echo more >> used/run.sh")
+
+    assert describe(snapshots.undo("ada"))["unused/"] == "remove"
+    assert run(shop / "used", "git status --short") == " M run.sh\n"
+
+
+def test_a_checkout_inside_of_git_is_not_called_saved(snapshots: LocalSnapshots, shop: Path) -> None:
+    """Its files count as git's own, which no undo takes back."""
+    run(shop, "git worktree add -q .git/trees/x")
+    start = CallStart(workspace="w", agent="ada", summary="", directories=(f"{shop}/.git/trees/x",))
+
+    assert snapshots.run(snapshots.requests.begin("ada", start, math.inf)).problem
+
+
+def test_a_repository_that_ends_the_process_is_read_once(shop: Path) -> None:
+    """The next process does not take over a call whose history could not be read."""
+    run(shop, f"echo 'a b c <d> {'1' * 5000} +0000' >> .git/logs/refs/stash")
+    with closing(LocalSnapshots(shop.parent / "data")) as first, pytest.raises(ValueError, match="digits"):
+        call(first, shop, "rm .git/logs/refs/stash")
+
+    with closing(LocalSnapshots(shop.parent / "data")) as second:
+        assert second.requests.background == []
 
 
 def test_moved_content_is_not_removed(snapshots: LocalSnapshots, shop: Path) -> None:

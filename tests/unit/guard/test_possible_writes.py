@@ -64,7 +64,7 @@ def test_tools_that_only_read() -> None:
     """Of the tools without a command or a file, only those of other MCP servers may write."""
     reading = ("Read", "Agent", "WebFetch", "TodoWrite", "mcp__claudebench__finish_task", "mcp__jira__getIssue")
     assert [tool for tool in reading if find_writes(tool)] == []
-    for tool in ("mcp__ide__rename_symbol", "mcp__ide__search_and_replace"):
+    for tool in ("mcp__ide__rename_symbol", "mcp__ide__search_and_replace", "mcp__sqlite__query"):
         assert find_writes(tool) == CallWrites(directories=("/srv/shop",))
 
 

@@ -39,8 +39,10 @@ _READING_ARGUMENTS = {  # each argument is followed by a space
     "uniq": r"(-\S+ )*$",
 } | dict.fromkeys(("bash", "sh", "zsh"), r"-l?c ")
 _READS_WITH = {program: re.compile(pattern, re.DOTALL).match for program, pattern in _READING_ARGUMENTS.items()}
-_READING_VERBS = frozenset({"get", "list", "read", "search", "find", "view", "show", "describe", "status", "query"})
-_WRITING_WORDS = frozenset({"and", "or", "set", "add", "create", "update", "write", "replace", "delete", "execute"})
+_READING_VERBS = frozenset({"get", "list", "read", "search", "find", "view", "show", "describe", "status"})
+_WRITING_WORDS = frozenset({
+    "and", "or", "set", "add", "create", "update", "write", "edit", "replace", "rename", "delete", "remove", "execute",
+})  # fmt: skip
 _PLAIN_DISCARD = re.compile(
     r"git (-C \S+ )?(reset( -q| --hard| HEAD)+|(clean|checkout|restore)( -[dfqxX]+| --| :/| [^-: ][^ ]*)+)"
 )
