@@ -205,7 +205,6 @@ async def pre_tool(  # noqa: PLR0917 - the services
     snapshots: Snapshots,
 ) -> requests.HookDecision:
     """Decide whether an agent may run a tool call: allow, deny, ask or rewrite."""
-    await asyncio.sleep(0)  # calls that arrived together are decided in a row, while the guard is in the CPU's caches
     started = perf_counter_ns()
     if span := current_span():
         span.add(tool=request.tool, toolUse=request.tool_use_id, session=context.metadata.session_id)
@@ -216,8 +215,6 @@ async def pre_tool(  # noqa: PLR0917 - the services
     effects = decision.effects
     decided = await protect_other_agents(decision, call, context, is_watching=is_watching)
     took_us = (perf_counter_ns() - started) // 1000
-    await asyncio.sleep(0)  # and then recorded in a row; not after the next line, or the spool could fill meanwhile
-    decision = ALLOW if is_watching else _require_recording(decided, call, spool)
     summary = await asyncio.to_thread(summarise_call, call) if is_slow_to_summarise(call) else summarise_call(call)
     saving = effects and CallSaving.describe(request, call, effects, summary, context, snapshots)
     if saving and (is_watching or decided.decision != "deny"):
