@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 import sys
 from pathlib import Path
@@ -24,6 +25,7 @@ REPLY_WITHIN_S = 3_600.0  # the server may have to scan or write a whole checkou
 ACTIONS = ("restore", "remove", "history", "merge", "skip", "lost")  # what needs attention is next to the question
 LINE_KINDS = {"d": "file", "@": "hunk", "+": "added", "-": "deleted"}
 SUMMARY_MAX = 80  # characters
+USES_INDEX = re.compile(r"\bgit (add|mv|rm|commit)\b")
 TARGET_HELP = "A call (c-41), an agent (claude-1) or a task (t-17)."
 
 undo = GroupWithDefault("undo", default="apply", epilog=example("claudebench undo t-17 --only src/app.py"))
@@ -41,12 +43,12 @@ asks. Later changes by others are kept. Needs the operator token."""
 @json_option
 def apply(client: TerminalClient, target: str | None, only: tuple[Path, ...], yes: bool, json: bool) -> int:
     """Undo a target, or list the calls. The word `apply` can be left out."""
-    if not target:
+    if not target or target == "list":
         if only or yes:
             raise SettingsError("name the call, the agent or the task to undo; `claudebench undo` lists them")
         _list_calls(client, json=json)
         return 0
-    selection = _select(client, target, only)
+    selection, calls = _select(client, target, only)
     plan = preview = client.call("undo.preview", **selection)
     if not json:
         _print_preview(preview, target)
@@ -58,6 +60,8 @@ def apply(client: TerminalClient, target: str | None, only: tuple[Path, ...], ye
     elif plan["undoId"]:
         _print_steps([step | {"action": "failed"} for step in failed])
         state = "Not complete: remove the cause, and repeat the command" if failed else "Done"
+        if any(USES_INDEX.search(each["summary"]) for each in calls):
+            output.print_note("What was staged or committed has stayed so. Look at `git status` before you commit.")
         output.print_text(f"{state}. To take this back: claudebench undo {plan['undoId']}")
     return errors.FAILED if failed else 0
 
@@ -71,7 +75,7 @@ def show(client: TerminalClient, target: str, paths: tuple[Path, ...], json: boo
     """Print what a call, an agent or a task has changed."""
     from claudebench.cli.review.display import print_lines
 
-    found = client.call("undo.diff", **_select(client, target, paths))
+    found = client.call("undo.diff", **_select(client, target, paths)[0])
     if json:
         output.print_json(found)
         return
@@ -83,13 +87,23 @@ def show(client: TerminalClient, target: str, paths: tuple[Path, ...], json: boo
 
 @undo.command(epilog=example("claudebench undo forget .env"))
 @click.argument("path", type=PATH, help="A file or a directory. It need not exist any more.")
+@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--save-again", is_flag=True, help="Erase nothing, and save a forgotten path again from now on.")
 @with_global_client
 @json_option
-def forget(client: TerminalClient, path: Path, json: bool) -> None:
+def forget(client: TerminalClient, path: Path, yes: bool, save_again: bool, json: bool) -> None:
     """Erase all saved versions of a file, and save it no more."""
-    erased = client.call("undo.forget", timeout_s=REPLY_WITHIN_S, path=str(full := _resolve(path)))
+    full = format_cell(name := str(_resolve(path)))
+    if not (yes or save_again):
+        warning = f"No change of {full} can then be undone, not even a deletion."
+        if json or not sys.stdin.isatty():
+            raise SettingsError(f"to erase the saved versions, add --yes. {warning}")
+        if not click.confirm(f"Erase the saved versions? {warning}", err=True):
+            return
+    erased = client.call("undo.forget", timeout_s=REPLY_WITHIN_S, path=name, saveAgain=save_again)
     text = f"erased {count_noun(erased['versions'], 'version')} of {count_noun(erased['files'], 'file')}"
-    output.print_json(erased) if json else output.print_text(text if erased["files"] else f"nothing of {full} is saved")
+    text = f"{full} is saved again" if save_again else text if erased["files"] else f"nothing of {full} is saved"
+    output.print_json(erased) if json else output.print_text(text)
 
 
 def _list_calls(client: TerminalClient, *, json: bool) -> None:
@@ -119,8 +133,8 @@ def _describe_call(call: dict[str, Any]) -> tuple[str, ...]:
     return call["id"], age, call["instanceId"], call["task"], checkout, changes, shorten(call["summary"], SUMMARY_MAX)
 
 
-def _select(client: TerminalClient, target: str, paths: tuple[Path, ...]) -> dict[str, Any]:
-    """Turn the client to the workspace of a target, and return the parameters that name its changes."""
+def _select(client: TerminalClient, target: str, paths: tuple[Path, ...]) -> tuple[dict[str, Any], list[Any]]:
+    """Turn the client to the workspace of a target. Return the parameters that name its changes, and its calls."""
     from claudebench.cli.client import select_workspace_of
     from claudebench.machine.repository import find_repository
     from claudebench.machine.workspace import as_exact
@@ -138,7 +152,7 @@ def _select(client: TerminalClient, target: str, paths: tuple[Path, ...]) -> dic
         if calls and not any(full.is_relative_to(each["checkout"]) for each in calls):
             here = find_repository(full)  # another worktree than that of the calls, with the same files
             only[at] = full.relative_to(here.root) if here and here.root else paths[at]
-    return {"target": target, "only": list(map(str, only))}
+    return {"target": target, "only": list(map(str, only))}, calls
 
 
 def _resolve(path: Path) -> Path:

@@ -302,6 +302,12 @@ class Journal:
         for name in set(os.listdir(self._links)) - {str(int(content.split()[0])) for (content,) in linked}:
             os.unlink(f"{self._links}/{name}")
 
+    def save_again(self, path: bytes) -> bool:
+        """Let later scans save a path that was forgotten, and return whether it was."""
+        self.forgotten.discard(path)
+        self.run("UPDATE files SET content = ? WHERE content = ?", (UNSAVED, FORGOTTEN))
+        return self.run("DELETE FROM forgotten WHERE path = ?", (path,)).rowcount > 0
+
     def forget(self, path: bytes) -> tuple[int, int]:
         """Erase all versions at and below a path, and save it no more. Return the numbers of files and versions."""
         changed = "FROM changes WHERE path = :path OR path BETWEEN :first AND :last"

@@ -54,7 +54,7 @@ def describe_loss(journal: Journal, call: RunningCall, changes: list[SavedChange
             lost |= _count_lost_lines(journal, call, changes, checkout, commits)
     if sum(lost.values()) < LITTLE_LINES:
         return ""
-    first, *others = sorted(lost, key=lambda path: (-lost[path], path))
+    first, *others = sorted(lost, key=lambda path: (not _PRECIOUS.search(path), -lost[path], path))
     more = f" and {len(others)} more file{'s' * (len(others) > 1)}" if others else ""
     return f"uncommitted work in {relative(first, root)[-200:]}{more}"
 
@@ -86,7 +86,8 @@ def _count_lost_lines(
         if is_erased and not committed and (is_precious or (is_named and (data is None or b"\0" in data))):
             lost[each.path] = LITTLE_LINES if is_precious else BINARY_LINES
         elif work and len(work - remaining) >= len(work) * LOST_SHARE:
-            lost[each.path] = len(work - remaining) * (BINARY_LINES if is_precious else 1)
+            weight = 1 if not is_precious else LITTLE_LINES if call.trees else BINARY_LINES  # an edit is deliberate
+            lost[each.path] = len(work - remaining) * weight
     return lost
 
 

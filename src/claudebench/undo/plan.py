@@ -73,13 +73,17 @@ class UndoPlanner:
     def __init__(self, journal: Journal, scanner: Scanner, calls: SelectedCalls, selection: UndoSelection) -> None:
         self._journal, self._scanner, self._calls, self._leased = journal, scanner, calls, selection.leased
         self._steps: dict[bytes, FileStep] = {}
-        roots = {root for _, root in calls.values()}
-        named = {os.path.normpath(os.path.join(root, os.fsencode(path))) for path in selection.only for root in roots}
-        self.only = {file for path in named for file in _name_database_files(path)}
+        self.cancelled: list[SavedChange] = []  # of files that are as they were before, such as one created and deleted
+        self.only = {path for name in selection.only for path in self.locate(name)}
         self.agents = {agent for agent, _ in calls.values()} - {""}
         for call in calls:  # if it is an undo, it has taken back the work of these
             self.agents |= {agent for (agent,) in journal.run(_UNDONE_AGENTS, (call,)) if agent}
         self._sessions = {agent.partition(".")[0] for agent in self.agents}
+
+    def locate(self, name: str) -> set[bytes]:
+        """Return the paths that a name stands for: one in each checkout, with the other files of a database."""
+        paths = {os.path.normpath(os.path.join(root, os.fsencode(name))) for _, root in self._calls.values()}
+        return {file for path in paths for file in _name_database_files(path)}
 
     def plan(self) -> list[FileStep]:
         changes = self._journal.list_changes(self._calls)
@@ -156,15 +160,18 @@ class UndoPlanner:
                 self.agents |= {author} - {""}
             step.target = target
         if step.target == now:
+            self.cancelled += changes
             return None
         step.action, step.detail = "remove" if step.target == ABSENT else step.action, kept or step.detail
         holder = self._leased.get(os.fsdecode(path))
-        if holder and holder not in self._sessions:
+        if holder and holder not in self._sessions and now != ABSENT:
             step.skip(f"{holder} is changing it; repeat the undo when it has finished")
         elif kept and not self.only:
             step.skip(f"{kept}; {ANYWAY}")
         elif now.content in _NOT_SAVED:
             step.skip("its present content is not saved, so it would be lost")
+        elif holder:
+            self.agents.add(holder)
         return step
 
     def _find_present(self, path: bytes) -> FileVersion:
@@ -220,6 +227,8 @@ class UndoPlanner:
 
     def _describe_conflict(self, step: FileStep) -> str:
         author = self._journal.find_last_author(step.path, self._calls) or "you"
+        if step.changes[0].new.content == FORGOTTEN:
+            return "its saved content was erased by `undo forget`"
         if ABSENT in (step.now, step.changes[0].new):
             return f"{author} {'deleted it later' if step.now == ABSENT else 'created it again'}"
         is_text = step.changes[-1].old.is_copied and b"\0" not in (self._journal.read(step.now) or b"\0")

@@ -156,13 +156,16 @@ class UndoRequests:
         if not (calls := {call: own for call, own in calls.items() if own[1] in changed or os.path.isdir(own[1])}):
             raise Conflict("the checkout is gone; to revert a task that has landed, use `claudebench review reject`")
         planner = UndoPlanner(self._journal, self._scanner, calls, selection)
+        for name in selection.only:
+            if not any(is_within(path, each) for each in planner.locate(name) for path in changed):
+                raise NotFound(f"no change of {name} by {selection.target} is saved; check the path")
         steps, undo_id = planner.plan(), ""
         found = restore.fingerprint(steps)
         if fingerprint and fingerprint != found:
             raise Conflict("the files have changed since the preview, so nothing was undone; repeat the command")
         if fingerprint and any(step.writes for step in steps):
             call = self._journal.add_call(workspace, "", f"undo {selection.target}", roots, b"")
-            restore.carry_out(self._journal, self._scanner, call, steps)
+            restore.carry_out(self._journal, self._scanner, call, steps, planner.cancelled)
             undo_id = f"c-{call}"
         shown = restore.describe(steps, roots[0])
         return model.UndoPlan(
@@ -170,7 +173,7 @@ class UndoRequests:
             agents=sorted(planner.agents),
             workspace=workspace,
             checkout=roots[0].decode(errors="replace"),
-            steps=shown,
+            steps=self._describe_unsaved(calls) + shown,
             files=sum(each.files or 1 for each in shown if each.action in WRITES),
             fingerprint=found,
             undo_id=undo_id,
@@ -194,6 +197,12 @@ class UndoRequests:
             raise InvalidParams(f"{name} is or contains a whole checkout; name a file or a directory in it")
         self._scanner.watcher.reset()  # copies of it have to be saved again
         return model.ForgottenFiles(*self._journal.forget(path))
+
+    def save_again(self, name: str) -> None:
+        self._scanner.watcher.reset()
+        if not self._journal.save_again(os.fsencode(name)):
+            others = ", ".join(sorted(each.decode(errors="replace") for each in self._journal.forgotten))[:1000]
+            raise NotFound(f"{name} was not forgotten; the forgotten paths are: {others or 'none'}")
 
     def find_problems(self) -> list[str]:
         """Return what keeps snapshots from being complete, each with what to do."""
@@ -234,6 +243,12 @@ class UndoRequests:
         roots = [*dict.fromkeys(root for row in rows for root in row[2].split(b"\0"))]
         yield from self._scan(rows[0][3], roots)
         return {id_: (agent, own.partition(b"\0")[0]) for id_, agent, own, _ in rows}, rows[0][3], roots
+
+    def _describe_unsaved(self, calls: SelectedCalls) -> list[model.UndoStep]:
+        """A call without a complete snapshot may have changed files of which the journal knows nothing."""
+        reasons = {call: self._journal.read_value("SELECT not_saved FROM calls WHERE id = ?", call) for call in calls}
+        detail = "may have changed more, because {}"
+        return [model.UndoStep("lost", f"c-{call}", 0, detail.format(why)) for call, why in reasons.items() if why]
 
     def _describe_call(self, id_: int, began_s: float, roots: bytes, *texts: Any) -> model.SavedCall:
         root, names = roots.partition(b"\0")[0], ("workspace", "instance_id", "task", "summary", "history", "not_saved")

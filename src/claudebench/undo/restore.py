@@ -20,7 +20,7 @@ from claudebench.undo.plan import is_real_directory
 from claudebench.undo.scanner import IGNORED, TEMPORARY
 
 if TYPE_CHECKING:
-    from claudebench.undo.journal import FileVersion, Journal
+    from claudebench.undo.journal import FileVersion, Journal, SavedChange
     from claudebench.undo.plan import FileStep
     from claudebench.undo.scanner import Scanner
 
@@ -52,13 +52,13 @@ def relative(path: bytes, root: bytes) -> str:
     return (b"." if path == root else path.removeprefix(root + b"/")).decode(errors="replace")
 
 
-def carry_out(journal: Journal, scanner: Scanner, call: int, steps: list[FileStep]) -> None:
-    """Make the changes of an undo as `call`. A step that fails becomes a `skip` with the reason."""
+def carry_out(journal: Journal, scanner: Scanner, call: int, steps: list[FileStep], cancelled: list[SavedChange]) -> None:
+    """Make the changes of an undo as `call`. A step that fails becomes a `skip`. `cancelled` count as undone too."""
     steps = [step for step in steps if step.writes]
     for step in steps:
         is_history = b"/.git/" in step.path + b"/" * step.target.is_directory
         change = journal.add_change(step.path, step.now, step.target, {call: True}, is_history=is_history)
-        for undone in step.changes:
+        for undone in step.changes + (cancelled if step is steps[0] else []):
             journal.run("UPDATE changes SET undone_by = ? WHERE id = ?", (change, undone.id))
     journal.flush()
     for step in (each for each in steps if each.now.is_directory):

@@ -208,3 +208,44 @@ async def test_an_agent_cannot_read_or_undo(ada: Developer, agents: RawClient) -
     for command in ("undo.diff", "undo.preview"):
         with pytest.raises(ClaudeBenchError, match="operator token"):
             await agents.call(command, target=ada.name)
+
+
+async def test_a_wrong_path_is_an_error(ada: Developer, operator: RawClient) -> None:
+    """A path that the target has not changed is refused, also beside one that it has."""
+    await ada.execute("rm .env")
+
+    with pytest.raises(ClaudeBenchError, match="no change of notse"):
+        await undo(operator, ada.name, ".env", "notse")
+
+
+async def test_a_complete_undo_is_listed_as_such(ada: Developer, operator: RawClient) -> None:
+    """A file that the agent has created and deleted again counts as undone with the rest."""
+    await ada.execute("echo x > junk && rm .env")
+    await ada.execute("rm junk")
+    await undo(operator, ada.name)
+
+    assert [each["undone"] for each in await list_calls(operator, target=ada.name)] == [1, 2]
+
+
+async def test_a_deleted_file_returns_to_its_holder(
+    ada: Developer, agents: RawClient, operator: RawClient, shop: Path
+) -> None:
+    """A lease does not keep a missing file away, and its holder gets the message."""
+    bob = await Developer(agents, shop, "codex").join()
+    await bob.write("new.py", "work\n")
+    async with ada.calling("Bash", {"command": "make clean"}):
+        (shop / "new.py").unlink()
+
+    assert describe_steps(await undo(operator, ada.name)) == {"new.py": "restore"}
+    assert "new.py" in await bob.end_call()
+
+
+async def test_a_forgotten_path_is_reported_until_saved_again(ada: Developer, operator: RawClient, shop: Path) -> None:
+    """The preview names a call whose files were not saved."""
+    await operator.call("undo.forget", path=str(shop / "src"))
+    await ada.execute("sed -i 1d src/auth.py")
+    (unsaved,) = await list_calls(operator)
+    await operator.call("undo.forget", path=str(shop / "src"), saveAgain=True)
+    await ada.execute("sed -i 1d src/app.py")
+
+    assert describe_steps(await undo(operator, ada.name)) == {unsaved["id"]: "lost", "src/app.py": "restore"}

@@ -102,9 +102,11 @@ async def test_a_secret_is_forgotten_through_a_link(ada: Developer, shop: Path, 
     (shop.parent / "link").symlink_to(shop)
     shown = await undo(shop, "show", ada.name, ".env")
 
-    erased = await undo(shop.parent, "forget", "link/src/../.env")
+    unconfirmed = await undo(shop, "forget", ".env")
+    erased = await undo(shop.parent, "forget", "link/src/../.env", "--yes")
 
     assert "-KEY=1" in shown.out
+    assert "add --yes" in unconfirmed.err
     assert erased.out == "erased 1 version of 1 file\n"
     assert "KEY" not in (await undo(shop, "show", ada.name)).out
 

@@ -68,12 +68,13 @@ class ApplyUndo(SelectChanges):
     fingerprint: Annotated[str, Meta(min_length=1, max_length=64, description="That of the preview")]
 
 
-class ForgetFile(msgspec.Struct, forbid_unknown_fields=True):
+class ForgetFile(msgspec.Struct, rename="camel", forbid_unknown_fields=True):
     """undo.forget."""
 
     path: Annotated[
         str, Meta(max_length=4096, pattern=r"^(/[^/\x00]+)+\Z", description="Absolute path of a file or a directory")
     ]
+    save_again: Annotated[bool, Meta(description="Erase nothing, and save a forgotten path again from now on")] = False
 
 
 class DismissLoss(msgspec.Struct, forbid_unknown_fields=True):
@@ -196,6 +197,9 @@ async def diff(
 @handler("undo.forget", operator=True, policy=UNLIMITED, idempotent=True)
 async def forget(request: ForgetFile, snapshots: Snapshots) -> model.ForgottenFiles:
     """Erase all saved versions of a file or directory, and save it no more. Needs the operator token."""
+    if request.save_again:
+        await snapshots.request("save_again", request.path)
+        return model.ForgottenFiles(0, 0)
     return cast("model.ForgottenFiles", await snapshots.request("forget", request.path))
 
 
