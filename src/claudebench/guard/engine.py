@@ -199,7 +199,7 @@ class _EffectsBuilder:
         files, globs, hits = self.changed.files, self.changed.globs, self._hits
         writes = self.writes.build(self.changed)
         if not (files or globs or hits or self.changed.discarded):
-            return writes and SharedEffects(writes=writes)
+            return SharedEffects(writes=writes) if writes else None
         repository_hits = [hit for hit in hits if hit.rule.shared == "repository"]
         # `if_shared` applies to agents in any worktree if one rule concerns the repository, so it then has only those.
         hits = repository_hits or hits

@@ -52,7 +52,9 @@ def relative(path: bytes, root: bytes) -> str:
     return (b"." if path == root else path.removeprefix(root + b"/")).decode(errors="replace")
 
 
-def carry_out(journal: Journal, scanner: Scanner, call: int, steps: list[FileStep], cancelled: list[SavedChange]) -> None:
+def carry_out(
+    journal: Journal, scanner: Scanner, call: int, steps: list[FileStep], cancelled: list[SavedChange]
+) -> None:
     """Make the changes of an undo as `call`. A step that fails becomes a `skip`. `cancelled` count as undone too."""
     steps = [step for step in steps if step.writes]
     for step in steps:

@@ -11,6 +11,7 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 from time import monotonic
+from typing import Any
 
 from claudebench.undo.journal import is_within
 
@@ -20,6 +21,10 @@ LOCAL = frozenset({"ext4", "xfs", "btrfs", "zfs", "f2fs", "bcachefs", "tmpfs", "
 
 
 class TreeWatcher:
+    _inotify: Any  # these exist only while `_watches_max` is not 0
+    _flags: Any
+    _mask: int
+
     def __init__(self) -> None:
         self._directories: dict[int, bytes] = {}  # by the number of their watch
         self._roots: dict[bytes, tuple[int, float]] = {}  # with a watch on each directory: inode, time of the scan

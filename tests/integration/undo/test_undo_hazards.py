@@ -17,6 +17,7 @@ from tests.support.tables import for_each_row
 from tests.support.undo import GIT_USER, LINES, create_shop, read_tree, write_files
 from tests.support.undo_requests import LocalSnapshots
 
+from claudebench.errors import NotFound
 from claudebench.undo.model import CallStart
 
 if TYPE_CHECKING:
@@ -164,7 +165,9 @@ def test_only_selects_nothing_but_the_calls(snapshots: LocalSnapshots, shop: Pat
     with snapshots.calling(shop, "bob"):
         call(snapshots, shop, "rm .env run.sh docs/a.md")
 
-    assert describe(snapshots.preview("ada", "../other", "docs/../.env")) == {".env": "restore"}
+    with pytest.raises(NotFound):
+        snapshots.preview("ada", "../other")
+    assert describe(snapshots.preview("ada", "docs/../.env")) == {".env": "restore"}
     assert {step.detail for step in snapshots.preview("ada", "..").steps} == {"somebody else may have changed it"}
 
 

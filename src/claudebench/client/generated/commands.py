@@ -1077,9 +1077,9 @@ class UndoCommands(CommandGroup):
         """Remove a call from `problem.list`. It can still be undone. Needs the operator token."""
         return self._run("undo.dismiss", EmitResult, options, call=call)
 
-    def forget(self, path: str, **options: Unpack[CallOptions]) -> ForgottenFiles:
+    def forget(self, path: str, *, save_again: bool | None = None, **options: Unpack[CallOptions]) -> ForgottenFiles:
         """Erase all saved versions of a file or directory, and save it no more. Needs the operator token."""
-        return self._run("undo.forget", ForgottenFiles, options, path=path)
+        return self._run("undo.forget", ForgottenFiles, options, path=path, saveAgain=save_again)
 
     def list(
         self, *, target: str | None = None, limit: int | None = None, all_workspaces: bool | None = None,
