@@ -111,12 +111,15 @@ class UndoRequests:
             self._journal.run("DELETE FROM calls WHERE id = ? AND not_saved = ''", (call.id,))
             self._journal.update_call(call.id, is_listed=has_run)
             return None
-        self._journal.commit()  # if a damaged repository ends this process, the next one must not read it again
+        has_files = self._journal.read_value("SELECT is_listed FROM calls WHERE id = ?", call.id)
+        # If a damaged repository ends this process, the next one must not read it again, nor hide the call.
+        self._journal.update_call(call.id, is_listed=True)
+        self._journal.commit()
         lost = list(history.find_lost_references(self._journal, changes))
         objects = ["objects"] if any(history.find_lost_objects(self._journal, changes, lost)) else []
-        if names := dict.fromkeys([each.name for each in lost] + objects):
-            self._journal.update_call(call.id, history=", ".join(names)[:200], is_listed=True)
-        if not self._journal.read_value("SELECT is_listed FROM calls WHERE id = ?", call.id):
+        names = ", ".join(dict.fromkeys([each.name for each in lost] + objects))
+        self._journal.update_call(call.id, history=names[:200], is_listed=bool(has_files or names))
+        if not (has_files or names):
             return None
         files = self._journal.read_value(f"SELECT count(*) {_FILES}", call.id)
         return model.EndedCall(f"c-{call.id}", files, describe_loss(self._journal, call, changes))
