@@ -40,8 +40,8 @@ _REPOSITORY_PARTS = ((b"/HEAD", b"/objects", b"/refs"), (b"/repo/op_store",))  #
 _UNDONE_AGENTS = """SELECT DISTINCT agent FROM authors AS own JOIN changes ON undone_by = own.change
     JOIN authors ON authors.change = changes.id JOIN calls ON calls.id = authors.call WHERE own.call = ?"""
 _LATER = "SELECT 1 FROM changes WHERE path = ? AND id > ?"
-_CALLS_BELOW = """SELECT DISTINCT call FROM changes JOIN authors ON change = id
-    WHERE path > ? AND path < ? AND id > ? AND NOT is_history"""
+_CALLS_BELOW = """SELECT DISTINCT call FROM changes JOIN authors ON change = changes.id JOIN calls ON call = calls.id
+    WHERE path > ? AND path < ? AND change > ? AND (agent != '' OR summary NOT LIKE 'undo %') AND NOT is_history"""
 _LAST_MODE = f"SELECT old_mode FROM changes WHERE path = ? AND old_mode & {stat.S_IFDIR} ORDER BY id DESC"
 ANYWAY = "to take it back anyway, name it with --only"
 SelectedCalls = dict[int, tuple[str, bytes]]  # the agent and the checkout of each
@@ -135,9 +135,8 @@ class UndoPlanner:
         kept: dict[bytes, str] = {}
         for made in (each for each in changes if each.path.endswith(b"/.git") and each.old == ABSENT):
             top = os.path.dirname(made.path)
-            if {call for (call,) in self._journal.run(_CALLS_BELOW, (top + b"/", top + b"0", made.id))} - {
-                *self._calls
-            }:
+            later = {call for (call,) in self._journal.run(_CALLS_BELOW, (top + b"/", top + b"0", made.id))}
+            if later - self._calls.keys():
                 reason = f"somebody else has worked in the checkout {_show(top)}"
                 kept |= {each.path: reason for each in changes if is_within(each.path, top) and each.old == ABSENT}
         return kept
