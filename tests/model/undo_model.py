@@ -116,6 +116,7 @@ class SharedCheckout:
         self.paused, self.version = "", 0  # the agent that is being undone; grows with all that can change a preview
         self.log: list[str] = []
         self.seen: Counter[str] = Counter()
+        self.doubled: set[str] = set()
         for path in self.random.sample(PATHS, 8):
             self.act(ModelCall(), "create", path)
 
@@ -294,7 +295,9 @@ class SharedCheckout:
     def check_nothing_is_lost(self, calls: list[ModelCall], before: Tree, after: Tree) -> None:
         """Only what the calls have added disappears, and only what they have removed comes back."""
         lost = count_tokens(before).keys() - count_tokens(after) - {token for call in calls for token in call.added}
-        assert not lost, f"the lines of others stay in the tree: {lost}"
+        assert not lost - self.doubled, f"the lines of others stay in the tree: {lost}"
+        # Half an undo of a rename leaves two copies. If somebody destroys the original, the other may still go.
+        self.doubled |= {token for token, count in count_tokens(after).items() if count > 1}
         for path in before | after:
             old, new = before.get(path, {}), after.get(path, {})
             if not old and any(each.startswith(f"{path}/") for each in after):
