@@ -8,19 +8,31 @@ import tomllib
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import pytest
+from tests.integration import patient_snapshots
 from tests.integration.command_line import run_command
 from tests.support.git import create_repository, git
 from tests.support.undo import LINES, Developer, run_shell, write_files
 
 from claudebench.machine.workspace import find_workspace
 from claudebench.settings import Settings
+from claudebench.testing import serve
 
 if TYPE_CHECKING:
+    from collections.abc import AsyncIterator
+
     from claudebench.testing import Server
 
 PAGE = (Path(__file__).parents[2] / "docs/how-to/undo.md").read_text(encoding="utf-8")
 COMMANDS = "".join(re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)).splitlines()
 TABLE, PREVIEW = re.findall(r"```text\n(.*?)```", PAGE, re.DOTALL)
+
+
+@pytest.fixture
+async def server(tmp_path: Path) -> AsyncIterator[Server]:
+    """A server whose calls wait long for their snapshots."""
+    async with serve(tmp_path / "data", env=patient_snapshots.ENVIRONMENT) as running:
+        yield running
 
 
 async def test_the_commands_of_the_page_work(server: Server, tmp_path: Path) -> None:

@@ -6,13 +6,31 @@ from typing import TYPE_CHECKING
 from uuid import uuid4
 
 import pytest
+import pytest_asyncio
+from tests.integration import patient_snapshots
 from tests.support.undo import Developer, create_shop
+
+from claudebench.testing import serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
     from pathlib import Path
 
     from claudebench.testing import RawClient, Server
+
+
+@pytest_asyncio.fixture(loop_scope="session", scope="module")
+async def shared(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Server]:
+    """The server of a file. Its calls wait long for their snapshots."""
+    async with serve(tmp_path_factory.mktemp("shared") / "data", env=patient_snapshots.ENVIRONMENT) as running:
+        yield running
+
+
+@pytest.fixture
+async def server(tmp_path: Path) -> AsyncIterator[Server]:
+    """A server for one test."""
+    async with serve(tmp_path / "data", env=patient_snapshots.ENVIRONMENT) as running:
+        yield running
 
 
 @pytest.fixture

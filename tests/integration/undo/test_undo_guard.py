@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from tests.integration import patient_snapshots
 from tests.support.colleagues import read_answer
 from tests.support.git import git
 from tests.support.undo import LINES, Developer, create_shop, write_files
@@ -108,7 +109,10 @@ async def test_without_undo_discards_ask(tmp_path: Path, shop: Path) -> None:
     watched = create_shop(tmp_path / "watched")
     write_files(tmp_path, {"rules.toml": f'watch = ["{watched}"]'})
     env = {"CLAUDEBENCH_UNDO": "off", "CLAUDEBENCH_RULES_FILE": str(tmp_path / "rules.toml")}
-    async with serve(tmp_path / "data", env=env) as server, server.client(workspace="w") as client:
+    async with (
+        serve(tmp_path / "data", env=env | patient_snapshots.ENVIRONMENT) as server,
+        server.client(workspace="w") as client,
+    ):
         ada = await Developer(client, shop).join()
         for line in ("rm scratch.txt", "rm -rf cache.db node_modules gone", "rm *.sh", "git stash", "make"):
             assert await judge(ada, line) == ("pass", ""), line

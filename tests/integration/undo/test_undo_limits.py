@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import psutil
 import pytest
+from tests.integration import patient_snapshots
 from tests.integration.command_line import run_command
 from tests.support.git import create_repository
 from tests.support.undo import Developer, list_calls, read_tree, undo, write_files
@@ -57,18 +58,18 @@ async def check_that_it_heals(ada: Developer, operator: RawClient, shop: Path) -
     assert read_tree(shop) == before
 
 
-async def test_a_stopped_and_then_killed_process(
-    shared: Server, ada: Developer, operator: RawClient, shop: Path
-) -> None:
+async def test_a_stopped_and_then_killed_process(tmp_path: Path, shop: Path) -> None:
     """A call runs without its snapshot and is recorded so, and the status reports the end of the process."""
-    await ada.execute("touch a")
-    find_process(shared).send_signal(signal.SIGSTOP)
+    async with serve(tmp_path / "data") as server, server.client(workspace="w", token=server.operator_token) as client:
+        ada = await Developer(client, shop).join()
+        await ada.execute("touch a")
+        find_process(server).send_signal(signal.SIGSTOP)
 
-    assert "within 2 seconds" in await run_recorded(ada, "touch")
+        assert "within 2 seconds" in await run_recorded(ada, "touch")
 
-    find_process(shared).kill()
-    await check_that_it_heals(ada, operator, shop)
-    assert "it was killed" in str((await operator.call("undo.status"))["problems"])
+        find_process(server).kill()
+        await check_that_it_heals(ada, client, shop)
+        assert "it was killed" in str((await client.call("undo.status"))["problems"])
 
 
 @pytest.mark.parametrize(
@@ -111,7 +112,9 @@ async def test_contents_stay_in_the_snapshots(tmp_path: Path, shop: Path) -> Non
     for directory in (shop, home, tmp_path / "plain"):
         write_files(directory, {"notes": secret})
     async with (
-        serve(tmp_path / "server/data", "--processes", "2", env={"HOME": str(home)}) as server,
+        serve(
+            tmp_path / "server/data", "--processes", "2", env={"HOME": str(home), **patient_snapshots.ENVIRONMENT}
+        ) as server,
         server.client(workspace="w") as agents,
         server.client(workspace="w", token=server.operator_token) as operator,
     ):
