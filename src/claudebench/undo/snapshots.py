@@ -10,7 +10,7 @@ import asyncio
 import logging
 import pickle
 import sys
-from asyncio.subprocess import PIPE
+from asyncio.subprocess import PIPE, Process
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import count
@@ -33,6 +33,7 @@ LATENCY_S = 1.0  # at most, from the end of a call until its event arrives
 CALL_MAX_S = 3_600.0  # a call whose end was lost must not collect everybody's changes for ever
 SILENT_MAX_S = 300.0  # then the process is taken to hang
 RESTART_AFTER_S = 1.0  # after an error, so that a lasting one starts no process for each call
+STOP_WITHIN_S = 2.0
 WAITING_MAX = 1_000
 SWITCHED_OFF = "undo is switched off"
 logger = logging.getLogger("claudebench.undo")
@@ -195,7 +196,7 @@ class Snapshots:
             return code
         finally:
             self.pid, self._input = 0, None
-            process.stdin.close()  # it then ends by itself, after the step that it is taking
+            await _stop(process)
             errors.cancel()
 
     async def _read_replies(self, output: asyncio.StreamReader) -> None:
@@ -216,6 +217,15 @@ class Snapshots:
         while self._waiting:
             message = f"the process of the snapshots has ended: {self.failure}"
             self._waiting.popitem()[1][1].set_result(Unavailable(message, outcome="unknown", reason="undo"))
+
+
+async def _stop(process: Process) -> None:
+    """Let the process end after its present step, or else kill it. The next one recovers from that."""
+    assert process.stdin
+    for end in (process.stdin.close, process.kill):
+        with suppress(ProcessLookupError, TimeoutError):
+            end()
+            await asyncio.wait_for(process.wait(), STOP_WITHIN_S)
 
 
 def _pack(message: object) -> bytes:
