@@ -323,6 +323,7 @@ class Journal:
         self.run("REPLACE INTO forgotten VALUES (?)", (path,))
         self.forgotten.add(path)
         list(self._remove_unused())
+        self.run("VACUUM")  # `secure_delete` misses the copies that stay in a page after its rows were rearranged
         self.flush()
         return len({file for file, _ in saved}), len(saved)
 

@@ -158,9 +158,11 @@ def test_the_last_free_space_is_not_used(tmp_path: Path, monkeypatch: pytest.Mon
     assert shop.work.find_problems() == []
 
 
-def test_a_forgotten_file_leaves_no_trace(tmp_path: Path) -> None:
+@pytest.mark.parametrize("seed", [2, 63, 146])  # with these, SQLite leaves copies of deleted rows in its pages
+def test_a_forgotten_file_leaves_no_trace(tmp_path: Path, seed: int) -> None:
     """No version stays in any file, also after pages were rearranged, and the file is not saved when it comes back."""
-    shop, dice, secrets = Checkout(tmp_path), random.Random(1), [os.urandom(20).hex().encode() for _ in range(60)]
+    shop, dice = Checkout(tmp_path), random.Random(seed)
+    secrets = [dice.randbytes(20).hex().encode() for _ in range(60)]
     for secret in secrets:
         shop.call({".env": secret} | {str(dice.randrange(20)): dice.randbytes(dice.randrange(900)) for _ in range(5)})
     shop.journal.run("DELETE FROM changes WHERE path NOT LIKE '%.env' AND id % 3")
