@@ -152,12 +152,11 @@ def _commands_page() -> str:
     introduction = (
         f"The server has {len(ordered)} commands. Call them as methods of `POST /rpc` (JSON-RPC 2.0). A "
         f"request has at most 1 MiB and {VALUES_MAX:,} values, and a batch {BATCH_MAX:,} calls. The command "
-        "`command.list` returns this list with JSON Schemas. Commands marked as *operator only* need the operator "
-        "token."
+        "`command.list` returns this list with JSON Schemas. The *right* states who may call a command."
     )
     labels = table(
-        "command,pattern,consistency,changes state,operator only,description",
-        ((_code(c.name), c.pattern, c.consistency, _yes(c.changes), _yes(c.operator), c.summary) for c in ordered),
+        "command,pattern,consistency,changes state,right,description",
+        ((_code(c.name), c.pattern, c.consistency, _yes(c.changes), c.right, c.summary) for c in ordered),
     )
     shares = (
         *_shares("pattern", Pattern, (c.pattern for c in ordered)),

@@ -13,6 +13,7 @@ from tests.scripts.script_ledger import HOUR, SECOND
 
 from claudebench.core.rpc.context import Caller
 from claudebench.core.rpc.envelope import CommandResult, Metadata
+from claudebench.core.rpc.identity import OPERATOR
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.domains.coordination.batch_runner import (
     BatchCaller,
@@ -153,7 +154,7 @@ async def test_the_same_id_is_the_same_batch(batches: WorkspaceBatches) -> None:
     with pytest.raises(Conflict, match="has 1 items"):
         await batches.add(1, first=2, **parts)
     with pytest.raises(Unauthorized):
-        await batches.add(2, first=1, caller=Caller(role="operator"), **parts)
+        await batches.add(2, first=1, caller=Caller(identity=OPERATOR), **parts)
     await batches.add(2, first=1, **parts)
     stored = await batches.store.show(batches.ledger.workspace, "parts")
     assert (stored.state, stored.total) == ("processing", 3)
@@ -318,7 +319,7 @@ async def test_the_batches_of_one_workspace_do_not_stop_those_of_others() -> Non
 async def test_a_caller_has_one_rate_limit_for_all_its_batches() -> None:
     """Several batches of a caller are not faster than one, and leave the limit of its other calls alone."""
     creator = Caller(metadata=Metadata(instance_id="importer"), address="10.0.0.1")
-    stored = BatchCaller(creator.role, creator.address, creator.metadata)
+    stored = BatchCaller(creator.address, creator.metadata, creator.identity)
     items = [stored.for_item("default", batch_id, "key") for batch_id in ("a", "b")]
 
     assert len({each.limit_key for each in items}) == 1

@@ -6,10 +6,11 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from claudebench.core.cluster import consensus, halts, leadership, servers
+from claudebench.core.cluster import consensus, halts, leadership, members, servers
 from claudebench.core.cluster.consensus import ConsensusEngine
 from claudebench.core.cluster.halts import Halts
 from claudebench.core.cluster.leadership import LeaderElection, Leadership, StoreElection
+from claudebench.core.cluster.members import Members
 from claudebench.core.cluster.servers import Servers
 from claudebench.core.delivery import dead_letters, pause
 from claudebench.core.delivery.dead_letters import DeadLetters
@@ -173,7 +174,8 @@ def _services(server: Services) -> Iterable[object]:
         leases,
         Leadership(_add_consensus(server), server.process),
         running := Servers(connection, pubsub, server.process),
-        Halts(connection, running, log, given_ms),
+        halted := Halts(connection, running, log, given_ms),
+        Members(connection, running, halted),
         switchover,
         CircuitStore(connection, given_ms),
         ResilienceService(connection.was_silent, server.settings.limits == "on", start_workspace),
@@ -188,6 +190,7 @@ def _background(server: Services) -> Mapping[str, Loop]:
         "pubsub": server[PubSub].run,
         "servers": server[Servers].run,
         "halts": server[Halts].follow,
+        "members": server[Members].follow,
         "leadership": server[Leadership].run,
         "spool": server[Spool].replay,
         "trimming": server[LogTrimmer].run,
@@ -201,7 +204,7 @@ CORE = Domain(
     modules=(
         *(schema_version, workspaces, lease, lookup, event, stream, cursors, retention, leadership, servers, halts),
         *(state, store_identity, log_reader, recovery, dead_letters, pause, openrpc, security_events),
-        *(circuit_store, centralized, hybrid, store_decision, consensus, losses, witness),
+        *(circuit_store, centralized, hybrid, store_decision, consensus, losses, witness, members),
     ),
     services=_services,
     background=_background,

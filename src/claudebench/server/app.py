@@ -15,6 +15,7 @@ from claudebench.backup.before_update import reversible_start
 from claudebench.core.background import Background, every
 from claudebench.core.cluster.consensus import ConsensusEngine
 from claudebench.core.cluster.halts import Halts
+from claudebench.core.cluster.members import Members
 from claudebench.core.cluster.servers import Servers
 from claudebench.core.delivery.pause import DeliveryPause
 from claudebench.core.domain import CORE, Domain, Services
@@ -27,6 +28,7 @@ from claudebench.core.log.stream import EventLog
 from claudebench.core.record.database import DatabaseAddress
 from claudebench.core.rpc.context import Caller
 from claudebench.core.rpc.dispatcher import Dispatcher
+from claudebench.core.rpc.identity import OWN_AGENT, Identity
 from claudebench.core.rpc.openrpc import ApiDescription
 from claudebench.core.rpc.registry import HandlerRegistry
 from claudebench.core.rpc.security_events import SecurityEventRecorder
@@ -50,7 +52,7 @@ from claudebench.domains.tasks.stalled_queues import StalledQueues
 from claudebench.domains.tasks.store import TaskStore
 from claudebench.errors import InvalidParams, SettingsError
 from claudebench.machine.build import PACKAGE, running_build
-from claudebench.machine.workspace import EXACT, is_workspace
+from claudebench.machine.workspace import EXACT, expand_workspace, is_workspace
 from claudebench.server.health.backlog import BacklogMonitor
 from claudebench.server.health.derived_views import find_late_views
 from claudebench.server.health.installation import InstallationChecks
@@ -78,6 +80,7 @@ DOMAINS: tuple[Domain, ...] = tuple(
         "sessions",
         "hooks",
         "halts",
+        "members",
         "leases",
         "approvals",
         "events",
@@ -166,19 +169,23 @@ class App:
             with suppress(OSError):
                 self.data_dir.update_lock_file(url=None)
 
-    def resolve_workspace(self, name: str) -> str:
-        """Return the full name of the workspace in a URL, or the default workspace for ''.
+    def resolve_workspace(self, name: str, identity: Identity = OWN_AGENT) -> str:
+        """Return the full name of the workspace in a URL, or the default workspace of the caller for ''.
 
         Raises:
             InvalidParams: the name is not valid.
             Conflict: it is short for several workspaces.
+            Unauthorized: the caller is limited to other workspaces.
         """
         if not name:
-            return self.settings.workspace
+            return identity.workspaces[0] if identity.workspaces else self.settings.workspace
         if not is_workspace(bare := name.removesuffix(EXACT)):
             raise InvalidParams(
                 f"the workspace {name[:60]!r} is not valid; use up to 40 lowercase letters, digits and hyphens"
             )
+        if identity.workspaces:
+            identity.check_workspace(found := expand_workspace(name, identity.workspaces) if bare == name else bare)
+            return found
         return self.services[Workspaces].expand(name) if bare == name and self.ready else bare
 
     @property
@@ -228,6 +235,7 @@ class App:
         background.start({"witness": witness.run})
         self._run(background)
         await self.services[Halts].start(store.halts_file)
+        await self.services[Members].start()
         if self.owns_store:  # the directory is locked, so another server in the list was killed
             await self.services[Servers].forget_others()
         await self.services[ConsensusEngine].check()  # a server that started at the same time has not seen this one

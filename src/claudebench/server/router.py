@@ -30,7 +30,7 @@ from claudebench.server.transports.file_watches import FileWatches
 from claudebench.server.transports.http import HttpResponse, Refused, encode_json
 
 if TYPE_CHECKING:
-    from claudebench.core.rpc.context import Role
+    from claudebench.core.rpc.identity import Identity
     from claudebench.server.app import App
     from claudebench.server.transports.access_policy import GrantAccess
     from claudebench.server.transports.http import HttpRequest
@@ -101,23 +101,24 @@ class RequestRouter:
             self._page_request(request, workspace, path)  # checks the access
             await self._updates.answer(request, self._connections)
             return
-        role = self._access_control.authenticate(request, path)
         app = self._ready_app()
+        identity = self._access_control.authenticate(request, path)
         await app.services[Workspaces].load(workspace)
-        grant_access = partial(self._access, app.resolve_workspace(workspace), role, request)
+        grant_access = partial(self._access, app.resolve_workspace(workspace, identity), identity, request)
         tailer, connections = app.services[Tailer], self._connections
         if is_websocket:
             await websocket.answer(request, grant_access, tailer=tailer, connections=connections, tracer=app.tracer)
         else:
             await sse.answer(request, grant_access, tailer=tailer, connections=connections)
 
-    def _access(self, workspace: str, role: Role, request: HttpRequest) -> CallerAccess:
+    def _access(self, workspace: str, identity: Identity, request: HttpRequest) -> CallerAccess:
         app, connection = self._ready_app(), request.connection
-        is_local = self._access_control.is_own_user(request)
-        if not is_local:
+        if identity.address:
             connection = ClientConnection(connection.closed, connection.begin_wait, is_direct=False)
         sessions = app.services[SessionDirectory]
-        return CallerAccess(app.dispatcher, sessions, workspace, role, request.address, is_local, connection)
+        return CallerAccess(
+            app.dispatcher, sessions, workspace, identity, request.address, not identity.address, connection
+        )
 
     async def _answer_post(self, request: HttpRequest, workspace: str, path: str) -> HttpResponse:
         if path in STREAM_PATHS:
@@ -127,21 +128,22 @@ class RequestRouter:
             self._ready_app()
             return await self._access_control.create_login_code(request)
         try:
-            role: Role | Unauthorized = self._access_control.find_role(request, path)
+            identity: Identity | Unauthorized = self._access_control.find_identity(request, path)
             bodies = self._bodies
         except Unauthorized as error:  # it is reported after the body, which has a limit of its own
-            role, bodies = error, self._refused_bodies
+            identity, bodies = error, self._refused_bodies
         if workspace and self._app.ready and bodies is self._bodies:
             await self._app.services[Workspaces].load(workspace)
         full_name = workspace
 
         def grant_access() -> CallerAccess:
             nonlocal full_name
-            if isinstance(role, Unauthorized):
-                self._access_control.record_denied(role, "token", request)
-                raise role
-            full_name = self._app.resolve_workspace(workspace)
-            return self._access(full_name, role, request)
+            if isinstance(identity, Unauthorized):
+                self._ready_app()  # a starting server does not know its members yet
+                self._access_control.record_denied(identity, "token", request)
+                raise identity
+            full_name = self._app.resolve_workspace(workspace, identity)
+            return self._access(full_name, identity, request)
 
         traceparent = request.headers.get(b"traceparent", b"").decode("latin-1")
         with self._app.tracer.begin("request", f"POST {path}", traceparent) as span:
@@ -188,9 +190,9 @@ class RequestRouter:
 
     def _page_request(self, request: HttpRequest, workspace: str, path: str) -> PageRequest:
         app = self._ready_app()  # first, because a starting server does not know its browser sessions yet
-        role = self._access_control.authenticate(request, path)
+        identity = self._access_control.authenticate(request, path)
         query = dict(parse_qsl(request.query.decode("latin-1")))
-        return PageRequest(app, workspace and app.resolve_workspace(workspace), role, path, query)
+        return PageRequest(app, workspace and app.resolve_workspace(workspace, identity), identity, path, query)
 
     def _ready_app(self) -> App:
         if not self._app.ready:
@@ -257,7 +259,7 @@ class RequestRouter:
         health = await app.health()
         status = 200 if health.status != "unhealthy" else 503
         try:
-            self._access_control.find_role(request, "/health")
+            self._access_control.find_identity(request, "/health")
         except Unauthorized:
             return HttpResponse(status, encode_json({"status": health.status}))
         return HttpResponse(status, encode_json(health))

@@ -22,7 +22,7 @@ from claudebench.core.store.requirements import LATE_STREAMS, NO_AOF, describe_l
 from claudebench.core.store.schema_version import check_schema_version
 from claudebench.core.store.server import EmbeddedStore
 from claudebench.errors import SettingsError
-from claudebench.server.transports.access_policy import ServerTokens
+from claudebench.server.transports.access_policy import TOKEN_FILES, ServerTokens
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -166,9 +166,19 @@ def open_data_dir(data_dir: DataDir, closing: AsyncExitStack, *, lock: bool) -> 
     else:
         closing.enter_context(data_dir)
         DiskReserve(data_dir.path).release_if_full()
-    return ServerTokens(
-        _load_or_create_token(data_dir.path / "token"), _load_or_create_token(data_dir.path / "hook-token")
-    )
+    return ServerTokens(*(_load_or_create_token(data_dir.path / name) for name in TOKEN_FILES))
+
+
+def read_tokens_again(data_dir: Path) -> ServerTokens:
+    """Return the tokens as they are now. A deleted one is created anew, and none matches a file that is unusable."""
+
+    def read(name: str) -> str:
+        try:
+            return _load_or_create_token(data_dir / name)
+        except (OSError, ValueError, SettingsError):
+            return secrets.token_urlsafe(32)
+
+    return ServerTokens(*map(read, TOKEN_FILES))
 
 
 def _load_or_create_token(path: Path) -> str:

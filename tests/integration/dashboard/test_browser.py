@@ -115,7 +115,7 @@ async def test_the_token_of_agents_does_not_matter_for_open(server: Server, tmp_
 
     async with server.client() as browser:
         answer = await browser.get(opened.out.strip().removeprefix(server.url))
-    assert ".operator." in answer.headers["set-cookie"]
+    assert ".eyJyb2xlIjoib3BlcmF0b3IifQ." in answer.headers["set-cookie"]  # {"role":"operator"}
 
 
 async def test_the_health_page_shows_how_to_solve_a_problem(server: Server, browser: RawClient, tmp_path: Path) -> None:

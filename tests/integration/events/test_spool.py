@@ -13,6 +13,7 @@ from tests.integration import small_spool
 from claudebench.core.log.spool import Spool
 from claudebench.core.log.stream import APPEND_ONCE, EventLog
 from claudebench.core.rpc.context import Caller
+from claudebench.core.rpc.identity import OPERATOR
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection
 from claudebench.core.store.origin import Origin
@@ -289,7 +290,7 @@ async def test_a_slow_store_does_not_hold_a_denial(tmp_path: Path, monkeypatch: 
     try:
         async with asyncio.timeout(20):
             call = b'{"tool": "Bash", "params": {"command": "rm -rf /"}}'
-            decided = (await app.dispatcher.dispatch("hook.pre_tool", call, Caller("slow", "operator"))).result
+            decided = (await app.dispatcher.dispatch("hook.pre_tool", call, Caller("slow", OPERATOR))).result
     finally:
         await app.stop()
 

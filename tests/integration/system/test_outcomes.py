@@ -15,6 +15,7 @@ from tests.support.tables import for_each_row
 from claudebench.client.calls import Attempts
 from claudebench.core.rpc.context import Caller
 from claudebench.core.rpc.envelope import Metadata
+from claudebench.core.rpc.identity import OPERATOR
 from claudebench.core.store.connection import Connection
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.schema_version import NO_WORKSPACE
@@ -67,13 +68,13 @@ async def app(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[App]:
 
 async def call(app: App, workspace: str, name: str, params: Any, **metadata: str) -> Any:
     """Run a command as the operator."""
-    caller = Caller(workspace, "operator", Metadata(**metadata))
+    caller = Caller(workspace, OPERATOR, Metadata(**metadata))
     return (await app.dispatcher.dispatch(name, msgspec.json.encode(params), caller)).result
 
 
 async def read_effects(app: App, workspace: str) -> list[Any]:
     """Return the events of the call that is tested, and what commands change without an event."""
-    connection, keys = app.store.connection, ("halts", "pause", "setlimits")
+    connection, keys = app.store.connection, ("halts", "pause", "setlimits", "people")
     entries = await connection.command("XRANGE", prefix(workspace) + KEYS["ev"].tail, "-", "+")
     stored = [await connection.command("DUMP", prefix(NO_WORKSPACE) + KEYS[each].tail) for each in keys]
     return [*stored, *(each for each in entries if "the-tested-call" in str(each))]
@@ -85,6 +86,7 @@ async def test_a_command_with_the_outcome_not_done_has_changed_nothing(app: App,
     for calls in count():
         workspace, left, outcome = uuid4().hex, [calls], "done"
         await app.store.connection.command("DEL", prefix(NO_WORKSPACE) + KEYS["numbers"].tail)  # examples use q-1
+        await app.store.connection.command("DEL", prefix(NO_WORKSPACE) + KEYS["people"].tail)
         for given, params in example.given:
             await call(app, workspace, given, params)
         before = await read_effects(app, workspace)

@@ -305,7 +305,7 @@ async def test_change_returns_the_position_of_its_event(client: RawClient) -> No
 
 async def test_every_changing_command_is_tested(client: RawClient) -> None:
     """The list above has every changing command of an agent, except those that need a session or write no event."""
-    declared = {command.name for command in COMMANDS if command.changes and not command.operator}
+    declared = {command.name for command in COMMANDS if command.changes and not command.needs_person}
     of_sessions = {name for name in declared if name.startswith("session.")}
     of_sessions |= {
         "hook.session_end",

@@ -44,7 +44,7 @@ VARIES = {
     "mac", "key", "at", "detail", "workspace", "members", "share", "tookMs", "secret", "formerSecretUntil", "behind",
     "behindMs", "nextRun", "upcoming", "scheduledFor", "sockets", "deliveries", "waitingMs", "workspaces",
     "ageMs", "leaseMs", "expiresInMs", "leader",
-    "servers", "endedAt", "begin", "end", "traceparent", "spans", "traces",
+    "servers", "endedAt", "begin", "end", "traceparent", "spans", "traces", "token",
 }  # fmt: skip
 COUNTS = {"webhooks", "subscribers", "waiting"}  # of all workspaces
 POSITION = re.compile(r"\d{13}-\d+")
@@ -159,7 +159,7 @@ async def test_method_matches_its_declaration(document: dict[str, Any], command:
         "consistency": command.consistency,
         "changes": command.changes,
         "idempotent": command.idempotent or not command.changes,
-        "operator": command.operator,
+        "right": command.right,
         "transports": sorted(command.transports),
         "http": "/" + command.name.replace(".", "/"),
     }
@@ -258,7 +258,7 @@ async def test_example_matches_the_schemas(document: dict[str, Any], name: str, 
 
 def needs_operator_token(document: dict[str, Any], name: str) -> bool:
     """Whether a command needs the operator token."""
-    return bool(method(document, name)["x-claudebench"]["operator"])
+    return method(document, name)["x-claudebench"]["right"] not in {"read", "work"}
 
 
 @for_each_row(
@@ -271,6 +271,9 @@ async def test_example_matches_the_reply(
     restart_numbers(server)
     async with server.client(workspace=uuid4().hex) as client:
         result = await run_example(server, client, document, name, example, transport)
+    async with server.client(token=server.operator_token) as operator:  # later events would name the machine
+        for member in (await operator.call("member.list"))["members"]:
+            await operator.call("member.remove", name=member["name"])
     if name == "system.health":
         result.pop("backlog", None)  # of the workspaces of other tests, once their tasks have waited for minutes
 

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 GUARD = Guard(builtin_rules())
-OPERATOR_COMMANDS = {command.name for command in COMMANDS if command.operator}
+OPERATOR_COMMANDS = {command.name for command in COMMANDS if command.needs_person}
 WITHOUT_SERVER = (
     "restart",
     "logs",

@@ -16,7 +16,7 @@ class Payment(msgspec.Struct, forbid_unknown_fields=True):
     is_service_down: bool
 
 
-@handler("drill.pay")
+@handler("drill.pay", right="work")
 async def pay(request: Payment, context: Context) -> str:
     """Record a payment unless the service is down. The command has the ordinary circuit breaker."""
     if request.is_service_down:

@@ -45,7 +45,7 @@ def list_(client: TerminalClient, json: bool) -> None:
 
 def _command_row(method: dict[str, Any]) -> tuple[Any, ...]:
     labels = method["x-claudebench"]
-    changes = "operator" if labels["operator"] else "yes" if labels["changes"] else ""
+    changes = "operator" if labels["right"] not in {"read", "work"} else "yes" if labels["changes"] else ""
     return method["name"], labels["pattern"], labels["consistency"], changes, method["summary"]
 
 

@@ -11,22 +11,22 @@ from typing import TYPE_CHECKING, Any, Literal, Unpack
 from claudebench.client.command_group import AsyncCommandGroup, given
 from claudebench.client.generated.types import (
     AddedTasks, Answer, AnswerList, AnsweredCallList, AnsweredQuestion, AuditAcceptResult, AuditPage,
-    AuditVerifyResult, Batch, BatchList, CircuitInfo, CircuitPage, CommandLimits, Commands, CommentedTask,
-    ComponentStatuses, ConfigDecision, ConsumerGroupDropResult, ConsumerGroupLags, DeadLetterListResult,
+    AuditVerifyResult, Batch, BatchList, ChangedMember, CircuitInfo, CircuitPage, CommandLimits, Commands,
+    CommentedTask, ComponentStatuses, ConfigDecision, ConsumerGroupDropResult, ConsumerGroupLags, DeadLetterListResult,
     DeadLetterResult, DeliveredMessage, DeniedCalls, Document, EmitResult, EndedSession, EventListResult,
     EventSearchResult, EventWaitResult, FinishedTask, ForgottenFiles, FoundWorkspace, GossipAccepted, GossipView,
     HaltList, HaltResult, Health, HeartbeatResult, HookDecision, HookProcessed, ImportedList, InstanceHealth,
-    Instances, LeaderResult, LeaseAnswer, LeaseList, LimitPage, LockList, LockState, LossReview, Metrics, NewTask,
-    PatternShares, PauseResult, PermissionAnswer, Problems, QuestionList, RecentActivity, RecordStatus, RecordStep,
-    RecordedToolUse, RegisterResult, ReleasedLeases, ReportedView, ResolveGapsResult, ResumeResult, RevokedAnswer,
-    RunReport, SavedCalls, Schedule, ScheduleDeleteResult, ScheduleDetails, SchedulePage, ScheduleTriggerResult,
-    SessionContext, SessionDetails, SessionList, SessionTimeline, SetPauseResult, StateDeletion, StateEntry, StateKeys,
-    StateWritten, SwitchSteps, SwitchoverResult, TakenTask, Task, TaskAssignResult, TaskBacklog, TaskClaimResult,
-    TaskComment, TaskCounts, TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory, TaskOffer, TaskOutput,
-    TaskOverview, TaskPage, TaskReportResult, Todo, TodoChange, TodoLists, TraceList, TraceTree, TurnAdvice, UndoDiff,
-    UndoPlan, UndoStatus, UnregisterResult, UserPromptResult, Vote, VoteList, VoteResult, WakeState, WebhookAddResult,
-    WebhookDetails, WebhookPage, WebhookRemoveResult, WebhookRotateResult, WebhookTestResult, WorkspaceNames,
-    WorkspaceState,
+    Instances, LeaderResult, LeaseAnswer, LeaseList, LimitPage, LockList, LockState, LossReview, MemberList, Metrics,
+    NewTask, OwnIdentity, PatternShares, PauseResult, PermissionAnswer, Problems, QuestionList, RecentActivity,
+    RecordStatus, RecordStep, RecordedToolUse, RegisterResult, ReleasedLeases, ReportedView, ResolveGapsResult,
+    ResumeResult, RevokedAnswer, RunReport, SavedCalls, Schedule, ScheduleDeleteResult, ScheduleDetails, SchedulePage,
+    ScheduleTriggerResult, SessionContext, SessionDetails, SessionList, SessionTimeline, SetPauseResult, StateDeletion,
+    StateEntry, StateKeys, StateWritten, SwitchSteps, SwitchoverResult, TakenTask, Task, TaskAssignResult, TaskBacklog,
+    TaskClaimResult, TaskComment, TaskCounts, TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory,
+    TaskOffer, TaskOutput, TaskOverview, TaskPage, TaskReportResult, Todo, TodoChange, TodoLists, TraceList, TraceTree,
+    TurnAdvice, UndoDiff, UndoPlan, UndoStatus, UnregisterResult, UserPromptResult, Vote, VoteList, VoteResult,
+    WakeState, WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult, WebhookRotateResult,
+    WebhookTestResult, WorkspaceNames, WorkspaceState,
 )
 
 if TYPE_CHECKING:
@@ -579,6 +579,34 @@ class AsyncLossCommands(AsyncCommandGroup):
     ) -> LossReview:
         """List the losses of all workspaces with the tasks that the SQL record has, create these again, or accept."""
         return await self._run("loss.review", LossReview, options, recreate=recreate, accept=accept)
+
+
+class AsyncMemberCommands(AsyncCommandGroup):
+    """The commands `member.*`."""
+
+    async def add(
+        self, name: str, *, role: Literal["member", "operator", "viewer"] | None = None,
+        workspaces: Sequence[str] | None = None, **options: Unpack[CallOptions],
+    ) -> ChangedMember:
+        """Add a member, and return their token. The store keeps only its hash."""
+        return await self._run("member.add", ChangedMember, options, name=name, role=role, workspaces=workspaces)
+
+    async def get_own(self, **options: Unpack[CallOptions]) -> OwnIdentity:
+        """Return who the caller is for this server."""
+        return await self._run("member.get_own", OwnIdentity, options)
+
+    async def list(self, **options: Unpack[CallOptions]) -> MemberList:
+        """List the members by name. A caller that is limited to workspaces gets those who share one of them."""
+        return await self._run("member.list", MemberList, options)
+
+    async def remove(self, name: str, **options: Unpack[CallOptions]) -> ChangedMember:
+        """Remove a member. Their tokens and browser sessions stop working, and their tasks stay."""
+        return await self._run("member.remove", ChangedMember, options, name=name)
+
+    async def rotate(self, name: str, **options: Unpack[CallOptions]) -> ChangedMember:
+        """Replace the token of a member. The former one, that of their agents, and their browser sessions stop working.
+        """
+        return await self._run("member.rotate", ChangedMember, options, name=name)
 
 
 class AsyncPatternCommands(AsyncCommandGroup):
@@ -1267,6 +1295,11 @@ class AsyncClientCommands:
     def loss(self) -> AsyncLossCommands:
         """The commands `loss.*`."""
         return AsyncLossCommands(self)
+
+    @property
+    def member(self) -> AsyncMemberCommands:
+        """The commands `member.*`."""
+        return AsyncMemberCommands(self)
 
     @property
     def pattern(self) -> AsyncPatternCommands:

@@ -240,6 +240,17 @@ class BatchList(ApiType, kw_only=True):
     batches: list[Batch]
 
 
+class ChangedMember(ApiType, kw_only=True):
+    """`token` is shown only once, and is '' after a removal. `unconfirmed` are the servers that did not reply in time.
+
+    They are dead or do not reach the store. A server applies the change as soon as it reaches the store.
+    """
+
+    member: MemberInfo
+    token: str
+    unconfirmed: list[str]
+
+
 class CircuitInfo(ApiType, kw_only=True):
     """A circuit breaker.
 
@@ -271,7 +282,7 @@ class CommandInfo(ApiType, kw_only=True):
     pattern: str
     consistency: str
     changes: bool
-    operator: bool
+    right: str
     transports: list[str]
     input: dict[str, Any]
     output: dict[str, Any]
@@ -474,7 +485,8 @@ class Event(ApiType, kw_only=True):
     """A change that was recorded in the event log.
 
     `id` is its position in the log, `actor` the instance that made the change. Events with the same `partition_key` are
-    delivered in order; without a key, events with the same `subject` are.
+    delivered in order; without a key, events with the same `subject` are. On a shared server, `machine` is where the
+    request came from, and `member` whose it was, or '' for the owner.
     """
 
     id: str
@@ -489,6 +501,8 @@ class Event(ApiType, kw_only=True):
     session_id: str = ""
     partition_key: str = ""
     role: str = ""
+    member: str = ""
+    machine: str = ""
 
 
 class EventListResult(ApiType, kw_only=True):
@@ -918,6 +932,20 @@ class MeasuredServer(ApiType, kw_only=True):
     average_latency: float | None = None
 
 
+class MemberInfo(ApiType, kw_only=True):
+    """A member. `workspaces` is empty for all."""
+
+    name: str
+    role: str
+    workspaces: list[str]
+
+
+class MemberList(ApiType, kw_only=True):
+    """The result of a command."""
+
+    members: list[MemberInfo]
+
+
 class MemoryItem(ApiType, kw_only=True):
     """A `file` that it changed, a `denied` call, a `task` that it finished, or a text `written` or `received`."""
 
@@ -980,6 +1008,15 @@ class OpenVote(ApiType, kw_only=True):
     vote_count: int
     voters: int
     expires_in_ms: int
+
+
+class OwnIdentity(ApiType, kw_only=True):
+    """`member` is '' for the owner of the server. `workspaces` is empty for all."""
+
+    member: str
+    role: str
+    machine: str
+    workspaces: list[str]
 
 
 class PartitionLag(ApiType, kw_only=True):

@@ -20,7 +20,6 @@ from typing import TYPE_CHECKING, Literal, TypeVar
 import msgspec
 
 from claudebench.core.background import every
-from claudebench.core.cluster.servers import server_of
 from claudebench.core.store.fsync import flush_to_disk
 from claudebench.core.store.origin import Origin
 from claudebench.core.store.schema_version import NO_WORKSPACE
@@ -43,7 +42,6 @@ ALL = "*"
 """Stands for all workspaces in the store."""
 TOPIC = "halts"
 READ_EVERY_S = 1.0
-CONFIRM_WITHIN_S = 2.0
 SESSIONS_MAX = 10_000
 T = TypeVar("T")
 _log_unknown = ThrottledLog.to_log("warning")
@@ -186,9 +184,10 @@ class Halts:
 
     async def follow(self) -> None:
         """Apply changes whose message was lost, and write events that their server did not write, until cancelled."""
-        await every(READ_EVERY_S, self._poll, self.connection.idle.sleep)
+        await every(READ_EVERY_S, self.poll, self.connection.idle.sleep)
 
-    async def _poll(self) -> None:
+    async def poll(self) -> None:
+        """Read the halts, and write the stored events to the logs."""
         began_s = monotonic()
         await self.refresh()
         self.read_at_s = began_s
@@ -203,15 +202,8 @@ class Halts:
             with suppress(ClaudeBenchError):  # the primary has it, if only its replicas did not confirm it
                 await self.refresh()
             raise
-        missing, _ = await asyncio.gather(self._request_confirmations(), self._write_events())
-        known, names = self.servers.known, sorted({server_of(name) for name in missing if name != self.servers.name})
-        return [known[name].url or name if name in known else name for name in names]
-
-    async def _request_confirmations(self) -> list[str]:
-        try:
-            return (await self.servers.request(TOPIC, b"", CONFIRM_WITHIN_S)).missing
-        except ClaudeBenchError:  # the change is stored, and the other servers poll for it
-            return sorted(self.servers.known)
+        unconfirmed, _ = await asyncio.gather(self.servers.confirm(TOPIC), self._write_events())
+        return unconfirmed
 
     async def _confirm(self, _: bytes) -> bytes:
         await self.refresh()

@@ -40,6 +40,7 @@ LOGIN_CODES = LuaScript(__package__, "login_codes")
 SCRIPTS = (ANNOUNCE, LEAVE, LOGIN_CODES)
 ANNOUNCE_EVERY_S = 1.0
 LEASE_MS = 5_000
+CONFIRM_WITHIN_S = 2.0
 _log_failed = ThrottledLog.to_log("error")
 
 
@@ -132,6 +133,15 @@ class Servers:
             del self._pending[number]
         return Replies(pending.received, sorted(pending.expected - set(pending.received)))
 
+    async def confirm(self, topic: str) -> list[str]:
+        """Let all servers read a stored change. Return the other servers that did not reply within two seconds."""
+        try:
+            missing = (await self.request(topic, b"", CONFIRM_WITHIN_S)).missing
+        except ClaudeBenchError:  # the other servers poll for the change
+            missing = list(self.known)
+        names = sorted({server_of(name) for name in missing if name != self.name})
+        return [self.known[name].url or name if name in self.known else name for name in names]
+
     async def notify(self, topic: str, data: bytes) -> None:
         """Send a request to all running servers, this one included, without waiting for replies.
 
@@ -153,16 +163,18 @@ class Servers:
             self.connection.witness.check_again()  # the others may have taken this server off the lists of writers
         self.known, self.read_at_s = {each.name: each for each in infos}, began_s
 
+    def set_tokens(self, secret: bytes) -> None:
+        self.tokens = hmac.digest(secret, b"tokens", "sha256").hex()  # its plain hash would work as the key
+
     async def check_tokens(self, secret: bytes) -> None:
         """Announce a hash of the tokens of this server, and raise SettingsError if a running server has another."""
-        self.tokens = hmac.digest(secret, b"tokens", "sha256").hex()  # its plain hash would work as the key
+        self.set_tokens(secret)
         await self.refresh()
         if other := next((each for each in self.known.values() if each.tokens not in {"", self.tokens}), None):
             await self.connection.run(LEAVE, NO_WORKSPACE, self.name)
             raise SettingsError(
                 f"the server {other.url or other.name} uses this store with other tokens; copy the files token and "
-                "hook-token from its data directory to that of this server, and set the same CLAUDEBENCH_TOKEN. To "
-                "change a token, stop all servers first"
+                "hook-token from its data directory to that of this server, and set the same CLAUDEBENCH_TOKEN"
             )
 
     async def change_login_codes(self, step: Literal["add", "take"], code: str) -> bool:

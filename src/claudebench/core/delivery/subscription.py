@@ -401,7 +401,7 @@ class EventDeliverer:
 def _encode_trace_context(event: Event) -> bytes:
     span = current_span()
     traceparent = span.traceparent if span else event.traceparent
-    return TraceContext(event.correlation_id, causation_id=event.id, traceparent=traceparent).encode()
+    return TraceContext(correlation_id=event.correlation_id, causation_id=event.id, traceparent=traceparent).encode()
 
 
 async def _call_handler(handler: Handler, event: Event, delivery: Delivery) -> BaseException | None:

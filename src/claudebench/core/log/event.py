@@ -27,7 +27,8 @@ class Event(msgspec.Struct, rename="camel", omit_defaults=True, kw_only=True):
     """A change that was recorded in the event log.
 
     `id` is its position in the log, `actor` the instance that made the change. Events with the same `partition_key` are
-    delivered in order; without a key, events with the same `subject` are.
+    delivered in order; without a key, events with the same `subject` are. On a shared server, `machine` is where
+    the request came from, and `member` whose it was, or '' for the owner.
     """
 
     id: str
@@ -42,6 +43,8 @@ class Event(msgspec.Struct, rename="camel", omit_defaults=True, kw_only=True):
     session_id: str = ""
     partition_key: str = ""
     role: str = ""
+    member: str = ""
+    machine: str = ""
 
     @property
     def ordering_key(self) -> str:
@@ -55,13 +58,19 @@ class Event(msgspec.Struct, rename="camel", omit_defaults=True, kw_only=True):
 
 
 class TraceContext(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
-    """The trace context of the request that caused an event. `role` is `operator` or ''."""
+    """The trace context of the request that caused an event. `role` is `operator`, `member` or ''.
 
+    `member`, `machine` and `address` are those of its `Identity`.
+    """
+
+    member: str = ""  # must stay first: Lua scripts read it at the start of the JSON
     correlation_id: str = ""
     causation_id: str = ""
     traceparent: str = ""
     session_id: str = ""
     role: str = ""
+    machine: str = ""
+    address: str = ""
 
     def encode(self) -> bytes:
         """Return the field `meta` of an event: JSON, or nothing for an empty context."""

@@ -12,6 +12,7 @@ import msgspec
 
 from claudebench.core.patterns.label import Consistency, Pattern
 from claudebench.core.resilience.policy import Policy
+from claudebench.core.rpc.identity import ROLES, Right
 
 HandlerFunction = Callable[..., Awaitable[Any]]
 DEFAULT_TRANSPORTS = frozenset({"jsonrpc", "http"})
@@ -37,7 +38,7 @@ class CommandSpec:
     consistency: Consistency
     policy: Policy
     changes: bool
-    operator: bool
+    right: Right
     transports: frozenset[str]
     batch_max: int = BATCH_MAX
     title: str = ""
@@ -49,6 +50,11 @@ class CommandSpec:
     @property
     def pattern(self) -> Pattern:
         return self.declared_pattern or self.default_pattern
+
+    @property
+    def needs_person(self) -> bool:
+        """Whether agents are refused."""
+        return "agent" not in ROLES[self.right]
 
     @property
     def summary(self) -> str:
@@ -78,7 +84,7 @@ def handler(
     pattern_reason: str = "",
     policy: Policy | None = None,
     changes: bool = True,
-    operator: bool = False,
+    right: Right = "work",
     transports: frozenset[str] = DEFAULT_TRANSPORTS,
     batch_max: int = BATCH_MAX,
     title: str = "",
@@ -99,7 +105,8 @@ def handler(
         pattern_reason: why the pattern differs from that of the domain; required in that case, unused by apps.
         policy: rate limit, circuit breaker, timeout and cache. Default: `Policy()`.
         changes: False for a query, which needs no idempotency key.
-        operator: True if callers need the operator token.
+        right: who may call it. `read`: everybody with access. `work`: everybody except viewers. `person`: members and
+            operators, but not their agents. `answer`: the same, also on a phone. `operator`: operators only.
         transports: any of `jsonrpc`, `http`, `hooks` and `mcp`; the CLI uses `jsonrpc`. With `mcp`, the command is a
             tool for agents, named by the last part of its name.
         batch_max: how many calls of this command one JSON-RPC batch can contain.
@@ -121,7 +128,7 @@ def handler(
             consistency=consistency,
             policy=policy or Policy(),
             changes=changes,
-            operator=operator,
+            right=right,
             transports=transports,
             batch_max=batch_max,
             title=title,
@@ -157,6 +164,8 @@ def _check_declaration(command: CommandSpec) -> None:
     name, policy = command.name, command.policy
     if not _NAME.match(name):
         raise TypeError(f"{name!r} is not a command name; use domain.action or domain.noun.action in lower case")
+    if command.right not in ROLES:
+        raise TypeError(f"{name}: unknown right {command.right!r}; use one of {list(ROLES)}")
     if unknown := command.transports - TRANSPORTS:
         raise TypeError(f"{name}: unknown transports {sorted(unknown)}; use any of {sorted(TRANSPORTS)}")
     if policy.cache and command.changes:

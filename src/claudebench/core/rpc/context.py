@@ -6,7 +6,7 @@ import asyncio
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 from time import perf_counter_ns
-from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from claudebench.core.log.event import APP_PREFIX, TraceContext
 from claudebench.core.log.position import parse_position
 from claudebench.core.rpc.envelope import NO_METADATA, CommandResult, Metadata
+from claudebench.core.rpc.identity import OWN_AGENT, Identity
 from claudebench.core.store.origin import Origin
 from claudebench.core.telemetry.tracing import NAME_MAX, begin_span, current_span
 from claudebench.core.telemetry.waits import record_wait
@@ -25,7 +26,6 @@ if TYPE_CHECKING:
 
     from claudebench.core.log.stream import EventLog
 
-Role = Literal["agent", "operator"]
 T = TypeVar("T")
 CALLS_MAX = 1_000
 _encode = msgspec.json.Encoder().encode
@@ -96,7 +96,7 @@ class Caller(msgspec.Struct, frozen=True):
     """
 
     workspace: str = "default"
-    role: Role = "agent"
+    identity: Identity = OWN_AGENT
     metadata: Metadata = NO_METADATA
     transport: str = ""
     address: str = ""
@@ -107,7 +107,7 @@ class Caller(msgspec.Struct, frozen=True):
     @property
     def is_local(self) -> bool:
         """Whether the paths that the caller names are those of the server's user on this machine."""
-        return self.connection is None or self.connection.is_direct
+        return not self.identity.address
 
     @property
     def limit_key(self) -> str:
@@ -117,7 +117,7 @@ class Caller(msgspec.Struct, frozen=True):
         """
         if self.batch_creator is not None:
             return f"batches of {self.batch_creator}"
-        return self.metadata.instance_id or self.metadata.session_id or self.address
+        return self.metadata.instance_id or self.identity.member + (self.metadata.session_id or self.address)
 
 
 class CommandRunner(Protocol):
@@ -140,13 +140,13 @@ class Context:
     """
 
     __slots__ = (
-        "_changes", "_is_waiting", "_runner", "caller", "fingerprint", "has_changed", "metadata", "position",
-        "waited_ns", "workspace",
+        "_changes", "_is_waiting", "_runner", "caller", "fingerprint", "has_changed", "identity", "metadata",
+        "position", "waited_ns", "workspace",
     )  # fmt: skip
 
     def __init__(self, runner: CommandRunner, caller: Caller) -> None:
         self._runner = runner
-        self.caller, self.workspace = caller, caller.workspace
+        self.caller, self.workspace, self.identity = caller, caller.workspace, caller.identity
         self.metadata = caller.metadata  # of the request, such as the instance id
         self.position = ""
         self.has_changed = False
@@ -157,8 +157,8 @@ class Context:
 
     @property
     def is_operator(self) -> bool:
-        """Whether the request carried the operator token."""
-        return self.caller.role == "operator"
+        """Whether the request carried the token of an operator."""
+        return self.identity.role == "operator"
 
     @property
     def traceparent(self) -> str:
@@ -216,9 +216,13 @@ class Context:
     def origin(self, actor: str = "") -> Origin:
         """Return the origin of the next change, for a store method; `actor` defaults to the caller's instance id."""
         idempotency = (self._next_key(), self.fingerprint) if self.fingerprint else None
-        metadata, role = self.metadata, "operator" if self.caller.role == "operator" else ""
+        metadata, who = self.metadata, self.identity
         span_id, traceparent = span.trace.next_span() if (span := current_span()) else (0, metadata.traceparent)
-        trace = TraceContext(metadata.correlation_id, metadata.causation_id, traceparent, metadata.session_id, role)
+        trace = TraceContext(
+            who.member, metadata.correlation_id, metadata.causation_id, traceparent, metadata.session_id,
+            "" if who.role == "agent" else who.role, who.machine, who.address,
+        )  # fmt: skip
+        actor = who.own_name(actor) if who.member or "/" in actor else actor
         given_ms = self._runner.given_ms()
         return Origin(self.workspace, actor or metadata.instance_id, trace.encode(), given_ms, idempotency, span_id)
 

@@ -7,24 +7,26 @@ import secrets
 from functools import partial
 from hashlib import sha256
 from time import perf_counter_ns
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
 import structlog
+from msgspec.structs import replace
 
 from claudebench.core.resilience.policy import PolicyCall
 from claudebench.core.rpc.context import Caller, Context
 from claudebench.core.rpc.envelope import CommandResult
+from claudebench.core.rpc.identity import ROLES
 from claudebench.core.rpc.validation import find_issues, format_issue
 from claudebench.core.telemetry.tracing import NO_SPAN, begin_command, record_failure
-from claudebench.errors import ClaudeBenchError, Internal, InvalidParams, Unauthorized, Unavailable
+from claudebench.errors import ClaudeBenchError, Internal, InvalidParams, Unavailable
 from claudebench.machine.build import RESTART, was_replaced
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from claudebench.core.log.stream import EventLog
-    from claudebench.core.rpc.command import CommandSpec
+    from claudebench.core.rpc.identity import Identity
     from claudebench.core.rpc.registry import BoundCommand, HandlerRegistry
     from claudebench.core.rpc.security_events import SecurityEventRecorder
 
@@ -32,6 +34,8 @@ log = structlog.get_logger("claudebench")
 MESSAGE_MAX = 300
 FINGERPRINT_BYTES = 16
 SLICES_AT_ONCE = 4
+PERSONS = ROLES["person"]
+Fields = TypeVar("Fields", bound=msgspec.Struct)
 _decode, _encode_sorted = msgspec.json.Decoder().decode, msgspec.json.Encoder(order="sorted").encode
 
 
@@ -60,6 +64,9 @@ class Dispatcher:
             ClaudeBenchError: the command failed. Any other exception is logged and raised as `Internal`.
         """
         bound = self.registry.find(name, caller.transport)
+        who = caller.identity
+        if who.member or "/" in caller.metadata.instance_id:
+            caller = replace(caller, metadata=_with_own_name(caller.metadata, who))
         command, metadata, turn = bound.command, caller.metadata, caller.turn
         with begin_command(name, caller.workspace, metadata.traceparent, is_only=turn is None) as span:
             if span is not NO_SPAN and caller.transport and (agent := metadata.instance_id or metadata.session_id):
@@ -70,7 +77,7 @@ class Dispatcher:
                 if command.policy.cache and caller.transport:
                     return await self._run_shared(bound, request, caller)
                 arguments, is_limited = (request, context), bool(caller.transport)
-                call = PolicyCall(caller.workspace, caller.limit_key, caller.role, arguments, is_limited=is_limited)
+                call = PolicyCall(caller.workspace, caller.limit_key, who.role, arguments, is_limited=is_limited)
                 function = partial(bound.call, request, context)
                 result = await bound.enforcer.run(call, partial(turn.run, function) if turn else function)
                 return CommandResult(result, context.position)
@@ -88,21 +95,21 @@ class Dispatcher:
                 if code:
                     record_failure(code)
                 bound.instrument.finish(started + context.waited_ns, caller.workspace, metadata.traceparent, code)
-                if command.operator and self._security_events and caller.role == "operator" and caller.transport:
+                if who.role in PERSONS and command.needs_person and self._security_events and caller.transport:
                     self._security_events.record_operator_command(name, caller, code, changes=command.changes)
 
     async def _run_shared(self, bound: BoundCommand, request: Any, caller: Caller) -> CommandResult:
         """Run a query whose result others can receive, so it must not depend on the connection of this caller."""
-        metadata = caller.metadata
-        context = Context(self, Caller(caller.workspace, caller.role, metadata, caller.transport, caller.address))
+        metadata, who = caller.metadata, caller.identity
+        context = Context(self, Caller(caller.workspace, who, metadata, caller.transport, caller.address))
 
         async def run() -> CommandResult:
             return CommandResult(await bound.call(request, context), context.position)
 
         policy = bound.command.policy.cache
         identity = (metadata.instance_id, metadata.session_id, caller.address) if policy and policy.per_caller else ()
-        key = msgspec.json.encode((request, identity), order="sorted")
-        call = PolicyCall(caller.workspace, caller.limit_key, caller.role, (request, context), cache_key=key)
+        key = msgspec.json.encode((request, identity, who.member, who.workspaces), order="sorted")
+        call = PolicyCall(caller.workspace, caller.limit_key, who.role, (request, context), cache_key=key)
         enforce = partial(bound.enforcer.run, call, run)
         # The turn comes first, because a caller of another batch can wait for this execution.
         shared = await (caller.turn.run(enforce) if caller.turn else enforce())
@@ -111,31 +118,31 @@ class Dispatcher:
 
 def _accept(bound: BoundCommand, params: bytes | msgspec.Raw, context: Context) -> Any:
     """Return the validated request of a caller that may run the command, and set the fingerprint of the call."""
-    command, caller = bound.command, context.caller
-    check_role(command, caller)
+    command, caller, who = bound.command, context.caller, context.identity
+    if who.role not in ROLES[command.right] or who.is_phone or who.workspaces:
+        who.check_right(command.name, command.right)
+        who.check_workspace(caller.workspace)
     try:
         request = bound.decode(params)
     except (msgspec.DecodeError, RecursionError):
         issues = find_issues(params, command.input)
         raise InvalidParams(format_issue(issues[0])[:MESSAGE_MAX], errors=issues) from None
+    if command.right != "read" and (who.member or "/" in (getattr(request, "instance_id", None) or "")):
+        request = _with_own_name(request, who)
     if command.changes and caller.metadata.idempotency_key:
         context.fingerprint = fingerprint(command.name, caller, params)
     return request
 
 
-def check_role(command: CommandSpec, caller: Caller) -> None:
-    """Refuse a caller that may not run a command.
-
-    Raises:
-        Unauthorized: the command needs the operator token.
-    """
-    if command.operator and caller.role != "operator":
-        raise Unauthorized(f"{command.name} needs the operator token, which is in the data directory")
+def _with_own_name(given: Fields, who: Identity) -> Fields:
+    """Return a request or its metadata with the full name of the instance, which must be one of the caller's."""
+    instance = getattr(given, "instance_id", None)
+    return replace(given, instance_id=who.own_name(instance)) if instance else given
 
 
 def fingerprint(name: str, caller: Caller, params: bytes | msgspec.Raw) -> bytes:
-    """Return a hash of command, caller, role and parameters: a repeated idempotency key must have the same one."""
-    identity = f"{name}\0{caller.metadata.instance_id}\0{caller.role}\0".encode()
+    """Return a hash of command, caller and parameters: a repeated idempotency key must have the same one."""
+    identity = f"{name}\0{caller.metadata.instance_id}\0{caller.identity.role}\0{caller.identity.member}\0".encode()
     return sha256(identity + _encode_sorted(_decode(params))).digest()[:FINGERPRINT_BYTES]
 
 

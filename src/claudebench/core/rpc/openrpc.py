@@ -118,7 +118,7 @@ def _method(command: CommandSpec, request: Json, result: Json, docs: CommandDocs
             "consistency": command.consistency,
             "changes": command.changes,
             "idempotent": command.idempotent or not command.changes,
-            "operator": command.operator,
+            "right": command.right,
             "transports": sorted(command.transports),
             **({"http": command.path} if "http" in command.transports else {}),
         },
@@ -153,7 +153,7 @@ def _schema_name(ref: Json) -> str:
     return str(ref["$ref"]).rpartition("/")[2]
 
 
-@handler("rpc.discover", consistency=Consistency.DERIVED, changes=False, policy=LONG)
+@handler("rpc.discover", right="read", consistency=Consistency.DERIVED, changes=False, policy=LONG)
 async def discover(request: Nothing, api: ApiDescription) -> Document:  # noqa: ARG001 - it has no parameters
     """Return the OpenRPC document of the API, the same as `GET /openrpc.json`."""
     return await asyncio.to_thread(lambda: api.document)  # the first time takes 0.1 s of CPU

@@ -228,8 +228,9 @@ KEYS: dict[str, Key] = {
             "haltevents",
             "halt_events",
             "list",
-            "under `_`: events (JSON) of halts that servers still have to write to the logs; at most 1,000",
+            "under `_`: events (JSON) of halts and members that servers still have to write to the logs; at most 1,000",
         ),
+        Key("people", "people", "hash", "under `_`: member -> role, workspaces and hashes of tokens; at most 1,000"),
         Key(
             "circuits",
             "circuits",

@@ -105,7 +105,7 @@ class ActivityReader:
             task.exception()  # a call that still waits raises it
 
 
-@handler("event.activity", consistency=Consistency.DERIVED, changes=False, policy=COSTLY)
+@handler("event.activity", right="read", consistency=Consistency.DERIVED, changes=False, policy=COSTLY)
 async def activity(
     request: model.ActivityRequest, context: Context, reader: ActivityReader, workspaces: Workspaces
 ) -> model.RecentActivity:
@@ -136,7 +136,7 @@ async def activity(
     )
 
 
-@handler("session.timeline", consistency=Consistency.DERIVED, changes=False, policy=COSTLY)
+@handler("session.timeline", right="read", consistency=Consistency.DERIVED, changes=False, policy=COSTLY)
 async def timeline(
     request: model.TimelineRequest, context: Context, reader: ActivityReader, workspaces: Workspaces
 ) -> model.SessionTimeline:

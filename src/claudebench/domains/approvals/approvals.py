@@ -214,7 +214,7 @@ def _answer(id_: bytes, state: bytes, reason: bytes, age_ms: int) -> model.Answe
     return model.Answer(id_.decode(), cast("model.QuestionState", state.decode()), reason.decode(), age_ms)
 
 
-@handler("approval.request", policy=UNLIMITED)
+@handler("approval.request", right="work", policy=UNLIMITED)
 async def request_(
     request: model.RequestApproval, context: Context, questions: QuestionStore, checkouts: CheckoutFinder
 ) -> model.Answer:
@@ -250,7 +250,7 @@ async def request_(
     return context.record_change(await questions.request(context.origin(), question, covered))
 
 
-@handler("approval.wait", policy=UNLIMITED)
+@handler("approval.wait", right="work", policy=UNLIMITED)
 async def wait(
     request: model.WaitForAnswer, context: Context, questions: QuestionStore, waits: EventWaits
 ) -> model.Answer:
@@ -268,19 +268,19 @@ async def wait(
     return await waits.wait(context, awaited, request.timeout_ms / 1000)
 
 
-@handler("approval.close", policy=UNLIMITED)
+@handler("approval.close", right="work", policy=UNLIMITED)
 async def close(request: model.CloseQuestion, context: Context, questions: QuestionStore) -> model.Answer:
     """Remove a question of this session from the queue, because the call has ended or was answered elsewhere."""
     return context.record_change(await questions.close(context.origin(), request.id, request.reason))
 
 
-@handler("approval.answer", operator=True, policy=UNLIMITED)
+@handler("approval.answer", right="operator", policy=UNLIMITED)
 async def answer_(request: model.AnswerQuestion, context: Context, questions: QuestionStore) -> model.AnsweredQuestion:
     """Allow or deny a tool call that waits for an approval."""
     return context.record_change(await questions.answer(context.origin(), request))
 
 
-@handler("approval.list", changes=False)
+@handler("approval.list", right="read", changes=False)
 async def list_(
     request: model.ListRequest, context: Context, questions: QuestionStore, workspaces: Workspaces
 ) -> model.QuestionList:
@@ -290,13 +290,13 @@ async def list_(
     return model.QuestionList(sorted(chain(*found), key=lambda each: -each.age_ms))
 
 
-@handler("approval.revoke", operator=True, policy=UNLIMITED)
+@handler("approval.revoke", right="operator", policy=UNLIMITED)
 async def revoke(request: model.RevokeAnswer, context: Context, questions: QuestionStore) -> model.RevokedAnswer:
     """Delete a remembered answer, so that the calls it covers need an approval again."""
     return context.record_change(await questions.revoke(context.origin(), request.id))
 
 
-@handler("approval.list_remembered", changes=False)
+@handler("approval.list_remembered", right="read", changes=False)
 async def list_remembered(
     request: model.ListRequest, context: Context, questions: QuestionStore, workspaces: Workspaces
 ) -> model.AnswerList:
@@ -306,7 +306,7 @@ async def list_remembered(
     return model.AnswerList(sorted(chain(*found), key=lambda each: each.age_ms))
 
 
-@handler("approval.list_answered", changes=False)
+@handler("approval.list_answered", right="read", changes=False)
 async def list_answered(
     request: model.ListRequest, context: Context, questions: QuestionStore, workspaces: Workspaces
 ) -> model.AnsweredCallList:

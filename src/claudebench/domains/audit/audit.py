@@ -84,7 +84,7 @@ class AuditService:
         return self.writer
 
 
-@handler("audit.verify", consistency=Consistency.DERIVED, changes=False, operator=True, policy=LONG)
+@handler("audit.verify", consistency=Consistency.DERIVED, changes=False, right="operator", policy=LONG)
 async def verify(request: model.AuditVerifyRequest, context: Context, audit: AuditService) -> model.AuditVerifyResult:
     """Check the audit for altered, deleted, inserted and moved rows, and return the findings."""
     writer = await audit.wait_for(context.workspace, request)
@@ -100,7 +100,7 @@ async def verify(request: model.AuditVerifyRequest, context: Context, audit: Aud
     )
 
 
-@handler("audit.tail", consistency=Consistency.DERIVED, changes=False, operator=True, policy=COSTLY_WAITING)
+@handler("audit.tail", consistency=Consistency.DERIVED, changes=False, right="operator", policy=COSTLY_WAITING)
 async def tail(request: model.AuditTailRequest, context: Context, audit: AuditService) -> model.AuditPage:
     """Return the newest rows of the audit, or those after a given row."""
     writer = await audit.wait_for(context.workspace, request)
@@ -126,7 +126,7 @@ def _limit_bytes(rows: list[AuditRow]) -> Iterator[AuditRow]:
         yield row
 
 
-@handler("audit.accept", consistency=Consistency.DERIVED, operator=True, policy=LONG)
+@handler("audit.accept", consistency=Consistency.DERIVED, right="operator", policy=LONG)
 async def accept(
     request: model.AuditAcceptRequest, context: Context, audit: AuditService, log: EventLog
 ) -> model.AuditAcceptResult:

@@ -19,8 +19,9 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from claudebench.core.rpc.context import BatchTurn, Caller, Change, Role
+from claudebench.core.rpc.context import BatchTurn, Caller, Change
 from claudebench.core.rpc.envelope import Metadata
+from claudebench.core.rpc.identity import OWN_AGENT, Identity, Role
 from claudebench.core.store.origin import Origin
 from claudebench.core.store.script import LuaScript
 from claudebench.core.telemetry.tracing import NO_TRACER
@@ -57,15 +58,15 @@ _pack = msgspec.msgpack.encode
 class BatchCaller(msgspec.Struct, rename="camel", omit_defaults=True):
     """The caller that created a batch. All items run with its rights."""
 
-    role: Role
     address: str
     metadata: Metadata
+    identity: Identity = OWN_AGENT
 
     def for_item(self, workspace: str, batch_id: str, idempotency_key: str) -> Caller:
         """Return the caller of an item, the instance `batch:ID`: the id of the caller itself would be a heartbeat."""
         instance_id = f"batch:{batch_id}"
         metadata = msgspec.structs.replace(self.metadata, instance_id=instance_id, idempotency_key=idempotency_key)
-        creator = Caller(workspace, self.role, self.metadata, "jsonrpc", self.address)
+        creator = Caller(workspace, self.identity, self.metadata, "jsonrpc", self.address)
         return replace(creator, metadata=metadata, batch_creator=creator.limit_key)
 
 
@@ -138,7 +139,7 @@ class BatchStore:
             LimitReached: the workspace has too many batches, or too large ones.
         """
         texts = [_encode(each).decode() for each in new.items]
-        stored = BatchCaller(caller.role, caller.address, msgspec.structs.replace(caller.metadata, idempotency_key=""))
+        stored = BatchCaller(caller.address, replace(caller.metadata, idempotency_key=""), caller.identity)
         digest = sha256("\n".join(texts).encode()).hexdigest()[:32]
         position = await self.connection.change(
             ADD,
@@ -146,7 +147,7 @@ class BatchStore:
             batch_id,
             new.method,
             _encode(stored),
-            caller.role,
+            caller.identity.role,
             new.total,
             new.first,
             digest,

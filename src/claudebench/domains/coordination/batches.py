@@ -28,7 +28,6 @@ from claudebench.core.resilience.policy import WAITING
 from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context
-from claudebench.core.rpc.dispatcher import check_role
 from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.core.rpc.envelope import InstanceId
 from claudebench.core.rpc.event_waits import AwaitedState, EventWaits
@@ -157,7 +156,7 @@ EVENTS = (
 )
 
 
-@handler("system.batch.process", consistency=Consistency.LINEARIZABLE, policy=WAITING, idempotent=True)
+@handler("system.batch.process", right="work", consistency=Consistency.LINEARIZABLE, policy=WAITING, idempotent=True)
 async def process(
     request: BatchProcessRequest, context: Context, batches: BatchStore, runner: BatchRunner, waits: EventWaits
 ) -> Batch:
@@ -190,7 +189,7 @@ def _check_method(method: str | None, context: Context, runner: BatchRunner) -> 
     if not method:
         return ""
     command = runner.dispatcher.registry.find(method, "jsonrpc").command
-    check_role(command, context.caller)
+    context.identity.check_right(method, command.right)
     if not command.changes or method.startswith(("batch.", "system.batch.")):
         raise InvalidParams(f"a batch cannot run {method}; use a command that changes something, such as task.create")
     return method
@@ -212,22 +211,22 @@ def _describe(stored: StoredBatch) -> Batch:
     )
 
 
-@handler("batch.get", consistency=Consistency.LINEARIZABLE, changes=False)
+@handler("batch.get", right="read", consistency=Consistency.LINEARIZABLE, changes=False)
 async def status(request: BatchStatusRequest, context: Context, batches: BatchStore) -> Batch:
     """Return the progress of a batch and the errors of its items. A batch is deleted a day after its end."""
     return _describe(await batches.show(context.workspace, request.batch_id, request.failed_after))
 
 
-@handler("batch.list", consistency=Consistency.LINEARIZABLE, changes=False)
+@handler("batch.list", right="read", consistency=Consistency.LINEARIZABLE, changes=False)
 async def list_(request: EmptyRequest, context: Context, batches: BatchStore) -> BatchList:  # noqa: ARG001
     """Return the 50 newest batches of the workspace without their failures, running ones first."""
     return BatchList([_describe(each) for each in await batches.list(context.workspace)])
 
 
-@handler("batch.cancel", consistency=Consistency.LINEARIZABLE)
+@handler("batch.cancel", right="work", consistency=Consistency.LINEARIZABLE)
 async def cancel(request: BatchRequest, context: Context, batches: BatchStore) -> Batch:
     """Cancel a batch. Up to 20 items for each processor may still run."""
-    context.record_change(await batches.cancel(context.origin(), request.batch_id, context.caller.role))
+    context.record_change(await batches.cancel(context.origin(), request.batch_id, context.identity.role))
     return _describe(await batches.show(context.workspace, request.batch_id))
 
 

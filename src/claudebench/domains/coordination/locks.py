@@ -233,7 +233,7 @@ def _begin_first_turn(queue: dict[str, _PlaceInLine]) -> None:
             turn.set_result(None)
 
 
-@handler("lock.acquire", consistency=Consistency.LINEARIZABLE, policy=NOT_LIMITED, idempotent=True)
+@handler("lock.acquire", right="work", consistency=Consistency.LINEARIZABLE, policy=NOT_LIMITED, idempotent=True)
 async def acquire(
     request: LockAcquire, context: Context, locks: LockTable, queues: LockQueues, waits: EventWaits
 ) -> LockState:
@@ -257,14 +257,14 @@ async def acquire(
     return LockState(holder == me, term, left_ms, holder or UNSET)
 
 
-@handler("lock.release", consistency=Consistency.LINEARIZABLE, policy=NOT_LIMITED)
+@handler("lock.release", right="work", consistency=Consistency.LINEARIZABLE, policy=NOT_LIMITED)
 async def release(request: LockRequest, context: Context, locks: LockTable) -> LockState:
     """Release a lock, so that another instance can take it."""
     change = await locks.release(context.origin(request.instance_id), request.name, request.term)
     return LockState(held=False, term=context.record_change(change), lease_ms=0)
 
 
-@handler("lock.list", consistency=Consistency.LINEARIZABLE, changes=False)
+@handler("lock.list", right="read", consistency=Consistency.LINEARIZABLE, changes=False)
 async def list_(request: EmptyRequest, context: Context, locks: LockTable) -> LockList:  # noqa: ARG001
     """List the locks that are held now."""
     return await locks.list(context.workspace, context.given_ms)

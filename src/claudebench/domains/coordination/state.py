@@ -252,7 +252,7 @@ def _describe(stored: StoredState) -> StateEntry:
     return StateEntry(stored.version, data=Raw(stored.data) if stored.data else UNSET, siblings=stored.values or UNSET)
 
 
-@handler("state.sync")
+@handler("state.sync", right="work")
 async def sync(request: StateSync, context: Context, state: SharedState) -> StateWritten:
     """Write a value that all instances share, if its version is still the expected one."""
     _check(request)
@@ -286,7 +286,7 @@ def _invalid(path: str, message: str) -> InvalidParams:
     return InvalidParams(f"{path} {message}", errors=[{"path": path, "message": message}])
 
 
-@handler("state.get", changes=False, policy=WAITING)
+@handler("state.get", right="read", changes=False, policy=WAITING)
 async def get(request: StateGet, context: Context, state: SharedState, waits: EventWaits) -> StateEntry:
     """Return a shared value with its version. With `timeoutMs`, wait for a version other than `afterVersion`."""
     changed = AwaitedState(
@@ -299,7 +299,7 @@ async def get(request: StateGet, context: Context, state: SharedState, waits: Ev
     return _describe(await waits.wait(context, changed, request.timeout_ms / 1000))
 
 
-@handler("state.list", changes=False)
+@handler("state.list", right="read", changes=False)
 async def list_(request: StateList, context: Context, state: SharedState) -> StateKeys:
     """List the keys of the shared values."""
     found = await state.list(context.workspace, request.after, request.limit + 1)
@@ -308,7 +308,7 @@ async def list_(request: StateList, context: Context, state: SharedState) -> Sta
     return StateKeys(page, has_more, page[-1].key if has_more else UNSET)
 
 
-@handler("state.delete")
+@handler("state.delete", right="work")
 async def delete(request: StateDelete, context: Context, state: SharedState) -> StateDeletion:
     """Delete a shared value, if its version is still the expected one."""
     context.position = await state.delete(context.origin(), request.key, request.expected_version)

@@ -207,7 +207,7 @@ def state_fields(state: str, votes: int, voters: int, value: str) -> dict[str, A
     return {"state": state, **counts, "final_decision": value or UNSET}
 
 
-@handler("system.quorum.vote", consistency=Consistency.AGREED, policy=WAITING, idempotent=True)
+@handler("system.quorum.vote", right="work", consistency=Consistency.AGREED, policy=WAITING, idempotent=True)
 async def vote(request: VoteRequest, context: Context, votes: VoteTable, waits: EventWaits) -> VoteResult:
     """Vote for a value. The value that more than half of all voters have voted for becomes the decision."""
     change = await votes.vote(
@@ -223,13 +223,13 @@ async def vote(request: VoteRequest, context: Context, votes: VoteTable, waits: 
     )
 
 
-@handler("vote.get", consistency=Consistency.AGREED, changes=False, policy=WAITING)
+@handler("vote.get", right="read", consistency=Consistency.AGREED, changes=False, policy=WAITING)
 async def status(request: VoteIdRequest, context: Context, votes: VoteTable, waits: EventWaits) -> Vote:
     """Return a vote with the count for each value. With `timeoutMs`, wait for its end."""
     return await _wait(request, context, votes, waits)
 
 
-@handler("vote.list", consistency=Consistency.AGREED, changes=False)
+@handler("vote.list", right="read", consistency=Consistency.AGREED, changes=False)
 async def list_(request: EmptyRequest, context: Context, votes: VoteTable) -> VoteList:  # noqa: ARG001
     """List the open votes, those that expire first at the beginning."""
     return await votes.list_open(context.workspace, context.given_ms)

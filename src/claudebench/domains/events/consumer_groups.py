@@ -31,7 +31,7 @@ def unknown_group(name: str, groups: Iterable[str]) -> NotFound:
     return NotFound(f"there is no consumer group {name!r}", nearest=nearest(name, groups))
 
 
-@handler("event.group.drop", consistency=Consistency.LINEARIZABLE, operator=True)
+@handler("event.group.drop", consistency=Consistency.LINEARIZABLE, right="operator")
 async def drop_group(
     request: model.ConsumerGroupRequest, context: Context, cursors: Cursors
 ) -> model.ConsumerGroupDropResult:
@@ -57,7 +57,7 @@ async def drop_group(
     return model.ConsumerGroupDropResult(group, dropped.partitions, dropped.dead, dropped.retrying)
 
 
-@handler("event.group.resolve_gaps", consistency=Consistency.LINEARIZABLE, operator=True)
+@handler("event.group.resolve_gaps", consistency=Consistency.LINEARIZABLE, right="operator")
 async def resolve_gaps(
     request: model.ConsumerGroupRequest, context: Context, cursors: Cursors
 ) -> model.ResolveGapsResult:
@@ -73,7 +73,7 @@ async def resolve_gaps(
     return model.ResolveGapsResult(group, resolved.gaps)
 
 
-@handler("event.dead.list", consistency=Consistency.LINEARIZABLE, changes=False)
+@handler("event.dead.list", right="read", consistency=Consistency.LINEARIZABLE, changes=False)
 async def list_dead_letters(
     request: model.DeadLetterListRequest, context: Context, cursors: Cursors, dead_letters: DeadLetters
 ) -> model.DeadLetterListResult:
@@ -105,7 +105,7 @@ def _view(group: str, stored: StoredDeadLetter) -> model.DeadLetterView:
     return model.DeadLetterView(group, letter.event.id, iso(stored.at_ms), letter.error, letter.tries, letter.event)
 
 
-@handler("event.dead.retry", consistency=Consistency.LINEARIZABLE, operator=True)
+@handler("event.dead.retry", consistency=Consistency.LINEARIZABLE, right="operator")
 async def retry_dead_letters(
     request: model.DeadLetterRequest, context: Context, dead_letters: DeadLetters
 ) -> model.DeadLetterResult:
@@ -113,7 +113,7 @@ async def retry_dead_letters(
     return await _move(request, context, dead_letters.retry)
 
 
-@handler("event.dead.drop", consistency=Consistency.LINEARIZABLE, operator=True)
+@handler("event.dead.drop", consistency=Consistency.LINEARIZABLE, right="operator")
 async def drop_dead_letters(
     request: model.DeadLetterRequest, context: Context, dead_letters: DeadLetters
 ) -> model.DeadLetterResult:

@@ -41,7 +41,7 @@ RECORD_ROWS = 100  # read at a time, since a payload can have 64 KiB
 _encode = msgspec.json.Encoder().encode
 
 
-@handler("event.list", consistency=Consistency.ORDERED, changes=False, policy=COSTLY)
+@handler("event.list", right="read", consistency=Consistency.ORDERED, changes=False, policy=COSTLY)
 async def list_(request: model.EventList, context: Context, log: EventLog) -> model.EventListResult:
     """List events, oldest first, from the beginning of the log or after a position."""
     log.catalogue.check_patterns(request.types, "types")
@@ -51,7 +51,7 @@ async def list_(request: model.EventList, context: Context, log: EventLog) -> mo
     return reply
 
 
-@handler("event.search", consistency=Consistency.ORDERED, changes=False, policy=COSTLY)
+@handler("event.search", right="read", consistency=Consistency.ORDERED, changes=False, policy=COSTLY)
 async def search(
     request: model.EventSearchRequest, context: Context, log: EventLog, record: RecordQueries
 ) -> model.EventSearchResult:
@@ -91,6 +91,7 @@ async def _report_missing(
 
 @handler(
     "event.emit",
+    right="work",
     pattern=Pattern.HYBRID,
     pattern_reason="the client decides what happened, and the log decides the order",
     consistency=Consistency.ORDERED,
@@ -110,6 +111,7 @@ async def emit(request: model.EmitRequest, context: Context, log: EventLog) -> m
 
 @handler(
     "event.lag",
+    right="read",
     consistency=Consistency.DERIVED,
     changes=False,
     policy=Policy(cache=Cache(ttl_s=0.5, per_caller=False)),
@@ -204,6 +206,8 @@ def _event(position: str, row: Any) -> Event:
         traceparent=trace.traceparent,
         session_id=trace.session_id,
         role=trace.role,
+        member=trace.member,
+        machine=trace.machine,
     )
 
 

@@ -117,7 +117,7 @@ class EventReaders:
         return b""
 
 
-@handler("event.wait", consistency=Consistency.DERIVED, changes=False, policy=WAITING)
+@handler("event.wait", right="read", consistency=Consistency.DERIVED, changes=False, policy=WAITING)
 async def wait(
     request: EventWaitRequest, context: Context, readers: EventReaders, record: RecordQueries
 ) -> EventWaitResult:

@@ -167,7 +167,7 @@ class GossipView(msgspec.Struct):
     converged: bool
 
 
-@handler("fleet.report", consistency=Consistency.DERIVED, changes=False)
+@handler("fleet.report", right="work", consistency=Consistency.DERIVED, changes=False)
 async def report(request: GossipReport, context: Context, gossip: GossipStore, servers: Servers) -> GossipAccepted:
     """Report which servers and instances you reach. A report is valid for 2 seconds, so send one per second."""
     if request.observer in servers.known:
@@ -180,7 +180,7 @@ async def report(request: GossipReport, context: Context, gossip: GossipStore, s
     return GossipAccepted(accepted=True)
 
 
-@handler("fleet.get", consistency=Consistency.DERIVED, changes=False)
+@handler("fleet.get", right="read", consistency=Consistency.DERIVED, changes=False)
 async def view(request: EmptyRequest, context: Context, gossip: GossipStore, servers: Servers) -> GossipView:  # noqa: ARG001
     """Return which servers and instances are reached by others, and the partitions between them."""
     await servers.refresh()

@@ -23,7 +23,7 @@ class LeaderResult(msgspec.Struct, rename="camel", kw_only=True):
     lease_ms: Annotated[int, Meta(description="Milliseconds until another server can take over")]
 
 
-@handler("fleet.get_leader", consistency=Consistency.LINEARIZABLE, changes=False)
+@handler("fleet.get_leader", right="read", consistency=Consistency.LINEARIZABLE, changes=False)
 async def get_leader(request: EmptyRequest, context: Context, leadership: Leadership) -> LeaderResult:  # noqa: ARG001
     """Return the server that leads the workspace. A workspace has a leader while it has work for one."""
     current = await leadership.election.show(context.workspace)

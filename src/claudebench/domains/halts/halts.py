@@ -87,7 +87,7 @@ EVENTS = (
 )
 
 
-@handler("agent.halt", consistency=Consistency.LINEARIZABLE, operator=True, policy=UNLIMITED)
+@handler("agent.halt", consistency=Consistency.LINEARIZABLE, right="operator", policy=UNLIMITED)
 async def halt(request: HaltAgents, context: Context, halts: Halts, workspaces: Workspaces) -> HaltResult:
     """Deny every tool call of every agent, and start no tasks, until `agent.resume`. Tasks keep their owners."""
     workspace = request.workspace and await workspaces.find(request.workspace, UNCHANGED)
@@ -98,7 +98,7 @@ async def halt(request: HaltAgents, context: Context, halts: Halts, workspaces: 
     return HaltResult(_describe(halts), unconfirmed)
 
 
-@handler("agent.resume", consistency=Consistency.LINEARIZABLE, operator=True, policy=UNLIMITED)
+@handler("agent.resume", consistency=Consistency.LINEARIZABLE, right="operator", policy=UNLIMITED)
 async def resume(request: ResumeAgents, context: Context, halts: Halts, workspaces: Workspaces) -> HaltResult:
     """End the halt of a workspace, or every halt. The agents continue when their users ask them to."""
     workspace = request.workspace and await workspaces.find(request.workspace, UNCHANGED)
@@ -110,7 +110,7 @@ async def resume(request: ResumeAgents, context: Context, halts: Halts, workspac
     return HaltResult(_describe(halts), unconfirmed)
 
 
-@handler("agent.list_halts", consistency=Consistency.DERIVED, changes=False, policy=UNLIMITED)
+@handler("agent.list_halts", right="read", consistency=Consistency.DERIVED, changes=False, policy=UNLIMITED)
 async def list_halts(request: EmptyRequest, halts: Halts) -> HaltList:  # noqa: ARG001 - no parameters
     """List the halts of agents, that of all workspaces first."""
     return HaltList(_describe(halts))

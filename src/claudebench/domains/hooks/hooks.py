@@ -188,6 +188,7 @@ class HookReports:
 
 @handler(
     "hook.pre_tool",
+    right="work",
     consistency=ORDERED,
     changes=False,
     transports=HOOK_TRANSPORTS,
@@ -254,7 +255,7 @@ async def pre_tool(  # noqa: PLR0917 - the services
     return reply
 
 
-@handler("hook.permission_request", consistency=ORDERED, transports=HOOK_TRANSPORTS, policy=UNLIMITED)
+@handler("hook.permission_request", right="work", consistency=ORDERED, transports=HOOK_TRANSPORTS, policy=UNLIMITED)
 async def permission_request(
     request: requests.PermissionRequest, context: Context, questions: CallQuestions, halts: Halts, snapshots: Snapshots
 ) -> requests.PermissionAnswer:
@@ -276,7 +277,9 @@ async def permission_request(
     return answer or requests.PermissionAnswer("none")
 
 
-@handler("hook.config_change", consistency=ORDERED, changes=False, transports=HOOK_TRANSPORTS, policy=UNLIMITED)
+@handler(
+    "hook.config_change", right="work", consistency=ORDERED, changes=False, transports=HOOK_TRANSPORTS, policy=UNLIMITED
+)
 async def config_change(
     request: requests.ConfigChange, context: Context, checker: HookSettingsChecker, log: EventLog, rules: RuleLoader
 ) -> requests.ConfigDecision:
@@ -289,7 +292,7 @@ async def config_change(
     return requests.ConfigDecision(allow=False, reason=reason)
 
 
-@handler("hook.post_tool", consistency=ORDERED, transports=HOOK_TRANSPORTS, policy=UNLIMITED)
+@handler("hook.post_tool", right="work", consistency=ORDERED, transports=HOOK_TRANSPORTS, policy=UNLIMITED)
 async def post_tool(  # noqa: PLR0917 - the services
     request: requests.PostTool,
     context: Context,
@@ -309,7 +312,7 @@ async def post_tool(  # noqa: PLR0917 - the services
     return requests.RecordedToolUse(processed=True, context=context.record_change(change))
 
 
-@handler("hook.event", consistency=ORDERED, transports=HOOK_TRANSPORTS, policy=UNLIMITED)
+@handler("hook.event", right="work", consistency=ORDERED, transports=HOOK_TRANSPORTS, policy=UNLIMITED)
 async def receive_event(
     request: requests.ReceivedEvent, context: Context, log: EventLog, snapshots: Snapshots
 ) -> requests.HookProcessed:
@@ -323,7 +326,7 @@ async def receive_event(
     return requests.HookProcessed(processed=True)
 
 
-@handler("hook.user_prompt", consistency=ORDERED, transports=HOOK_TRANSPORTS, policy=UNLIMITED)
+@handler("hook.user_prompt", right="work", consistency=ORDERED, transports=HOOK_TRANSPORTS, policy=UNLIMITED)
 async def user_prompt(
     request: requests.UserPrompt, context: Context, reports: HookReports, snapshots: Snapshots
 ) -> requests.UserPromptResult:

@@ -81,7 +81,7 @@ def _task_ids(released: bytes) -> list[str]:
     return released.decode().replace('"', "").split()
 
 
-@handler("instance.check_health", consistency=Consistency.LINEARIZABLE, changes=False, policy=WAITING)
+@handler("instance.check_health", right="read", consistency=Consistency.LINEARIZABLE, changes=False, policy=WAITING)
 async def check_health(request: CheckHealthRequest, context: Context, checks: HealthChecks) -> InstanceHealth:
     """Return which instances are healthy, suspect or failed, and release the tasks of the failed ones now."""
     until_s = monotonic() + request.timeout_ms / 1000

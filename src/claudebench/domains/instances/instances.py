@@ -172,7 +172,7 @@ def _task_ids(numbers: list[int]) -> list[str]:
     return [f"t-{n}" for n in numbers]
 
 
-@handler("system.register", consistency=LINEARIZABLE, idempotent=True)
+@handler("system.register", right="work", consistency=LINEARIZABLE, idempotent=True)
 async def register(
     request: model.RegisterRequest, context: Context, instances: InstanceStore, workspaces: Workspaces
 ) -> model.RegisterResult:
@@ -189,7 +189,7 @@ async def register(
     return context.record_change(await instances.register(context.origin(request.instance), spec, request.boot_id))
 
 
-@handler("instance.unregister", consistency=LINEARIZABLE)
+@handler("instance.unregister", right="work", consistency=LINEARIZABLE)
 async def unregister(
     request: model.InstanceIdRequest, context: Context, instances: InstanceStore
 ) -> model.UnregisterResult:
@@ -197,7 +197,7 @@ async def unregister(
     return context.record_change(await instances.unregister(context.origin(request.instance_id), request.instance_id))
 
 
-@handler("system.heartbeat", consistency=LINEARIZABLE, changes=False, policy=UNLIMITED)
+@handler("system.heartbeat", right="work", consistency=LINEARIZABLE, changes=False, policy=UNLIMITED)
 async def heartbeat(
     request: model.InstanceIdRequest, context: Context, instances: InstanceStore
 ) -> model.HeartbeatResult:
@@ -208,7 +208,7 @@ async def heartbeat(
     return await instances.heartbeat(context.origin(request.instance_id))
 
 
-@handler("instance.set_pause", consistency=LINEARIZABLE, idempotent=True)
+@handler("instance.set_pause", right="work", consistency=LINEARIZABLE, idempotent=True)
 async def set_pause(request: model.SetPauseRequest, context: Context, instances: InstanceStore) -> model.SetPauseResult:
     """Show that a worker is paused, for as long as it is alive. Without a reason, end its pause.
 
@@ -218,7 +218,7 @@ async def set_pause(request: model.SetPauseRequest, context: Context, instances:
     return context.record_change(change)
 
 
-@handler("instance.list", consistency=LINEARIZABLE, changes=False, policy=COSTLY)
+@handler("instance.list", right="read", consistency=LINEARIZABLE, changes=False, policy=COSTLY)
 async def list_(request: model.ListInstances, context: Context, instances: InstanceStore) -> model.Instances:
     """Return the registered instances, including those that went offline in the last 24 hours."""
     return model.Instances(await instances.list(context.workspace, context.given_ms, request.limit))

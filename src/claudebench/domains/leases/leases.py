@@ -386,20 +386,20 @@ def _remember(values: dict[Any, Any], key: Any, value: Any) -> None:
         del values[next(iter(values))]
 
 
-@handler("lease.take", policy=UNLIMITED, idempotent=True)
+@handler("lease.take", right="work", policy=UNLIMITED, idempotent=True)
 async def take(request: model.TakeLeases, context: Context, leases: PathLeases) -> model.LeaseAnswer:
     """Lease files to the calling session before it changes them. `hook.pre_tool` does this for agents."""
     return context.record_change(await leases.take(request, context))
 
 
-@handler("lease.list", changes=False)
+@handler("lease.list", right="read", changes=False)
 async def list_(request: model.ListLeases, context: Context, leases: PathLeases) -> model.LeaseList:
     """List the files that agent sessions are changing, by repository and path."""
     found = await leases.find(request.path, request.limit, context, for_all=request.all_workspaces)
     return model.LeaseList([_describe(*each) for each in found])
 
 
-@handler("lease.release", operator=True)
+@handler("lease.release", right="operator")
 async def release(
     request: model.ReleaseLeases, context: Context, leases: PathLeases, store: LeaseStore
 ) -> model.ReleasedLeases:
@@ -411,7 +411,7 @@ async def release(
     return model.ReleasedLeases([_describe(*each) for each in found])
 
 
-@handler("lease.hand_over", policy=UNLIMITED)
+@handler("lease.hand_over", right="work", policy=UNLIMITED)
 async def hand_over(
     request: model.ReleaseLeases, context: Context, leases: PathLeases, store: LeaseStore
 ) -> model.ReleasedLeases:
@@ -425,7 +425,7 @@ async def hand_over(
     return model.ReleasedLeases([_describe(*each) for each in own])
 
 
-@handler("lease.report_turn", policy=UNLIMITED, idempotent=True)
+@handler("lease.report_turn", right="work", policy=UNLIMITED, idempotent=True)
 async def report_turn(request: model.ReportTurn, context: Context, leases: PathLeases) -> model.TurnAdvice:
     """Report the start or the end of a turn of the calling session. The hooks do this for agents.
 
@@ -436,7 +436,7 @@ async def report_turn(request: model.ReportTurn, context: Context, leases: PathL
     return model.TurnAdvice(context.record_change(await leases.report_turn(request, context)))
 
 
-@handler("hook.file_changed", transports=HOOK_TRANSPORTS, policy=UNLIMITED)
+@handler("hook.file_changed", right="work", transports=HOOK_TRANSPORTS, policy=UNLIMITED)
 async def file_changed(
     request: model.FileChanged, context: Context, store: LeaseStore, checkouts: CheckoutFinder
 ) -> HookProcessed:

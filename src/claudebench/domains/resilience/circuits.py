@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 STORE_WITHIN_S = 1.0
 
 
-@handler("circuit.list", consistency=Consistency.LINEARIZABLE, changes=False, policy=UNLIMITED)
+@handler("circuit.list", right="read", consistency=Consistency.LINEARIZABLE, changes=False, policy=UNLIMITED)
 async def list_circuits(
     request: model.CircuitList,  # noqa: ARG001 - no parameters
     context: Context,
@@ -51,7 +51,7 @@ def _circuit_info(status: CircuitStatus) -> model.CircuitInfo:
     )
 
 
-@handler("circuit.trip", consistency=Consistency.LINEARIZABLE, operator=True, policy=UNLIMITED)
+@handler("circuit.trip", consistency=Consistency.LINEARIZABLE, right="operator", policy=UNLIMITED)
 async def trip(
     request: model.CircuitTrip, context: Context, service: ResilienceService, circuits: CircuitStore
 ) -> model.CircuitInfo:
@@ -63,7 +63,7 @@ async def trip(
     )
 
 
-@handler("circuit.reset", consistency=Consistency.LINEARIZABLE, operator=True, policy=UNLIMITED)
+@handler("circuit.reset", consistency=Consistency.LINEARIZABLE, right="operator", policy=UNLIMITED)
 async def reset(
     request: model.CircuitReset, context: Context, service: ResilienceService, circuits: CircuitStore
 ) -> model.CircuitInfo:

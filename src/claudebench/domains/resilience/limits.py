@@ -108,7 +108,7 @@ class LimitOverrides:
         self.read_at_s = began_s
 
 
-@handler("limit.list", consistency=Consistency.DERIVED, changes=False, policy=UNLIMITED)
+@handler("limit.list", right="read", consistency=Consistency.DERIVED, changes=False, policy=UNLIMITED)
 async def list_limits(request: model.LimitList, context: Context, service: ResilienceService) -> model.LimitPage:
     """Return the rate limits of the commands in the workspace, and the callers that this server refused most.
 
@@ -142,7 +142,7 @@ def _command_limits(enforcer: PolicyEnforcer, workspace: str) -> model.CommandLi
     )
 
 
-@handler("limit.set", consistency=Consistency.DERIVED, operator=True, idempotent=True, policy=UNLIMITED)
+@handler("limit.set", consistency=Consistency.DERIVED, right="operator", idempotent=True, policy=UNLIMITED)
 async def set_limit(
     request: model.LimitSet, context: Context, service: ResilienceService, overrides: LimitOverrides
 ) -> model.CommandLimits:

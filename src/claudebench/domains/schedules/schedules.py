@@ -271,7 +271,7 @@ def _parse_schedule(row: list[Any]) -> StoredSchedule:
     )
 
 
-@handler("schedule.create", consistency=LINEARIZABLE)
+@handler("schedule.create", right="work", consistency=LINEARIZABLE)
 async def create(request: model.ScheduleCreateRequest, context: Context, schedules: ScheduleStore) -> model.Schedule:
     """Create tasks at the times of a cron expression, or at an interval."""
     spec = model.ScheduleSpec(
@@ -325,14 +325,14 @@ def _schedule_fields(stored: model.StoredSchedule) -> dict[str, Any]:
     }
 
 
-@handler("schedule.list", consistency=LINEARIZABLE, changes=False)
+@handler("schedule.list", right="read", consistency=LINEARIZABLE, changes=False)
 async def list_(request: model.ListSchedules, context: Context, schedules: ScheduleStore) -> model.SchedulePage:  # noqa: ARG001
     """Return the schedules of the workspace, the next one to run first."""
     stored = await schedules.list(context.workspace, context.given_ms)
     return model.SchedulePage([model.Schedule(**_schedule_fields(each)) for each in stored])
 
 
-@handler("schedule.get", consistency=LINEARIZABLE, changes=False)
+@handler("schedule.get", right="read", consistency=LINEARIZABLE, changes=False)
 async def get(
     request: model.ScheduleNameRequest, context: Context, schedules: ScheduleStore, pause: DeliveryPause
 ) -> model.ScheduleDetails:
@@ -369,7 +369,7 @@ def _show_run(run: model.ScheduledRun, stored: model.StoredSchedule) -> model.Sc
     )
 
 
-@handler("schedule.delete", consistency=LINEARIZABLE)
+@handler("schedule.delete", right="work", consistency=LINEARIZABLE)
 async def delete(
     request: model.ScheduleNameRequest, context: Context, schedules: ScheduleStore
 ) -> model.ScheduleDeleteResult:
@@ -378,7 +378,7 @@ async def delete(
     return model.ScheduleDeleteResult(request.name, deleted=True)
 
 
-@handler("schedule.pause", consistency=LINEARIZABLE)
+@handler("schedule.pause", right="work", consistency=LINEARIZABLE)
 async def pause(request: model.ScheduleNameRequest, context: Context, schedules: ScheduleStore) -> model.Schedule:
     """Pause a schedule. Its runs until `schedule.resume` do not count as missed."""
     record = await schedules.get(context.workspace, request.name, context.given_ms)
@@ -386,7 +386,7 @@ async def pause(request: model.ScheduleNameRequest, context: Context, schedules:
     return await _read(request.name, context, schedules)
 
 
-@handler("schedule.resume", consistency=LINEARIZABLE)
+@handler("schedule.resume", right="work", consistency=LINEARIZABLE)
 async def resume(request: model.ScheduleNameRequest, context: Context, schedules: ScheduleStore) -> model.Schedule:
     """Resume a paused schedule with its next run."""
     record = await schedules.get(context.workspace, request.name, context.given_ms)
@@ -394,7 +394,7 @@ async def resume(request: model.ScheduleNameRequest, context: Context, schedules
     return await _read(request.name, context, schedules)
 
 
-@handler("schedule.trigger", consistency=LINEARIZABLE)
+@handler("schedule.trigger", right="work", consistency=LINEARIZABLE)
 async def trigger(
     request: model.ScheduleNameRequest, context: Context, schedules: ScheduleStore
 ) -> model.ScheduleTriggerResult:

@@ -87,7 +87,7 @@ def _hint(outcome: Outcome) -> str:
     return f"End your turn now, and take no other task. Then {WHAT_FOLLOWS[outcome]}."
 
 
-@handler("agent.set_report", consistency=Consistency.LINEARIZABLE, idempotent=True, policy=UNLIMITED)
+@handler("agent.set_report", right="work", consistency=Consistency.LINEARIZABLE, idempotent=True, policy=UNLIMITED)
 async def set_report(request: SetReport, context: Context, reports: RunReports) -> FinishedTask:
     """Report to a worker how the task of its program ends. For its agents, `session.finish_task` does this."""
     finished = await reports.set(context, request, epoch=request.epoch)
@@ -95,7 +95,7 @@ async def set_report(request: SetReport, context: Context, reports: RunReports) 
     return finished
 
 
-@handler("agent.get_report", consistency=Consistency.LINEARIZABLE, changes=False, policy=UNLIMITED)
+@handler("agent.get_report", right="work", consistency=Consistency.LINEARIZABLE, changes=False, policy=UNLIMITED)
 async def get_report(request: GetReport, context: Context, reports: RunReports, halts: Halts) -> RunReport:
     """Return what happened while a worker ran a program for a task. The worker calls this after each run."""
     n, within_ms = task_number(request.task_id), request.within_ms

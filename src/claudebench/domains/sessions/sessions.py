@@ -49,7 +49,7 @@ _decode_denied = msgspec.json.Decoder(_DeniedEntry).decode
 _decode_memory = msgspec.json.Decoder(_MemoryEntry).decode
 
 
-@handler("session.list", consistency=Consistency.LINEARIZABLE, changes=False, policy=COSTLY)
+@handler("session.list", right="read", consistency=Consistency.LINEARIZABLE, changes=False, policy=COSTLY)
 async def list_(
     request: model.ListSessions, context: Context, store: SessionStore, workspaces: Workspaces
 ) -> model.SessionList:
@@ -65,7 +65,7 @@ async def list_(
     return model.SessionList(sorted(latest, key=_sort_key))
 
 
-@handler("session.get", consistency=Consistency.LINEARIZABLE, changes=False)
+@handler("session.get", right="read", consistency=Consistency.LINEARIZABLE, changes=False)
 async def get(request: model.GetSession, context: Context, store: SessionStore) -> model.SessionDetails:
     """Return one agent session with its subagents, and the files, denied calls and texts that it remembers."""
     now_ms, session_id, started_ms, rows, memory = await store.read_one(context.workspace, request.id)
@@ -79,7 +79,7 @@ async def get(request: model.GetSession, context: Context, store: SessionStore) 
     )
 
 
-@handler("session.list_denied", consistency=Consistency.LINEARIZABLE, changes=False)
+@handler("session.list_denied", right="read", consistency=Consistency.LINEARIZABLE, changes=False)
 async def list_denied(request: model.ListDenied, store: SessionStore, workspaces: Workspaces) -> model.DeniedCalls:
     """List denied calls of the last seven days, newest first, from the ten workspaces that changed last.
 
@@ -94,14 +94,22 @@ async def list_denied(request: model.ListDenied, store: SessionStore, workspaces
     return model.DeniedCalls(sorted(found, key=lambda each: each.ago_ms)[: request.limit])
 
 
-@handler("hook.session_end", consistency=Consistency.LINEARIZABLE, transports=HOOK_TRANSPORTS, policy=UNLIMITED)
+@handler(
+    "hook.session_end", right="work", consistency=Consistency.LINEARIZABLE, transports=HOOK_TRANSPORTS, policy=UNLIMITED
+)
 async def session_end(request: model.SessionEnd, context: Context, sessions: SessionDirectory) -> model.EndedSession:
     """End an agent session with its subagents, and release their tasks. A session that has ended is ignored."""
     instance = request.instance_id or context.metadata.instance_id
     return await _end(instance, context, sessions, request.reason or "session ended")
 
 
-@handler("hook.subagent_end", consistency=Consistency.LINEARIZABLE, transports=HOOK_TRANSPORTS, policy=UNLIMITED)
+@handler(
+    "hook.subagent_end",
+    right="work",
+    consistency=Consistency.LINEARIZABLE,
+    transports=HOOK_TRANSPORTS,
+    policy=UNLIMITED,
+)
 async def subagent_end(request: model.SubagentEnd, context: Context, sessions: SessionDirectory) -> model.EndedSession:
     """End a subagent and release its tasks. Its session goes on."""
     instance = request.instance_id or context.metadata.instance_id

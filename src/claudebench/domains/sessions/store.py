@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 import msgspec
 
 from claudebench.core.rpc.context import Change
+from claudebench.core.rpc.identity import member_of
 from claudebench.core.store.lookup import Lookup, change_with_number
 from claudebench.core.store.origin import Origin
 from claudebench.core.store.schema_version import NO_WORKSPACE
@@ -124,7 +125,8 @@ class SessionStore:
         }
         doc = {"roles": [], "capacity": 10, "metadata": {name: value for name, value in metadata.items() if value}}
         details = {"agent": spec.agent, "kind": spec.kind, "directory": spec.directory}
-        name = spec.agent.removesuffix("-code")
+        member = member_of(spec.session_id)  # see `CallerAccess`
+        name = (f"{member}/" if member else "") + spec.agent.removesuffix("-code")
         _, instance = await change_with_number(
             self.connection,
             f"agent {name}",

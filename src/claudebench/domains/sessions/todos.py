@@ -145,6 +145,7 @@ def _order(key: bytes) -> tuple[int, bytes]:
 
 @handler(
     "hook.todo_write",
+    right="work",
     consistency=Consistency.ORDERED,
     transports=HOOK_TRANSPORTS,
     pattern=Pattern.HYBRID,
@@ -158,6 +159,7 @@ async def todo_write(request: TodoWrite, context: Context, store: TodoStore) -> 
 
 @handler(
     "hook.todo_change",
+    right="work",
     consistency=Consistency.ORDERED,
     transports=HOOK_TRANSPORTS,
     pattern=Pattern.HYBRID,
@@ -179,7 +181,7 @@ async def _write(
     return HookProcessed(processed=True)
 
 
-@handler("todo.list", changes=False)
+@handler("todo.list", right="read", changes=False)
 async def list_(request: TodoListRequest, context: Context, store: TodoStore) -> TodoLists:  # noqa: ARG001
     """Return the todo lists of agent sessions. They are private plans, not shared tasks."""
     return TodoLists(await store.lists(context.workspace))

@@ -102,7 +102,14 @@ EVENTS = (
 )
 
 
-@handler("session.next_task", transports=TRANSPORTS, title="Take the next task", idempotent=True, policy=UNLIMITED)
+@handler(
+    "session.next_task",
+    right="work",
+    transports=TRANSPORTS,
+    title="Take the next task",
+    idempotent=True,
+    policy=UNLIMITED,
+)
 async def next_task(
     request: tool_model.NextTaskRequest, context: Context, tasks: SessionTaskStore, halts: Halts, sessions: SessionStore
 ) -> tool_model.TakenTask:
@@ -131,7 +138,7 @@ async def next_task(
     )
 
 
-@handler("session.add_tasks", transports=TRANSPORTS, title="Add tasks to the shared list")
+@handler("session.add_tasks", right="work", transports=TRANSPORTS, title="Add tasks to the shared list")
 async def add_tasks(
     request: tool_model.AddTasksRequest,
     context: Context,
@@ -157,7 +164,9 @@ async def add_tasks(
     )
 
 
-@handler("session.finish_task", transports=TRANSPORTS, title="Finish a task", idempotent=True, policy=UNLIMITED)
+@handler(
+    "session.finish_task", right="work", transports=TRANSPORTS, title="Finish a task", idempotent=True, policy=UNLIMITED
+)
 async def finish_task(
     request: tool_model.FinishTaskRequest,
     context: Context,
@@ -179,7 +188,7 @@ async def finish_task(
     return tool_model.FinishedTask(f"t-{context.record_change(change)}", request.outcome, NEXT_HINTS[request.outcome])
 
 
-@handler("session.comment_task", transports=TRANSPORTS, title="Comment on a task")
+@handler("session.comment_task", right="work", transports=TRANSPORTS, title="Comment on a task")
 async def comment_task(
     request: tool_model.CommentTaskRequest, context: Context, tasks: SessionTaskStore, sessions: SessionStore
 ) -> tool_model.CommentedTask:
@@ -201,7 +210,7 @@ async def comment_task(
     return tool_model.CommentedTask(id=f"t-{written.task}" if written.task else "", hint=hint)
 
 
-@handler("session.list_tasks", changes=False, transports=TRANSPORTS, title="List the shared tasks")
+@handler("session.list_tasks", right="read", changes=False, transports=TRANSPORTS, title="List the shared tasks")
 async def list_tasks(
     request: tool_model.ListTasksRequest, context: Context, tasks: SessionTaskStore, sessions: SessionStore
 ) -> tool_model.TaskOverview:
@@ -306,7 +315,7 @@ def _in_short(task: Task, activity: str) -> tool_model.ListedTask:
     )
 
 
-@handler("session.send_message", consistency=Consistency.LINEARIZABLE)
+@handler("session.send_message", right="work", consistency=Consistency.LINEARIZABLE)
 async def send_message(
     request: tool_model.SendMessageRequest, context: Context, tasks: SessionTaskStore
 ) -> tool_model.DeliveredMessage:

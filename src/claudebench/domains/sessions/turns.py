@@ -54,7 +54,7 @@ class TaskOffer(msgspec.Struct):
     offer: str
 
 
-@handler("hook.session_start", changes=False, transports=HOOK_TRANSPORTS, policy=UNLIMITED)
+@handler("hook.session_start", right="work", changes=False, transports=HOOK_TRANSPORTS, policy=UNLIMITED)
 async def session_start(
     request: SessionStart, context: Context, tasks: SessionTaskStore, halts: Halts, snapshots: Snapshots
 ) -> SessionContext:
@@ -87,7 +87,7 @@ async def _describe_worker_task(task_id: str, context: Context) -> str:
     return join_lines((FOR_WORKER.format(task_id), *lines))
 
 
-@handler("hook.stop", transports=HOOK_TRANSPORTS, policy=UNLIMITED)
+@handler("hook.stop", right="work", transports=HOOK_TRANSPORTS, policy=UNLIMITED)
 async def stop(
     request: Stop, context: Context, tasks: SessionTaskStore, halts: Halts, snapshots: Snapshots
 ) -> TaskOffer:

@@ -67,7 +67,7 @@ class WakeStore:
         return WakeState(state.decode(), msgspec.json.decode(reason))
 
 
-@handler("hook.idle", transports=HOOK_TRANSPORTS, policy=UNLIMITED)
+@handler("hook.idle", right="work", transports=HOOK_TRANSPORTS, policy=UNLIMITED)
 async def idle(request: Idle, context: Context, store: WakeStore, halts: Halts, waits: EventWaits) -> WakeState:
     """Wait for a reason to wake a session. The first call after a turn returns as soon as `hook.stop` has arrived."""
     origin, unchanged = context.origin(request.instance_id or ""), "waiting" if request.is_waiting else "unknown"

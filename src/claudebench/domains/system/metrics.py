@@ -272,7 +272,7 @@ def _command_info(command: CommandSpec) -> model.CommandInfo:
         pattern=command.pattern.value,
         consistency=command.consistency.value,
         changes=command.changes,
-        operator=command.operator,
+        right=command.right,
         transports=sorted(command.transports),
         input=msgspec.json.schema(command.input),
         output=msgspec.json.schema(command.output),

@@ -60,7 +60,7 @@ class ResumeResult(msgspec.Struct, rename="camel"):
     waiting_exact: bool
 
 
-@handler("delivery.pause", consistency=Consistency.LINEARIZABLE, operator=True, policy=UNLIMITED)
+@handler("delivery.pause", consistency=Consistency.LINEARIZABLE, right="operator", policy=UNLIMITED)
 async def pause_deliveries(  # noqa: PLR0917 - the services
     request: EmptyRequest,  # noqa: ARG001 - no parameters
     context: Context,
@@ -93,7 +93,7 @@ async def _is_any_held(served: list[tuple[str, Subscription]], cursors: Cursors)
     return False
 
 
-@handler("delivery.resume", consistency=Consistency.LINEARIZABLE, operator=True, policy=UNLIMITED)
+@handler("delivery.resume", consistency=Consistency.LINEARIZABLE, right="operator", policy=UNLIMITED)
 async def resume_deliveries(  # noqa: PLR0917 - the services
     request: ResumeRequest,
     context: Context,

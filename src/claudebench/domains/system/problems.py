@@ -167,7 +167,7 @@ def _read_error(stored: bytes) -> str:
     return message if isinstance(message, str) else stored.decode(errors="ignore")
 
 
-@handler("problem.list", consistency=Consistency.LINEARIZABLE, changes=False)
+@handler("problem.list", right="read", consistency=Consistency.LINEARIZABLE, changes=False)
 async def list_(
     request: ListProblems, context: Context, problems: ProblemStore, workspaces: Workspaces, health: MetricsCollector
 ) -> Problems:

@@ -32,25 +32,25 @@ class RecordStepRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True
     ] = ""
 
 
-@handler("record.status", consistency=Consistency.DERIVED, changes=False)
+@handler("record.status", right="read", consistency=Consistency.DERIVED, changes=False)
 async def status(request: EmptyRequest, context: Context, record: RecordQueries) -> RecordStatus:  # noqa: ARG001 - no parameters
     """Return how far the SQL record is behind the event log, which server writes it, and its last error."""
     return await record.status(context.workspace)
 
 
-@handler("record.verify", consistency=Consistency.DERIVED, changes=False, operator=True, policy=LONG)
+@handler("record.verify", consistency=Consistency.DERIVED, changes=False, right="operator", policy=LONG)
 async def verify(request: RecordStepRequest, context: Context, record: RecordQueries) -> RecordStep:
     """Compare one part of the store with the SQL record. Repeat with `nextCursor` until the reply has none."""
     return await record.verifier.verify(context.workspace, _check_step(request.cursor, record))
 
 
-@handler("record.rebuild", consistency=Consistency.DERIVED, changes=False, operator=True, policy=LONG)
+@handler("record.rebuild", consistency=Consistency.DERIVED, changes=False, right="operator", policy=LONG)
 async def rebuild(request: RecordStepRequest, context: Context, record: RecordQueries) -> RecordStep:
     """Rebuild one part of the SQL record from the store. Repeat with `nextCursor` until the reply has none."""
     return await record.verifier.rebuild(context.workspace, _check_step(request.cursor, record))
 
 
-@handler("record.list_workspaces", consistency=Consistency.DERIVED, changes=False, operator=True, policy=LONG)
+@handler("record.list_workspaces", consistency=Consistency.DERIVED, changes=False, right="operator", policy=LONG)
 async def list_workspaces(
     request: EmptyRequest,  # noqa: ARG001 - no parameters
     context: Context,

@@ -67,7 +67,7 @@ EVENTS = (
 _decode_switchover = msgspec.json.Decoder(SwitchoverEvent).decode
 
 
-@handler("pattern.get", consistency=Consistency.LINEARIZABLE, changes=False)
+@handler("pattern.get", right="read", consistency=Consistency.LINEARIZABLE, changes=False)
 async def show(request: model.PatternShow, context: Context, components: ComponentStore) -> model.ComponentStatuses:
     """Return the strategy of each component, the progress of its switchover, and the state of each server process."""
     names = [_check_component(request.component, components)] if request.component else list(components.defaults)
@@ -107,7 +107,7 @@ def _component_member(member: Member) -> model.ComponentMember:
     )
 
 
-@handler("pattern.switch", consistency=Consistency.AGREED, operator=True, policy=UNLIMITED)
+@handler("pattern.switch", consistency=Consistency.AGREED, right="operator", policy=UNLIMITED)
 async def switch(
     request: model.PatternSwitch, context: Context, components: ComponentStore, switchover: Switchover
 ) -> model.SwitchoverResult:
@@ -126,7 +126,7 @@ async def switch(
     )
 
 
-@handler("pattern.history", consistency=Consistency.ORDERED, changes=False)
+@handler("pattern.history", right="read", consistency=Consistency.ORDERED, changes=False)
 async def history(
     request: model.PatternHistory, context: Context, components: ComponentStore, log: EventLog
 ) -> model.SwitchSteps:
@@ -155,7 +155,7 @@ def _step(event: Event) -> model.SwitchStep:
     )
 
 
-@handler("pattern.shares", consistency=Consistency.DERIVED, changes=False)
+@handler("pattern.shares", right="read", consistency=Consistency.DERIVED, changes=False)
 async def shares(request: EmptyRequest, api: ApiDescription) -> model.PatternShares:  # noqa: ARG001 - no parameters
     """Count the commands by pattern and by consistency, and compare the shares with the 2025 assessment."""
     commands = [bound.command for bound in api.registry.all()]

@@ -27,7 +27,7 @@ WORKSPACES_SHOWN = 50
 STORE_DOWN = "The store takes no changes: {}. Run `claudebench doctor` on the machine of the server."
 
 
-@handler("system.health", consistency=Consistency.DERIVED, changes=False, policy=UNLIMITED)
+@handler("system.health", right="read", consistency=Consistency.DERIVED, changes=False, policy=UNLIMITED)
 async def health(
     request: EmptyRequest,  # noqa: ARG001 - no parameters
     collector: MetricsCollector,
@@ -51,7 +51,7 @@ async def health(
     )
 
 
-@handler("system.get_state", consistency=Consistency.LINEARIZABLE, changes=False, policy=COSTLY)
+@handler("system.get_state", right="read", consistency=Consistency.LINEARIZABLE, changes=False, policy=COSTLY)
 async def get_state(request: EmptyRequest, context: Context, log: EventLog) -> model.WorkspaceState:  # noqa: ARG001
     """Return the newest tasks and events of the workspace and its instances, at most ten of each."""
     page = await context.call("task.list", limit=STATE_LIMIT)
@@ -60,14 +60,14 @@ async def get_state(request: EmptyRequest, context: Context, log: EventLog) -> m
     return model.WorkspaceState(page.tasks, listed.instances[:STATE_LIMIT], list(events))
 
 
-@handler("workspace.get", consistency=Consistency.DERIVED, changes=False, policy=UNLIMITED)
+@handler("workspace.get", right="read", consistency=Consistency.DERIVED, changes=False, policy=UNLIMITED)
 async def get_workspace(request: model.GetWorkspace, workspaces: Workspaces) -> model.FoundWorkspace:
     """Return the full name of a workspace, if it exists."""
     name = await workspaces.find(request.name)
     return model.FoundWorkspace(name, [each for each in workspaces.known() if without_hash(each) == name != each])
 
 
-@handler("workspace.list", consistency=Consistency.DERIVED, changes=False, policy=COSTLY)
+@handler("workspace.list", right="read", consistency=Consistency.DERIVED, changes=False, policy=COSTLY)
 async def list_workspaces(request: EmptyRequest, workspaces: Workspaces) -> model.WorkspaceNames:  # noqa: ARG001
     """Return the 50 workspaces that were changed last."""
     return model.WorkspaceNames(await workspaces.recently_changed(WORKSPACES_SHOWN))
@@ -75,6 +75,7 @@ async def list_workspaces(request: EmptyRequest, workspaces: Workspaces) -> mode
 
 @handler(
     "system.metrics",
+    right="read",
     consistency=Consistency.DERIVED,
     changes=False,
     policy=Policy(cache=Cache(ttl_s=0.5, per_caller=False)),
@@ -101,7 +102,7 @@ async def metrics(  # noqa: PLR0917 - the services
     return reply
 
 
-@handler("command.list", consistency=Consistency.DERIVED, changes=False)
+@handler("command.list", right="read", consistency=Consistency.DERIVED, changes=False)
 async def discover(request: EmptyRequest, collector: MetricsCollector) -> model.Commands:  # noqa: ARG001
     """List the commands of the server with their JSON Schemas, labels and transports."""
     return model.Commands(collector.command_infos())

@@ -57,7 +57,7 @@ class CommentStore:
         return Change(position.decode(), TaskComment(text, by, iso(at_ms)))
 
 
-@handler("task.comment", consistency=Consistency.LINEARIZABLE)
+@handler("task.comment", right="work", consistency=Consistency.LINEARIZABLE)
 async def comment(request: TaskCommentRequest, context: Context, comments: CommentStore) -> TaskComment:
     """Comment on a task; it keeps its newest 100.
 

@@ -275,7 +275,7 @@ EXPLAIN_REASON: dict[Reason, Callable[[str, TaskReason], Explanation]] = {
 }
 
 
-@handler("task.why", consistency=Consistency.LINEARIZABLE, changes=False)
+@handler("task.why", right="read", consistency=Consistency.LINEARIZABLE, changes=False)
 async def why(
     request: TaskIdRequest, context: Context, explanations: ExplanationStore, pause: DeliveryPause, halts: Halts
 ) -> TaskExplanation:

@@ -204,7 +204,7 @@ def read_events(connection: Connection, workspace: str, n: int, limit: int) -> l
     ]
 
 
-@handler("task.history", consistency=Consistency.ORDERED, changes=False, policy=COSTLY_WAITING)
+@handler("task.history", right="read", consistency=Consistency.ORDERED, changes=False, policy=COSTLY_WAITING)
 async def history(request: TaskHistoryRequest, context: Context, record: RecordQueries) -> TaskHistory:
     """Return what happened to a task, oldest first: its events without output and progress."""
     query = partial(read_events, workspace=context.workspace, n=task_number(request.id), limit=request.limit)

@@ -48,7 +48,7 @@ class ImportedList(msgspec.Struct):
     skipped: list[int]
 
 
-@handler("task.import", consistency=Consistency.LINEARIZABLE, policy=COSTLY)
+@handler("task.import", right="work", consistency=Consistency.LINEARIZABLE, policy=COSTLY)
 async def import_(request: TaskImportRequest, context: Context, tasks: TaskStore) -> ImportedList:
     """Create a task for each open item of a Markdown list, all or none. No text is ever imported twice."""
     items, skipped = await asyncio.to_thread(read_list, request.markdown)

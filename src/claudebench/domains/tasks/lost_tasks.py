@@ -207,7 +207,7 @@ def _to_request(change: TaskChange) -> TaskCreateRequest | None:
     )
 
 
-@handler("loss.review", consistency=Consistency.LINEARIZABLE, operator=True, policy=LONG)
+@handler("loss.review", consistency=Consistency.LINEARIZABLE, right="operator", policy=LONG)
 async def review(  # noqa: PLR0917 - the services
     request: ReviewLosses,
     context: Context,

@@ -82,7 +82,7 @@ class ReportStore:
         return Change(position.decode(), TaskReportResult())
 
 
-@handler("task.report", consistency=Consistency.LINEARIZABLE, policy=UNLIMITED)
+@handler("task.report", right="work", consistency=Consistency.LINEARIZABLE, policy=UNLIMITED)
 async def report(request: TaskReportRequest, context: Context, reports: ReportStore) -> TaskReportResult:
     """Report the progress of a task, or more of its output. Only its holder can do this."""
     return context.record_change(await reports.report(context.origin(request.instance_id or ""), request))
@@ -168,7 +168,7 @@ def read_record(connection: Database, workspace: str, n: int, after: str, end: s
     return OutputPage(payloads)
 
 
-@handler("task.output", consistency=Consistency.ORDERED, changes=False, policy=WAITING)
+@handler("task.output", right="read", consistency=Consistency.ORDERED, changes=False, policy=WAITING)
 async def output(
     request: TaskOutputRequest, context: Context, outputs: OutputStore, record: RecordQueries
 ) -> TaskOutput:

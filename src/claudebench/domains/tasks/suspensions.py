@@ -28,21 +28,21 @@ class TaskSplitRequest(model.HeldTaskRequest, kw_only=True):
     parts: Annotated[list[model.NewTask], Meta(description="The parts, in order")]
 
 
-@handler("task.ask", consistency=Consistency.LINEARIZABLE, policy=UNLIMITED)
+@handler("task.ask", right="work", consistency=Consistency.LINEARIZABLE, policy=UNLIMITED)
 async def ask(request: TaskAskRequest, context: Context, tasks: TaskStore) -> model.Task:
     """Release a task until a person answers a question. This uses no attempt, and nobody can claim it meanwhile."""
     origin, question = context.origin(request.instance_id or ""), masked(request.question)
     return context.record_change(await tasks.ask(origin, request.number, request.fence, question, request.kind))
 
 
-@handler("task.answer", consistency=Consistency.LINEARIZABLE, operator=True)
+@handler("task.answer", consistency=Consistency.LINEARIZABLE, right="operator")
 async def answer(request: model.TaskAnswerRequest, context: Context, tasks: TaskStore) -> model.Task:
     """Answer the question of a task, which can then be claimed again. Question and answer are comments on it."""
     request.text = request.text and masked(request.text)
     return context.record_change(await tasks.answer(context.origin(), request))
 
 
-@handler("task.split", consistency=Consistency.LINEARIZABLE, policy=UNLIMITED)
+@handler("task.split", right="work", consistency=Consistency.LINEARIZABLE, policy=UNLIMITED)
 async def split(request: TaskSplitRequest, context: Context, tasks: TaskStore) -> model.Task:
     """Create 2 to 20 parts of a task, and release it until they are completed. This uses no attempt.
 

@@ -29,7 +29,7 @@ LINEARIZABLE = Consistency.LINEARIZABLE
 ENDS = compile_filter(frozenset({"task.completed", "task.failed", "task.cancelled", "task.deleted"}))
 
 
-@handler("task.create", consistency=LINEARIZABLE)
+@handler("task.create", right="work", consistency=LINEARIZABLE)
 async def create(
     request: model.TaskCreateRequest, context: Context, tasks: TaskStore, loops: LoopDetector, waiting: WaitingClaims
 ) -> model.Task:
@@ -42,7 +42,7 @@ async def create(
         return context.record_change(await tasks.create(context.origin(), task))
 
 
-@handler("task.get", consistency=LINEARIZABLE, changes=False, policy=WAITING)
+@handler("task.get", right="read", consistency=LINEARIZABLE, changes=False, policy=WAITING)
 async def get(
     request: model.TaskGetRequest, context: Context, tasks: TaskStore, record: RecordQueries, log: EventLog
 ) -> model.Task:
@@ -55,7 +55,7 @@ async def get(
     return await tasks.get(context.workspace, model.task_number(request.id))
 
 
-@handler("task.wait", consistency=LINEARIZABLE, changes=False, policy=WAITING)
+@handler("task.wait", right="read", consistency=LINEARIZABLE, changes=False, policy=WAITING)
 async def wait(request: model.TaskWaitRequest, context: Context, tasks: TaskStore, waits: EventWaits) -> model.Task:
     """Return a task as soon as it is completed, failed or cancelled; after `timeoutMs`, return it as it is."""
     read = partial(tasks.get, context.workspace, model.task_number(request.id))
@@ -63,7 +63,7 @@ async def wait(request: model.TaskWaitRequest, context: Context, tasks: TaskStor
     return await waits.wait(context, task, request.timeout_ms / 1000)
 
 
-@handler("task.list", consistency=LINEARIZABLE, changes=False, policy=COSTLY_WAITING)
+@handler("task.list", right="read", consistency=LINEARIZABLE, changes=False, policy=COSTLY_WAITING)
 async def list_(
     request: model.TaskListRequest, context: Context, tasks: TaskStore, record: RecordQueries, log: EventLog
 ) -> model.TaskPage:
@@ -76,19 +76,19 @@ async def list_(
     return await tasks.list(context.workspace, request)
 
 
-@handler("task.count", consistency=LINEARIZABLE, changes=False)
+@handler("task.count", right="read", consistency=LINEARIZABLE, changes=False)
 async def count(request: model.TaskCountRequest, context: Context, tasks: TaskStore) -> model.TaskCounts:  # noqa: ARG001
     """Return the number of tasks with each status, and of dead letters."""
     return await tasks.counts(context.workspace)
 
 
-@handler("task.backlog", consistency=LINEARIZABLE, changes=False, policy=COSTLY)
+@handler("task.backlog", right="read", consistency=LINEARIZABLE, changes=False, policy=COSTLY)
 async def backlog(request: model.TaskCountRequest, context: Context, tasks: TaskStore) -> model.TaskBacklog:  # noqa: ARG001
     """Return the unfinished work, how long it has waited, and the tasks that no live instance can claim."""
     return await tasks.backlog(context.workspace, context.given_ms)
 
 
-@handler("task.assign", consistency=LINEARIZABLE)
+@handler("task.assign", right="work", consistency=LINEARIZABLE)
 async def assign(request: model.TaskAssignRequest, context: Context, tasks: TaskStore) -> model.TaskAssignResult:
     """Reserve a pending task for an instance. Only this instance can claim it."""
     return context.record_change(
@@ -96,7 +96,7 @@ async def assign(request: model.TaskAssignRequest, context: Context, tasks: Task
     )
 
 
-@handler("task.unassign", consistency=LINEARIZABLE)
+@handler("task.unassign", right="work", consistency=LINEARIZABLE)
 async def unassign(request: model.TaskUnassignRequest, context: Context, tasks: TaskStore) -> model.Task:
     """Take a task from its holder. If the operator does this, the holder cannot claim it again for 30 seconds."""
     n = model.task_number(request.id)
@@ -107,6 +107,7 @@ async def unassign(request: model.TaskUnassignRequest, context: Context, tasks: 
 
 @handler(
     "task.claim",
+    right="work",
     pattern=Pattern.DISTRIBUTED,
     pattern_reason="each worker pulls its own tasks, unless the workspace has another scheduler",
     consistency=LINEARIZABLE,
@@ -134,21 +135,21 @@ async def claim(
     return context.record_change(change)
 
 
-@handler("task.renew", consistency=LINEARIZABLE, idempotent=True, policy=UNLIMITED)
+@handler("task.renew", right="work", consistency=LINEARIZABLE, idempotent=True, policy=UNLIMITED)
 async def renew(request: model.TaskRenewRequest, context: Context, tasks: TaskStore) -> model.Task:
     """Extend the lease of a task to `leaseMs` from now."""
     origin = context.origin(request.instance_id or "")
     return context.record_change(await tasks.renew(origin, request.number, request.fence, request.lease_ms))
 
 
-@handler("task.complete", consistency=LINEARIZABLE, policy=UNLIMITED)
+@handler("task.complete", right="work", consistency=LINEARIZABLE, policy=UNLIMITED)
 async def complete(request: model.TaskCompleteRequest, context: Context, tasks: TaskStore) -> model.TaskFinishResult:
     """Complete a task. Repeating the call returns the same reply."""
     origin = context.origin(request.instance_id or "")
     return context.record_change(await tasks.complete(origin, request.number, request.fence, bytes(request.result)))
 
 
-@handler("task.fail", consistency=LINEARIZABLE, policy=UNLIMITED)
+@handler("task.fail", right="work", consistency=LINEARIZABLE, policy=UNLIMITED)
 async def fail(request: model.TaskFailRequest, context: Context, tasks: TaskStore) -> model.TaskFinishResult:
     """Report that a task failed. With `retryable`, it is released for another attempt if any is left."""
     origin = context.origin(request.instance_id or "")
@@ -157,7 +158,7 @@ async def fail(request: model.TaskFailRequest, context: Context, tasks: TaskStor
     )
 
 
-@handler("task.release", consistency=LINEARIZABLE, policy=UNLIMITED)
+@handler("task.release", right="work", consistency=LINEARIZABLE, policy=UNLIMITED)
 async def release(request: model.TaskReleaseRequest, context: Context, tasks: TaskStore) -> model.Task:
     """Release a task so that other instances can claim it. This uses no attempt, but 20 releases make a dead letter."""
     origin = context.origin(request.instance_id or "")
@@ -165,7 +166,7 @@ async def release(request: model.TaskReleaseRequest, context: Context, tasks: Ta
     return context.record_change(released)
 
 
-@handler("task.update", consistency=LINEARIZABLE)
+@handler("task.update", right="work", consistency=LINEARIZABLE)
 async def update(request: model.TaskUpdateRequest, context: Context, tasks: TaskStore) -> model.Task:
     """Change the text, description, priority, labels, metadata and status of a task atomically."""
     n, origin = model.task_number(request.id), context.origin(request.instance_id or "")
@@ -174,20 +175,20 @@ async def update(request: model.TaskUpdateRequest, context: Context, tasks: Task
     )
 
 
-@handler("task.retry", consistency=LINEARIZABLE)
+@handler("task.retry", right="work", consistency=LINEARIZABLE)
 async def retry(request: model.TaskRetryRequest, context: Context, tasks: TaskStore) -> model.Task:
     """Reset a finished task to pending, and its attempts to 0. A dead letter needs the operator token."""
     n = model.task_number(request.id)
     return context.record_change(await tasks.retry(context.origin(), n, request.epoch, operator=context.is_operator))
 
 
-@handler("task.cancel", consistency=LINEARIZABLE)
+@handler("task.cancel", right="work", consistency=LINEARIZABLE)
 async def cancel(request: model.TaskCancelRequest, context: Context, tasks: TaskStore) -> model.Task:
     """Cancel an unfinished task. Its holder is refused from then on. Repeating the call changes nothing."""
     return context.record_change(await tasks.cancel(context.origin(), model.task_number(request.id), request.reason))
 
 
-@handler("task.delete", consistency=LINEARIZABLE)
+@handler("task.delete", right="work", consistency=LINEARIZABLE)
 async def delete(request: model.TaskIdRequest, context: Context, tasks: TaskStore) -> model.TaskDeleteResult:
     """Delete a task that no instance holds."""
     return context.record_change(await tasks.delete(context.origin(), model.task_number(request.id)))

@@ -297,7 +297,12 @@ def _share_reads(workspaces: Sequence[str]) -> int:
 
 
 @handler(
-    "trace.get", consistency=Consistency.DERIVED, pattern=Pattern.DISTRIBUTED, pattern_reason=REASON, changes=False
+    "trace.get",
+    right="read",
+    consistency=Consistency.DERIVED,
+    pattern=Pattern.DISTRIBUTED,
+    pattern_reason=REASON,
+    changes=False,
 )
 async def get(request: model.GetTrace, context: Context, reader: TraceReader) -> model.TraceTree:
     """Return what the servers did for a request, as timed spans, and the events that it caused."""
@@ -312,7 +317,12 @@ async def get(request: model.GetTrace, context: Context, reader: TraceReader) ->
 
 
 @handler(
-    "trace.list", consistency=Consistency.DERIVED, pattern=Pattern.DISTRIBUTED, pattern_reason=REASON, changes=False
+    "trace.list",
+    right="read",
+    consistency=Consistency.DERIVED,
+    pattern=Pattern.DISTRIBUTED,
+    pattern_reason=REASON,
+    changes=False,
 )
 async def list_(request: model.ListTraces, context: Context, reader: TraceReader) -> model.TraceList:
     """List the latest traces, running, slow and failed ones first, and the step of each that took longest."""

@@ -148,7 +148,7 @@ class UndoEvents:
         return str((await self.connection.change(UNDONE, origin, "", "", "", call))[0].decode())
 
 
-@handler("undo.list", changes=False, operator=True, policy=UNLIMITED)
+@handler("undo.list", changes=False, right="operator", policy=UNLIMITED)
 async def list_(request: ListSavedCalls, context: Context, snapshots: Snapshots) -> model.SavedCalls:
     """List the latest tool calls that have changed a checkout. Needs the operator token."""
     if not snapshots.folder.exists():
@@ -158,7 +158,7 @@ async def list_(request: ListSavedCalls, context: Context, snapshots: Snapshots)
     return cast("model.SavedCalls", await snapshots.request("list_calls", workspace, request.target, request.limit))
 
 
-@handler("undo.preview", changes=False, operator=True, policy=UNLIMITED)
+@handler("undo.preview", changes=False, right="operator", policy=UNLIMITED)
 async def preview(
     request: SelectChanges, context: Context, snapshots: Snapshots, checkouts: CheckoutFinder
 ) -> model.UndoPlan:
@@ -167,7 +167,7 @@ async def preview(
     return plan
 
 
-@handler("undo.apply", operator=True, policy=UNLIMITED)
+@handler("undo.apply", right="operator", policy=UNLIMITED)
 async def apply(request: ApplyUndo, context: Context, events: UndoEvents, checkouts: CheckoutFinder) -> model.UndoPlan:
     """Take back the changes of a call, an agent or a task, as in the preview. Needs the operator token."""
     selection = await _select(request, context, events.snapshots, checkouts)
@@ -179,13 +179,13 @@ async def apply(request: ApplyUndo, context: Context, events: UndoEvents, checko
     return plan
 
 
-@handler("undo.dismiss", operator=True, policy=UNLIMITED)
+@handler("undo.dismiss", right="operator", policy=UNLIMITED)
 async def dismiss(request: DismissLoss, context: Context, events: UndoEvents) -> EmitResult:
     """Remove a call from `problem.list`. It can still be undone. Needs the operator token."""
     return EmitResult(await events.dismiss(context.origin(), request.call))
 
 
-@handler("undo.diff", changes=False, operator=True, policy=UNLIMITED)
+@handler("undo.diff", changes=False, right="operator", policy=UNLIMITED)
 async def diff(
     request: SelectChanges, context: Context, snapshots: Snapshots, checkouts: CheckoutFinder
 ) -> model.UndoDiff:
@@ -194,7 +194,7 @@ async def diff(
     return found
 
 
-@handler("undo.forget", operator=True, policy=UNLIMITED, idempotent=True)
+@handler("undo.forget", right="operator", policy=UNLIMITED, idempotent=True)
 async def forget(request: ForgetFile, snapshots: Snapshots) -> model.ForgottenFiles:
     """Erase all saved versions of a file or directory, and save it no more. Needs the operator token."""
     if request.save_again:
@@ -203,7 +203,7 @@ async def forget(request: ForgetFile, snapshots: Snapshots) -> model.ForgottenFi
     return cast("model.ForgottenFiles", await snapshots.request("forget", request.path))
 
 
-@handler("undo.status", changes=False, operator=True, policy=UNLIMITED)
+@handler("undo.status", changes=False, right="operator", policy=UNLIMITED)
 async def status(request: EmptyRequest, context: Context, snapshots: Snapshots) -> model.UndoStatus:  # noqa: ARG001 - none
     """Return the size of the snapshots, and what keeps them from being complete. Needs the operator token."""
     folder, limits, problems = snapshots.folder, snapshots.limits, []

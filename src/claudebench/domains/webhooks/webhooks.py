@@ -149,7 +149,7 @@ def _parse_webhook(  # noqa: PLR0917 - the order of the fields in the reply of L
     )
 
 
-@handler("webhook.add", consistency=LINEARIZABLE, operator=True, policy=Policy(timeout_s=LOOKUP_TIMEOUT_S + 5.0))
+@handler("webhook.add", consistency=LINEARIZABLE, right="operator", policy=Policy(timeout_s=LOOKUP_TIMEOUT_S + 5.0))
 async def add(
     request: model.WebhookAddRequest, context: Context, webhooks: WebhookStore, sender: WebhookSender, log: EventLog
 ) -> model.WebhookAddResult:
@@ -181,7 +181,7 @@ async def _find_webhook(id_: str, context: Context, webhooks: WebhookStore) -> m
     return stored[id_]
 
 
-@handler("webhook.list", consistency=LINEARIZABLE, changes=False)
+@handler("webhook.list", right="read", consistency=LINEARIZABLE, changes=False)
 async def list_(request: model.ListWebhooks, context: Context, webhooks: WebhookStore) -> model.WebhookPage:  # noqa: ARG001
     """Return the webhooks of the workspace, without their secrets."""
     stored = await webhooks.list(context.workspace)
@@ -204,7 +204,7 @@ def _webhook_fields(webhook: model.StoredWebhook, context: Context) -> dict[str,
     }
 
 
-@handler("webhook.get", consistency=LINEARIZABLE, changes=False)
+@handler("webhook.get", right="read", consistency=LINEARIZABLE, changes=False)
 async def show(
     request: model.WebhookIdRequest, context: Context, webhooks: WebhookStore, cursors: Cursors, letters: DeadLetters
 ) -> model.WebhookDetails:
@@ -222,7 +222,7 @@ async def show(
     )
 
 
-@handler("webhook.remove", consistency=LINEARIZABLE, operator=True)
+@handler("webhook.remove", consistency=LINEARIZABLE, right="operator")
 async def remove(
     request: model.WebhookIdRequest, context: Context, webhooks: WebhookStore
 ) -> model.WebhookRemoveResult:
@@ -231,7 +231,7 @@ async def remove(
     return model.WebhookRemoveResult(request.id, removed=True)
 
 
-@handler("webhook.rotate", consistency=LINEARIZABLE, operator=True)
+@handler("webhook.rotate", consistency=LINEARIZABLE, right="operator")
 async def rotate(
     request: model.WebhookRotateRequest, context: Context, webhooks: WebhookStore
 ) -> model.WebhookRotateResult:
@@ -245,7 +245,7 @@ async def rotate(
     "webhook.test",
     consistency=LINEARIZABLE,
     changes=False,
-    operator=True,
+    right="operator",
     policy=Policy(rate=COSTLY_RATE, timeout_s=SEND_TIMEOUT_S + 5.0),
 )
 async def test(

@@ -1,40 +1,50 @@
 """Finds out who sends a request: the user of the server, the holder of a token, or a browser that has signed in.
 
-Refused requests are recorded as events of the type `security.access_denied`.
+Refused requests are recorded as events of the type `security.access_denied`. A connection whose token stops being valid
+is closed within two seconds, so that its stream or its waiting call ends too.
 """
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import suppress
 from ipaddress import ip_address
 from secrets import token_bytes
+from time import monotonic
 from typing import TYPE_CHECKING
 from urllib.parse import parse_qsl
 
+from msgspec.structs import replace
+
+from claudebench.core.cluster.members import Members
 from claudebench.core.cluster.servers import Servers
 from claudebench.errors import Unauthorized
 from claudebench.server.access import sign_in_pages
 from claudebench.server.access.browser_sessions import BrowserSessions, cookie_name
-from claudebench.server.transports.access_policy import PROXY_HEADERS, AccessPolicy
+from claudebench.server.store import read_tokens_again
+from claudebench.server.transports.access_policy import PROXY_HEADERS, AccessPolicy, ServerTokens
 from claudebench.server.transports.http import HttpResponse, Refused, encode_json
 from claudebench.settings import read_networks
 
 if TYPE_CHECKING:
-    from claudebench.core.rpc.context import Role
+    from claudebench.core.rpc.identity import Identity
     from claudebench.errors import ClaudeBenchError
     from claudebench.server.app import App
     from claudebench.server.transports.http import HttpRequest
 
 READ_METHODS = frozenset({"GET", "HEAD"})
 SESSION_PATH = "/session"
+CHECK_EVERY_S = 1.0
 
 
 class AccessControl:
     def __init__(self, app: App) -> None:
         self._app = app
-        self._policy = AccessPolicy(app.settings, lambda: app.tokens)
+        self._policy = AccessPolicy(app.settings, self._read_tokens)
         self._sessions = BrowserSessions(self._session_secret)
         self._proxies = read_networks(app.settings.trusted_proxies)
+        self._tokens_read_s = monotonic()
+        self._admitted: dict[asyncio.Future[None], tuple[HttpRequest, str]] = {}  # the last request of a connection
 
     def check_headers(self, request: HttpRequest) -> None:
         """Give a request its `headers`, and behind a trusted proxy the address of its client.
@@ -56,28 +66,60 @@ class AccessControl:
                 self.record_denied(error, error.kind, request)
             raise
 
-    def authenticate(self, request: HttpRequest, path: str) -> Role:
-        """Return the role of the caller, or record that it has none.
+    def authenticate(self, request: HttpRequest, path: str) -> Identity:
+        """Return the identity of the caller, or record that it has none.
 
         Raises:
             Unauthorized: the caller needs a token.
         """
         try:
-            return self.find_role(request, path)
+            return self.find_identity(request, path)
         except Unauthorized as error:
             self.record_denied(error, "token", request)
             raise
 
-    def find_role(self, request: HttpRequest, path: str) -> Role:
-        """Return the role of the caller. `path` does not contain the workspace.
+    def find_identity(self, request: HttpRequest, path: str) -> Identity:
+        """Return the identity of the caller. `path` does not contain the workspace.
 
         Raises:
             Unauthorized: the caller needs a token.
         """
         headers, user = request.headers, request.peer_user
+        if not self._policy.members and self._app.ready:
+            self._policy.members = self._app.services[Members]
+        identity = self._find_session(request) if b"cookie" in headers else None
+        has_credential = identity or b"authorization" in headers
+        identity = identity or self._policy.authenticate(headers, path, user, request.address)
+        if has_credential:
+            if not self._admitted:
+                asyncio.get_running_loop().call_later(CHECK_EVERY_S, self._close_revoked)
+            self._admitted[request.connection.closed] = request, path
+        return identity
+
+    def _find_session(self, request: HttpRequest) -> Identity | None:
         is_read = request.method in READ_METHODS and not request.is_upgrade  # a WebSocket can run any command
-        role = b"cookie" in headers and self._sessions.find_role(headers, user, is_read=is_read)
-        return role or self._policy.authenticate(headers, path, user)
+        identity = self._sessions.find_identity(request.headers, request.peer_user, is_read=is_read)
+        is_local = identity and not identity.member and self.is_own_user(request)
+        return identity and replace(identity, address="" if is_local else request.address)
+
+    def _close_revoked(self) -> None:
+        """Check the last request of each connection again, which also starts the next round."""
+        admitted, self._admitted = self._admitted, {}
+        for closed, (request, path) in admitted.items():
+            try:
+                if not closed.done():
+                    self.find_identity(request, path)
+            except Unauthorized:
+                request.protocol.abort()
+
+    def _read_tokens(self) -> ServerTokens | None:
+        """Return the tokens in the data directory, where the user can replace them at any time."""
+        app = self._app
+        if app.ready and monotonic() - self._tokens_read_s >= CHECK_EVERY_S:
+            app.tokens, self._tokens_read_s = read_tokens_again(app.data_dir.path), monotonic()
+            if (servers := app.services[Servers]).tokens:
+                servers.set_tokens(app.tokens.secret(app.settings))
+        return app.tokens
 
     def is_own_user(self, request: HttpRequest) -> bool:
         """Return whether the user of the server sent a request, directly and on loopback."""
@@ -86,12 +128,9 @@ class AccessControl:
     async def create_login_code(self, request: HttpRequest) -> HttpResponse:
         """Return a code for `/login`. A session cannot create one, because it could then extend itself without end."""
         headers, user = request.headers, request.peer_user
-        try:
-            role = self._policy.authenticate(headers, SESSION_PATH, user)
-        except Unauthorized as error:
-            self.record_denied(error, "token", request)
-            raise
-        code = self._sessions.create_code(user if PROXY_HEADERS.isdisjoint(headers) else None, role)
+        request.headers.pop(b"cookie", None)
+        identity = self.authenticate(request, SESSION_PATH)
+        code = self._sessions.create_code(user if PROXY_HEADERS.isdisjoint(headers) else None, identity)
         await self._app.services[Servers].change_login_codes("add", code)
         return HttpResponse(200, encode_json({"loginCode": code}))
 
@@ -113,7 +152,10 @@ class AccessControl:
         if self._app.security_events:
             self._app.security_events.record_denied_request(error, kind, request.address, request.path)
 
-    def _session_secret(self) -> bytes:
-        """Return the secret that signs browser sessions. It contains the tokens: a new token ends all sessions."""
-        tokens = self._app.tokens
-        return tokens.secret(self._app.settings) if tokens else token_bytes()  # while it starts, no session is valid
+    def _session_secret(self, name: str) -> bytes:
+        """Return the key that signs the browser sessions of a person. A new token ends them."""
+        tokens, members = self._read_tokens(), self._policy.members
+        member = members.by_name.get(name) if members else None
+        if not tokens or (name and not member):  # no session is valid
+            return token_bytes()
+        return tokens.secret(self._app.settings) + (member.token_hash.encode() if member else b"")

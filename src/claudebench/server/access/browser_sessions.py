@@ -1,12 +1,13 @@
 """Sessions of web browsers, which cannot send a token.
 
-`claudebench open` exchanges a token for a code. The browser exchanges the code for a cookie with the role of the token,
-and for a session key. Browsers send cookies to all ports of a host, also to the development server of an agent. So the
-cookie alone is enough to read, and to change what an agent may change. For the commands of the operator, a page also
+`claudebench open` exchanges a token for a code. The browser exchanges the code for a cookie with the identity of the
+token, and for a session key. Browsers send cookies to all ports of a host, also to the development server of an agent.
+So the cookie alone is enough to read, and to change what an agent may change. For the commands of a person, a page also
 sends the session key, which is in the local storage of the browser: only pages of the same port can read that.
 
-Codes, cookies and session keys are signatures with the tokens of the server. They are valid for all servers with the
-same tokens, and end when one of these changes. The store has the hashes of unused codes, so each works once in a fleet.
+Codes, cookies and session keys are signatures with the tokens of the server and of the member. They are valid for all
+servers with the same tokens, and end when one of these changes. The store has the hashes of unused codes, so each works
+once in a fleet.
 """
 
 from __future__ import annotations
@@ -14,12 +15,15 @@ from __future__ import annotations
 import hmac
 import secrets
 import time
+from base64 import urlsafe_b64decode, urlsafe_b64encode
 from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
+
+from claudebench.core.rpc.identity import Identity
 
 if TYPE_CHECKING:
     from collections.abc import Callable
-
-    from claudebench.core.rpc.context import Role
 
 CODE_WITHIN_S = 60
 SESSION_S = 12 * 3600
@@ -34,24 +38,24 @@ class BrowserSession(NamedTuple):
 
 
 class BrowserSessions:
-    def __init__(self, secret: Callable[[], bytes], clock: Callable[[], float] = time.time) -> None:
-        """`secret` signs cookies and session keys. `clock` returns the time in seconds."""
+    def __init__(self, secret: Callable[[str], bytes], clock: Callable[[], float] = time.time) -> None:
+        """`secret` returns the key that signs for a member, or with '' for the owner. `clock` returns seconds."""
         self._secret = secret
         self._clock = clock
 
-    def create_code(self, user: int | None, role: Role) -> str:
+    def create_code(self, user: int | None, identity: Identity) -> str:
         """Return a code that starts a session within 60 s. `user` requested it; None through a proxy or from afar."""
-        return self._issue("code", CODE_WITHIN_S, user, role)
+        return self._issue("code", CODE_WITHIN_S, user, identity)
 
     def start(self, code: str, user: int | None) -> BrowserSession | None:
         """Return a new session, or None if the code is forged or expired, or another local user requested it."""
-        if not (role := self.read_role(code, user, "code")):
+        if not (identity := self.read_identity(code, user, "code")):
             return None
-        cookie = self._issue("cookie", SESSION_S, user if code.split(".")[1] else None, role)
+        cookie = self._issue("cookie", SESSION_S, user if code.split(".")[2] else None, identity)
         return BrowserSession(cookie, self._sign("key", cookie))
 
-    def find_role(self, headers: dict[bytes, bytes], user: int | None, *, is_read: bool) -> Role | None:
-        """Return the role of the session to which a request belongs, or None if there is no session or also a token.
+    def find_identity(self, headers: dict[bytes, bytes], user: int | None, *, is_read: bool) -> Identity | None:
+        """Return the identity of the session of a request, or None if there is no session or also a token.
 
         Browsers send cookies with requests that other pages cause. They add the Origin header to changes and
         WebSockets, which `AccessPolicy` compares with the Host header.
@@ -62,27 +66,30 @@ class BrowserSessions:
         name = cookie_name(headers)
         pairs = (each.strip().partition("=") for each in cookies.decode("latin-1").split(";"))
         for cookie in (value for key, _, value in pairs if key == name):
-            if role := self.read_role(cookie, user):
+            if identity := self.read_identity(cookie, user):
                 has_key = hmac.compare_digest(headers.get(KEY_HEADER, b""), self._sign("key", cookie).encode())
-                return role if is_read or has_key else "agent"
+                is_person = is_read or has_key or identity.role == "viewer"
+                return identity if is_person else msgspec.structs.replace(identity, role="agent")
         return None
 
-    def read_role(self, text: str, user: int | None, purpose: str = "cookie") -> Role | None:
-        """Return the role in a cookie or code, or None if it is forged or expired, or belongs to another local user."""
+    def read_identity(self, text: str, user: int | None, purpose: str = "cookie") -> Identity | None:
+        """Return the identity in a cookie or code, or None if it is forged, expired, or of another local user."""
         content, _, signature = text.rpartition(".")
         if not hmac.compare_digest(signature.encode(), self._sign(purpose, content).encode()):
             return None
-        expires, owner, role, _ = content.split(".")
+        _, expires, owner, identity, _ = content.split(".")
         if int(expires) <= self._clock() or not _may_use(user, int(owner) if owner else None):
             return None
-        return "operator" if role == "operator" else "agent"
+        return msgspec.json.decode(urlsafe_b64decode(identity + "=="), type=Identity)
 
-    def _issue(self, purpose: str, valid_s: int, user: int | None, role: Role) -> str:
-        content = f"{int(self._clock()) + valid_s}.{'' if user is None else user}.{role}.{secrets.token_hex(8)}"
+    def _issue(self, purpose: str, valid_s: int, user: int | None, identity: Identity) -> str:
+        encoded = urlsafe_b64encode(msgspec.json.encode(identity)).decode().rstrip("=")
+        fields = identity.member, int(self._clock()) + valid_s, "" if user is None else user, encoded
+        content = ".".join(map(str, (*fields, secrets.token_hex(8))))
         return f"{content}.{self._sign(purpose, content)}"
 
     def _sign(self, purpose: str, content: str) -> str:
-        return hmac.digest(self._secret(), f"{purpose} {content}".encode(), "sha256").hex()
+        return hmac.digest(self._secret(content.partition(".")[0]), f"{purpose} {content}".encode(), "sha256").hex()
 
 
 def cookie_name(headers: dict[bytes, bytes]) -> str:
@@ -95,8 +102,8 @@ def _may_use(user: int | None, owner: int | None) -> bool:
     """Return whether a user may use the code or cookie of `owner`.
 
     Other users of this machine may not: they can read a code in the command line of the browser, and receive cookies on
-    their own ports. Other machines (None) and root may, because some programs forward connections as root. Unknown
-    users may not: a client could send a request and close the connection before the server determines its user.
+    their own ports. Root may, because some programs forward connections as root. Unknown users may not: a client could
+    close the connection before the server determines its user, or connect to another address of this machine (None).
     Without an owner, everybody may: a proxy on this machine connects as a user of its own.
     """
-    return owner is None or user in {None, ROOT, owner}
+    return owner is None or user in {ROOT, owner}

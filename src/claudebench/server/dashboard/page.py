@@ -18,7 +18,7 @@ from claudebench.errors import ClaudeBenchError, TimedOut, Unavailable
 from claudebench.server.transports.http import encode_json
 
 if TYPE_CHECKING:
-    from claudebench.core.rpc.context import Role
+    from claudebench.core.rpc.identity import Identity, Role
     from claudebench.server.app import App
 
 SECTIONS = (
@@ -56,10 +56,14 @@ class PageRequest:
 
     app: App
     workspace: str
-    role: Role
+    identity: Identity
     path: str
     query: dict[str, str] = field(default_factory=dict)
     now_ms: int = field(default_factory=lambda: int(time() * 1000))
+
+    @property
+    def role(self) -> Role:
+        return self.identity.role
 
     @property
     def root(self) -> str:
@@ -84,7 +88,7 @@ class PageRequest:
         """
         if not self.app.dispatcher.is_query(command):
             raise ValueError(f"{command} is not a query")
-        caller = Caller(workspace or self.workspace or self.app.settings.workspace, self.role)
+        caller = Caller(workspace or self.workspace or self.app.resolve_workspace("", self.identity), self.identity)
         return (await self.app.dispatcher.dispatch(command, encode_json(params), caller)).result
 
     async def read_all(self, command: str, **params: Any) -> Any:

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from claudebench.core.log.stream import EventLog
+from claudebench.core.rpc.identity import OWN_AGENT
 from claudebench.core.store.workspaces import Workspaces
 from claudebench.errors import ClaudeBenchError
 from claudebench.server.dashboard.attention import AttentionItem, read_attention
@@ -118,7 +119,7 @@ class UpdateFeed:
     async def _watch_attention(self) -> None:
         while True:
             with suppress(ClaudeBenchError):  # the other task reports it
-                attention = await read_attention(PageRequest(self._app, "", "agent", "/"))
+                attention = await read_attention(PageRequest(self._app, "", OWN_AGENT, "/"))
                 items = [AttentionItem(each.workspace, each.id, each.text[:TEXT_MAX]) for each in attention.items]
                 self._send_changed("attention", items)
             await asyncio.sleep(ATTENTION_EVERY_S)

@@ -1,4 +1,4 @@
-"""Access control: checks of the headers Host and Origin, tokens, and the role of a caller.
+"""Access control: checks of the headers Host and Origin, tokens, and the identity of a caller.
 
 The user who runs the server needs no token on loopback, so that hooks and `curl` work. Everybody else needs one.
 """
@@ -15,16 +15,19 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from claudebench.core.rpc.context import ClientConnection, Role
+from claudebench.core.rpc.context import ClientConnection
 from claudebench.core.rpc.dispatcher import Dispatcher
+from claudebench.core.rpc.identity import Identity
 from claudebench.domains.sessions.directory import SessionDirectory
 from claudebench.errors import Unauthorized
+from claudebench.machine.member_token import parse_token
 from claudebench.machine.peer_user import UNKNOWN_USER
 from claudebench.server.transports.http import Refused
 from claudebench.settings import FILE, LOOPBACK, PREFIX
 
 if TYPE_CHECKING:
     from claudebench.agents.adapter import SessionClues
+    from claudebench.core.cluster.members import Members
     from claudebench.domains.sessions.store import Session
     from claudebench.server.transports.http import Header
     from claudebench.settings import Settings
@@ -41,6 +44,7 @@ OTHER_SITES = frozenset({b"cross-site", b"same-site"})
 """Browsers report a page of another port as `same-site`. It could measure how long a search takes."""
 HOOKS_PREFIX = "/hooks/"
 MCP_PATH = "/mcp"
+TOKEN_FILES = ("token", "hook-token")
 
 
 class ServerTokens(NamedTuple):
@@ -60,14 +64,30 @@ class CallerAccess(msgspec.Struct, frozen=True):
     dispatcher: Dispatcher
     session_directory: SessionDirectory
     workspace: str
-    role: Role
+    identity: Identity
     address: str = ""
     is_local: bool = False
     connection: ClientConnection | None = None
 
     async def find_session(self, clues: SessionClues, *, is_late: bool = False) -> Session:
         """Return the session of the caller; see `SessionDirectory.find`."""
+        if self.identity.address or "/" in clues.session_id or "/" in clues.tool_use_id:
+            clues = self._restrict(clues)
         return await self.session_directory.find(clues, self.workspace, is_local=self.is_local, is_late=is_late)
+
+    async def find_caller(self, clues: SessionClues) -> Session:
+        """Return the session that is about to call a tool of ours; see `SessionDirectory.find_caller`."""
+        return await self.session_directory.find_caller(self._restrict(clues), self.workspace, is_local=self.is_local)
+
+    def _restrict(self, clues: SessionClues) -> SessionClues:
+        """Return clues that lead only to the sessions and workspaces of the caller."""
+        prefix = f"{self.identity.member}/" if self.identity.member else ""
+        return msgspec.structs.replace(
+            clues,
+            session_id=clues.session_id and prefix + clues.session_id.replace("/", "%2F"),
+            tool_use_id=clues.tool_use_id and prefix + clues.tool_use_id.replace("/", "%2F"),
+            workspace=clues.workspace if self.identity.may_use(clues.workspace) else "",
+        )
 
 
 GrantAccess = Callable[[], CallerAccess]
@@ -79,6 +99,8 @@ class AccessPolicy:
 
     def __init__(self, settings: Settings, tokens: Callable[[], ServerTokens | None]) -> None:
         """`tokens` is read on each call; it returns None until they are loaded during the start."""
+        self.members: Members | None = None  # until the server has started
+        self._workspace = settings.workspace
         self._accepts_addresses = not settings.is_loopback
         advertised = urlsplit(settings.advertise or "").hostname or ""
         allowed = settings.allowed_hosts.lower().replace(",", " ").split()
@@ -110,40 +132,52 @@ class AccessPolicy:
             raise Refused(403, "a page of another site requested this; open it in a tab of its own", kind="origin")
         return by_name
 
-    def authenticate(self, headers: dict[bytes, bytes], path: str, peer_user: int | None) -> Role:
-        """Return the role of the caller.
+    def authenticate(self, headers: dict[bytes, bytes], path: str, peer_user: int | None, address: str) -> Identity:
+        """Return the identity of the caller.
 
         Args:
             headers: the headers by name.
             path: the path without the workspace.
             peer_user: the user who opened the connection, as `find_peer_user` returns it.
+            address: the address of the client.
 
         Raises:
             Unauthorized: the token is wrong, or missing although the server needs one.
         """
+        reason = _why_untrusted(headers, peer_user, self._user)
+        own = (
+            Identity(address=address) if reason else Identity(machine=self.members.own_machine if self.members else "")
+        )
         if header := headers.get(b"authorization", b"").decode("latin-1"):
-            return self._check_token(header, path)
-        if reason := "this server needs a token" if self._token else _why_untrusted(headers, peer_user, self._user):
+            return self._check_token(header, path, own, address)
+        if reason := "this server needs a token" if self._token else reason:
             file = "hook-token" if _accepts_hook_token(path) else "token"
             source = f"the value of {PREFIX}TOKEN" if self._token else f"in the file {file} of its data directory"
+            source = "from claudebench member add" if self.members and self.members.by_name else source
             raise Unauthorized(f"{reason}; send it as 'Authorization: Bearer TOKEN'. The token is {source}")
-        return "agent"
+        return own
 
     def is_own_user(self, headers: dict[bytes, bytes], peer_user: int | None) -> bool:
         """Return whether the user of the server sent a request, directly and on loopback."""
         return not _why_untrusted(headers, peer_user, self._user)
 
-    def _check_token(self, header: str, path: str) -> Role:
+    def _check_token(self, header: str, path: str, own: Identity, address: str) -> Identity:
+        """`own` is the identity that the caller has as an agent of the owner."""
         scheme, _, token = header.partition(" ")
         tokens = self._tokens()
         if scheme.lower() == "bearer" and tokens:
+            if of_member := parse_token(token):
+                if identity := self.members and self.members.identify(of_member, address):
+                    return identity
+                raise Unauthorized(f"the token of {of_member.member} is not valid; the operator can issue a new one")
             if _is_equal(token, tokens.operator):
-                return "operator"
+                return msgspec.structs.replace(own, role="operator")
             if self._token and _is_equal(token, self._token):
-                return "agent"
+                return own
             if _is_equal(token, tokens.hook):
                 if _accepts_hook_token(path):
-                    return "agent"
+                    # Settings of agents contain it, so a copy on another machine must not open every workspace.
+                    return msgspec.structs.replace(own, workspaces=(self._workspace,) if own.address else ())
                 raise Unauthorized("the hook token is valid for /hooks and /mcp only; use another token")
         raise Unauthorized("the token is not valid for this server")
 

@@ -77,12 +77,12 @@ async def find_caller(
     if (stores_name or command.startswith(SESSION_COMMANDS)) and not metadata.instance_id:
         session = await access.find_session(read_clues(headers))
         if stores_name and session.workspace != workspace:
-            return Caller(workspace, access.role, metadata, transport, access.address)
+            return Caller(workspace, access.identity, metadata, transport, access.address)
         workspace = session.workspace
         metadata = msgspec.structs.replace(
             metadata, instance_id=session.instance_id, session_id=session.session_id or metadata.session_id
         )
-    return Caller(workspace, access.role, metadata, transport, access.address, access.connection)
+    return Caller(workspace, access.identity, metadata, transport, access.address, access.connection)
 
 
 def read_metadata(

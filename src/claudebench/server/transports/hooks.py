@@ -120,11 +120,11 @@ async def _decide(
     params = encode_json({name: value for name, value in call.params.items() if value is not None})
     if call.command == "hook.pre_tool" and is_own_tool(call.params.get("tool")):
         # The tool call comes after the reply.
-        session = await access.session_directory.find_caller(clues, access.workspace, is_local=access.is_local)
+        session = await access.find_caller(clues)
     else:
         session = await access.find_session(clues, is_late=call.command not in BEGINNINGS)
     metadata = envelope.Metadata(instance_id=session.instance_id, session_id=session.session_id)
-    caller = Caller(session.workspace, access.role, metadata, "hooks", access.address, access.connection)
+    caller = Caller(session.workspace, access.identity, metadata, "hooks", access.address, access.connection)
     result, *_ = await access.dispatcher.dispatch(call.command, params, caller)
     outcome = msgspec.to_builtins(result)
     access.session_directory.observe(session, call, outcome, access.address)

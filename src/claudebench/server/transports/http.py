@@ -47,6 +47,9 @@ class RequestSource(Protocol):
     def hand_over(self, stream: asyncio.Protocol) -> asyncio.Transport:
         """Give the connection to a stream, which has limits of its own, and which must end `connection.closed`."""
 
+    def abort(self) -> None:
+        """Close the connection at once, also after it was given to a stream."""
+
 
 class HttpRequest(msgspec.Struct):
     """A request whose head has arrived.

@@ -266,7 +266,7 @@ async def _call_tool(params: McpParams, access: CallerAccess, headers: Mapping[b
         session = await access.find_session(_find_clues(params.meta, headers))
         if session.instance_id:
             metadata = msgspec.structs.replace(metadata, instance_id=session.instance_id, session_id=session.session_id)
-        caller = Caller(session.workspace, access.role, metadata, "mcp", access.address)
+        caller = Caller(session.workspace, access.identity, metadata, "mcp", access.address)
         arguments = envelope.EMPTY_PARAMS if bytes(params.arguments) == b"null" else params.arguments
         result, _, age_ms = await access.dispatcher.dispatch(command.name, arguments, caller)
     except ClaudeBenchError as error:

@@ -13,9 +13,10 @@ from claudebench.core.log.stream import EventLog
 from claudebench.core.patterns.label import Consistency, Pattern
 from claudebench.core.resilience.policy import Breaker, Cache, Policy, RateLimit
 from claudebench.core.rpc.command import DEFAULT_TRANSPORTS, CommandSpec, handler
-from claudebench.core.rpc.context import Caller, Context, Role
+from claudebench.core.rpc.context import Caller, Context
 from claudebench.core.rpc.dispatcher import Dispatcher, fingerprint
 from claudebench.core.rpc.envelope import Metadata
+from claudebench.core.rpc.identity import OPERATOR, Identity, Role
 from claudebench.core.rpc.registry import HandlerRegistry
 from claudebench.errors import Conflict, Internal, InvalidParams, Unauthorized, UnknownCommand
 from claudebench.server.app import COMMANDS
@@ -84,7 +85,7 @@ def test_a_declaration_has_all_attributes() -> None:
     assert (ask.name, ask.input, ask.output, ask.pattern, ask.consistency) == (
         "shelf.ask", Request, Reply, A, LINEARIZABLE,
     )  # fmt: skip
-    assert (ask.changes, ask.operator, ask.transports, ask.policy) == (
+    assert (ask.changes, ask.needs_person, ask.transports, ask.policy) == (
         True,
         False,
         DEFAULT_TRANSPORTS,
@@ -293,11 +294,11 @@ async def test_invalid_params_have_a_path_and_a_suggestion(params: bytes, path: 
 
 async def test_operator_commands_need_the_operator_role() -> None:
     """An agent is denied before its params are decoded."""
-    guarded = dispatcher(declare(operator=True)(plain))
+    guarded = dispatcher(declare(right="operator")(plain))
 
     with pytest.raises(Unauthorized):
         await guarded.dispatch("shelf.ask", b"not even JSON", Caller())
-    assert await guarded.dispatch("shelf.ask", b"{}", Caller(role="operator"))
+    assert await guarded.dispatch("shelf.ask", b"{}", Caller(identity=OPERATOR))
 
 
 async def test_every_change_of_a_call_has_an_idempotency_key() -> None:
@@ -321,7 +322,7 @@ def test_a_fingerprint_identifies_a_call() -> None:
     """It depends on command, caller, role and parameters, but not on the JSON formatting."""
 
     def by(instance: str, role: Role = "agent") -> Caller:
-        return Caller(role=role, metadata=Metadata(instance_id=instance))
+        return Caller(identity=Identity(role), metadata=Metadata(instance_id=instance))
 
     same = fingerprint("a.b", by("i"), b'{"x": 1, "y": [2]}')
 

@@ -134,8 +134,8 @@ def test_operator_commands_are_denied(data_dir: Path, command: CommandSpec) -> N
     typed = TYPED.get(command.name) or command.name.removeprefix("system.").replace(".", " ").replace("_", "-")
     called = decide(data_dir, "Bash", command=f"claudebench command call {command.name}")
 
-    assert called == ("deny" if command.operator else "allow")
-    if command.operator:
+    assert called == ("deny" if command.needs_person else "allow")
+    if command.needs_person:
         expected = "ask" if command.name.startswith("undo.") else "deny"
         assert decide(data_dir, "Bash", command=f"claudebench {typed} x") == expected
         assert decide(data_dir, "Bash", command=f"python3 -m claudebench {typed} x") == expected

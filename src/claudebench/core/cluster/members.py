@@ -1,0 +1,121 @@
+"""The people who share this server with its owner. The store has the hashes of their tokens, and each server a copy.
+
+All running servers confirm a change, as for halts. One that missed it reads the members a second later.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hmac
+import platform
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Literal
+
+import msgspec
+
+from claudebench.core.background import every
+from claudebench.core.rpc.identity import Identity
+from claudebench.core.store.schema_version import NO_WORKSPACE
+from claudebench.core.store.script import LuaScript
+from claudebench.errors import ClaudeBenchError, NotFound, nearest
+from claudebench.machine.member_token import name_machine
+
+if TYPE_CHECKING:
+    from claudebench.core.cluster.halts import HaltEvent, Halts
+    from claudebench.core.cluster.servers import Servers
+    from claudebench.core.store.connection import Connection
+    from claudebench.machine.member_token import MemberToken
+
+MEMBERS = LuaScript(__package__, "members")
+SCRIPTS = (MEMBERS,)
+TOPIC = "members"
+READ_EVERY_S = 1.0
+MemberRole = Literal["viewer", "member", "operator"]
+
+
+class StoredMember(msgspec.Struct, rename="camel", frozen=True):
+    """`workspaces` is empty for all. The hashes are those of the person's token, and of that of the agents."""
+
+    name: str
+    role: MemberRole
+    workspaces: tuple[str, ...]
+    token_hash: str
+    agent_hash: str
+
+
+_decode = msgspec.json.Decoder(StoredMember).decode
+
+
+@dataclass(slots=True)
+class Members:
+    """The members that this server has read last. `own_machine` is '' while there are none."""
+
+    connection: Connection
+    servers: Servers
+    halts: Halts
+    by_name: dict[str, StoredMember] = field(default_factory=dict)
+    own_machine: str = ""
+    _stored: dict[str, bytes] = field(default_factory=dict)
+    _reading: asyncio.Lock = field(default_factory=asyncio.Lock)
+
+    def identify(self, token: MemberToken, address: str) -> Identity | None:
+        """Return the identity that a token gives, or None if it is not valid."""
+        member = self.by_name.get(token.member)
+        if not member or not hmac.compare_digest(
+            token.hash, member.agent_hash if token.is_agent else member.token_hash
+        ):
+            return None
+        role = "agent" if token.is_agent and member.role != "viewer" else member.role
+        # Agents also work in repositories that are not shared, and must be guarded there too.
+        workspaces = member.workspaces and (f"member-{member.name}", *member.workspaces)
+        return Identity(role, member.name, token.machine or "unnamed", address, workspaces)
+
+    async def find(self, name: str) -> StoredMember:
+        """Return a member as the store has it now.
+
+        Raises:
+            NotFound: there is none.
+        """
+        await self.refresh()
+        if name not in self.by_name:
+            raise NotFound(f"there is no member {name}", nearest=nearest(name, self.by_name))
+        return self.by_name[name]
+
+    async def change(
+        self, step: Literal["add", "replace", "remove"], member: StoredMember, event: HaltEvent
+    ) -> list[str]:
+        """Store a change, and return the servers that did not confirm it.
+
+        Raises:
+            ClaudeBenchError: the change was refused, or the store did not reply.
+        """
+        former = self._stored.get(member.name, b"")
+        await self._run(step, member.name, msgspec.json.encode(member), former, event.encode())
+        unconfirmed = await self.servers.confirm(TOPIC)
+        with suppress(ClaudeBenchError):  # any server writes the event later
+            await self.halts.poll()
+        return unconfirmed
+
+    async def start(self) -> None:
+        """Read the members before the first request, and again when another server reports a change."""
+        self.servers.handle(TOPIC, self._confirm)
+        await self.refresh()
+
+    async def follow(self) -> None:
+        """Apply changes whose message was lost, until cancelled."""
+        await every(READ_EVERY_S, self.refresh, self.connection.idle.sleep)
+
+    async def refresh(self) -> None:
+        await self._run("read", "", b"", b"", b"")
+
+    async def _confirm(self, _: bytes) -> bytes:
+        await self.refresh()
+        return b""
+
+    async def _run(self, step: str, *arguments: str | bytes) -> None:
+        async with self._reading:  # an earlier reply must not be applied after a later one
+            stored = await self.connection.run(MEMBERS, NO_WORKSPACE, step, *arguments, confirm=step != "read")
+            self.by_name = {each.name: each for each in map(_decode, stored)}
+            self._stored = dict(zip(self.by_name, stored, strict=True))
+            self.own_machine = name_machine(platform.node()) if stored else ""

@@ -1,0 +1,24 @@
+-- members: returns the members, after adding, replacing or removing one.
+--
+-- flags  allow-oom
+-- uses  refuse
+-- KEYS  people haltevents
+-- ARGV  step name member former event
+-- Returns {member, ...} (JSON). `step` is 'read', 'add', 'replace' or 'remove'. 'replace' needs the `former` member.
+-- The event of a change is stored as that of a halt, until servers have written it to the logs.
+local MEMBERS_MAX = 1000
+if step ~= 'read' then
+  local stored = redis.call('HGET', k_people, name)
+  if step == 'add' and stored then
+    return refuse(CONFLICT, name .. ' is a member already; for a new token, type: claudebench member rotate ' .. name)
+  elseif step == 'add' and redis.call('HLEN', k_people) >= MEMBERS_MAX then
+    return refuse(LIMIT, 'there are too many members; remove some first', 'reason', 'members', 'limit', MEMBERS_MAX)
+  elseif step ~= 'add' and not stored then
+    return refuse(NOT_FOUND, 'there is no member ' .. name)
+  elseif step == 'replace' and stored ~= former then
+    return refuse(CONFLICT, 'the member was changed at the same time; try again')
+  end
+  if step == 'remove' then redis.call('HDEL', k_people, name) else redis.call('HSET', k_people, name, member) end
+  redis.call('RPUSH', k_haltevents, event)
+end
+return redis.call('HVALS', k_people)

@@ -1,0 +1,105 @@
+"""Who a caller is, and which commands it may run. Only the server's access control creates identities.
+
+The person who runs the server is its owner, and has no member name. Everything that a member's agents and workers
+register is named `member/name`, so the name of an instance proves whose it is.
+"""
+
+from __future__ import annotations
+
+from typing import Literal
+
+import msgspec
+
+from claudebench.errors import Unauthorized
+
+Role = Literal["viewer", "agent", "member", "operator"]
+"""`agent` is any program that works for a person: a coding agent, a worker, a script."""
+Right = Literal["read", "work", "answer", "person", "operator"]
+"""What a command needs. With `work`, `answer` and `person`, only the operator changes what belongs to somebody else."""
+ROLES: dict[Right, frozenset[Role]] = {
+    "read": frozenset({"viewer", "agent", "member", "operator"}),
+    "work": frozenset({"agent", "member", "operator"}),
+    "answer": frozenset({"member", "operator"}),
+    "person": frozenset({"member", "operator"}),
+    "operator": frozenset({"operator"}),
+}
+PHONE_RIGHTS: frozenset[Right] = frozenset({"read", "answer"})
+OWNER = "owner"
+"""What people read and type for the person without a member name."""
+
+
+class Identity(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
+    """A caller whose token, browser session or system user was checked.
+
+    Args:
+        role: decides on the rights.
+        member: the person, or '' for the owner.
+        machine: the name that the person's token gives to its machine. The owner has none while there are no members.
+        address: the address of the client, or '' for the owner's processes on the machine of the server.
+        workspaces: the only ones that it may use, the default first. Empty for all.
+        is_phone: it has only the rights `read` and `answer` of its role.
+    """
+
+    role: Role = "agent"
+    member: str = ""
+    machine: str = ""
+    address: str = ""
+    workspaces: tuple[str, ...] = ()
+    is_phone: bool = False
+
+    def has_right(self, right: Right) -> bool:
+        return self.role in ROLES[right] and (not self.is_phone or right in PHONE_RIGHTS)
+
+    def may_use(self, workspace: str) -> bool:
+        return not self.workspaces or workspace in self.workspaces
+
+    def may_change(self, member: str) -> bool:
+        """Return whether the caller may change what belongs to a member, or with '' to the owner."""
+        return member == self.member or self.role == "operator"
+
+    def check_right(self, command: str, right: Right) -> None:
+        """Raise Unauthorized unless the caller has the right that a command needs."""
+        if self.has_right(right):
+            return
+        if self.role in ROLES[right]:
+            raise Unauthorized(f"{command} is not available on a phone, which can only read, answer and halt")
+        if self.role == "viewer":
+            raise Unauthorized(f"{self.member} is a viewer and can only read; {command} needs another role")
+        if not self.member:
+            raise Unauthorized(f"{command} needs the operator token, which is in the data directory")
+        needs = "an operator" if right == "operator" else "a person"
+        raise Unauthorized(f"{command} needs the token of {needs}, and this is that of {self._describe()}")
+
+    def check_workspace(self, workspace: str) -> None:
+        """Raise Unauthorized if the caller is limited to other workspaces."""
+        if not self.may_use(workspace):
+            raise Unauthorized(f"this token is not valid for {workspace}, only for: {', '.join(self.workspaces)}")
+
+    def own_name(self, instance: str) -> str:
+        """Return the full name of an instance of the caller: `alice/w1` for `w1`. The operator can name any instance.
+
+        Raises:
+            Unauthorized: it belongs to somebody else.
+        """
+        if self.role == "operator" or not instance:
+            return instance
+        if "/" not in instance:
+            return f"{self.member}/{instance}" if self.member else instance
+        if not self.member or member_of(instance) != self.member:
+            raise Unauthorized(
+                f"{instance} is an instance of the member {member_of(instance)!r}; use a name without a slash"
+            )
+        return instance
+
+    def _describe(self) -> str:
+        return f"the agents of {self.member}" if self.role == "agent" else f"the member {self.member}"
+
+
+OWN_AGENT = Identity()
+"""A process of the owner on the machine of the server, or the server itself."""
+OPERATOR = Identity("operator")
+
+
+def member_of(instance: str) -> str:
+    """Return the member to whom an instance belongs, or '' for the owner."""
+    return instance.partition("/")[0] if "/" in instance else ""

@@ -1,0 +1,9 @@
+"""The parts of the members domain."""
+
+from __future__ import annotations
+
+from claudebench.core.domain import Domain
+from claudebench.core.patterns.label import Pattern
+from claudebench.domains.members import members
+
+DOMAIN = Domain(name="members", pattern=Pattern.CENTRALIZED, modules=(members,))

@@ -1,0 +1,167 @@
+"""`member.*`: the operator adds and removes the people who share the server, and replaces their tokens."""
+
+from __future__ import annotations
+
+from secrets import token_hex
+from typing import Annotated
+
+import msgspec
+from msgspec import Meta
+from msgspec.structs import replace
+
+from claudebench.core.cluster.halts import HaltEvent
+from claudebench.core.cluster.members import MemberRole, Members, StoredMember
+from claudebench.core.log.event import EventPayload, EventType
+from claudebench.core.rpc.command import handler
+from claudebench.core.rpc.command_docs import CommandDocs, Example
+from claudebench.core.rpc.context import Context
+from claudebench.core.rpc.empty_request import EmptyRequest
+from claudebench.core.rpc.identity import OWNER, Role
+from claudebench.core.store.workspaces import Workspaces
+from claudebench.errors import Conflict, InvalidParams, LimitReached, NotFound
+from claudebench.machine.member_token import NAME_PATTERN, create_token
+
+RESERVED_NAMES = frozenset({OWNER, "operator", "server", "claudebench", "all"})
+WorkspaceName = Annotated[str, Meta(pattern=r"^[a-z0-9-]{1,40}$(?!\n)", extra={"form": "the name of a workspace"})]
+
+
+class MemberRequest(msgspec.Struct, rename="camel", forbid_unknown_fields=True):
+    """member.remove and member.rotate."""
+
+    name: Annotated[
+        str,
+        Meta(
+            pattern=rf"^{NAME_PATTERN}$(?!\n)",
+            description="Name of the member",
+            extra={"form": "up to 24 lowercase letters, digits and hyphens, beginning with a letter"},
+        ),
+    ]
+
+
+class AddMember(MemberRequest):
+    """member.add."""
+
+    role: Annotated[
+        MemberRole,
+        Meta(description="A viewer reads. A member also runs agents and tasks of their own. An operator can do all"),
+    ] = "member"
+    workspaces: Annotated[
+        list[WorkspaceName], Meta(max_length=50, description="The only workspaces for this member; default: all")
+    ] = []
+
+
+class MemberInfo(EventPayload):
+    """A member. `workspaces` is empty for all."""
+
+    name: str
+    role: MemberRole
+    workspaces: list[str]
+
+
+class MemberList(msgspec.Struct):
+    members: list[MemberInfo]
+
+
+class ChangedMember(msgspec.Struct):
+    """`token` is shown only once, and is '' after a removal. `unconfirmed` are the servers that did not reply in time.
+
+    They are dead or do not reach the store. A server applies the change as soon as it reaches the store.
+    """
+
+    member: MemberInfo
+    token: str
+    unconfirmed: list[str]
+
+
+class OwnIdentity(msgspec.Struct):
+    """`member` is '' for the owner of the server. `workspaces` is empty for all."""
+
+    member: str
+    role: Role
+    machine: str
+    workspaces: list[str]
+
+
+EVENTS = (
+    EventType("member.added", "the operator added a member", MemberInfo),
+    EventType("member.rotated", "the operator replaced the token of a member", MemberInfo),
+    EventType("member.removed", "the operator removed a member", MemberInfo),
+)
+
+
+@handler("member.add", right="operator")
+async def add(request: AddMember, context: Context, members: Members, workspaces: Workspaces) -> ChangedMember:
+    """Add a member, and return their token. The store keeps only its hash."""
+    if request.name in RESERVED_NAMES:
+        raise InvalidParams(f"the name {request.name} is reserved; use the name of the person")
+    if request.role == "operator" and request.workspaces:
+        raise InvalidParams("an operator can add members, and so cannot be limited to workspaces; use the role member")
+    names = tuple({await workspaces.find(each, ", so nobody was added"): None for each in request.workspaces})
+    token = create_token(request.name)
+    member = StoredMember(request.name, request.role, names, token.hash, token.for_agents().hash)
+    unconfirmed = await members.change("add", member, _describe_change("member.added", member, context))
+    return ChangedMember(_describe(member), str(token), unconfirmed)
+
+
+@handler("member.rotate", right="operator")
+async def rotate(request: MemberRequest, context: Context, members: Members) -> ChangedMember:
+    """Replace the token of a member. The former one, that of their agents, and their browser sessions stop working."""
+    token = create_token(request.name)
+    member = replace(await members.find(request.name), token_hash=token.hash, agent_hash=token.for_agents().hash)
+    unconfirmed = await members.change("replace", member, _describe_change("member.rotated", member, context))
+    return ChangedMember(_describe(member), str(token), unconfirmed)
+
+
+@handler("member.remove", right="operator")
+async def remove(request: MemberRequest, context: Context, members: Members) -> ChangedMember:
+    """Remove a member. Their tokens and browser sessions stop working, and their tasks stay."""
+    member = await members.find(request.name)
+    unconfirmed = await members.change("remove", member, _describe_change("member.removed", member, context))
+    return ChangedMember(_describe(member), "", unconfirmed)
+
+
+@handler("member.list", changes=False, right="read")
+async def list_members(request: EmptyRequest, context: Context, members: Members) -> MemberList:  # noqa: ARG001
+    """List the members by name. A caller that is limited to workspaces gets those who share one of them."""
+    await members.refresh()
+    found = (each for _, each in sorted(members.by_name.items()))
+    may_use = context.identity.may_use
+    return MemberList([_describe(each) for each in found if not each.workspaces or any(map(may_use, each.workspaces))])
+
+
+@handler("member.get_own", changes=False, right="read")
+async def get_own(request: EmptyRequest, context: Context) -> OwnIdentity:  # noqa: ARG001 - no parameters
+    """Return who the caller is for this server."""
+    own = context.identity
+    return OwnIdentity(own.member, own.role, own.machine, list(own.workspaces))
+
+
+COMMANDS = (add, rotate, remove, list_members, get_own)
+
+
+def _describe(member: StoredMember) -> MemberInfo:
+    return MemberInfo(member.name, member.role, list(member.workspaces))
+
+
+def _describe_change(type_: str, member: StoredMember, context: Context) -> HaltEvent:
+    origin, payload = context.origin(), msgspec.json.encode(_describe(member)).decode()
+    return HaltEvent(token_hex(8), type_, member.name, payload, [context.workspace], origin.actor, origin.meta.decode())
+
+
+def _example(description: str, name: str, *, has_token: bool, is_new: bool = False) -> Example:
+    token = f"cbm_{name}_{'0' * 48}" if has_token else ""
+    result = {"member": {"name": name, "role": "member", "workspaces": []}, "token": token, "unconfirmed": []}
+    return Example(description, {"name": name}, result, given=() if is_new else (("member.add", {"name": name}),))
+
+
+EXAMPLES = {
+    "member.add": CommandDocs(
+        (_example("add a colleague", "ada", has_token=True, is_new=True),), errors=(NotFound, Conflict, LimitReached)
+    ),
+    "member.rotate": CommandDocs((_example("a laptop was lost", "bob", has_token=True),), errors=(NotFound, Conflict)),
+    "member.remove": CommandDocs((_example("a colleague leaves", "eve", has_token=False),), errors=(NotFound,)),
+    "member.list": CommandDocs((Example("a server that is not shared", {}, {"members": []}),)),
+    "member.get_own": CommandDocs(
+        (Example("an agent of the owner", {}, {"member": "", "role": "agent", "machine": "", "workspaces": []}),)
+    ),
+}
