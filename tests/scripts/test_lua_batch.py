@@ -13,7 +13,6 @@ from tests.scripts.script_ledger import HOUR, SECOND
 
 from claudebench.core.rpc.context import Caller
 from claudebench.core.rpc.envelope import CommandResult, Metadata
-from claudebench.core.rpc.identity import OPERATOR
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.domains.coordination.batch_runner import (
     BatchCaller,
@@ -24,6 +23,7 @@ from claudebench.domains.coordination.batch_runner import (
     ItemFailure,
 )
 from claudebench.errors import Conflict, InvalidParams, LimitReached, RateLimited, TimedOut, Unauthorized
+from claudebench.identity import OPERATOR
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:

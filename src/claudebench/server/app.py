@@ -28,7 +28,6 @@ from claudebench.core.log.stream import EventLog
 from claudebench.core.record.database import DatabaseAddress
 from claudebench.core.rpc.context import Caller
 from claudebench.core.rpc.dispatcher import Dispatcher
-from claudebench.core.rpc.identity import OWN_AGENT, Identity
 from claudebench.core.rpc.openrpc import ApiDescription
 from claudebench.core.rpc.registry import HandlerRegistry
 from claudebench.core.rpc.security_events import SecurityEventRecorder
@@ -51,6 +50,7 @@ from claudebench.domains.tasks.schedulers import Schedulers
 from claudebench.domains.tasks.stalled_queues import StalledQueues
 from claudebench.domains.tasks.store import TaskStore
 from claudebench.errors import InvalidParams, SettingsError
+from claudebench.identity import OWN_AGENT, Identity
 from claudebench.machine.build import PACKAGE, running_build
 from claudebench.machine.workspace import EXACT, expand_workspace, is_workspace
 from claudebench.server.health.backlog import BacklogMonitor

@@ -30,7 +30,7 @@ from claudebench.server.transports.file_watches import FileWatches
 from claudebench.server.transports.http import HttpResponse, Refused, encode_json
 
 if TYPE_CHECKING:
-    from claudebench.core.rpc.identity import Identity
+    from claudebench.identity import Identity
     from claudebench.server.app import App
     from claudebench.server.transports.access_policy import GrantAccess
     from claudebench.server.transports.http import HttpRequest

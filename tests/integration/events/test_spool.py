@@ -13,11 +13,11 @@ from tests.integration import small_spool
 from claudebench.core.log.spool import Spool
 from claudebench.core.log.stream import APPEND_ONCE, EventLog
 from claudebench.core.rpc.context import Caller
-from claudebench.core.rpc.identity import OPERATOR
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection
 from claudebench.core.store.origin import Origin
 from claudebench.errors import Unavailable
+from claudebench.identity import OPERATOR
 from claudebench.server.app import CATALOGUE, SCRIPTS, App
 from claudebench.settings import load
 from claudebench.testing import RawClient, Server, eventually, serve

@@ -15,11 +15,11 @@ from tests.support.tables import for_each_row
 from claudebench.client.calls import Attempts
 from claudebench.core.rpc.context import Caller
 from claudebench.core.rpc.envelope import Metadata
-from claudebench.core.rpc.identity import OPERATOR
 from claudebench.core.store.connection import Connection
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.errors import ClaudeBenchError, Conflict, LimitReached, Unavailable
+from claudebench.identity import OPERATOR
 from claudebench.server.app import COMMAND_DOCS, COMMANDS, App
 from claudebench.settings import load
 

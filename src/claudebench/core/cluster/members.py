@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, Literal
 import msgspec
 
 from claudebench.core.background import every
-from claudebench.core.rpc.identity import Identity
 from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.core.store.script import LuaScript
 from claudebench.errors import ClaudeBenchError, NotFound, nearest
+from claudebench.identity import Identity
 from claudebench.machine.member_token import name_machine
 
 if TYPE_CHECKING:

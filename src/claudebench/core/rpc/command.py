@@ -12,7 +12,7 @@ import msgspec
 
 from claudebench.core.patterns.label import Consistency, Pattern
 from claudebench.core.resilience.policy import Policy
-from claudebench.core.rpc.identity import ROLES, Right
+from claudebench.identity import ROLES, Right
 
 HandlerFunction = Callable[..., Awaitable[Any]]
 DEFAULT_TRANSPORTS = frozenset({"jsonrpc", "http"})

@@ -14,11 +14,11 @@ from msgspec.structs import replace
 from claudebench.core.log.event import APP_PREFIX, TraceContext
 from claudebench.core.log.position import parse_position
 from claudebench.core.rpc.envelope import NO_METADATA, CommandResult, Metadata
-from claudebench.core.rpc.identity import OWN_AGENT, Identity
 from claudebench.core.store.origin import Origin
 from claudebench.core.telemetry.tracing import NAME_MAX, begin_span, current_span
 from claudebench.core.telemetry.waits import record_wait
 from claudebench.errors import ClaudeBenchError, InvalidParams, LimitReached
+from claudebench.identity import OWN_AGENT, Identity
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence

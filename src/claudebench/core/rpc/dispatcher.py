@@ -16,19 +16,19 @@ from msgspec.structs import replace
 from claudebench.core.resilience.policy import PolicyCall
 from claudebench.core.rpc.context import Caller, Context
 from claudebench.core.rpc.envelope import CommandResult
-from claudebench.core.rpc.identity import ROLES
 from claudebench.core.rpc.validation import find_issues, format_issue
 from claudebench.core.telemetry.tracing import NO_SPAN, begin_command, record_failure
 from claudebench.errors import ClaudeBenchError, Internal, InvalidParams, Unavailable
+from claudebench.identity import ROLES
 from claudebench.machine.build import RESTART, was_replaced
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from claudebench.core.log.stream import EventLog
-    from claudebench.core.rpc.identity import Identity
     from claudebench.core.rpc.registry import BoundCommand, HandlerRegistry
     from claudebench.core.rpc.security_events import SecurityEventRecorder
+    from claudebench.identity import Identity
 
 log = structlog.get_logger("claudebench")
 MESSAGE_MAX = 300

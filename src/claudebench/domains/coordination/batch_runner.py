@@ -21,11 +21,11 @@ from msgspec.structs import replace
 
 from claudebench.core.rpc.context import BatchTurn, Caller, Change
 from claudebench.core.rpc.envelope import Metadata
-from claudebench.core.rpc.identity import OWN_AGENT, Identity, Role
 from claudebench.core.store.origin import Origin
 from claudebench.core.store.script import LuaScript
 from claudebench.core.telemetry.tracing import NO_TRACER
 from claudebench.errors import ClaudeBenchError, NotFound, TimedOut, Unavailable
+from claudebench.identity import OWN_AGENT, Identity, Role
 from claudebench.retry import ExponentialBackoff
 
 if TYPE_CHECKING:

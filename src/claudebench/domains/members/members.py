@@ -16,9 +16,9 @@ from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context
 from claudebench.core.rpc.empty_request import EmptyRequest
-from claudebench.core.rpc.identity import OWNER, Role
 from claudebench.core.store.workspaces import Workspaces
 from claudebench.errors import Conflict, InvalidParams, LimitReached, NotFound
+from claudebench.identity import OWNER, Role
 from claudebench.machine.member_token import NAME_PATTERN, create_token
 
 RESERVED_NAMES = frozenset({OWNER, "operator", "server", "claudebench", "all"})

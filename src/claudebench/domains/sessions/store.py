@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 import msgspec
 
 from claudebench.core.rpc.context import Change
-from claudebench.core.rpc.identity import member_of
 from claudebench.core.store.lookup import Lookup, change_with_number
 from claudebench.core.store.origin import Origin
 from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.core.store.script import LuaScript
 from claudebench.domains.sessions.processes import Process, host_id
+from claudebench.identity import member_of
 
 if TYPE_CHECKING:
     import asyncio

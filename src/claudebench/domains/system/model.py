@@ -10,7 +10,7 @@ from msgspec import UNSET, Meta, UnsetType
 from claudebench.core.log.event import Position
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.rpc.empty_request import EmptyRequest
-from claudebench.core.rpc.identity import Right
+from claudebench.identity import Right
 
 After = Annotated[Position, Meta(description="Start after this log position; default: at the oldest event")]
 HealthStatus = Literal["healthy", "degraded", "unhealthy"]

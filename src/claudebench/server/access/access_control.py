@@ -27,8 +27,8 @@ from claudebench.server.transports.http import HttpResponse, Refused, encode_jso
 from claudebench.settings import read_networks
 
 if TYPE_CHECKING:
-    from claudebench.core.rpc.identity import Identity
     from claudebench.errors import ClaudeBenchError
+    from claudebench.identity import Identity
     from claudebench.server.app import App
     from claudebench.server.transports.http import HttpRequest
 

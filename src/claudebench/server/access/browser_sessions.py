@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
-from claudebench.core.rpc.identity import Identity
+from claudebench.identity import Identity
 
 if TYPE_CHECKING:
     from collections.abc import Callable

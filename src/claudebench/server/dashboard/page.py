@@ -18,7 +18,7 @@ from claudebench.errors import ClaudeBenchError, TimedOut, Unavailable
 from claudebench.server.transports.http import encode_json
 
 if TYPE_CHECKING:
-    from claudebench.core.rpc.identity import Identity, Role
+    from claudebench.identity import Identity, Role
     from claudebench.server.app import App
 
 SECTIONS = (

@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from claudebench.core.log.stream import EventLog
-from claudebench.core.rpc.identity import OWN_AGENT
 from claudebench.core.store.workspaces import Workspaces
 from claudebench.errors import ClaudeBenchError
+from claudebench.identity import OWN_AGENT
 from claudebench.server.dashboard.attention import AttentionItem, read_attention
 from claudebench.server.dashboard.page import PageRequest
 from claudebench.server.transports.http import encode_json

@@ -17,9 +17,9 @@ import msgspec
 
 from claudebench.core.rpc.context import ClientConnection
 from claudebench.core.rpc.dispatcher import Dispatcher
-from claudebench.core.rpc.identity import Identity
 from claudebench.domains.sessions.directory import SessionDirectory
 from claudebench.errors import Unauthorized
+from claudebench.identity import Identity
 from claudebench.machine.member_token import parse_token
 from claudebench.machine.peer_user import UNKNOWN_USER
 from claudebench.server.transports.http import Refused

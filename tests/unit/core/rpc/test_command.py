@@ -16,9 +16,9 @@ from claudebench.core.rpc.command import DEFAULT_TRANSPORTS, CommandSpec, handle
 from claudebench.core.rpc.context import Caller, Context
 from claudebench.core.rpc.dispatcher import Dispatcher, fingerprint
 from claudebench.core.rpc.envelope import Metadata
-from claudebench.core.rpc.identity import OPERATOR, Identity, Role
 from claudebench.core.rpc.registry import HandlerRegistry
 from claudebench.errors import Conflict, Internal, InvalidParams, Unauthorized, UnknownCommand
+from claudebench.identity import OPERATOR, Identity, Role
 from claudebench.server.app import COMMANDS
 
 if TYPE_CHECKING:

@@ -48,9 +48,11 @@ class Identity(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
     is_phone: bool = False
 
     def has_right(self, right: Right) -> bool:
+        """Return whether the caller may run commands that declare this right."""
         return self.role in ROLES[right] and (not self.is_phone or right in PHONE_RIGHTS)
 
     def may_use(self, workspace: str) -> bool:
+        """Return whether the caller has access to a workspace, which has its full name."""
         return not self.workspaces or workspace in self.workspaces
 
     def may_change(self, member: str) -> bool:
