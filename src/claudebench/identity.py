@@ -24,6 +24,11 @@ ROLES: dict[Right, frozenset[Role]] = {
     "operator": frozenset({"operator"}),
 }
 PHONE_RIGHTS: frozenset[Right] = frozenset({"read", "answer"})
+TASK_COMMANDS = frozenset({
+    "task.get", "task.output", "task.history", "task.comment", "task.report", "agent.set_report", "workspace.get",
+    "member.get_own",
+})  # fmt: skip
+"""What the token of a task can run, for that task only. The worker ends the task, after it has checked the work."""
 OWNER = "owner"
 """What people read and type for the person without a member name."""
 
@@ -38,6 +43,7 @@ class Identity(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
         address: the address of the client, or '' for the owner's processes on the machine of the server.
         workspaces: the only ones that it may use, the default first. Empty for all.
         is_phone: it has only the rights `read` and `answer` of its role.
+        task: the only task that it may use, with `TASK_COMMANDS`, while the task has this `epoch`.
     """
 
     role: Role = "agent"
@@ -46,6 +52,8 @@ class Identity(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
     address: str = ""
     workspaces: tuple[str, ...] = ()
     is_phone: bool = False
+    task: str = ""
+    epoch: int = 0
 
     def has_right(self, right: Right) -> bool:
         """Return whether the caller may run commands that declare this right."""
@@ -61,6 +69,8 @@ class Identity(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
 
     def check_right(self, command: str, right: Right) -> None:
         """Raise Unauthorized unless the caller has the right that a command needs."""
+        if self.task and command not in TASK_COMMANDS:
+            raise Unauthorized(f"this token is for the task {self.task} only, so it cannot run {command}")
         if self.has_right(right):
             return
         if self.role in ROLES[right]:

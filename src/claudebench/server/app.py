@@ -42,6 +42,7 @@ from claudebench.domains.coordination.batch_runner import BatchRunner
 from claudebench.domains.fleet.probes import ServerProbes
 from claudebench.domains.hooks.chain import HookChain, create_links, is_hook
 from claudebench.domains.instances.instances import InstanceStore
+from claudebench.domains.members.task_tokens import TaskTokens
 from claudebench.domains.schedules.runner import ScheduleRunner
 from claudebench.domains.sessions.store import SessionStore
 from claudebench.domains.system.metrics import METRICS_TOPIC, MetricsCollector
@@ -188,6 +189,13 @@ class App:
             return found
         return self.services[Workspaces].expand(name) if bare == name and self.ready else bare
 
+    def signing_key(self, member: str) -> bytes:
+        """Return the key that signs for a member, or with '' for the owner. It changes with each of their tokens."""
+        found = self.services[Members].by_name.get(member) if self.ready else None
+        if not self.tokens or (member and not found):  # no signature is valid
+            return secrets.token_bytes()
+        return self.tokens.secret(self.settings) + (found.token_hash.encode() if found else b"")
+
     @property
     def paused_reason(self) -> str:
         """Why webhooks, subscribers and schedules are paused, or ''."""
@@ -248,6 +256,7 @@ class App:
         server.add(apps, self.api, self.tracer)
         for domain in ALL:
             server.add(*domain.services(server))
+        server.add(TaskTokens(self.signing_key))
         for link in create_links(apps.hooks):
             server[HookChain].add(link)
 

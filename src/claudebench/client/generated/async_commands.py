@@ -23,9 +23,9 @@ from claudebench.client.generated.types import (
     ScheduleTriggerResult, SessionContext, SessionDetails, SessionList, SessionTimeline, SetPauseResult, StateDeletion,
     StateEntry, StateKeys, StateWritten, SwitchSteps, SwitchoverResult, TakenTask, Task, TaskAssignResult, TaskBacklog,
     TaskClaimResult, TaskComment, TaskCounts, TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory,
-    TaskOffer, TaskOutput, TaskOverview, TaskPage, TaskReportResult, Todo, TodoChange, TodoLists, TraceList, TraceTree,
-    TurnAdvice, UndoDiff, UndoPlan, UndoStatus, UnregisterResult, UserPromptResult, Vote, VoteList, VoteResult,
-    WakeState, WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult, WebhookRotateResult,
+    TaskOffer, TaskOutput, TaskOverview, TaskPage, TaskReportResult, TaskToken, Todo, TodoChange, TodoLists, TraceList,
+    TraceTree, TurnAdvice, UndoDiff, UndoPlan, UndoStatus, UnregisterResult, UserPromptResult, Vote, VoteList,
+    VoteResult, WakeState, WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult, WebhookRotateResult,
     WebhookTestResult, WorkspaceNames, WorkspaceState,
 )
 
@@ -961,6 +961,10 @@ class AsyncTaskCommands(AsyncCommandGroup):
             arguments=arguments, description=description, labels=labels, parentId=parent_id,
             retryDelayMs=retry_delay_ms, retryDelayMaxMs=retry_delay_max_ms, timeoutMs=timeout_ms,
         )
+
+    async def create_token(self, id: str, epoch: int, **options: Unpack[CallOptions]) -> TaskToken:
+        """Return a token that can only read one task and report on it, as long as this attempt lasts."""
+        return await self._run("task.create_token", TaskToken, options, id=id, epoch=epoch)
 
     async def delete(self, id: str, **options: Unpack[CallOptions]) -> TaskDeleteResult:
         """Delete a task that no instance holds."""

@@ -15,8 +15,8 @@ REPEATABLE = frozenset({
     "record.verify", "rpc.discover", "schedule.get", "schedule.list", "session.finish_task", "session.get",
     "session.list", "session.list_denied", "session.list_tasks", "session.next_task", "session.timeline", "state.get",
     "state.list", "system.batch.process", "system.get_state", "system.health", "system.heartbeat", "system.metrics",
-    "system.quorum.vote", "system.register", "task.backlog", "task.count", "task.get", "task.history", "task.list",
-    "task.output", "task.renew", "task.wait", "task.why", "todo.list", "trace.get", "trace.list", "undo.diff",
-    "undo.forget", "undo.list", "undo.preview", "undo.status", "vote.get", "vote.list", "webhook.get", "webhook.list",
-    "webhook.test", "workspace.get", "workspace.list",
+    "system.quorum.vote", "system.register", "task.backlog", "task.count", "task.create_token", "task.get",
+    "task.history", "task.list", "task.output", "task.renew", "task.wait", "task.why", "todo.list", "trace.get",
+    "trace.list", "undo.diff", "undo.forget", "undo.list", "undo.preview", "undo.status", "vote.get", "vote.list",
+    "webhook.get", "webhook.list", "webhook.test", "workspace.get", "workspace.list",
 })

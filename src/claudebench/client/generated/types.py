@@ -1903,6 +1903,12 @@ class TaskReportResult(ApiType, kw_only=True):
 
 
 
+class TaskToken(ApiType, kw_only=True):
+    """The result of a command."""
+
+    token: str
+
+
 class TaskUpdates(ApiType, kw_only=True):
     """Changes to a task. Omitted fields and omitted keys of `metadata` keep their values."""
 

@@ -18,7 +18,7 @@ from claudebench.core.rpc.context import Caller, Context
 from claudebench.core.rpc.envelope import CommandResult
 from claudebench.core.rpc.validation import find_issues, format_issue
 from claudebench.core.telemetry.tracing import NO_SPAN, begin_command, record_failure
-from claudebench.errors import ClaudeBenchError, Internal, InvalidParams, Unavailable
+from claudebench.errors import ClaudeBenchError, Internal, InvalidParams, Unauthorized, Unavailable
 from claudebench.identity import ROLES
 from claudebench.machine.build import RESTART, was_replaced
 
@@ -57,7 +57,7 @@ class Dispatcher:
     def is_query(self, name: str) -> bool:
         return self.registry.is_query(name)
 
-    async def dispatch(self, name: str, params: bytes | msgspec.Raw, caller: Caller) -> CommandResult:
+    async def dispatch(self, name: str, params: bytes | msgspec.Raw, caller: Caller) -> CommandResult:  # noqa: C901
         """Run a command; `params` is the JSON of its request.
 
         Raises:
@@ -74,6 +74,8 @@ class Dispatcher:
             context, started, code = Context(self, caller), perf_counter_ns(), 0
             try:
                 request = _accept(bound, params, context)
+                if who.task:
+                    request = await self._limit_to_task(request, caller)
                 if command.policy.cache and caller.transport:
                     return await self._run_shared(bound, request, caller)
                 arguments, is_limited = (request, context), bool(caller.transport)
@@ -97,6 +99,18 @@ class Dispatcher:
                 bound.instrument.finish(started + context.waited_ns, caller.workspace, metadata.traceparent, code)
                 if who.role in PERSONS and command.needs_person and self._security_events and caller.transport:
                     self._security_events.record_operator_command(name, caller, code, changes=command.changes)
+
+    async def _limit_to_task(self, request: Any, caller: Caller) -> Any:
+        """Return a request that concerns only the attempt for which a token was issued."""
+        who = caller.identity
+        if (getattr(request, "id", None) or getattr(request, "task_id", who.task)) != who.task:
+            raise Unauthorized(f"this token is for the task {who.task} only")
+        if hasattr(request, "epoch"):  # the script refuses a former attempt
+            return replace(request, epoch=who.epoch)
+        task, *_ = await self.dispatch("task.get", msgspec.json.encode({"id": who.task}), Caller(caller.workspace))
+        if (task.epoch, task.status) != (who.epoch, "in_progress"):
+            raise Unauthorized(f"this token was for an attempt of {who.task} that has ended")
+        return request
 
     async def _run_shared(self, bound: BoundCommand, request: Any, caller: Caller) -> CommandResult:
         """Run a query whose result others can receive, so it must not depend on the connection of this caller."""

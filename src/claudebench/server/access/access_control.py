@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 from ipaddress import ip_address
-from secrets import token_bytes
 from time import monotonic
 from typing import TYPE_CHECKING
 from urllib.parse import parse_qsl
@@ -18,11 +17,18 @@ from msgspec.structs import replace
 
 from claudebench.core.cluster.members import Members
 from claudebench.core.cluster.servers import Servers
+from claudebench.domains.members.task_tokens import TaskTokens
 from claudebench.errors import Unauthorized
 from claudebench.server.access import sign_in_pages
 from claudebench.server.access.browser_sessions import BrowserSessions, cookie_name
 from claudebench.server.store import read_tokens_again
-from claudebench.server.transports.access_policy import PROXY_HEADERS, AccessPolicy, ServerTokens
+from claudebench.server.transports.access_policy import (
+    HOOKS_PREFIX,
+    MCP_PATH,
+    PROXY_HEADERS,
+    AccessPolicy,
+    ServerTokens,
+)
 from claudebench.server.transports.http import HttpResponse, Refused, encode_json
 from claudebench.settings import read_networks
 
@@ -40,7 +46,7 @@ CHECK_EVERY_S = 1.0
 class AccessControl:
     def __init__(self, app: App) -> None:
         self._app = app
-        self._policy = AccessPolicy(app.settings, self._read_tokens)
+        self._policy = AccessPolicy(app.settings, self._read_tokens, TaskTokens(app.signing_key))
         self._sessions = BrowserSessions(self._session_secret)
         self._proxies = read_networks(app.settings.trusted_proxies)
         self._tokens_read_s = monotonic()
@@ -90,6 +96,8 @@ class AccessControl:
         identity = self._find_session(request) if b"cookie" in headers else None
         has_credential = identity or b"authorization" in headers
         identity = identity or self._policy.authenticate(headers, path, user, request.address)
+        if identity.task and (request.method != "POST" or path in (SESSION_PATH, MCP_PATH) or HOOKS_PREFIX in path):
+            raise Unauthorized(f"this token is for commands about the task {identity.task} only")
         if has_credential:
             if not self._admitted:
                 asyncio.get_running_loop().call_later(CHECK_EVERY_S, self._close_revoked)
@@ -154,8 +162,5 @@ class AccessControl:
 
     def _session_secret(self, name: str) -> bytes:
         """Return the key that signs the browser sessions of a person. A new token ends them."""
-        tokens, members = self._read_tokens(), self._policy.members
-        member = members.by_name.get(name) if members else None
-        if not tokens or (name and not member):  # no session is valid
-            return token_bytes()
-        return tokens.secret(self._app.settings) + (member.token_hash.encode() if member else b"")
+        self._read_tokens()
+        return self._app.signing_key(name)

@@ -17,6 +17,7 @@ import msgspec
 
 from claudebench.core.rpc.context import ClientConnection
 from claudebench.core.rpc.dispatcher import Dispatcher
+from claudebench.domains.members.task_tokens import TASK_PREFIX, TaskTokens
 from claudebench.domains.sessions.directory import SessionDirectory
 from claudebench.errors import Unauthorized
 from claudebench.identity import Identity
@@ -97,7 +98,7 @@ GrantAccess = Callable[[], CallerAccess]
 class AccessPolicy:
     """Checks headers and tokens."""
 
-    def __init__(self, settings: Settings, tokens: Callable[[], ServerTokens | None]) -> None:
+    def __init__(self, settings: Settings, tokens: Callable[[], ServerTokens | None], task_tokens: TaskTokens) -> None:
         """`tokens` is read on each call; it returns None until they are loaded during the start."""
         self.members: Members | None = None  # until the server has started
         self._workspace = settings.workspace
@@ -106,7 +107,7 @@ class AccessPolicy:
         allowed = settings.allowed_hosts.lower().replace(",", " ").split()
         self._host_names = LOOPBACK | {settings.host.lower(), advertised, *allowed} - {""}
         self._token = settings.token or ""
-        self._tokens = tokens
+        self._tokens, self._task_tokens = tokens, task_tokens
         self._user = os.geteuid()
 
     def check_headers(self, headers: Iterable[Header]) -> dict[bytes, bytes]:
@@ -170,6 +171,8 @@ class AccessPolicy:
                 if identity := self.members and self.members.identify(of_member, address):
                     return identity
                 raise Unauthorized(f"the token of {of_member.member} is not valid; the operator can issue a new one")
+            if token.startswith(TASK_PREFIX) and (identity := self._task_tokens.read(token)):
+                return msgspec.structs.replace(identity, address=address)
             if _is_equal(token, tokens.operator):
                 return msgspec.structs.replace(own, role="operator")
             if self._token and _is_equal(token, self._token):

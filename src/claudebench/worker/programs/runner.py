@@ -12,6 +12,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any
 
 from claudebench import trace_context
+from claudebench.client.address import TOKEN_FILE_VARIABLE, TOKEN_VARIABLE
 from claudebench.errors import Conflict, LimitReached, NotFound, RateLimited, Stale, TimedOut, Unavailable
 from claudebench.retry import doubled_s
 from claudebench.worker.job import OUTPUT_MAX, AskPerson, FailTask, Job, ReleaseTask, SplitTask, to_utf8
@@ -164,6 +165,9 @@ class ProgramRunner:
 
         output, is_running = ProgramOutput(job, self.on_line, read), True
         env = {**environment, **self.variables, **variables, **_task_variables(job)}
+        if self.client.options()["token"]:  # without one, the program is the same user for the server anyway
+            env.pop(TOKEN_FILE_VARIABLE, None)
+            env[TOKEN_VARIABLE] = (await self.call("task.create_token", id=job.id, epoch=job.epoch))["token"]
         try:
             async with limit:
                 ending.code = await run_program(

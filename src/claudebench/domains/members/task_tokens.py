@@ -1,0 +1,73 @@
+"""`task.create_token`: a worker gives its program a token for one attempt of one task, instead of its own.
+
+The token is a signed identity, so nothing is stored. It has a part of the rights of the caller who requested it. The
+dispatcher admits it only while the attempt lasts.
+"""
+
+from __future__ import annotations
+
+import hmac
+from base64 import urlsafe_b64decode, urlsafe_b64encode
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Annotated
+
+import msgspec
+from msgspec import Meta
+
+from claudebench.core.rpc.command import handler
+from claudebench.core.rpc.command_docs import CommandDocs, Example
+from claudebench.core.rpc.context import Context
+from claudebench.domains.tasks.model import Id
+from claudebench.identity import Identity
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+TASK_PREFIX = "cbt_"
+
+
+class CreateTaskToken(msgspec.Struct, forbid_unknown_fields=True):
+    id: Id
+    epoch: Annotated[int, Meta(ge=1, le=2**53, description="Epoch of the attempt, from the claim")]
+
+
+class TaskToken(msgspec.Struct):
+    token: str
+
+
+@dataclass(frozen=True, slots=True)
+class TaskTokens:
+    """`key` returns the key that signs for a member. It changes with the tokens of the member and of the server."""
+
+    key: Callable[[str], bytes]
+
+    def issue(self, identity: Identity) -> str:
+        content = urlsafe_b64encode(msgspec.json.encode(identity)).decode().rstrip("=")
+        return f"{TASK_PREFIX}{identity.member}_{content}_{self._sign(identity.member, content)}"
+
+    def read(self, token: str) -> Identity | None:
+        """Return the identity in a token, or None if it is not valid."""
+        member, _, rest = token.removeprefix(TASK_PREFIX).partition("_")
+        content, _, signature = rest.rpartition("_")
+        if not hmac.compare_digest(signature.encode(), self._sign(member, content).encode()):
+            return None
+        return msgspec.json.decode(urlsafe_b64decode(content + "=="), type=Identity)
+
+    def _sign(self, member: str, content: str) -> str:
+        return hmac.digest(self.key(member), f"task {content}".encode(), "sha256").hex()
+
+
+@handler("task.create_token", right="work", changes=False)
+async def create_token(request: CreateTaskToken, context: Context, tokens: TaskTokens) -> TaskToken:
+    """Return a token that can only read one task and report on it, as long as this attempt lasts."""
+    own = context.identity
+    limited = Identity("agent", own.member, own.machine, "", (context.workspace,), task=request.id, epoch=request.epoch)
+    return TaskToken(tokens.issue(limited))
+
+
+COMMANDS = (create_token,)
+EXAMPLES = {
+    "task.create_token": CommandDocs(
+        (Example("for the program of a worker", {"id": "t-1", "epoch": 1}, {"token": "cbt__eyJ0YXNrIjoidC0xIn0_5f1c"}),)
+    )
+}
