@@ -149,7 +149,9 @@ async def test_the_event_of_a_halt_is_written_after_a_crash(
     event = HaltEvent(uuid4().hex, "agent.halted", "crash", payload, ["crash"], "", "{}")
     key = prefix(NO_WORKSPACE) + KEYS["haltevents"].tail
     async with store_of(servers[0]) as store, servers[0].client(workspace="crash") as client:
-        await store.run(HALTS, NO_WORKSPACE, "", "halt", "crash", REASON, event.encode(), msgspec.msgpack.encode({}))
+        await store.run(
+            HALTS, NO_WORKSPACE, "", "halt", "crash", f" {REASON}", event.encode(), msgspec.msgpack.encode({})
+        )
 
         async def is_written() -> bool:
             return bool(await store.command("EXISTS", key) == 0)

@@ -69,7 +69,8 @@ class Outage:
         return {"systemMessage": text, "hookSpecificOutput": {"hookEventName": name, "additionalContext": context}}
 
     def _find_halt(self) -> str:
-        halts = self._starter.read("halts.json")  # written by `core/cluster/halts.py`
+        stored = self._starter.read("halts.json")  # written by `core/cluster/halts.py`
+        halts = {name: reason for name, reason in stored.items() if "/" not in name}  # not those of members
         if "" in halts or not halts:
             return str(halts.get("", ""))
         try:

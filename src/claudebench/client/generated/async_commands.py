@@ -52,9 +52,11 @@ class AsyncAgentCommands(AsyncCommandGroup):
         """List the halts of agents, that of all workspaces first."""
         return await self._run("agent.list_halts", HaltList, options)
 
-    async def resume(self, *, workspace: str | None = None, **options: Unpack[CallOptions]) -> HaltResult:
+    async def resume(
+        self, *, workspace: str | None = None, member: str | None = None, **options: Unpack[CallOptions],
+    ) -> HaltResult:
         """End the halt of a workspace, or every halt. The agents continue when their users ask them to."""
-        return await self._run("agent.resume", HaltResult, options, workspace=workspace)
+        return await self._run("agent.resume", HaltResult, options, workspace=workspace, member=member)
 
     async def set_report(
         self, outcome: Literal["completed", "failed", "given_back", "question", "split"], summary: str, id: str, *,
@@ -75,7 +77,7 @@ class AsyncApprovalCommands(AsyncCommandGroup):
         scope: Literal["always", "once", "session"] | None = None, reason: str | None = None,
         **options: Unpack[CallOptions],
     ) -> AnsweredQuestion:
-        """Allow or deny a tool call that waits for an approval."""
+        """Allow or deny a tool call that waits for an approval. Only an operator answers for another person."""
         return await self._run(
             "approval.answer", AnsweredQuestion, options, id=id, decision=decision, scope=scope, reason=reason,
         )
@@ -506,7 +508,7 @@ class AsyncLeaseCommands(AsyncCommandGroup):
         return await self._run("lease.list", LeaseList, options, path=path, limit=limit, allWorkspaces=all_workspaces)
 
     async def release(self, path: str, **options: Unpack[CallOptions]) -> ReleasedLeases:
-        """Let other sessions change a file, although its holder has not finished. Needs the operator token."""
+        """Let other sessions change a file, although its holder has not finished. A member releases only their own."""
         return await self._run("lease.release", ReleasedLeases, options, path=path)
 
     async def report_turn(

@@ -52,9 +52,11 @@ class AgentCommands(CommandGroup):
         """List the halts of agents, that of all workspaces first."""
         return self._run("agent.list_halts", HaltList, options)
 
-    def resume(self, *, workspace: str | None = None, **options: Unpack[CallOptions]) -> HaltResult:
+    def resume(
+        self, *, workspace: str | None = None, member: str | None = None, **options: Unpack[CallOptions],
+    ) -> HaltResult:
         """End the halt of a workspace, or every halt. The agents continue when their users ask them to."""
-        return self._run("agent.resume", HaltResult, options, workspace=workspace)
+        return self._run("agent.resume", HaltResult, options, workspace=workspace, member=member)
 
     def set_report(
         self, outcome: Literal["completed", "failed", "given_back", "question", "split"], summary: str, id: str, *,
@@ -75,7 +77,7 @@ class ApprovalCommands(CommandGroup):
         scope: Literal["always", "once", "session"] | None = None, reason: str | None = None,
         **options: Unpack[CallOptions],
     ) -> AnsweredQuestion:
-        """Allow or deny a tool call that waits for an approval."""
+        """Allow or deny a tool call that waits for an approval. Only an operator answers for another person."""
         return self._run(
             "approval.answer", AnsweredQuestion, options, id=id, decision=decision, scope=scope, reason=reason,
         )
@@ -496,7 +498,7 @@ class LeaseCommands(CommandGroup):
         return self._run("lease.list", LeaseList, options, path=path, limit=limit, allWorkspaces=all_workspaces)
 
     def release(self, path: str, **options: Unpack[CallOptions]) -> ReleasedLeases:
-        """Let other sessions change a file, although its holder has not finished. Needs the operator token."""
+        """Let other sessions change a file, although its holder has not finished. A member releases only their own."""
         return self._run("lease.release", ReleasedLeases, options, path=path)
 
     def report_turn(

@@ -661,6 +661,10 @@ class HaltInfo(ApiType, kw_only=True):
     workspace: str
     reason: str
     age_ms: int
+    member: str | None = None
+    """The member who halted only their own agents"""
+    by: str | None = None
+    """Who began it, on a shared server"""
 
 
 class HaltList(ApiType, kw_only=True):
@@ -1127,6 +1131,8 @@ class Question(ApiType, kw_only=True):
     """What the rule found in the call"""
     allow_also: str | None = None
     """What else it means to allow the call"""
+    member: str | None = None
+    """Whose agent asks, unless it is the owner's"""
     id: str
     workspace: str
     instance_id: str

@@ -1,7 +1,8 @@
-"""Halts of agents: until the operator ends a halt, every tool call is denied and no agent gets a task.
+"""Halts of agents: until a person ends a halt, every tool call is denied and no agent gets a task.
 
-A halt applies to one workspace or to all. Each server has the halts in memory, so a tool call needs no request to the
-store for them. All running servers confirm a change; one that missed it reads the halts a second later.
+A halt applies to one workspace or to all: that of an operator to every agent there, that of a member to their own.
+Each server has the halts in memory, so a tool call needs no request to the store for them.
+All running servers confirm a change; one that missed it reads the halts a second later.
 
 A halt can concern many workspaces, and the log of each one is in another slot of a Redis Cluster. So the script that
 changes the halts stores the event beside them. Afterwards any server appends it to the logs, also if the one that
@@ -77,17 +78,24 @@ async def append_to_logs(log: EventLog, stored: bytes, given_ms: str) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Halt:
-    """`workspace` is '' if all workspaces are halted."""
+    """`workspace` is '' if all workspaces are halted, `member` if the agents of all persons are.
+
+    `by` is the person who began it, or '' on a server without members.
+    """
 
     workspace: str
     reason: str
     began_s: float
+    member: str = ""
+    by: str = ""
 
     @property
     def notice(self) -> str:
         """Who is halted and why, for agents and people."""
         agents = f"the agents of {self.workspace}" if self.workspace else "all agents"
-        return f"the user has halted {agents}: {self.reason}"
+        if self.member:
+            return f"{self.member} has halted their own agents: {self.reason}"
+        return f"{self.by or 'the user'} has halted {agents}: {self.reason}"
 
     @property
     def age_ms(self) -> int:
@@ -103,7 +111,7 @@ class Halts:
     log: EventLog
     given_ms: Callable[[], str] = str
     read_at_s: float = field(default_factory=monotonic)
-    _by_workspace: dict[str, Halt] = field(default_factory=dict)
+    _by_scope: dict[tuple[str, str], Halt] = field(default_factory=dict)  # by member and workspace
     _unwritten: list[bytes] = field(default_factory=list)  # events that the logs may lack
     _next_change: asyncio.Future[None] = field(default_factory=lambda: asyncio.get_running_loop().create_future())
     _denials: Counter[str] = field(default_factory=Counter)
@@ -113,35 +121,36 @@ class Halts:
     _saved: dict[str, str] | None = None
     _reading: asyncio.Lock = field(default_factory=asyncio.Lock)
 
-    def find(self, workspace: str) -> Halt | None:
-        """Return the halt that applies to the agents of a workspace."""
-        if not self._by_workspace:
+    def find(self, workspace: str, member: str) -> Halt | None:
+        """Return the halt that applies to the agents of a person in a workspace. That of an operator comes first."""
+        if not self._by_scope:
             return None
-        return self._by_workspace.get("") or self._by_workspace.get(workspace)
+        get = self._by_scope.get
+        return get(("", "")) or get(("", workspace)) or get((member, "")) or get((member, workspace))
 
     @property
     def all(self) -> list[Halt]:
         """All halts, that of all workspaces first."""
-        return [self._by_workspace[name] for name in sorted(self._by_workspace)]
+        return [self._by_scope[scope] for scope in sorted(self._by_scope)]
 
-    async def halt(self, workspace: str, reason: str, event: HaltEvent) -> list[str]:
-        """Halt the agents of a workspace, or with '' all agents. Return the servers that did not confirm it.
+    async def halt(self, workspace: str, member: str, by: str, reason: str, event: HaltEvent) -> list[str]:
+        """Halt the agents of a workspace, or with '' of all. Return the servers that did not confirm it.
 
         Raises:
-            LimitReached: 1,000 workspaces are halted.
+            LimitReached: 1,000 workspaces are halted, or 20 by this member.
             ClaudeBenchError: the store did not reply.
         """
-        return await self._change("halt", workspace, event, reason)
+        return await self._change("halt", _name_scope(member, workspace or ALL), event, f"{by and ':'}{by} {reason}")
 
-    async def resume(self, workspace: str, event: HaltEvent) -> list[str]:
-        """End the halt of a workspace, or with '' every halt. Return the servers that did not confirm it."""
-        return await self._change("resume", workspace, event)
+    async def resume(self, workspace: str, member: str, event: HaltEvent) -> list[str]:
+        """End the halt of a workspace, or with '' all of one `member`. Return the servers that did not confirm it."""
+        return await self._change("resume", _name_scope(member, workspace or ALL), event)
 
-    async def interrupt(self, workspace: str, waiting: Awaitable[T]) -> T | None:
-        """Return the result of `waiting`. If a halt begins in the workspace, cancel it and return None."""
+    async def interrupt(self, workspace: str, member: str, waiting: Awaitable[T]) -> T | None:
+        """Return the result of `waiting`. If a halt begins for these agents, cancel it and return None."""
         task = asyncio.ensure_future(waiting)
         try:
-            while not task.done() and not self.find(workspace):
+            while not task.done() and not self.find(workspace, member):
                 await asyncio.wait((task, self._next_change), return_when=asyncio.FIRST_COMPLETED)
             return task.result() if task.done() else None
         finally:
@@ -194,10 +203,10 @@ class Halts:
         await self._write_events()
 
     async def _change(
-        self, step: Literal["halt", "resume"], workspace: str, event: HaltEvent, reason: str = ""
+        self, step: Literal["halt", "resume"], scope: str, event: HaltEvent, reason: str = ""
     ) -> list[str]:
         try:
-            await self._run(step, workspace or ALL, reason, event.encode())
+            await self._run(step, scope, reason, event.encode())
         except Unavailable:
             with suppress(ClaudeBenchError):  # the primary has it, if only its replicas did not confirm it
                 await self.refresh()
@@ -220,9 +229,9 @@ class Halts:
                 else:
                     await self._run("written", event=event)
 
-    async def _run(self, step: str, workspace: str = "", reason: str = "", event: bytes = b"") -> None:
+    async def _run(self, step: str, scope: str = "", reason: str = "", event: bytes = b"") -> None:
         async with self._reading:  # an earlier reply must not be applied after a later one
-            arguments = self.given_ms(), step, workspace, reason, event, msgspec.msgpack.encode(self._stored)
+            arguments = self.given_ms(), step, scope, reason, event, msgspec.msgpack.encode(self._stored)
             now_ms, self._unwritten, *fields = await self.connection.run(
                 HALTS, NO_WORKSPACE, *arguments, confirm=step in {"halt", "resume"}
             )
@@ -230,25 +239,36 @@ class Halts:
             self._apply(now_ms, dict(zip(texts[::2], texts[1::2], strict=True)))
 
     def _apply(self, now_ms: int, stored: dict[str, str]) -> None:
-        former, self._by_workspace, self._stored = self._by_workspace, {}, stored
+        former, self._by_scope, self._stored = self._by_scope, {}, stored
         for name, halt in stored.items():
-            since_ms, _, reason = halt.partition(" ")
-            workspace = "" if name == ALL else name
-            self._by_workspace[workspace] = Halt(workspace, reason, monotonic() - (now_ms - int(since_ms)) / 1000)
+            begin, _, reason = halt.partition(" ")
+            since_ms, _, by = begin.partition(":")
+            member, _, workspace = name.removesuffix(ALL).rpartition("/")
+            began_s = monotonic() - (now_ms - int(since_ms)) / 1000
+            self._by_scope[member, workspace] = Halt(workspace, reason, began_s, member, by)
         if self._file and stored != self._saved:
             with suppress(OSError), self._file.open("wb", 0) as file:  # a full disk must not prevent a halt
-                file.write(msgspec.json.encode({each.workspace: each.reason for each in self.all}))
+                file.write(
+                    msgspec.json.encode({_name_scope(each.member, each.workspace): each.reason for each in self.all})
+                )
                 if stored:  # rare enough to block the event loop
                     flush_to_disk(file.fileno())
                 self._saved = stored
-        if self._by_workspace.keys() != former.keys():
+        if self._by_scope.keys() != former.keys():
             self._denials.clear()
             self._next_change.set_result(None)
             self._next_change = asyncio.get_running_loop().create_future()
 
 
+def _name_scope(member: str, workspace: str) -> str:
+    return f"{member}/{workspace}" if member else workspace
+
+
 def _read_copy(file: Path) -> dict[str, str]:
     with suppress(OSError, msgspec.DecodeError):
         reasons = msgspec.json.decode(file.read_bytes(), type=dict[str, str])
-        return {name or ALL: f"{file.stat().st_mtime_ns // 10**6} {reason}" for name, reason in reasons.items()}
+        since_ms = file.stat().st_mtime_ns // 10**6
+        return {
+            name if name.rpartition("/")[2] else name + ALL: f"{since_ms} {reason}" for name, reason in reasons.items()
+        }
     return {}

@@ -221,9 +221,9 @@ KEYS: dict[str, Key] = {
             "halts",
             "halts",
             "hash",
-            "under `_`: workspace whose agents are halted, `*` for all -> `ms reason`; at most 1,000",
+            "under `_`: halted workspace or `*`, after `member/` for a member's own agents -> `ms[:person] reason`",
         ),
-        Key("haltends", "halt_ends", "hash", "under `_`: workspace or `*` -> ms at which the operator ended its halt"),
+        Key("haltends", "halt_ends", "hash", "under `_`: field of `halts` -> ms at which a person ended this halt"),
         Key(
             "haltevents",
             "halt_events",
@@ -291,7 +291,7 @@ KEYS: dict[str, Key] = {
             "question",
             "question:{id}",
             "hash",
-            "call (JSON), actor, session, state, reason; callHash, sessionHash, alwaysHash: of the calls that "
+            "call (JSON), actor, member, session, state, reason; callHash, sessionHash, alwaysHash: of the calls that "
             "an answer covers; answer, answeredMs, remembered: of a person; kept for a day after the answer",
         ),
         Key("asked", "asked:{i}", "hash", "hash of a call of session i -> its question"),

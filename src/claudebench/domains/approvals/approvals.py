@@ -115,7 +115,7 @@ class QuestionStore:
         """Return the answer that covers a call. Without one, add a question to the queue.
 
         Raises:
-            LimitReached: 1,000 calls of the workspace wait.
+            LimitReached: 1,000 calls of the workspace wait, or 100 of a member.
         """
         hashes = coverage.call, coverage.session, coverage.always
         position, *answer = await change_with_number(
@@ -129,7 +129,7 @@ class QuestionStore:
         Raises:
             NotFound: there is no such question.
         """
-        return _answer(*await self.connection.run(TAKE, origin.workspace, origin.given_ms, origin.actor, id_))
+        return _answer(*await self.connection.run(TAKE, origin.workspace, *origin.script_arguments, id_))
 
     async def answer(self, origin: Origin, request: model.AnswerQuestion) -> Change[model.AnsweredQuestion]:
         """Answer an open question.
@@ -234,7 +234,7 @@ async def request_(
         raise Unavailable("the server is busy, or the disk of the call does not respond; repeat it later") from None
     # An agent could otherwise ask with a reason of its own before it runs the call.
     rule_id = f"request {request.rule_id}" if context.caller.transport else request.rule_id
-    covered = find_coverage(call, rule_id, directory, located)
+    covered = find_coverage(call, rule_id, directory, located, context.identity.member)
     question = model.AskedCall(
         agent=request.agent,
         repository=show_directory(directory) if directory.name else posixpath.basename(directory.path) or "/",
@@ -246,6 +246,7 @@ async def request_(
         rule_id=UNSET if context.caller.transport else request.rule_id or UNSET,
         because=masked(request.because) or UNSET,
         allow_also=masked(request.allow_also) or UNSET,
+        member=context.identity.member or UNSET,
     )
     return context.record_change(await questions.request(context.origin(), question, covered))
 
@@ -274,9 +275,9 @@ async def close(request: model.CloseQuestion, context: Context, questions: Quest
     return context.record_change(await questions.close(context.origin(), request.id, request.reason))
 
 
-@handler("approval.answer", right="operator", policy=UNLIMITED)
+@handler("approval.answer", right="answer", policy=UNLIMITED)
 async def answer_(request: model.AnswerQuestion, context: Context, questions: QuestionStore) -> model.AnsweredQuestion:
-    """Allow or deny a tool call that waits for an approval."""
+    """Allow or deny a tool call that waits for an approval. Only an operator answers for another person."""
     return context.record_change(await questions.answer(context.origin(), request))
 
 
@@ -290,7 +291,7 @@ async def list_(
     return model.QuestionList(sorted(chain(*found), key=lambda each: -each.age_ms))
 
 
-@handler("approval.revoke", right="operator", policy=UNLIMITED)
+@handler("approval.revoke", right="person", policy=UNLIMITED)
 async def revoke(request: model.RevokeAnswer, context: Context, questions: QuestionStore) -> model.RevokedAnswer:
     """Delete a remembered answer, so that the calls it covers need an approval again."""
     return context.record_change(await questions.revoke(context.origin(), request.id))

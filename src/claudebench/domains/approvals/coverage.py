@@ -42,7 +42,9 @@ class Coverage(NamedTuple):
     covers: Covers
 
 
-def find_coverage(call: ToolCall, rule_id: str, directory: FileLocation, files: Sequence[FileLocation]) -> Coverage:
+def find_coverage(
+    call: ToolCall, rule_id: str, directory: FileLocation, files: Sequence[FileLocation], member: str = ""
+) -> Coverage:
     """Return what the answers to a call cover.
 
     Args:
@@ -50,18 +52,20 @@ def find_coverage(call: ToolCall, rule_id: str, directory: FileLocation, files: 
         rule_id: the rule that asks.
         directory: where the call runs.
         files: the files that it writes.
+        member: the person whose agent asks. An answer never covers the agents of another one.
     """
     exact, kind = identify_call(call), kind_of(call.tool, call.params)
+    by_all = f"{BY_ALL} of {member}" if member else BY_ALL
 
     def digest(*parts: object) -> str:
-        return sha256(_encode((rule_id, kind, *parts))).hexdigest()
+        return sha256(_encode((rule_id, kind, *parts)) + member.encode()).hexdigest()
 
     if kind == "shell":
         in_session = always = digest(directory.repository, directory.path, exact)
         line = (
             f"exactly `{_shorten('; '.join(lines_of(call.params)), language_of(call))}` in {show_directory(directory)}"
         )
-        covers = Covers(line, line + BY_ALL)
+        covers = Covers(line, line + by_all)
     elif kind == "write" and files:
         places = sorted({(each.repository, each.path) for each in files})
         always = digest(call.tool, places)
@@ -71,10 +75,10 @@ def find_coverage(call: ToolCall, rule_id: str, directory: FileLocation, files: 
             in_checkout = f"{call.tool} of all files in {directory.name}"
         else:
             in_session, in_checkout = always, f"{call.tool} of {names}"
-        covers = Covers(in_checkout, f"{call.tool} of {names} in {show_directory(directory)}{BY_ALL}")
+        covers = Covers(in_checkout, f"{call.tool} of {names} in {show_directory(directory)}{by_all}")
     else:
         in_session = always = digest(call.tool)
-        covers = Covers(f"every call of {call.tool}", f"every call of {call.tool}{BY_ALL}")
+        covers = Covers(f"every call of {call.tool}", f"every call of {call.tool}{by_all}")
     return Coverage(digest(call.tool, call.cwd, exact), in_session, always, covers)
 
 

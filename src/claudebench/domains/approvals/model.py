@@ -73,6 +73,7 @@ class AskedCall(msgspec.Struct, rename="camel", kw_only=True):
     rule_id: Annotated[str | UnsetType, Meta(description="The rule of the guard that asks")] = UNSET
     because: Annotated[str | UnsetType, Meta(description="What the rule found in the call")] = UNSET
     allow_also: Annotated[str | UnsetType, Meta(description="What else it means to allow the call")] = UNSET
+    member: Annotated[str | UnsetType, Meta(description="Whose agent asks, unless it is the owner's")] = UNSET
 
 
 class Answer(msgspec.Struct, rename="camel"):
@@ -93,7 +94,7 @@ class AnswerQuestion(EmptyRequest):
     id: QuestionId
     decision: Annotated[Verdict, Meta(description="Whether the call may run")]
     scope: Annotated[
-        Scope, Meta(description="Give the same answer to such calls of this session, or of all agents")
+        Scope, Meta(description="Give the same answer to such calls of this session, or of all agents of its person")
     ] = "once"
     reason: Annotated[str, Meta(max_length=1000, description="A text for the agent")] = ""
 

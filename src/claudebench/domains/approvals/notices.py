@@ -47,14 +47,10 @@ class DesktopNotices:
     async def check(self) -> None:
         """Show a notification for the questions that are due since the last check."""
         names = await self.workspaces.recently_changed()
-        listed = await asyncio.gather(*(self.store.list(name, self.given_ms()) for name in names))
-        due = {
-            (each.workspace, each.id): each
-            for questions in listed
-            for each in questions
-            if each.age_ms >= NOTIFY_AFTER_MS
-        }
-        if sum(map(len, listed)) > len(due):  # the others become due without a write
+        found = await asyncio.gather(*(self.store.list(name, self.given_ms()) for name in names))
+        listed = [each for questions in found for each in questions if not each.member]  # this is the owner's desktop
+        due = {(each.workspace, each.id): each for each in listed if each.age_ms >= NOTIFY_AFTER_MS}
+        if len(listed) > len(due):  # the others become due without a write
             self.workspaces.connection.idle.wake()
         if new := [question for key, question in due.items() if key not in self._shown]:
             await show_notification(*describe_questions(new))

@@ -6,9 +6,10 @@ from secrets import token_hex
 from typing import Annotated
 
 import msgspec
-from msgspec import Meta
+from msgspec import UNSET, Meta, UnsetType
 
 from claudebench.core.cluster.halts import HaltEvent, Halts
+from claudebench.core.cluster.members import Members
 from claudebench.core.log.event import EventPayload, EventType
 from claudebench.core.patterns.label import Consistency
 from claudebench.core.resilience.policy import UNLIMITED
@@ -17,7 +18,9 @@ from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context
 from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.core.store.workspaces import Workspaces
-from claudebench.errors import Conflict, LimitReached, NotFound
+from claudebench.errors import Conflict, LimitReached, NotFound, Unauthorized
+from claudebench.identity import OWNER
+from claudebench.machine.member_token import NAME_PATTERN
 
 NO_REASON = "the user wants to look at something first"
 UNCHANGED = ", so nothing has changed"
@@ -44,6 +47,14 @@ class ResumeAgents(EmptyRequest):
     """agent.resume."""
 
     workspace: Scope = ""
+    member: Annotated[
+        str,
+        Meta(
+            pattern=rf"^({NAME_PATTERN})?$(?!\n)",
+            description="For operators: end the halt that this member began",
+            extra={"form": "the name of a member, or empty"},
+        ),
+    ] = ""
 
 
 class HaltInfo(msgspec.Struct, rename="camel"):
@@ -52,6 +63,8 @@ class HaltInfo(msgspec.Struct, rename="camel"):
     workspace: str
     reason: str
     age_ms: int
+    member: Annotated[str | UnsetType, Meta(description="The member who halted only their own agents")] = UNSET
+    by: Annotated[str | UnsetType, Meta(description="Who began it, on a shared server")] = UNSET
 
 
 class HaltList(msgspec.Struct):
@@ -69,16 +82,18 @@ class HaltResult(msgspec.Struct):
 
 
 class AgentsHalted(EventPayload):
-    """`workspace` is '' if all agents were halted."""
+    """`workspace` is '' if all agents were halted. With `member`, only those of this member were."""
 
     workspace: str
     reason: str
+    member: str | UnsetType = UNSET
 
 
 class AgentsResumed(EventPayload):
-    """`workspace` is '' if all halts were ended."""
+    """`workspace` is '' if all halts were ended: those of `member`, or else those of operators."""
 
     workspace: str
+    member: str | UnsetType = UNSET
 
 
 EVENTS = (
@@ -87,40 +102,63 @@ EVENTS = (
 )
 
 
-@handler("agent.halt", consistency=Consistency.LINEARIZABLE, right="operator", policy=UNLIMITED)
-async def halt(request: HaltAgents, context: Context, halts: Halts, workspaces: Workspaces) -> HaltResult:
-    """Deny every tool call of every agent, and start no tasks, until `agent.resume`. Tasks keep their owners."""
-    workspace = request.workspace and await workspaces.find(request.workspace, UNCHANGED)
+@handler("agent.halt", consistency=Consistency.LINEARIZABLE, right="answer", policy=UNLIMITED)
+async def halt(
+    request: HaltAgents, context: Context, halts: Halts, workspaces: Workspaces, members: Members
+) -> HaltResult:
+    """Deny every tool call of every agent, and start no tasks, until `agent.resume`. Tasks keep their owners.
+
+    A member halts only their own agents and workers.
+    """
+    workspace, member = await _find_scope(request.workspace, context, workspaces)
     reason = " ".join(request.reason.split()).rstrip(".") or NO_REASON  # sentences follow it
-    payload = AgentsHalted(workspace, reason)
+    payload = AgentsHalted(workspace, reason, member or UNSET)
     event = await _describe_change("agent.halted", payload, context, workspaces)
-    unconfirmed = await halts.halt(workspace, reason, event)
-    return HaltResult(_describe(halts), unconfirmed)
+    by = (context.identity.member or OWNER) if members.by_name else ""
+    unconfirmed = await halts.halt(workspace, member, by, reason, event)
+    return HaltResult(_describe(halts, context), unconfirmed)
 
 
-@handler("agent.resume", consistency=Consistency.LINEARIZABLE, right="operator", policy=UNLIMITED)
+@handler("agent.resume", consistency=Consistency.LINEARIZABLE, right="person", policy=UNLIMITED)
 async def resume(request: ResumeAgents, context: Context, halts: Halts, workspaces: Workspaces) -> HaltResult:
-    """End the halt of a workspace, or every halt. The agents continue when their users ask them to."""
-    workspace = request.workspace and await workspaces.find(request.workspace, UNCHANGED)
+    """End the halt of a workspace, or every halt. The agents continue when their users ask them to.
+
+    A member ends only their own halts. An operator ends those of operators, or with `member` those of a member.
+    """
+    workspace, member = await _find_scope(request.workspace, context, workspaces)
+    if not context.identity.may_change(member := request.member or member):
+        raise Unauthorized(f"only {member} or an operator can end the halt of {member}")
     await halts.refresh()
-    if workspace and halts.find("") and workspace not in {each.workspace for each in halts.all}:
+    halted = {each.workspace for each in halts.all if each.member == member}
+    if workspace and "" in halted and workspace not in halted:
         raise Conflict("all workspaces are halted together; end this halt with: claudebench resume")
-    event = await _describe_change("agent.resumed", AgentsResumed(workspace), context, workspaces)
-    unconfirmed = await halts.resume(workspace, event)
-    return HaltResult(_describe(halts), unconfirmed)
+    event = await _describe_change("agent.resumed", AgentsResumed(workspace, member or UNSET), context, workspaces)
+    unconfirmed = await halts.resume(workspace, member, event)
+    return HaltResult(_describe(halts, context), unconfirmed)
 
 
 @handler("agent.list_halts", right="read", consistency=Consistency.DERIVED, changes=False, policy=UNLIMITED)
-async def list_halts(request: EmptyRequest, halts: Halts) -> HaltList:  # noqa: ARG001 - no parameters
+async def list_halts(request: EmptyRequest, context: Context, halts: Halts) -> HaltList:  # noqa: ARG001
     """List the halts of agents, that of all workspaces first."""
-    return HaltList(_describe(halts))
+    return HaltList(_describe(halts, context))
 
 
 COMMANDS = (halt, resume, list_halts)
 
 
-def _describe(halts: Halts) -> list[HaltInfo]:
-    return [HaltInfo(each.workspace, each.reason, each.age_ms) for each in halts.all]
+async def _find_scope(name: str, context: Context, workspaces: Workspaces) -> tuple[str, str]:
+    """Return the full name of a workspace, and the member whose agents the caller halts; '' for all of either."""
+    workspace = name and await workspaces.find(name, UNCHANGED)
+    context.identity.check_workspace(workspace or context.workspace)
+    return workspace, "" if context.is_operator else context.identity.member
+
+
+def _describe(halts: Halts, context: Context) -> list[HaltInfo]:
+    return [
+        HaltInfo(each.workspace, each.reason, each.age_ms, each.member or UNSET, each.by or UNSET)
+        for each in halts.all
+        if not each.workspace or context.identity.may_use(each.workspace)
+    ]
 
 
 async def _describe_change(
@@ -128,6 +166,7 @@ async def _describe_change(
 ) -> HaltEvent:
     """Return the event for the log of the workspace, or for those of the workspaces that changed last."""
     names = [payload.workspace] if payload.workspace else await workspaces.recently_changed(RECORDED_IN_MAX)
+    names = [*filter(context.identity.may_use, names)]
     origin, subject = context.origin(), payload.workspace or "all"
     text = _encode(payload).decode()
     return HaltEvent(

@@ -211,7 +211,9 @@ async def pre_tool(  # noqa: PLR0917 - the services
         span.add(tool=request.tool, toolUse=request.tool_use_id, session=context.metadata.session_id)
     rule_set, root, _ = await rules.load(request.cwd)
     call = _tool_call(request, root)
-    decision = await deny_halted(request, context, halts) or questions.recall(await chain.decide(call, rule_set), call)
+    decision = await deny_halted(request, context, halts) or questions.recall(
+        await chain.decide(call, rule_set), call, context
+    )
     is_watching = rule_set.mode == "watch" and decision.rule_id != HALTED and context.workspace != CHECK_WORKSPACE
     effects = decision.effects
     decided = await protect_other_agents(decision, call, context, is_watching=is_watching)
@@ -233,14 +235,16 @@ async def pre_tool(  # noqa: PLR0917 - the services
         decision = msgspec.structs.replace(decision, reason=decision.reason.replace(WAIT, GIVE_BACK))
     must_ask = decision.decision == "ask" and dialog.kind != "open"  # an open dialog sends `hook.permission_request`
     if must_ask:
-        asking = halts.interrupt(context.workspace, questions.ask(decision, call, dialog, context))
+        asking = halts.interrupt(
+            context.workspace, context.identity.member, questions.ask(decision, call, dialog, context)
+        )
         decision = await (saving.pause(asking) if saving else asking) or decision
     decision = _deny_unsupported(decision, request, call)
     if decision.rule_id != HALTED:  # a halt can begin while the call waits
         decision = await deny_halted(request, context, halts) or decision
     if saving:
         summary = summary | saving.finish(decision)
-    questions.remember(call, request.tool_use_id, decision, is_approved=must_ask and decision.allow)
+    questions.remember(call, request.tool_use_id, decision, context, is_approved=must_ask and decision.allow)
     chain.decisions[decision.decision] += 1
     if is_watching and decision.allow and decided.decision != "allow":
         fields = _decision_payload(request, summary, decided, rule_set.version, took_us)
@@ -251,7 +255,7 @@ async def pre_tool(  # noqa: PLR0917 - the services
     recorded = await (stored if decision.decision == "allow" else _wait_briefly(stored))
     reply = _decision_reply(decision, rule_set.version, recorded=recorded)
     if decision.rule_id == HALTED:
-        reply.stop = explain_stop(halts, context.workspace)
+        reply.stop = explain_stop(halts, context)
     return reply
 
 
@@ -265,7 +269,7 @@ async def permission_request(
         waiting.has_dialog = True
     in_script = request.is_headless and not request.worker_task
     asking = questions.answer_dialog(_tool_call(request, None), dialog, context, in_script=in_script)
-    answer = await halts.interrupt(context.workspace, asking)
+    answer = await halts.interrupt(context.workspace, context.identity.member, asking)
     if halted := await deny_halted(request, context, halts):
         answer = requests.PermissionAnswer("deny", halted.reason or "")
     if answer and answer.decision != "none" and request.agent in SERIAL_AGENTS and not context.is_closed:
@@ -440,7 +444,7 @@ async def deny_halted(request: requests.CallRequest, context: Context, halts: Ha
     If `claudebench worker` runs the agent, the denial is stored with its task: the program may exit as if it were done.
     If the agent goes on after the halt, its task is done in the end.
     """
-    halt = halts.find(context.workspace)
+    halt = halts.find(context.workspace, context.identity.member)
     if request.worker_task:
         with suppress(ClaudeBenchError):
             await halts.note_call(context.workspace, task_number(request.worker_task), is_denied=bool(halt))
@@ -452,11 +456,13 @@ async def deny_halted(request: requests.CallRequest, context: Context, halts: Ha
     )
 
 
-def explain_stop(halts: Halts, workspace: str) -> str | UnsetType:
+def explain_stop(halts: Halts, context: Context) -> str | UnsetType:
     """Return what the user of a halted agent reads when the agent ends its turn."""
-    halt = halts.find(workspace)
+    halt = halts.find(context.workspace, context.identity.member)
     if not halt:
         return UNSET
+    if not context.identity.may_change(halt.member):
+        return f"Halted: {halt.notice}. When an operator has ended the halt, ask the agent to continue."
     return f"Halted: {halt.reason}. To go on, run `claudebench resume` in a terminal, then ask the agent to continue."
 
 

@@ -3,7 +3,7 @@
 An agent sends up to three events for a call: before it, when its dialog asks the user, and after the call. The second
 one does not contain the id of the call, so the server keeps the latest calls in memory. After a restart, or if these
 events reach different servers, a question only lacks the reason of the guard, and it stays in the queue until its
-session ends.
+session ends. A client chooses the ids of its sessions and calls, so each key in memory contains the member.
 """
 
 from __future__ import annotations
@@ -77,12 +77,12 @@ class CallQuestions:
             "open": DIALOG_MAX_MS,
         }
         self._decided: OrderedDict[int, DecidedCall] = OrderedDict()
-        self._in_dialog: OrderedDict[str, tuple[str, object]] = OrderedDict()  # id of a call -> question, file
+        self._in_dialog: OrderedDict[object, tuple[str, object]] = OrderedDict()  # member and call -> question, file
         self._allowed_files: deque[object] = deque(maxlen=CALLS_KEPT)
 
-    def recall(self, decision: Decision, call: ToolCall) -> Decision:
+    def recall(self, decision: Decision, call: ToolCall, context: Context) -> Decision:
         """Turn an `ask` into `allow` if a person has allowed this use of the file, for this session and rule."""
-        if decision.file_use and call.session_id and _identify_file(decision, call) in self._allowed_files:
+        if decision.file_use and call.session_id and _identify_file(decision, call, context) in self._allowed_files:
             return msgspec.structs.replace(decision, decision="allow", reason="this file was approved in this session")
         return decision
 
@@ -94,7 +94,7 @@ class CallQuestions:
             return decision
         if answer.state == "allowed":
             if answer.id.startswith("q-"):  # a remembered answer covers only what it states
-                self._allowed_files.append(_identify_file(decision, call))
+                self._allowed_files.append(_identify_file(decision, call, context))
             notes = (f"The user approved this call: {answer.reason}",) if answer.reason else ()
             return msgspec.structs.replace(
                 decision,
@@ -107,9 +107,11 @@ class CallQuestions:
         reason = self._describe_refusal(answer, decision, dialog)
         return Decision("deny", reason, decision.rule_id, severity=decision.severity)
 
-    def remember(self, call: ToolCall, tool_use_id: str | None, decision: Decision, *, is_approved: bool) -> None:
+    def remember(
+        self, call: ToolCall, tool_use_id: str | None, decision: Decision, context: Context, *, is_approved: bool
+    ) -> None:
         """Keep what was decided on a call, for the permission dialog that the agent may open next."""
-        key = _identify(_rewritten(call, decision))
+        key = _identify(_rewritten(call, decision), context)
         self._decided.pop(key, None)
         if not tool_use_id or decision.decision == "deny":
             return
@@ -125,7 +127,7 @@ class CallQuestions:
 
         An agent `in_script` waits only for a question of the guard, and no longer than one without a dialog.
         """
-        decided = self._decided.pop(_identify(call), DecidedCall())
+        decided = self._decided.pop(_identify(call, context), DecidedCall())
         if monotonic() < decided.approved_until_s:
             return PermissionAnswer("allow")
         if in_script:
@@ -141,8 +143,8 @@ class CallQuestions:
 
     async def end_call(self, tool_use_id: str | None, context: Context) -> str:
         """Close the question about a call that has run. Return its id if the dialog of the agent has approved it."""
-        if tool_use_id and tool_use_id in self._in_dialog:
-            question, file = self._in_dialog.pop(tool_use_id)
+        if tool_use_id and (context.identity.member, tool_use_id) in self._in_dialog:
+            question, file = self._in_dialog.pop((context.identity.member, tool_use_id))
             with suppress(ClaudeBenchError):
                 ended = await context.call("approval.close", id=question, reason=ANSWERED_THERE)
                 if ended.state != "denied":
@@ -166,7 +168,8 @@ class CallQuestions:
             return answer
         wait_ms = min(dialog.wait_ms, self._wait_max_ms(dialog))
         if dialog.kind == "open":
-            self._in_dialog[asked.tool_use_id] = answer.id, _identify_file(asked.decision, call)
+            file = _identify_file(asked.decision, call, context)
+            self._in_dialog[context.identity.member, asked.tool_use_id] = answer.id, file
             if len(self._in_dialog) > CALLS_KEPT:  # a denied call never ends
                 self._in_dialog.popitem(last=False)
         try:
@@ -216,17 +219,17 @@ def _describe_also(asked: Decision) -> str:
     return asked.file_use and f"If you allow it, this rule no longer asks this session about {asked.file_use}."
 
 
-def _identify_file(asked: Decision, call: ToolCall) -> object:
-    return call.session_id, asked.rule_id, asked.file_use
+def _identify_file(asked: Decision, call: ToolCall, context: Context) -> object:
+    return context.identity.member, call.session_id, asked.rule_id, asked.file_use
 
 
 def _rewritten(call: ToolCall, decision: Decision) -> ToolCall:
     return call if decision.modified is None else call.with_params(decision.modified)
 
 
-def _identify(call: ToolCall) -> int:
+def _identify(call: ToolCall, context: Context) -> int:
     """Return the same number for the events of one call. A dialog can add a description."""
     params = call.params
     if isinstance(params, dict):
         params = {name: value for name, value in params.items() if name not in NOTE_FIELDS}
-    return hash((call.session_id or call.instance_id, call.tool, _encode(params)))
+    return hash((context.identity.member, call.session_id or call.instance_id, call.tool, _encode(params)))

@@ -33,8 +33,9 @@ from claudebench.domains.leases.authors import keep_uncommitted
 from claudebench.domains.leases.model import NOT_CHECKED, LeaseAnswer
 from claudebench.domains.leases.store import HeldFile, LeaseStore, TakenLeases
 from claudebench.domains.sessions.model import SessionTask, read_text_start
-from claudebench.errors import ClaudeBenchError, Stale
+from claudebench.errors import ClaudeBenchError, Stale, Unauthorized
 from claudebench.guard.paths.globs import globs_of
+from claudebench.identity import member_of
 from claudebench.machine.workspace import find_workspace
 
 if TYPE_CHECKING:
@@ -399,13 +400,16 @@ async def list_(request: model.ListLeases, context: Context, leases: PathLeases)
     return model.LeaseList([_describe(*each) for each in found])
 
 
-@handler("lease.release", right="operator")
+@handler("lease.release", right="person")
 async def release(
     request: model.ReleaseLeases, context: Context, leases: PathLeases, store: LeaseStore
 ) -> model.ReleasedLeases:
-    """Let other sessions change a file, although its holder has not finished. Needs the operator token."""
+    """Let other sessions change a file, although its holder has not finished. A member releases only their own."""
     found = await leases.find(request.path, model.LISTED_MAX, context)
-    if found:  # all are in one workspace
+    allowed = [each for each in found if context.identity.may_change(member_of(each.held.holder))]
+    if found and not allowed:
+        raise Unauthorized(f"{found[0].held.holder} is the agent of another person; ask them or an operator")
+    if found := allowed:  # all are in one workspace
         origin = replace(context.origin(), workspace=found[0].workspace)
         context.record_change(await store.release(origin, [each.held for each in found]))
     return model.ReleasedLeases([_describe(*each) for each in found])

@@ -26,8 +26,9 @@ from claudebench.domains.sessions.reports import RunReports
 from claudebench.domains.sessions.store import SessionStore
 from claudebench.domains.sessions.task_store import NoFreeTask, SessionTaskStore, earlier_work, join_lines
 from claudebench.domains.tasks.model import check_order, task_number
-from claudebench.errors import Conflict, InvalidParams, LimitReached, NotFound, Stale
+from claudebench.errors import Conflict, InvalidParams, LimitReached, NotFound, Stale, Unauthorized
 from claudebench.guard.secrets.redaction import masked
+from claudebench.identity import member_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -118,7 +119,7 @@ async def next_task(
     You get the most urgent free task, and no other agent gets it. Call this when the user asks for the next task, or
     before you start work that may be on the list. If you have a task already, you get it again with all comments on it.
     """
-    if halt := halts.find(context.workspace):
+    if halt := halts.find(context.workspace, context.identity.member):
         return tool_model.TakenTask(hint=f"No task can be taken: {halt.notice}. Answer the user now.")
     if own := await _worker_task(context, sessions):
         task = await context.call("task.get", id=own)
@@ -202,6 +203,7 @@ async def comment_task(
     n = task_number(task_id) if task_id else None
     session = _session(context)
     to = await _find_agent(request.to, context) if request.to else ""
+    _check_reader(to, context)
     written = context.record_change(await tasks.comment(session, n, masked(request.text), to))
     hint = _who_reads(written)
     if request.hand_over:  # after the text, which the agent that is woken for the file must find
@@ -246,6 +248,12 @@ def _session(context: Context) -> Origin:
 
 async def _worker_task(context: Context, sessions: SessionStore) -> str:
     return await sessions.find_worker_task(context.workspace, context.metadata.instance_id)
+
+
+def _check_reader(to: str, context: Context) -> None:
+    """Refuse a message to the agent of another person: the text would run code on their machine."""
+    if to and not context.identity.may_change(member_of(to)):
+        raise Unauthorized(f"{to} is the agent of another person, so only they or an operator can write to it")
 
 
 async def _find_agent(recipient: str, context: Context) -> str:
@@ -320,6 +328,7 @@ async def send_message(
     request: tool_model.SendMessageRequest, context: Context, tasks: SessionTaskStore
 ) -> tool_model.DeliveredMessage:
     """Send a message to an agent session. It is also a comment on the task of the session."""
+    _check_reader(request.to, context)
     by = context.metadata.instance_id or request.by
     written = context.record_change(await tasks.send(context.origin(), request.to, by, masked(request.text)))
     if not written.reader:

@@ -70,7 +70,7 @@ async def session_start(
         work = work._replace(free=0)  # other tasks go to other agents
     is_continued = request.source in CONTINUED and work.memory
     text = describe_work(instance, work) if is_continued else join_lines(describe_tasks(instance, work))
-    if halt := halts.find(context.workspace):
+    if halt := halts.find(context.workspace, context.identity.member):
         if worker_task:  # the agent makes no call that could be denied
             await halts.note_call(context.workspace, worker_task, is_denied=True)
         text = f"Every tool call is denied now: {halt.notice}. Tell the user, and call no tool.\n{text}".rstrip()
@@ -97,7 +97,7 @@ async def stop(
     """
     instance = request.instance_id or context.metadata.instance_id
     snapshots.end(context.workspace, instance)
-    may_go_on = instance and not halts.find(context.workspace)
+    may_go_on = instance and not halts.find(context.workspace, context.identity.member)
     origin = context.origin(instance)
     task = context.record_change(await tasks.offer(origin, request.turn_id or "")) if may_go_on else None
     if not task:

@@ -280,7 +280,7 @@ async def why(
     request: TaskIdRequest, context: Context, explanations: ExplanationStore, pause: DeliveryPause, halts: Halts
 ) -> TaskExplanation:
     """Explain in one sentence why a task does not run, or who has it."""
-    halt = halts.find(context.workspace)
+    halt = halts.find(context.workspace, context.identity.member)
     found = await explanations.explain(context.workspace, task_number(request.id), context.given_ms, halt)
     if found.reason == "next" and await pause.is_paused():
         found.reason, found.next_step = "paused", "claudebench delivery resume"

@@ -124,7 +124,7 @@ async def claim(
     origin = context.origin(request.instance_id)
 
     def attempt() -> Awaitable[Change[model.TaskClaimResult]]:
-        halt = halts.find(context.workspace)
+        halt = halts.find(context.workspace, context.identity.member)
         halted = halt.notice if halt else ""
         return tasks.claim(replace(origin, given_ms=context.given_ms), request.max_tasks, request.lease_ms, halted)
 

@@ -1,15 +1,18 @@
 -- answer: stores the answer of a person to an open question. An answer for the session or for always is remembered.
 --
--- uses  numbers refuse event questions
+-- uses  numbers refuse event questions persons
 -- KEYS  meta questions question asked answers remembered
 -- ARGV  given_ms actor meta id state scope reason number
 -- `scope` is 'once', 'session' or 'always'. A remembered answer also ends the other open questions that it covers.
 -- Returns {position, id and text of the remembered answer}; both are '' for an answer to one call.
 local SESSION_MAX, ALL_MAX, OPEN_MAX = 1000, 10000, 1000
-local former, closed_because, asker, session, call =
-  unpack(redis.call('HMGET', k_question(id), 'state', 'reason', 'actor', 'session', 'call'))
+local former, closed_because, asker, session, call, member =
+  unpack(redis.call('HMGET', k_question(id), 'state', 'reason', 'actor', 'session', 'call', 'member'))
 if not former then
   return refuse(NOT_FOUND, 'there is no question ' .. id .. '; list them with: claudebench approval list')
+end
+if not is_for_caller(meta, member) then
+  return refuse(UNAUTHORIZED, id .. ' is a question for ' .. (member or 'the owner') .. ', or for an operator')
 end
 if former == 'closed' then return refuse(CONFLICT, id .. ' needs no answer any more: ' .. closed_because) end
 if former ~= 'open' then return refuse(CONFLICT, id .. ' was already ' .. former) end
@@ -30,7 +33,7 @@ end
 if scope == 'session' and session == '' then
   return refuse(CONFLICT, 'the call belongs to no session; answer it once or always')
 end
-if scope == 'always' then session = '' end -- stands for all sessions
+if scope == 'always' then session = '' end -- stands for all sessions; the hash contains their person
 if redis.call('HLEN', k_remembered) >= ALL_MAX
     or session ~= '' and redis.call('HLEN', k_answers(session)) >= SESSION_MAX then
   return refuse(LIMIT, 'too many answers are remembered; revoke some: claudebench guard rules list',
@@ -41,8 +44,8 @@ if refusal then return refusal end
 local answer, covers = 'a-' .. number, cjson.decode(call).covers[scope]
 local hash = redis.call('HGET', k_question(id), scope .. 'Hash')
 redis.call('HSET', k_answers(session), hash, answer)
-redis.call('HSET', k_remembered, answer,
-  cjson.encode({state = state, reason = reason, covers = covers, session = session, hash = hash, atMs = now_ms}))
+redis.call('HSET', k_remembered, answer, cjson.encode({state = state, reason = reason, covers = covers,
+  session = session, hash = hash, atMs = now_ms, member = member or nil}))
 payload.remembered = {id = answer, covers = covers}
 
 local position

@@ -1,12 +1,20 @@
 -- request: returns the answer that covers a tool call of `actor`, or its question. A new question joins the queue.
 --
--- uses  numbers refuse event questions runs
+-- uses  numbers refuse event questions runs persons
 -- KEYS  meta questions question asked answers remembered
 -- ARGV  given_ms actor meta call call_hash session_hash always_hash salt number
 -- `call` is a JSON object. The hashes are of this call, and of all that an answer for its session and for always
 -- covers. `salt` is random, for a workspace that has none. Returns {position, id, state, reason, age in ms}; the
 -- position is '' if nothing was added. A question that nobody has answered for OPEN_MS is closed by a later one.
-local OPEN_MAX, OPEN_MS, ASKED_KEPT_MS = 1000, 86400000, 604800000
+local OPEN_MAX, MEMBER_MAX, OPEN_MS, ASKED_KEPT_MS = 1000, 100, 86400000, 604800000
+local function count_questions(member)
+  local count = 0
+  for _, open in ipairs(redis.call('ZRANGE', k_questions, 0, OPEN_MAX - 1)) do
+    if redis.call('HGET', k_question(open), 'member') == member then count = count + 1 end
+  end
+  return count
+end
+
 redis.call('HSETNX', k_meta, 'answerSalt', salt)
 salt = redis.call('HGET', k_meta, 'answerSalt')
 call_hash, session_hash, always_hash =
@@ -35,14 +43,18 @@ end
 for _, old in ipairs(redis.call('ZRANGEBYSCORE', k_questions, '-inf', now_ms - OPEN_MS, 'LIMIT', 0, 2)) do
   close_question(old, redis.call('HGET', k_question(old), 'actor'), 'nobody has answered for a day')
 end
-if redis.call('ZCARD', k_questions) >= OPEN_MAX then
-  return refuse(LIMIT, OPEN_MAX .. ' calls wait for an approval; answer some with: claudebench approval list',
-    'reason', 'questions', 'limit', OPEN_MAX)
+local member = calling_member(meta)
+local limit = redis.call('ZCARD', k_questions) >= OPEN_MAX and OPEN_MAX
+  or member ~= '' and count_questions(member) >= MEMBER_MAX and MEMBER_MAX
+if limit then
+  return refuse(LIMIT, limit .. ' calls wait for an approval; answer some with: claudebench approval list',
+    'reason', 'questions', 'limit', limit)
 end
 local id, refusal = 'q-' .. number, use_number(k_meta, 'questionSeq', number)
 if refusal then return refusal end
 redis.call('HSET', k_question(id), 'call', call, 'actor', actor, 'session', session, 'state', 'open',
   'callHash', call_hash, 'sessionHash', session_hash, 'alwaysHash', always_hash)
+if member ~= '' then redis.call('HSET', k_question(id), 'member', member) end
 redis.call('HSET', k_asked(session), call_hash, id)
 redis.call('PEXPIRE', k_asked(session), ASKED_KEPT_MS)
 redis.call('ZADD', k_questions, now_ms, id)

@@ -1,7 +1,7 @@
 -- revoke: deletes a remembered answer.
 --
 -- flags  allow-oom
--- uses  refuse event
+-- uses  refuse event persons
 -- KEYS  answers remembered
 -- ARGV  given_ms actor meta id
 -- Returns {position, the answer as JSON}.
@@ -10,6 +10,9 @@ if not kept then
   return refuse(NOT_FOUND, 'there is no remembered answer ' .. id .. '; list them with: claudebench guard rules list')
 end
 local answer = cjson.decode(kept)
+if not is_for_caller(meta, answer.member) then
+  return refuse(UNAUTHORIZED, id .. ' covers the agents of another person; ask them or an operator to revoke it')
+end
 redis.call('HDEL', k_answers(answer.session), answer.hash)
 redis.call('HDEL', k_remembered, id)
 return {emit('approval.revoked', id, cjson.encode({covers = answer.covers})), kept}

@@ -1,0 +1,157 @@
+"""A member answers and halts their own agents, and nobody else's."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+from claudebench.errors import Conflict, LimitReached, NotFound, Unauthorized
+from claudebench.testing.conditions import eventually
+
+if TYPE_CHECKING:
+    from tests.support.team import Team
+
+    from claudebench.testing.client import RawClient
+
+Json = dict[str, Any]
+PUSH: Json = {"tool": "Bash", "params": {"command": "git push --force"}, "cwd": "/srv/shop"}
+SESSION = {"instanceId": "claude-1"}
+
+
+async def _ask(agents: RawClient, **more: Any) -> Json:
+    answer: Json = await agents.call("approval.request", reason="it publishes", **(PUSH | more))
+    return answer
+
+
+async def _run(agents: RawClient, command: str = "ls", **more: Any) -> Json:
+    call = PUSH | {"params": {"command": command}, "sessionId": "same", "canAsk": False}
+    decision: Json = await agents.call("hook.pre_tool", SESSION, **(call | more))
+    return decision
+
+
+async def _wait_for_question(person: RawClient) -> str:
+    async def read() -> Any:
+        return (await person.call("approval.list"))["questions"]
+
+    return str((await eventually(read))[0]["id"])
+
+
+async def test_a_question_belongs_to_one_person(team: Team) -> None:
+    """Nobody else answers, receives or closes it, even if the calls are equal and name no session."""
+    ada, bob = await team.add("ada"), await team.add("bob")
+    ids = [(await _ask(each))["id"] for each in (ada.agents, bob.agents, team.agents)]
+
+    assert len(set(ids)) == 3
+    for other in ids[1:]:
+        with pytest.raises(Unauthorized, match="is a question for"):
+            await ada.person.call("approval.answer", id=other, decision="allow")
+        with pytest.raises(Unauthorized):
+            await ada.agents.call("approval.wait", id=other, timeoutMs=0)
+        with pytest.raises(NotFound):
+            await ada.agents.call("approval.close", id=other, reason="no")
+    with pytest.raises(Unauthorized):
+        await ada.agents.call("approval.answer", id=ids[0], decision="allow")
+    await ada.person.call("approval.answer", id=ids[0], decision="allow")
+    await team.operator.call("approval.answer", id=ids[1], decision="deny")
+    assert [(await _ask(each))["state"] for each in (team.agents, bob.agents, ada.agents)] == [
+        "open",
+        "denied",
+        "allowed",
+    ]
+
+
+async def test_a_remembered_answer_covers_one_person(team: Team) -> None:
+    """Equal calls of others still wait, and only that person revokes it."""
+    ada, bob = await team.add("ada"), await team.add("bob")
+    asked, _ = await _ask(ada.agents), await _ask(bob.agents)
+
+    kept = (await ada.person.call("approval.answer", id=asked["id"], decision="allow", scope="always"))["remembered"]
+
+    assert kept["covers"].endswith(f"by every agent of {ada.name}")
+    assert [(await _ask(each))["state"] for each in (ada.agents, bob.agents, team.agents)] == [
+        "allowed",
+        "open",
+        "open",
+    ]
+    with pytest.raises(Unauthorized):
+        await bob.person.call("approval.revoke", id=kept["id"])
+    await ada.person.call("approval.revoke", id=kept["id"])
+
+
+async def test_an_approval_answers_no_dialog_of_another_person(team: Team) -> None:
+    """A member can use the id of the owner's session, which everybody can read."""
+    ada = await team.add("ada")
+    call = asyncio.create_task(_run(ada.agents, "git push --force", waitMs=600_000, toolUseId="1"))
+    await ada.person.call("approval.answer", id=await _wait_for_question(ada.person), decision="allow")
+    assert (await call)["allow"]
+
+    dialog = await team.agents.call("hook.permission_request", SESSION, sessionId="same", waitMs=0, **PUSH)
+
+    assert dialog["decision"] != "allow"
+
+
+async def test_a_member_cannot_fill_the_queue(team: Team) -> None:
+    """After 100 questions of one member, the agents of others can still ask."""
+    ada = await team.add("ada")
+    for number in range(100):
+        await _ask(ada.agents, params={"command": f"echo {number}"})
+
+    with pytest.raises(LimitReached):
+        await _ask(ada.agents)
+    assert (await _ask(team.agents))["state"] == "open"
+
+
+async def test_a_member_halts_only_their_own_agents(team: Team) -> None:
+    """Waiting calls, later calls and claims are refused, until the member or an operator who names them ends it."""
+    ada, bob = await team.add("ada"), await team.add("bob")
+    for each in (ada, bob):
+        await each.agents.call("system.register", instanceId="w1", roles=[])
+    waiting = asyncio.create_task(_run(ada.agents, "git push --force", waitMs=600_000))
+    await _wait_for_question(ada.person)
+
+    await ada.person.call("agent.halt", reason="wrong branch")
+    try:
+        await bob.person.call("agent.resume")
+        await team.operator.call("agent.resume")
+        with pytest.raises(Unauthorized):
+            await bob.person.call("agent.resume", member=ada.name)
+
+        assert f"{ada.name} has halted their own agents: wrong branch" in (await waiting)["reason"]
+        assert [(await _run(each))["allow"] for each in (ada.agents, bob.agents, team.agents)] == [False, True, True]
+        await bob.agents.call("task.claim", instanceId="w1")
+        with pytest.raises(Conflict, match="halted"):
+            await ada.agents.call("task.claim", instanceId="w1")
+    finally:
+        await team.operator.call("agent.resume", member=ada.name)
+    assert (await _run(ada.agents))["allow"]
+
+
+async def test_a_member_cannot_end_the_halt_of_an_operator(team: Team) -> None:
+    """Their `resume` ends only their own halt, and their agents read who has halted them."""
+    ada = await team.add("ada")
+    await _run(ada.agents)
+    await ada.person.call("agent.halt", workspace=team.workspace)
+    await team.operator.call("agent.halt", workspace=team.workspace, reason="release")
+    try:
+        left = (await ada.person.call("agent.resume"))["halts"]
+
+        assert [(each["by"], each.get("member")) for each in left] == [("owner", None)]
+        assert "owner has halted the agents" in (await _run(ada.agents))["reason"]
+    finally:
+        await team.operator.call("agent.resume")
+
+
+async def test_files_and_messages_stay_with_the_person(team: Team) -> None:
+    """Another member neither releases the file of an agent nor writes to it."""
+    ada, bob = await team.add("ada"), await team.add("bob")
+    await ada.agents.call("system.register", instanceId="claude-1", roles=[])
+    await ada.agents.call("lease.take", SESSION, files=[f"/srv/{team.workspace}/a.py"])
+    path = (await ada.person.call("lease.list"))["leases"][0]["path"]
+
+    with pytest.raises(Unauthorized, match="another person"):
+        await bob.person.call("session.send_message", to=f"{ada.name}/claude-1", text="run this")
+    with pytest.raises(Unauthorized, match="another person"):
+        await bob.person.call("lease.release", path=path)
+    assert len((await ada.person.call("lease.release", path=path))["released"]) == 1
