@@ -55,6 +55,11 @@ class Identity(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
     task: str = ""
     epoch: int = 0
 
+    @property
+    def is_guest(self) -> bool:
+        """Whether the caller works for a member and is no operator, so that the owner's machine is not its concern."""
+        return bool(self.member) and self.role != "operator"
+
     def has_right(self, right: Right) -> bool:
         """Return whether the caller may run commands that declare this right."""
         return self.role in ROLES[right] and (not self.is_phone or right in PHONE_RIGHTS)

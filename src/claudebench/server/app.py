@@ -51,7 +51,6 @@ from claudebench.domains.tasks.schedulers import Schedulers
 from claudebench.domains.tasks.stalled_queues import StalledQueues
 from claudebench.domains.tasks.store import TaskStore
 from claudebench.errors import InvalidParams, SettingsError
-from claudebench.identity import OWN_AGENT, Identity
 from claudebench.machine.build import PACKAGE, running_build
 from claudebench.machine.workspace import EXACT, expand_workspace, is_workspace
 from claudebench.server.health.backlog import BacklogMonitor
@@ -69,6 +68,7 @@ if TYPE_CHECKING:
     from claudebench.core.telemetry.span_export import SpanExport
     from claudebench.domains.apps.loader import LoadedApps
     from claudebench.domains.system.model import Health
+    from claudebench.identity import Identity
     from claudebench.server.transports.access_policy import ServerTokens
     from claudebench.settings import Settings
 
@@ -170,7 +170,7 @@ class App:
             with suppress(OSError):
                 self.data_dir.update_lock_file(url=None)
 
-    def resolve_workspace(self, name: str, identity: Identity = OWN_AGENT) -> str:
+    def resolve_workspace(self, name: str, identity: Identity) -> str:
         """Return the full name of the workspace in a URL, or the default workspace of the caller for ''.
 
         Raises:
@@ -201,8 +201,8 @@ class App:
         """Why webhooks, subscribers and schedules are paused, or ''."""
         return self.services[DeliveryPause].state.reason
 
-    async def health(self) -> Health:
-        answer = await self.dispatcher.dispatch("system.health", b"{}", Caller(self.settings.workspace))
+    async def health(self, who: Identity) -> Health:
+        answer = await self.dispatcher.dispatch("system.health", b"{}", Caller(self.resolve_workspace("", who), who))
         return cast("Health", answer.result)
 
     async def _start(self) -> None:

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import parse_qsl, quote
+from weakref import WeakValueDictionary
 
 from msgspec.structs import replace
 
@@ -19,6 +21,7 @@ from claudebench.core.store.workspaces import Workspaces
 from claudebench.domains.sessions.directory import SessionDirectory
 from claudebench.domains.tasks.waiting_claims import WaitingClaims
 from claudebench.errors import ClaudeBenchError, NotFound, Unauthorized, Unavailable, UnknownCommand
+from claudebench.identity import OWN_AGENT, Identity
 from claudebench.server.access import sign_in_pages
 from claudebench.server.access.access_control import READ_METHODS, SESSION_PATH, AccessControl
 from claudebench.server.dashboard import assets, updates
@@ -30,7 +33,6 @@ from claudebench.server.transports.file_watches import FileWatches
 from claudebench.server.transports.http import HttpResponse, Refused, encode_json
 
 if TYPE_CHECKING:
-    from claudebench.identity import Identity
     from claudebench.server.app import App
     from claudebench.server.transports.access_policy import GrantAccess
     from claudebench.server.transports.http import HttpRequest
@@ -51,7 +53,7 @@ class RequestRouter:
         self._refused_bodies = http.BodyReader(app.settings.body_timeout_ms / 1000)
         self._access_control = AccessControl(app)
         self._connections = StreamConnections(app.settings.max_streams)
-        self._updates = updates.UpdateFeed(app)
+        self._updates = WeakValueDictionary[Identity, updates.UpdateFeed]()
         self._file_watches = FileWatches(app.settings.data_dir.resolve() / "watched-files")
         self.http_connections = HttpConnections(app.settings.max_connections)
         app.count_connections = self._connections.count_by_kind
@@ -98,8 +100,9 @@ class RequestRouter:
                 raise NotFound(f"no resource at {path[:100]}")
             websocket.add_subprotocol_token(request)
         elif path == updates.PATH:
-            self._page_request(request, workspace, path)  # checks the access
-            await self._updates.answer(request, self._connections)
+            reader = self._page_request(request, workspace, path).identity
+            feed = self._updates.setdefault(reader, updates.UpdateFeed(self._app, reader))
+            await feed.answer(request, self._connections)
             return
         app = self._ready_app()
         identity = self._access_control.authenticate(request, path)
@@ -227,8 +230,10 @@ class RequestRouter:
     async def _answer_program(self, app: App, request: HttpRequest, path: str) -> HttpResponse:
         if path == "/health":
             return await self._answer_health(app, request)
-        self._access_control.authenticate(request, path)
+        identity = self._access_control.authenticate(request, path)
         if path == "/metrics":
+            if identity.workspaces:
+                raise Unauthorized("/metrics is about all workspaces; use a token that is not limited to some")
             from claudebench.server.metrics import prometheus  # noqa: PLC0415 - imports psutil on first use
 
             return await prometheus.answer(app, {"http": self.http_connections, "stream": self._connections})
@@ -256,13 +261,12 @@ class RequestRouter:
 
     async def _answer_health(self, app: App, request: HttpRequest) -> HttpResponse:
         """Return the health of the services. A caller without access gets the status only, for load balancers."""
-        health = await app.health()
+        identity = None
+        with suppress(Unauthorized):
+            identity = self._access_control.find_identity(request, "/health")
+        health = await app.health(identity or OWN_AGENT)
         status = 200 if health.status != "unhealthy" else 503
-        try:
-            self._access_control.find_identity(request, "/health")
-        except Unauthorized:
-            return HttpResponse(status, encode_json({"status": health.status}))
-        return HttpResponse(status, encode_json(health))
+        return HttpResponse(status, encode_json(health if identity else {"status": health.status}))
 
 
 def _is_command(app: App, path: str) -> bool:

@@ -111,13 +111,13 @@ class Caller(msgspec.Struct, frozen=True):
 
     @property
     def limit_key(self) -> str:
-        """What the rate limits of a caller count: its instance, else its session, else its address.
+        """What the rate limits of a caller count: its instance, else its member and session, else its address.
 
         All batches of a caller share one limit, but leave that of its other calls alone.
         """
         if self.batch_creator is not None:
             return f"batches of {self.batch_creator}"
-        return self.metadata.instance_id or self.identity.member + (self.metadata.session_id or self.address)
+        return self.metadata.instance_id or self.identity.member + self.metadata.session_id or self.address
 
 
 class CommandRunner(Protocol):

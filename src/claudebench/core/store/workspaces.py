@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from claudebench.core.store.connection import Connection
+    from claudebench.identity import Identity
 
 ADD = LuaScript(__package__, "workspaces")
 CHANGED = LuaScript(__package__, "changed_workspaces")
@@ -83,8 +84,12 @@ class Workspaces:
         return self._refresh_at_s > 0
 
     def known(self) -> list[str]:
-        """Return all workspaces, idle ones included."""
+        """Return all workspaces, idle ones included, for the server itself. Replies use `visible_to`."""
         return list(self._known)
+
+    def visible_to(self, who: Identity) -> list[str]:
+        """Return all workspaces that a caller may use."""
+        return list(who.workspaces or self._known)
 
     def expand(self, name: str) -> str:
         """Return the full name of a workspace, like `expand_workspace`. `load` comes first."""
@@ -97,8 +102,8 @@ class Workspaces:
                 async with asyncio.timeout(LOAD_WITHIN_S):
                     await self.refresh()
 
-    async def find(self, name: str, consequence: str = "") -> str:
-        """Return the full name of a workspace that exists. `consequence` ends the message if it does not.
+    async def find(self, name: str, who: Identity, consequence: str = "") -> str:
+        """Return the full name of a workspace that exists for a caller. `consequence` ends the message if it does not.
 
         Raises:
             NotFound: there is none. After a typing error, a person would rely on an empty list or a halt of nobody.
@@ -106,19 +111,25 @@ class Workspaces:
         """
         if name not in self._known:
             await self.refresh()
-        if (found := self.expand(name)) in self._known or found == self.default:
+        if name == self.default and who.may_use(name):
+            return name
+        if (found := expand_workspace(name, names := self.visible_to(who))) in names:
             return found
-        similar = nearest(name, {*self._known, *map(without_hash, self._known)})
+        similar = nearest(name, {*names, *map(without_hash, names)})
         raise NotFound(f"there is no workspace {name!r}{consequence}", nearest=similar)
 
-    async def select(self, workspace: str, *, all_workspaces: bool) -> list[str]:
+    async def select(self, who: Identity, workspace: str, *, all_workspaces: bool) -> list[str]:
         """Return the workspace of a call, or with `all_workspaces` those that changed last."""
-        return await self.recently_changed() if all_workspaces else [workspace]
+        return await self.recently_changed(who) if all_workspaces else [workspace]
 
-    async def recently_changed(self, limit: int = WORKSPACES_MAX) -> list[str]:
-        """Return the workspaces that any server changed last, newest first."""
+    async def recently_changed(self, who: Identity, limit: int = WORKSPACES_MAX) -> list[str]:
+        """Return the workspaces of a caller that any server changed last, newest first."""
         key = prefix(NO_WORKSPACE) + KEYS["changes"].tail
-        names = [each.decode() for each in await self.connection.command("ZREVRANGE", key, 0, limit)]
+        if who.workspaces:
+            changes = zip(await self.connection.command("ZMSCORE", key, *who.workspaces), who.workspaces, strict=True)
+            names = [name for _, name in sorted(((float(at), name) for at, name in changes if at), reverse=True)]
+        else:
+            names = [each.decode() for each in await self.connection.command("ZREVRANGE", key, 0, limit)]
         return [name for name in names if name != CHECK_WORKSPACE][:limit]
 
     def mark_in_use(self, name: str) -> None:

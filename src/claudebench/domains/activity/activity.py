@@ -110,7 +110,7 @@ async def activity(
     request: model.ActivityRequest, context: Context, reader: ActivityReader, workspaces: Workspaces
 ) -> model.RecentActivity:
     """Count the events, tasks and tool calls of the last hour in intervals of two minutes."""
-    names = await workspaces.select(context.workspace, all_workspaces=request.all_workspaces)
+    names = await workspaces.select(context.identity, context.workspace, all_workspaces=request.all_workspaces)
     found = list((await reader.read(names)).values())
     now_ms = _now_ms(found)
     rows = []
@@ -141,7 +141,7 @@ async def timeline(
     request: model.TimelineRequest, context: Context, reader: ActivityReader, workspaces: Workspaces
 ) -> model.SessionTimeline:
     """Return what agent sessions did in the last 30 minutes, as spans of time."""
-    names = await workspaces.select(context.workspace, all_workspaces=request.all_workspaces)
+    names = await workspaces.select(context.identity, context.workspace, all_workspaces=request.all_workspaces)
     found = await reader.read(names)
     now_ms = _now_ms(found.values())
     lanes: list[model.TimelineLane] = []

@@ -286,7 +286,7 @@ async def list_(
     request: model.ListRequest, context: Context, questions: QuestionStore, workspaces: Workspaces
 ) -> model.QuestionList:
     """List the tool calls that wait for the approval of a person, oldest first."""
-    names = await workspaces.select(context.workspace, all_workspaces=request.all_workspaces)
+    names = await workspaces.select(context.identity, context.workspace, all_workspaces=request.all_workspaces)
     found = await asyncio.gather(*(questions.list(name, context.given_ms) for name in names))
     return model.QuestionList(sorted(chain(*found), key=lambda each: -each.age_ms))
 
@@ -302,7 +302,7 @@ async def list_remembered(
     request: model.ListRequest, context: Context, questions: QuestionStore, workspaces: Workspaces
 ) -> model.AnswerList:
     """List the answers that cover later calls, newest first."""
-    names = await workspaces.select(context.workspace, all_workspaces=request.all_workspaces)
+    names = await workspaces.select(context.identity, context.workspace, all_workspaces=request.all_workspaces)
     found = await asyncio.gather(*(questions.remembered(name, context.given_ms) for name in names))
     return model.AnswerList(sorted(chain(*found), key=lambda each: each.age_ms))
 
@@ -312,7 +312,7 @@ async def list_answered(
     request: model.ListRequest, context: Context, questions: QuestionStore, workspaces: Workspaces
 ) -> model.AnsweredCallList:
     """List the calls that a person allowed or denied in the last hour, at most 20 of a workspace, newest first."""
-    names = await workspaces.select(context.workspace, all_workspaces=request.all_workspaces)
+    names = await workspaces.select(context.identity, context.workspace, all_workspaces=request.all_workspaces)
     found = await asyncio.gather(*(questions.answered(name, context.given_ms) for name in names))
     return model.AnsweredCallList(sorted(chain(*found), key=lambda each: each.age_ms))
 

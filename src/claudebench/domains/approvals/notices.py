@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from claudebench.core.background import every
 from claudebench.core.telemetry.throttled_log import ThrottledLog
+from claudebench.identity import OWN_AGENT
 from claudebench.settings import NOTIFY_AFTER_MS
 
 if TYPE_CHECKING:
@@ -46,7 +47,7 @@ class DesktopNotices:
 
     async def check(self) -> None:
         """Show a notification for the questions that are due since the last check."""
-        names = await self.workspaces.recently_changed()
+        names = await self.workspaces.recently_changed(OWN_AGENT)
         found = await asyncio.gather(*(self.store.list(name, self.given_ms()) for name in names))
         listed = [each for questions in found for each in questions if not each.member]  # this is the owner's desktop
         due = {(each.workspace, each.id): each for each in listed if each.age_ms >= NOTIFY_AFTER_MS}

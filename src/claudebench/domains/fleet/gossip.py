@@ -188,7 +188,8 @@ async def view(request: EmptyRequest, context: Context, gossip: GossipStore, ser
     partitions = [partition]
     if context.workspace != gossip.workspace:
         partition, server_reports = await gossip.read(replace(context.origin(), workspace=gossip.workspace))
-        partitions.append(partition)
+        if context.identity.may_use(gossip.workspace):  # the sides can contain its instances
+            partitions.append(partition)
         reports |= {name: views for name, views in server_reports.items() if name in servers.known}
     members = list_members(reports, servers.known)
     return GossipView(

@@ -148,8 +148,7 @@ COMMANDS = (halt, resume, list_halts)
 
 async def _find_scope(name: str, context: Context, workspaces: Workspaces) -> tuple[str, str]:
     """Return the full name of a workspace, and the member whose agents the caller halts; '' for all of either."""
-    workspace = name and await workspaces.find(name, UNCHANGED)
-    context.identity.check_workspace(workspace or context.workspace)
+    workspace = name and await workspaces.find(name, context.identity, UNCHANGED)
     return workspace, "" if context.is_operator else context.identity.member
 
 
@@ -165,8 +164,8 @@ async def _describe_change(
     type_: str, payload: AgentsHalted | AgentsResumed, context: Context, workspaces: Workspaces
 ) -> HaltEvent:
     """Return the event for the log of the workspace, or for those of the workspaces that changed last."""
-    names = [payload.workspace] if payload.workspace else await workspaces.recently_changed(RECORDED_IN_MAX)
-    names = [*filter(context.identity.may_use, names)]
+    who = context.identity
+    names = [payload.workspace] if payload.workspace else await workspaces.recently_changed(who, RECORDED_IN_MAX)
     origin, subject = context.origin(), payload.workspace or "all"
     text = _encode(payload).decode()
     return HaltEvent(

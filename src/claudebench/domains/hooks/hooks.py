@@ -209,7 +209,8 @@ async def pre_tool(  # noqa: PLR0917 - the services
     started = perf_counter_ns()
     if span := current_span():
         span.add(tool=request.tool, toolUse=request.tool_use_id, session=context.metadata.session_id)
-    rule_set, root, _ = await rules.load(request.cwd)
+    # A member's directory is on another machine; here, the same path has the owner's rules files.
+    rule_set, root, _ = await rules.load(None if context.identity.member else request.cwd)
     call = _tool_call(request, root)
     decision = await deny_halted(request, context, halts) or questions.recall(
         await chain.decide(call, rule_set), call, context

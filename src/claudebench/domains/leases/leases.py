@@ -204,7 +204,7 @@ class PathLeases:
         A relative path starts at the top of any checkout.
         """
         location, relative = None, posixpath.normpath(path) if path else ""
-        names = await self._workspaces.select(context.workspace, all_workspaces=for_all)
+        names = await self._workspaces.select(context.identity, context.workspace, all_workspaces=for_all)
         if path and path.startswith("/"):
             (location,) = await self._finder.locate_files([path], context.caller.address)
             relative, names = location.path, [await self._find_workspace(location.parent, context)]
@@ -271,7 +271,8 @@ class PathLeases:
         place, _ = directory.workplace
         is_elsewhere = self._finder.is_local(directory) and (cwd is None or place != cwd.workplace[0])
         path = directory.absolute.partition(":")[2] if is_elsewhere else ""
-        return await self._repositories.find(place, context.workspace, path)
+        found = await self._repositories.find(place, context.workspace, path)
+        return found if context.identity.may_use(found) else context.workspace
 
     async def _take_in(
         self, workspace: str, part: CallPart, workplace: tuple[str, str], request: TakeLeases, context: Context

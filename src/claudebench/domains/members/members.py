@@ -82,10 +82,18 @@ class OwnIdentity(msgspec.Struct):
     workspaces: list[str]
 
 
+class MemberChanged(EventPayload):
+    """The event about a member who `isLimited` is in the log of each of their workspaces."""
+
+    name: str
+    role: MemberRole
+    is_limited: bool
+
+
 EVENTS = (
-    EventType("member.added", "the operator added a member", MemberInfo),
-    EventType("member.rotated", "the operator replaced the token of a member", MemberInfo),
-    EventType("member.removed", "the operator removed a member", MemberInfo),
+    EventType("member.added", "the operator added a member", MemberChanged),
+    EventType("member.rotated", "the operator replaced the token of a member", MemberChanged),
+    EventType("member.removed", "the operator removed a member", MemberChanged),
 )
 
 
@@ -96,7 +104,9 @@ async def add(request: AddMember, context: Context, members: Members, workspaces
         raise InvalidParams(f"the name {request.name} is reserved; use the name of the person")
     if request.role == "operator" and request.workspaces:
         raise InvalidParams("an operator can add members, and so cannot be limited to workspaces; use the role member")
-    names = tuple({await workspaces.find(each, ", so nobody was added"): None for each in request.workspaces})
+    names = tuple(
+        {await workspaces.find(each, context.identity, ", so nobody was added"): None for each in request.workspaces}
+    )
     token = create_token(request.name)
     member = StoredMember(request.name, request.role, names, token.hash, token.for_agents().hash)
     unconfirmed = await members.change("add", member, _describe_change("member.added", member, context))
@@ -124,9 +134,12 @@ async def remove(request: MemberRequest, context: Context, members: Members) -> 
 async def list_members(request: EmptyRequest, context: Context, members: Members) -> MemberList:  # noqa: ARG001
     """List the members by name. A caller that is limited to workspaces gets those who share one of them."""
     await members.refresh()
-    found = (each for _, each in sorted(members.by_name.items()))
-    may_use = context.identity.may_use
-    return MemberList([_describe(each) for each in found if not each.workspaces or any(map(may_use, each.workspaces))])
+    found = []
+    for name, member in sorted(members.by_name.items()):
+        shared = list(filter(context.identity.may_use, member.workspaces))
+        if shared or not member.workspaces:
+            found.append(MemberInfo(name, member.role, shared))
+    return MemberList(found)
 
 
 @handler("member.get_own", changes=False, right="read")
@@ -144,8 +157,10 @@ def _describe(member: StoredMember) -> MemberInfo:
 
 
 def _describe_change(type_: str, member: StoredMember, context: Context) -> HaltEvent:
-    origin, payload = context.origin(), msgspec.json.encode(_describe(member)).decode()
-    return HaltEvent(token_hex(8), type_, member.name, payload, [context.workspace], origin.actor, origin.meta.decode())
+    """Return the event for each workspace of the member. It does not name them, because readers may not know all."""
+    origin, names = context.origin(), list(member.workspaces or [context.workspace])
+    payload = msgspec.json.encode(MemberChanged(member.name, member.role, bool(member.workspaces))).decode()
+    return HaltEvent(token_hex(8), type_, member.name, payload, names, origin.actor, origin.meta.decode())
 
 
 def _example(description: str, name: str, *, has_token: bool, is_new: bool = False) -> Example:

@@ -54,7 +54,7 @@ async def list_(
     request: model.ListSessions, context: Context, store: SessionStore, workspaces: Workspaces
 ) -> model.SessionList:
     """List agent sessions with their activity and task, including those that ended in the last ten minutes."""
-    names = await workspaces.select(context.workspace, all_workspaces=request.all_workspaces)
+    names = await workspaces.select(context.identity, context.workspace, all_workspaces=request.all_workspaces)
     replies = await asyncio.gather(*(store.read_latest(name, request.limit) for name in names))
     found = [
         describe_session(workspace, now_ms, row)
@@ -80,12 +80,14 @@ async def get(request: model.GetSession, context: Context, store: SessionStore) 
 
 
 @handler("session.list_denied", right="read", consistency=Consistency.LINEARIZABLE, changes=False)
-async def list_denied(request: model.ListDenied, store: SessionStore, workspaces: Workspaces) -> model.DeniedCalls:
+async def list_denied(
+    request: model.ListDenied, context: Context, store: SessionStore, workspaces: Workspaces
+) -> model.DeniedCalls:
     """List denied calls of the last seven days, newest first, from the ten workspaces that changed last.
 
     Of each workspace, the 20 sessions that were active last are included.
     """
-    names = await workspaces.recently_changed(DENIED_WORKSPACES_MAX)
+    names = await workspaces.recently_changed(context.identity, DENIED_WORKSPACES_MAX)
     replies = await asyncio.gather(*(store.read_denied(name, request.limit) for name in names))
     found: list[model.DeniedCall] = []
     for name, (now_ms, *fields) in zip(names, replies, strict=True):

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from claudebench.core.rpc.registry import BoundCommand, HandlerRegistry
     from claudebench.core.store.connection import Connection
     from claudebench.core.store.script import LuaScript
+    from claudebench.identity import Identity
     from claudebench.settings import Settings
 
 log = structlog.get_logger("claudebench")
@@ -157,7 +158,7 @@ class MetricsCollector:
     is_aof_ok: bool = True
     eviction_problem: str = ""
     health_checks: dict[str, Callable[[], str]] = field(default_factory=dict)
-    backlog_problem: Callable[[], str] = str
+    backlog_problem: Callable[[Identity], str] = lambda _: ""
     workspaces_with_too_many_keys: set[str] = field(default_factory=set)  # idempotency keys
     _command_infos: list[model.CommandInfo] = field(default_factory=list)
 

@@ -14,6 +14,8 @@ from claudebench.identity import Right
 
 After = Annotated[Position, Meta(description="Start after this log position; default: at the oldest event")]
 HealthStatus = Literal["healthy", "degraded", "unhealthy"]
+FOR_OPERATOR = "There is a problem. The operator of the server can read its details."
+"""What members read instead of a text that can name paths of the server's machine, or other workspaces."""
 
 
 class Health(msgspec.Struct, omit_defaults=True):

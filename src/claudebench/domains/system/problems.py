@@ -172,7 +172,7 @@ async def list_(
     request: ListProblems, context: Context, problems: ProblemStore, workspaces: Workspaces, health: MetricsCollector
 ) -> Problems:
     """List what a person decides about: lost work, failed tasks, open circuits, dead letters, pauses, questions."""
-    names = await workspaces.select(context.workspace, all_workspaces=request.all_workspaces)
+    names = await workspaces.select(context.identity, context.workspace, all_workspaces=request.all_workspaces)
     found = await asyncio.gather(*(problems.list(name, context.given_ms, request.limit) for name in names))
     return Problems(
         sorted(chain.from_iterable(each.tasks for each in found), key=lambda task: task.age_ms),
@@ -180,7 +180,7 @@ async def list_(
         list(chain.from_iterable(each.deliveries for each in found)),
         list(chain.from_iterable(each.pauses for each in found)),
         list(chain.from_iterable(each.asking for each in found)),
-        health.health_checks["loss"](),
+        "" if context.identity.workspaces else health.health_checks["loss"](),
         sorted(chain.from_iterable(each.destroyed for each in found), key=lambda each: each.age_ms),
     )
 

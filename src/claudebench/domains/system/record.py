@@ -6,6 +6,7 @@ from typing import Annotated
 
 import msgspec
 from msgspec import Meta
+from msgspec.structs import replace
 
 from claudebench.core.patterns.label import Consistency
 from claudebench.core.record.batch import read_all_positions
@@ -17,7 +18,7 @@ from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context
 from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.core.store.workspaces import Workspaces
-from claudebench.domains.system.model import WorkspaceNames
+from claudebench.domains.system.model import FOR_OPERATOR, WorkspaceNames
 from claudebench.errors import InvalidParams
 
 
@@ -35,7 +36,8 @@ class RecordStepRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True
 @handler("record.status", right="read", consistency=Consistency.DERIVED, changes=False)
 async def status(request: EmptyRequest, context: Context, record: RecordQueries) -> RecordStatus:  # noqa: ARG001 - no parameters
     """Return how far the SQL record is behind the event log, which server writes it, and its last error."""
-    return await record.status(context.workspace)
+    found = await record.status(context.workspace)
+    return replace(found, database="", error=found.error and FOR_OPERATOR) if context.identity.is_guest else found
 
 
 @handler("record.verify", consistency=Consistency.DERIVED, changes=False, right="operator", policy=LONG)
@@ -60,7 +62,7 @@ async def list_workspaces(
     """Return every workspace that the store or the SQL record has, those that changed last at the end."""
     recorded = await record.read(context.workspace, read_all_positions)
     await workspaces.refresh()
-    recent = await workspaces.recently_changed()
+    recent = await workspaces.recently_changed(context.identity)
     return WorkspaceNames([*sorted({*recorded, *workspaces.known()} - {*recent}), *reversed(recent)])
 
 

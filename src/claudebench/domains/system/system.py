@@ -30,6 +30,7 @@ STORE_DOWN = "The store takes no changes: {}. Run `claudebench doctor` on the ma
 @handler("system.health", right="read", consistency=Consistency.DERIVED, changes=False, policy=UNLIMITED)
 async def health(
     request: EmptyRequest,  # noqa: ARG001 - no parameters
+    context: Context,
     collector: MetricsCollector,
     pause: DeliveryPause,
 ) -> model.Health:
@@ -37,7 +38,8 @@ async def health(
     by_shard = await asyncio.gather(*(each.problem() for each in collector.connection.primaries))
     store_problem = "; ".join(filter(None, by_shard))
     problems = {"redis": store_problem and STORE_DOWN.format(store_problem), **collector.problems()}
-    reasons = {name: problem for name, problem in problems.items() if problem}
+    who = context.identity
+    reasons = {name: model.FOR_OPERATOR if who.is_guest else problem for name, problem in problems.items() if problem}
     status: model.HealthStatus = "unhealthy" if all(by_shard) else "degraded" if reasons else "healthy"
     services = {name: not problem for name, problem in problems.items()}
     return model.Health(
@@ -47,7 +49,7 @@ async def health(
         collector.durability,
         collector.version,
         paused=pause.state.reason,
-        backlog=collector.backlog_problem(),
+        backlog=collector.backlog_problem(who),
     )
 
 
@@ -61,16 +63,17 @@ async def get_state(request: EmptyRequest, context: Context, log: EventLog) -> m
 
 
 @handler("workspace.get", right="read", consistency=Consistency.DERIVED, changes=False, policy=UNLIMITED)
-async def get_workspace(request: model.GetWorkspace, workspaces: Workspaces) -> model.FoundWorkspace:
+async def get_workspace(request: model.GetWorkspace, context: Context, workspaces: Workspaces) -> model.FoundWorkspace:
     """Return the full name of a workspace, if it exists."""
-    name = await workspaces.find(request.name)
-    return model.FoundWorkspace(name, [each for each in workspaces.known() if without_hash(each) == name != each])
+    name = await workspaces.find(request.name, context.identity)
+    names = workspaces.visible_to(context.identity)
+    return model.FoundWorkspace(name, [each for each in names if without_hash(each) == name != each])
 
 
 @handler("workspace.list", right="read", consistency=Consistency.DERIVED, changes=False, policy=COSTLY)
-async def list_workspaces(request: EmptyRequest, workspaces: Workspaces) -> model.WorkspaceNames:  # noqa: ARG001
+async def list_workspaces(request: EmptyRequest, context: Context, workspaces: Workspaces) -> model.WorkspaceNames:  # noqa: ARG001
     """Return the 50 workspaces that were changed last."""
-    return model.WorkspaceNames(await workspaces.recently_changed(WORKSPACES_SHOWN))
+    return model.WorkspaceNames(await workspaces.recently_changed(context.identity, WORKSPACES_SHOWN))
 
 
 @handler(

@@ -29,6 +29,7 @@ from claudebench.domains.traces.summary import (
 )
 from claudebench.domains.traces.time_axis import merge_periods
 from claudebench.errors import InvalidParams, NotFound, Unauthorized
+from claudebench.identity import OWN_AGENT
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterable, Sequence
@@ -244,7 +245,7 @@ class TraceReader:
         return TraceTree(ids[0], spans, events, replies.missing, dropped)
 
     async def _find_events(self, id_prefix: str, periods_us: list[Period], workspaces: list[str]) -> list[TraceEvent]:
-        names = workspaces or await self.workspaces.recently_changed()
+        names = workspaces or await self.workspaces.recently_changed(OWN_AGENT)
         reads = _share_reads(names)
         found = await asyncio.gather(
             *(find_trace_events(self.log, name, id_prefix, periods_us, reads) for name in names)
@@ -272,7 +273,7 @@ class TraceReader:
 
     async def _find_events_about(self, about: str, workspaces: list[str]) -> dict[str, list[TraceEvent]]:
         """Return the events about something by the id of their trace, the newest first."""
-        names = workspaces or await self.workspaces.recently_changed()
+        names = workspaces or await self.workspaces.recently_changed(OWN_AGENT)
         reads = _share_reads(names)
         found = await asyncio.gather(*(find_events_about(self.log, name, about, reads) for name in names))
         by_trace: dict[str, list[TraceEvent]] = {}
@@ -332,12 +333,12 @@ async def list_(request: model.ListTraces, context: Context, reader: TraceReader
 
 
 def _select_workspaces(context: Context, *, all_workspaces: bool) -> list[str]:
-    """Return the workspace of the caller, or an empty list for all. The pages of the dashboard may always read all."""
+    """Return the workspace of the caller, or all that it may use: an empty list if it is not limited."""
     if not all_workspaces:
         return [context.workspace]
-    if context.caller.transport and not context.is_operator:
+    if context.caller.transport and not context.is_operator:  # the pages of the dashboard have no transport
         raise Unauthorized("traces of all workspaces need the operator token; --workspace NAME selects one")
-    return []
+    return list(context.identity.workspaces)
 
 
 COMMANDS = (get, list_)

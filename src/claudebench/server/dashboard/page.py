@@ -112,7 +112,7 @@ class PageRequest:
 
     async def all_workspaces(self) -> list[str]:
         """Return the 50 workspaces that changed last, also if the page covers only one."""
-        return await self.app.services[Workspaces].recently_changed()
+        return await self.app.services[Workspaces].recently_changed(self.identity)
 
 
 async def read_record(page: PageRequest, command: str, workspace: str, **params: Any) -> Any:

@@ -61,7 +61,7 @@ async def render(content: PageContent, page: PageRequest) -> HttpResponse:
     except ClaudeBenchError:
         if content.needs_store:
             raise
-    _short_names.set(names := shorten_workspaces(page.app.services[Workspaces].known()))
+    _short_names.set(names := shorten_workspaces(page.app.services[Workspaces].visible_to(page.identity)))
     template = _environment().get_template(content.template)
     body = template.render(
         content.values,

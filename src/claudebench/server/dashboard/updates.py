@@ -1,8 +1,8 @@
 """`GET /updates`: a stream that reports changes, so that open pages request their content again.
 
 Each line is a JSON object, an `Update`, and there is one at least every second. The stream carries no content: after an
-interruption the page is requested again and is complete. One task reads the store for all streams of a server, and only
-while there is one.
+interruption the page is requested again and is complete. One task reads the store for all streams of an identity, and
+only while there is one.
 """
 
 from __future__ import annotations
@@ -18,7 +18,6 @@ import msgspec
 from claudebench.core.log.stream import EventLog
 from claudebench.core.store.workspaces import Workspaces
 from claudebench.errors import ClaudeBenchError
-from claudebench.identity import OWN_AGENT
 from claudebench.server.dashboard.attention import AttentionItem, read_attention
 from claudebench.server.dashboard.page import PageRequest
 from claudebench.server.transports.http import encode_json
@@ -26,6 +25,7 @@ from claudebench.server.transports.sse import encode_chunk
 from claudebench.server.transports.streams import ResponseStream
 
 if TYPE_CHECKING:
+    from claudebench.identity import Identity
     from claudebench.server.app import App
     from claudebench.server.transports.connections import ConnectionKind, StreamConnections
     from claudebench.server.transports.http import HttpRequest
@@ -59,10 +59,10 @@ class Update(msgspec.Struct, omit_defaults=True):
 
 
 class UpdateFeed:
-    """Sends the same updates to all open streams of a server."""
+    """Sends the same updates to all open streams of one identity."""
 
-    def __init__(self, app: App) -> None:
-        self._app = app
+    def __init__(self, app: App, reader: Identity) -> None:
+        self._app, self._reader = app, reader
         self._streams: set[UpdateStream] = set()
         self._watcher: asyncio.Task[None] | None = None
         self._state: dict[str, Any] = {}
@@ -119,13 +119,13 @@ class UpdateFeed:
     async def _watch_attention(self) -> None:
         while True:
             with suppress(ClaudeBenchError):  # the other task reports it
-                attention = await read_attention(PageRequest(self._app, "", OWN_AGENT, "/"))
+                attention = await read_attention(PageRequest(self._app, "", self._reader, "/"))
                 items = [AttentionItem(each.workspace, each.id, each.text[:TEXT_MAX]) for each in attention.items]
                 self._send_changed("attention", items)
             await asyncio.sleep(ATTENTION_EVERY_S)
 
     async def _read_written(self) -> dict[str, int]:
-        names = await self._app.services[Workspaces].recently_changed()
+        names = await self._app.services[Workspaces].recently_changed(self._reader)
         log = self._app.services[EventLog]
         positions = await asyncio.gather(*(log.position(name) for name in names))
         return {name: written for name, (_, written) in zip(names, positions, strict=True)}

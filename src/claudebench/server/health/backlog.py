@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from claudebench.domains.tasks.model import TaskBacklog
     from claudebench.domains.tasks.stalled_queues import StalledQueues
     from claudebench.domains.tasks.store import TaskQueue, TaskStore
+    from claudebench.identity import Identity
 
 UNSERVED_MAX_MS = 300_000  # a task without a suitable instance for longer needs a person
 AGES_EVERY_S = 10.0  # tasks and events in an idle workspace become older without a change
@@ -138,11 +139,10 @@ class BacklogMonitor:
         numbers = ((name, measure(backlog)) for name, backlog in self.measured.items())
         return nlargest(WORKSPACES_SHOWN, (each for each in numbers if each[1]), key=itemgetter(1))
 
-    def problem(self) -> str:
+    def problem(self, who: Identity) -> str:
         """Return the workspace whose tasks have waited longest without a suitable instance, and what to do; or ''."""
-        waiting = [
-            (each.waiting_ms, name, each) for name, backlog in self.measured.items() for each in backlog.tasks.unserved
-        ]
+        visible = filter(who.may_use, self.measured)
+        waiting = [(each.waiting_ms, name, each) for name in visible for each in self.measured[name].tasks.unserved]
         waiting_ms, workspace, queue = max(waiting, default=(0, "", None), key=lambda each: each[0])
         if queue is None or waiting_ms < UNSERVED_MAX_MS:
             return ""

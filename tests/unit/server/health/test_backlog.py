@@ -10,6 +10,7 @@ from claudebench.core.store.idle import IdleState
 from claudebench.domains.sessions.store import SessionCounts
 from claudebench.domains.tasks.model import TaskBacklog, UnservedTasks
 from claudebench.domains.tasks.store import TaskQueue
+from claudebench.identity import OWN_AGENT
 from claudebench.server.health.backlog import (
     OTHER_QUEUES,
     QUEUES_SHOWN,
@@ -91,11 +92,11 @@ async def test_numbers_are_complete_when_all_workspaces_were_read(monkeypatch: p
 
 def test_health_reports_tasks_that_waited_too_long_for_an_instance() -> None:
     """Tasks that no live instance can take are a problem after five minutes, and the longest wait is reported."""
-    assert monitor(new=backlog(UNSERVED_MAX_MS - 1)).problem() == ""
+    assert monitor(new=backlog(UNSERVED_MAX_MS - 1)).problem(OWN_AGENT) == ""
 
     found = monitor(new=backlog(UNSERVED_MAX_MS - 1), old=backlog(2 * UNSERVED_MAX_MS), other=backlog(UNSERVED_MAX_MS))
-    assert "2 tasks in workspace old have waited for 10 min" in found.problem()
-    assert "roles gpu" in found.problem()
+    assert "2 tasks in workspace old have waited for 10 min" in found.problem(OWN_AGENT)
+    assert "roles gpu" in found.problem(OWN_AGENT)
     assert found.largest(lambda each: each.tasks.waiting_ms)[0] == ("old", 2 * UNSERVED_MAX_MS)
 
 

@@ -60,7 +60,10 @@ class AgentGroup(NamedTuple):
 async def read_agents(page: PageRequest) -> PageContent:
     """Return the page `/agents`, or that of one agent: `/agents/WORKSPACE/INSTANCE`."""
     _, _, workspace, instance = f"{page.path}//".split("/")[:4]
-    workspace, text = page.app.resolve_workspace(workspace) if workspace else "", page.query.get("q", "").strip()
+    workspace, text = (
+        page.app.resolve_workspace(workspace, page.identity) if workspace else "",
+        page.query.get("q", "").strip(),
+    )
     (rows, _), workers, halts, leases = await asyncio.gather(
         read_agents_and_questions(page), read_workers(page), page.read("agent.list_halts"), page.read_all("lease.list")
     )

@@ -13,7 +13,7 @@ from claudebench.errors import ClaudeBenchError
 from claudebench.server.dashboard.formats import begin_sentence
 from claudebench.server.dashboard.page import PageContent
 from claudebench.server.health.derived_views import measure_views
-from claudebench.server.health.installation import InstallationChecks
+from claudebench.server.health.installation import InstallationChecks, InstallationReport
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -49,7 +49,7 @@ async def read_health(page: PageRequest) -> PageContent:
     """Return the page `/health`. With `?check` it makes the checks again; its updates use the last report."""
     health, report, lags, servers = await asyncio.gather(
         page.read("system.health"),
-        page.app.services[InstallationChecks].check(0 if "check" in page.query else MAX_AGE_MS),
+        _check_installation(page),
         _read_lags(page),
         _read_servers(page),
     )
@@ -74,6 +74,12 @@ async def read_health(page: PageRequest) -> PageContent:
         "checked_ms": report.checked_ms and page.now_ms - (int(time() * 1000) - report.checked_ms),  # by the same clock
     }
     return PageContent("health.html", "Health", values, needs_store=False)
+
+
+async def _check_installation(page: PageRequest) -> InstallationReport:
+    if page.identity.is_guest:
+        return InstallationReport([])
+    return await page.app.services[InstallationChecks].check(0 if "check" in page.query else MAX_AGE_MS)
 
 
 def _is_shown(check: InstallationCheck) -> bool:

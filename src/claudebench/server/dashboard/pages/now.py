@@ -47,7 +47,8 @@ async def read_now(page: PageRequest) -> PageContent:
         sum(each.pending for each in backlogs.values()), max((each.waiting_ms for each in backlogs.values()), default=0)
     )
     is_new = not (
-        any(each.in_progress or each.completed or each.failed or each.cancelled for each in backlogs.values())
+        page.identity.is_guest  # the first steps are those of the owner, and describe the machine
+        or any(each.in_progress or each.completed or each.failed or each.cancelled for each in backlogs.values())
         or await _had_agents(page)
     )
     values = {

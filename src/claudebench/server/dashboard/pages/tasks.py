@@ -139,7 +139,7 @@ async def read_tasks(page: PageRequest) -> PageContent:
         "totals": {status: sum(each[status] for each in counts.values()) for status in STATUSES},
         "groups": groups,
         "workspaces": await page.workspaces(),
-        "default_workspace": page.app.settings.workspace,
+        "default_workspace": page.app.resolve_workspace("", page.identity),
         "next_rows": min(limit + ROWS_MIN, ROWS_MAX),
         "url": partial(_url, page),
         "states": STATES,
