@@ -31,6 +31,7 @@ TASK_COMMANDS = frozenset({
 """What the token of a task can run, for that task only. The worker ends the task, after it has checked the work."""
 OWNER = "owner"
 """What people read and type for the person without a member name."""
+EVERYBODY = "all"
 
 
 class Identity(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):

@@ -161,10 +161,10 @@ class RealLedger:
 
     def _update(self, origin: Origin, n: int, worker: str, epoch: int | None, *, operator: bool, **updates: Any) -> Any:
         params = msgspec.json.decode(json.dumps(updates), type=task_model.TaskUpdates)
-        return self.tasks.update(origin, n, params, fence(worker, epoch), operator=operator)
+        return self.tasks.update(origin, n, params, fence(worker, epoch), is_person=operator)
 
     def _retry(self, origin: Origin, n: int, *, operator: bool) -> Any:
-        return self.tasks.retry(origin, n, operator=operator)
+        return self.tasks.retry(origin, n, is_person=operator)
 
     def _cancel(self, origin: Origin, n: int) -> Any:
         return self.tasks.cancel(origin, n, "cancelled")

@@ -176,13 +176,13 @@ class Ledger:
     ) -> task_model.Task:
         """Change fields of a task, or its status."""
         params = msgspec.json.decode(json.dumps(updates), type=task_model.TaskUpdates)
-        change = await self.tasks.update(self.origin(worker), n, params, (worker, str(epoch)), operator=operator)
+        change = await self.tasks.update(self.origin(worker), n, params, (worker, str(epoch)), is_person=operator)
         task: task_model.Task = change.result
         return task
 
     async def retry(self, n: int, *, operator: bool = True) -> task_model.Task:
         """Retry a finished task."""
-        task: task_model.Task = (await self.tasks.retry(self.origin(), n, operator=operator)).result
+        task: task_model.Task = (await self.tasks.retry(self.origin(), n, is_person=operator)).result
         return task
 
     async def list(self, **params: Any) -> task_model.TaskPage:

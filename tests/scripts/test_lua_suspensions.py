@@ -47,4 +47,4 @@ async def test_a_split_task_can_be_deleted_or_retried(ledger: Ledger) -> None:
         await ledger.complete(int(parts[0].id[2:]), "w")
 
     assert (await ledger.tasks.get(ledger.workspace, retried)).is_split
-    assert not (await ledger.tasks.retry(ledger.origin(), retried, operator=False)).result.is_split
+    assert not (await ledger.tasks.retry(ledger.origin(), retried, is_person=False)).result.is_split

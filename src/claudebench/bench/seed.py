@@ -48,7 +48,7 @@ def task_create_command(workspace: str, n: int = 0, priority: int = 50, role: st
 
 def task_status_command(workspace: str, n: int, status: str, instance: str = "") -> StoreCommand:
     """Return the command that changes the status of a task. A task in progress belongs to `instance`."""
-    changes = TaskChanges('"changed":[],"patch":{}', is_operator=False, status=status)
+    changes = TaskChanges('"changed":[],"patch":{}', is_person=False, status=status)
     return script_command(UPDATE, workspace, n, instance, "", _pack(changes))
 
 

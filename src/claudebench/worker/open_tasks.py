@@ -6,6 +6,8 @@ from datetime import datetime
 from time import time
 from typing import TYPE_CHECKING, Any
 
+from claudebench.identity import EVERYBODY, OWNER, member_of
+
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
@@ -28,8 +30,18 @@ async def read_open_tasks(client: AsyncClient) -> list[dict[str, Any]]:
 
 
 def can_do(registration: Mapping[str, Any], task: Mapping[str, Any]) -> bool:
-    """Return whether an instance has the type and the roles of a task."""
-    return task.get("type") in registration.get("types", [None]) and {*task["requires"]} <= {*registration["roles"]}
+    """Return whether an instance has the type and the roles of a task, and takes the tasks of its person."""
+    has_needs = task.get("type") in registration.get("types", [None]) and {*task["requires"]} <= {
+        *registration["roles"]
+    }
+    persons = {member_of(registration["instanceId"]) or OWNER, *registration.get("fromMembers", ())}
+    return has_needs and bool(persons & {task.get("member", OWNER), EVERYBODY})
+
+
+async def find_other_persons(client: AsyncClient, registration: Mapping[str, Any]) -> set[str]:
+    """Return the persons with ready tasks that no instance takes, and that this one could do with `--from`."""
+    queues, for_all = (await client.call("task.backlog"))["unserved"], {**registration, "fromMembers": [EVERYBODY]}
+    return {each.get("member", OWNER) for each in queues if can_do(for_all, each) and not can_do(registration, each)}
 
 
 async def expects_task(client: AsyncClient, registration: Mapping[str, Any]) -> bool:

@@ -37,7 +37,7 @@ from claudebench.errors import (
 from claudebench.retry import ExponentialBackoff
 from claudebench.worker.heartbeat_thread import HeartbeatThread
 from claudebench.worker.job import Job
-from claudebench.worker.open_tasks import can_do, expects_task, read_open_tasks
+from claudebench.worker.open_tasks import can_do, expects_task, find_other_persons, read_open_tasks
 from claudebench.worker.outcome import OutcomeLog, failed, find_outcome, log
 
 if TYPE_CHECKING:
@@ -96,6 +96,7 @@ class TaskLoop:
         concurrency: int = 1,
         roles: Sequence[str] = (),
         types: Sequence[str] = (),
+        from_members: Sequence[str] = (),
     ) -> None:
         """Create a loop that runs up to `concurrency` (1 to 1000) jobs at once.
 
@@ -115,7 +116,10 @@ class TaskLoop:
             "bootId": secrets.token_hex(16),
             **self._instance,
             **({"types": list(types)} if types else {}),
+            **({"fromMembers": list(from_members)} if from_members else {}),
         }
+        self._is_shared = False  # the server has members
+        self._reported_persons: set[str] = set()
         self._heartbeat_thread = HeartbeatThread(client, instance_id)
         self._jobs: dict[str, RunningJob] = {}
         self._next_attempts: dict[str, dict[str, Any]] = {}  # claimed while the former attempt had not ended here
@@ -191,6 +195,8 @@ class TaskLoop:
         background = [asyncio.create_task(each) for each in (self._send_heartbeats(), self._send_progress())]
         self._heartbeat_thread.start()
         try:
+            if self._is_shared:
+                await self._report_other_persons()
             while self._jobs or self._outcomes or not (self.is_stopping or (until_empty and await self._is_empty())):
                 await self._exchange(WAIT_UNTIL_EMPTY_MS if until_empty else WAIT_MS)
         finally:
@@ -247,11 +253,19 @@ class TaskLoop:
     async def _register(self) -> None:
         while not self.is_stopping:
             try:
-                await self._client.call("system.register", **self._registration)
+                reply = await self._client.call("system.register", **self._registration)
             except (RateLimited, TimedOut, Unavailable) as error:
                 await self._pause(error)
             else:
+                self._is_shared = "instanceId" in reply
+                self._registration["instanceId"] = reply.get("instanceId", self.instance_id)  # as tasks name it
                 return
+
+    async def _report_other_persons(self) -> None:
+        with suppress(ClaudeBenchError):
+            for person in sorted(await find_other_persons(self._client, self._registration) - self._reported_persons):
+                log.warning("tasks of %s wait for their own worker; to run them here, pass --from %s", person, person)
+                self._reported_persons.add(person)
 
     async def _pause(self, error: ClaudeBenchError) -> None:
         if str(error) != self._problem:  # an outage or a halt can last for hours
@@ -305,6 +319,8 @@ class TaskLoop:
         try:
             reply = await self._client.call("task.claim", idempotency_key="", waitMs=wait_ms, **self._claim(free))
             self._accept(reply, free, is_last=is_last)
+            if self._is_shared and self._is_drained:
+                await self._report_other_persons()
         except ClaudeBenchError as error:
             await self._handle(error)
 

@@ -44,6 +44,7 @@ class Worker:
         name: str = "worker",
         *,
         roles: Sequence[str] = (),
+        from_members: Sequence[str] = (),
         concurrency: int = 1,
         url: str = "",
         workspace: str | None = None,
@@ -54,6 +55,7 @@ class Worker:
         Args:
             name: the beginning of the instance id of each process.
             roles: the roles that tasks can require.
+            from_members: other persons whose tasks it runs, like `--from`: members, `owner`, or `all`.
             concurrency: how many tasks a process runs at once, 1 to 1000.
             url: the server. Default: as for `AsyncClient`.
             workspace: the workspace of its tasks. Default: as for `AsyncClient`.
@@ -67,7 +69,7 @@ class Worker:
         if not 1 <= concurrency <= 1000:  # noqa: PLR2004 - the capacity of an instance
             raise ValueError(f"concurrency is {concurrency}; use 1 to 1000")
         self.name = name
-        self.roles = tuple(roles)
+        self.roles, self.from_members = tuple(roles), tuple(from_members)
         self.concurrency = concurrency
         self._connection: dict[str, Any] = {"url": url, "workspace": workspace, "token_file": token_file}
         self._functions: dict[str, TaskFunction] = {}
@@ -153,6 +155,7 @@ class Worker:
                 self._execute,
                 concurrency=self.concurrency,
                 roles=self.roles,
+                from_members=self.from_members,
                 types=sorted(self._functions),
             )
             types = ", ".join(sorted(self._functions))

@@ -14,6 +14,7 @@ from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.options import example, with_client, with_creating_client
 from claudebench.cli.parsing.request_options import Pagination, RequestCommand, add_commands
 from claudebench.errors import count_noun
+from claudebench.identity import OWNER
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -97,8 +98,8 @@ def import_list(client: TerminalClient, file: IO[str], as_json: bool) -> None:
 
 
 def print_tasks(answer: dict[str, Any]) -> None:
-    first = [name for name in ("workspace",) if any(name in task for task in answer["tasks"])]  # set by --all
-    rows = ((*(task[name] for name in first), *_task_row(task)) for task in answer["tasks"])
+    first = [name for name in ("workspace", "member") if any(name in task for task in answer["tasks"])]
+    rows = ((*(task.get(name, OWNER) for name in first), *_task_row(task)) for task in answer["tasks"])
     output.print_table((*first, "id", "status", "priority", "assigned to", "attempts", "text"), rows)
     if answer.get("hasMore"):
         least = "" if answer["totalCountExact"] else "at least "
@@ -349,7 +350,7 @@ add_commands(
         name="unassign",
         command="task.unassign",
         request_type=f"{MODEL}:TaskUnassignRequest",
-        help="Take a task from its instance. With the operator token, the instance cannot claim it for 30 seconds.",
+        help="Take a task from its instance. If a person does this, the instance cannot claim it for 30 seconds.",
         example="claudebench task unassign t-1",
         arguments=("id",),
     ),
@@ -357,7 +358,7 @@ add_commands(
         name="retry",
         command="task.retry",
         request_type=f"{MODEL}:TaskRetryRequest",
-        help="Return a finished task to the queue. A dead letter needs the operator token.",
+        help="Return a finished task to the queue. A dead letter needs the token of a person.",
         example="claudebench task retry t-1 --token-file ~/.local/share/claudebench/token",
         arguments=("id",),
     ),

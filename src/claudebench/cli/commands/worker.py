@@ -144,6 +144,12 @@ class WorkerOptions(NamedTuple):
     setup: str | None = None
     check: str | None = None
     remote: str | None = None
+    from_: str = ""
+
+
+from_option = click.option(
+    "--from", "from_", metavar="A,B", default="", help="Also run the tasks of these members, of `owner`, or of `all`."
+)
 
 
 @click.command(context_settings={"allow_interspersed_args": False}, epilog=example("claudebench work --agents 3"))
@@ -162,6 +168,7 @@ class WorkerOptions(NamedTuple):
 @click.option(
     "--until-empty", is_flag=True, help="Exit when nothing can run any more; with 1 unless everything has landed."
 )
+@from_option
 @server_options
 @json_option
 def work(
@@ -216,6 +223,7 @@ def work(
 @click.option(
     "--until-empty", is_flag=True, help="Exit when no task is left for this worker; with 1 if a program failed."
 )
+@from_option
 @server_options
 @json_option
 def worker(command: tuple[str, ...], url: str, workspace: str | None, token_file: Path | None, **options: Any) -> int:
@@ -322,6 +330,7 @@ async def _run(
             concurrency=most,
             roles=list(filter(None, options.roles.split(","))),
             types=list(filter(None, options.types.split(","))),
+            from_members=list(filter(None, options.from_.split(","))),
         )
         loop.is_patient = options.worktree
         if sys.stdout.isatty() and not options.json and not options.until_empty:

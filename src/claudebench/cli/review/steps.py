@@ -16,7 +16,7 @@ from claudebench.cli.caller import person_name
 from claudebench.cli.output import streams
 from claudebench.cli.output.errors import CONFLICT
 from claudebench.cli.review.display import indent_end
-from claudebench.errors import ClaudeBenchError, Conflict, NotFound, SettingsError
+from claudebench.errors import ClaudeBenchError, Conflict, NotFound, SettingsError, Unauthorized
 from claudebench.machine import project
 from claudebench.worker.landing.branch import LandingBranch
 from claudebench.worker.landing.changes import DIFF
@@ -101,12 +101,13 @@ async def _compare(client: TerminalClient, branch: LandingBranch, items: dict[tu
     for key in others:
         items[key].group = "" if key in merged else "missing"
         if key in merged:
-            with suppress(NotFound):
+            with suppress(NotFound, Unauthorized):  # the task of a colleague is marked by their own review
                 client.call("task.update", id=key[0], updates={"metadata": {"merged": items[key].commit}})
     for key, landed in pending.items():
         item = items.setdefault(key, ReviewItem(*key, landed.subject, ""))
         if item.commit and not item.group:  # the person has taken it out of the target again
-            client.call("task.update", id=item.id, updates={"metadata": {"merged": ""}})
+            with suppress(Unauthorized):
+                client.call("task.update", id=item.id, updates={"metadata": {"merged": ""}})
         item.change = item.change if item.commit == landed.commit else None
         item.group, item.commit, item.detail = "landed", landed.commit, ""
 
@@ -152,6 +153,8 @@ async def reject(client: TerminalClient, id_: str, reason: str) -> dict[str, Any
     has_landed = task["createdAt"] in pending  # it can have been cancelled, or have timed out, just after that
     if task.get("status", "completed") not in {"completed", *(("cancelled", "failed") if has_landed else ())}:
         raise Conflict(f"{id_} is {task['status'].replace('_', ' ')}; only a completed task can be rejected")
+    if "status" in task:  # this changes nothing, but is refused for the task of a colleague, as the retry would be
+        client.call("task.update", id=id_, updates={})
     dependents = _find_dependents(client, id_) if "status" in task else []
     with output.progress(f"reverting {id_} and checking the result"):
         landing = await branch.revert(task, reason)

@@ -877,14 +877,16 @@ class AsyncSystemCommands(AsyncCommandGroup):
 
     async def register(
         self, instance_id: str, roles: Sequence[str], *, types: Sequence[str] | None = None,
-        capacity: int | None = None, dead_after_ms: int | None = None, boot_id: str | None = None,
-        capabilities: Any = None, metadata: Mapping[str, Any] | None = None, **options: Unpack[CallOptions],
+        from_members: Sequence[str] | None = None, capacity: int | None = None, dead_after_ms: int | None = None,
+        boot_id: str | None = None, capabilities: Any = None, metadata: Mapping[str, Any] | None = None,
+        **options: Unpack[CallOptions],
     ) -> RegisterResult:
         """Register an instance and return the tasks that it holds. A new `boot_id` releases those of its last process.
         """
         return await self._run(
             "system.register", RegisterResult, options, instanceId=instance_id, roles=roles, types=types,
-            capacity=capacity, deadAfterMs=dead_after_ms, bootId=boot_id, capabilities=capabilities, metadata=metadata,
+            fromMembers=from_members, capacity=capacity, deadAfterMs=dead_after_ms, bootId=boot_id,
+            capabilities=capabilities, metadata=metadata,
         )
 
 
@@ -1059,7 +1061,7 @@ class AsyncTaskCommands(AsyncCommandGroup):
         )
 
     async def retry(self, id: str, *, epoch: int | None = None, **options: Unpack[CallOptions]) -> Task:
-        """Reset a finished task to pending, and its attempts to 0. A dead letter needs the operator token."""
+        """Reset a finished task to pending, and its attempts to 0. A dead letter needs the token of a person."""
         return await self._run("task.retry", Task, options, id=id, epoch=epoch)
 
     async def split(
@@ -1070,7 +1072,7 @@ class AsyncTaskCommands(AsyncCommandGroup):
         return await self._run("task.split", Task, options, id=id, parts=parts, instanceId=instance_id, epoch=epoch)
 
     async def unassign(self, id: str, *, instance_id: str | None = None, **options: Unpack[CallOptions]) -> Task:
-        """Take a task from its holder. If the operator does this, the holder cannot claim it again for 30 seconds."""
+        """Take a task from its holder. If a person does this, the holder cannot claim it again for 30 seconds."""
         return await self._run("task.unassign", Task, options, id=id, instanceId=instance_id)
 
     async def update(

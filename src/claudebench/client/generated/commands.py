@@ -857,14 +857,16 @@ class SystemCommands(CommandGroup):
 
     def register(
         self, instance_id: str, roles: Sequence[str], *, types: Sequence[str] | None = None,
-        capacity: int | None = None, dead_after_ms: int | None = None, boot_id: str | None = None,
-        capabilities: Any = None, metadata: Mapping[str, Any] | None = None, **options: Unpack[CallOptions],
+        from_members: Sequence[str] | None = None, capacity: int | None = None, dead_after_ms: int | None = None,
+        boot_id: str | None = None, capabilities: Any = None, metadata: Mapping[str, Any] | None = None,
+        **options: Unpack[CallOptions],
     ) -> RegisterResult:
         """Register an instance and return the tasks that it holds. A new `boot_id` releases those of its last process.
         """
         return self._run(
             "system.register", RegisterResult, options, instanceId=instance_id, roles=roles, types=types,
-            capacity=capacity, deadAfterMs=dead_after_ms, bootId=boot_id, capabilities=capabilities, metadata=metadata,
+            fromMembers=from_members, capacity=capacity, deadAfterMs=dead_after_ms, bootId=boot_id,
+            capabilities=capabilities, metadata=metadata,
         )
 
 
@@ -1033,7 +1035,7 @@ class TaskCommands(CommandGroup):
         )
 
     def retry(self, id: str, *, epoch: int | None = None, **options: Unpack[CallOptions]) -> Task:
-        """Reset a finished task to pending, and its attempts to 0. A dead letter needs the operator token."""
+        """Reset a finished task to pending, and its attempts to 0. A dead letter needs the token of a person."""
         return self._run("task.retry", Task, options, id=id, epoch=epoch)
 
     def split(
@@ -1044,7 +1046,7 @@ class TaskCommands(CommandGroup):
         return self._run("task.split", Task, options, id=id, parts=parts, instanceId=instance_id, epoch=epoch)
 
     def unassign(self, id: str, *, instance_id: str | None = None, **options: Unpack[CallOptions]) -> Task:
-        """Take a task from its holder. If the operator does this, the holder cannot claim it again for 30 seconds."""
+        """Take a task from its holder. If a person does this, the holder cannot claim it again for 30 seconds."""
         return self._run("task.unassign", Task, options, id=id, instanceId=instance_id)
 
     def update(

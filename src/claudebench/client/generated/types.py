@@ -877,6 +877,8 @@ class ListedTask(ApiType, kw_only=True):
     """When a delayed task can be taken"""
     is_asking: bool = False
     """Whether it waits for an answer of the user"""
+    member: str = ""
+    """Whose it is. Take that of a colleague only if your user names it"""
 
 
 class LoadBalance(ApiType, kw_only=True):
@@ -1235,6 +1237,8 @@ class RegisterResult(ApiType, kw_only=True):
     boot_id: str
     released: list[str]
     held: list[HeldTask]
+    instance_id: str | None = None
+    """Its full name, if the server has members"""
 
 
 class ReleasedLeases(ApiType, kw_only=True):
@@ -1359,6 +1363,8 @@ class Schedule(ApiType, kw_only=True):
     created_at: str
     created_by: str | None = None
     """Id of the instance that created it"""
+    member: str | None = None
+    """Whose it and its tasks are; absent for the owner"""
 
 
 class ScheduleDeleteResult(ApiType, kw_only=True):
@@ -1390,6 +1396,8 @@ class ScheduleDetails(ApiType, kw_only=True):
     created_at: str
     created_by: str | None = None
     """Id of the instance that created it"""
+    member: str | None = None
+    """Whose it and its tasks are; absent for the owner"""
     task: Any
     upcoming: list[str]
     history: list[ScheduleRun]
@@ -1659,6 +1667,8 @@ class Task(ApiType, kw_only=True):
     created_at: str
     updated_at: str
     depends_on: list[str]
+    member: str | None = None
+    """Whose it is; absent for the owner of the server"""
     type: str | None = None
     arguments: Any = None
     """In replies of task.get and task.claim"""
@@ -1757,6 +1767,8 @@ class TaskComment(ApiType, kw_only=True):
     text: str
     by: str
     at: str
+    guest: str | None = None
+    """A colleague who wrote it; only their agents get it"""
 
 
 class TaskCounts(ApiType, kw_only=True):
@@ -1900,6 +1912,8 @@ class TaskQuestion(ApiType, kw_only=True):
     text: str
     by: str
     at: str
+    guest: str | None = None
+    """A colleague who wrote it; only their agents get it"""
     kind: str
     """`no change`: the agent has changed nothing, and the text is its last message"""
 
@@ -2108,13 +2122,14 @@ class UnregisterResult(ApiType, kw_only=True):
 class UnservedTasks(ApiType, kw_only=True):
     """Ready tasks that no live instance can claim, because none has the type and all of the roles in `requires`.
 
-    `waiting_ms` is the age of the oldest of them.
+    `waiting_ms` is the age of the oldest of them. An instance must also take the tasks of their `member`.
     """
 
     requires: list[str]
     tasks: int
     waiting_ms: int
     type: str | None = None
+    member: str | None = None
 
 
 class UserPromptResult(ApiType, kw_only=True):

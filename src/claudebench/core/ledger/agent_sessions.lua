@@ -82,6 +82,10 @@ local function reader_of(t)
   return epoch == tostring(t.epoch) and i or t.owner
 end
 
+local function comment_reader(t) -- not the agent of another person for a guest, see add_comment
+  return (is_for_caller(member_of(t.owner)) or not refuse_task(t)) and reader_of(t) or ''
+end
+
 local function has_unread_max(i) return redis.call('LLEN', k_unread(i)) >= UNREAD_MAX end
 
 local function send_message(i, by, n, text)

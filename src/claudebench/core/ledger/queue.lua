@@ -47,20 +47,22 @@ end
 -- Defines capabilities(i) -> {roles, has, has_types, capacity, offline, dead_after_ms} or nil, covers(limits, sig),
 -- not_covered(limits, sig) -> error or nil, and has_room(i, limits). A task type is a role that begins with `@`, and
 -- the first one in `sig`. An instance with types gets only tasks of these types, one without gets only tasks without a
--- type.
+-- type. takes_from(limits, sig) is true if `roles` has the person of the task, such as `~alice` or `~owner`, or `~all`.
+-- The instance's own person follows from its name.
 local AT = 64
+local function takes_from(limits, sig) return limits.has['~' .. person(member_in(sig))] or limits.has['~all'] end
 local function capabilities(i)
   local record = redis.call('HMGET', k_inst(i), 'roles', 'capacity', 'offline', 'deadAfterMs')
   if not record[1] then return nil end
-  local has = {}
-  for role in string.gmatch(record[1], '[^,]+') do has[role] = true end
-  return {roles = record[1], has = has, has_types = string.find(record[1], ',@', 1, true) ~= nil,
+  local roles, has = record[1] .. '~' .. person(member_of(i)) .. ',', {}
+  for role in string.gmatch(roles, '[^,]+') do has[role] = true end
+  return {roles = roles, has = has, has_types = string.find(roles, ',@', 1, true) ~= nil,
     capacity = tonumber(record[2]), offline = record[3], dead_after_ms = record[4]}
 end
 
 local function covers(limits, sig)
-  if (string.byte(sig) == AT) ~= limits.has_types then return false end
-  for role in string.gmatch(sig, '[^,]+') do
+  if (string.byte(sig) == AT) ~= limits.has_types or not takes_from(limits, sig) then return false end
+  for role in string.gmatch(needs_in(sig), '[^,]+') do
     if not limits.has[role] then return false end
   end
   return true
@@ -69,12 +71,15 @@ end
 local function not_covered(limits, sig)
   if covers(limits, sig) then return nil end
   local type = string.match(sig, '^@[^,]+')
-  if type and not limits.has[type] then
+  if not takes_from(limits, sig) then
+    local name = person(member_in(sig))
+    return refuse(CONFLICT, 'the task belongs to ' .. name .. '; start the worker with --from ' .. name)
+  elseif type and not limits.has[type] then
     return refuse(CONFLICT, 'the instance did not register the type of the task: ' .. string.sub(type, 2))
   elseif not type and limits.has_types then
     return refuse(CONFLICT, 'the instance registered types, and the task has none')
   end
-  return refuse(CONFLICT, 'the instance does not have all roles of the task: ' .. sig)
+  return refuse(CONFLICT, 'the instance does not have all roles of the task: ' .. needs_in(sig))
 end
 
 local function has_room(i, limits) return redis.call('ZCARD', k_held(i)) < limits.capacity end

@@ -1,8 +1,15 @@
 -- task: a task as it is stored: its row, its order, its indexes and its comments.
--- uses  clock refuse event
--- KEYS  meta task ls kinds labelled children comments
+-- uses  clock refuse event persons
+-- KEYS  meta task ls kinds memberkinds labelled children comments
 
--- The mutable fields of a task in its events.
+-- The person to whom a task belongs. The last part of its `sig` is `~member`, unless that is the owner of the server.
+-- Defines member_in(sig); needs_in(sig), the type and the roles; and refuse_task(t) -> error or nil, for a caller that
+-- must not change the task.
+local function member_in(sig) return string.match(sig, '~(.+)') or '' end
+local function needs_in(sig) return string.match(sig, '^(.-),?~') or sig end
+local function refuse_task(t) return refuse_other(member_in(t.sig), 't-' .. t.n) end
+
+-- The mutable fields of a task in its events, and its member.
 -- Defines task_members(t) -> JSON members, without braces.
 local function task_members(t)
   return string.format('"id":"t-%d","status":"%s","priority":%d,"assignedTo":"%s","epoch":%d,"attempts":%d,' ..
@@ -12,6 +19,7 @@ local function task_members(t)
     .. (t.waiting > 0 and string.format(',"waitsFor":%d,"blocked":%d', t.waiting, t.blocked) or '')
     .. (t.lost + t.releases > 0 and string.format(',"lost":%d,"releases":%d', t.lost, t.releases) or '')
     .. (t.options.run_at_ms and string.format(',"runAtMs":%d', t.options.run_at_ms) or '')
+    .. (member_in(t.sig) ~= '' and ',"member":"' .. member_in(t.sig) .. '"' or '')
 end
 
 -- The order of tasks.
@@ -97,24 +105,32 @@ end
 -- Counts the unfinished tasks with each type and set of required roles. Their number limits the work of a claim.
 -- Defines refuse_kind(sig) -> error or nil, count_kind(t) and discount_kind(t). All unfinished tasks count, because
 -- delayed, waiting and held ones return to the queues without a check. Tasks without a type and roles do not count.
-local KINDS_MAX = 500
+-- Each member has a limit of their own, so that nobody uses up that of the others.
+local KINDS_MAX, MEMBER_KINDS_MAX = 500, 50
+local function kinds_of(sig)
+  local member = member_in(sig)
+  if member == '' then return k_kinds, KINDS_MAX end
+  return k_memberkinds(member), MEMBER_KINDS_MAX
+end
+
 local function refuse_kind(sig)
-  if sig ~= '' and redis.call('HLEN', k_kinds) >= KINDS_MAX and redis.call('HEXISTS', k_kinds, sig) == 0 then
+  local kinds, kinds_max = kinds_of(sig)
+  if sig ~= '' and redis.call('HLEN', kinds) >= kinds_max and redis.call('HEXISTS', kinds, sig) == 0 then
     return refuse(LIMIT, 'unfinished tasks have too many different types and sets of required roles',
-      'reason', 'requires', 'limit', KINDS_MAX)
+      'reason', 'requires', 'limit', kinds_max)
   end
 end
 
 local function count_kind(t)
   if t.sig == '' then return end
   t.options.is_counted = true
-  redis.call('HINCRBY', k_kinds, t.sig, 1)
+  redis.call('HINCRBY', kinds_of(t.sig), t.sig, 1)
 end
 
 local function discount_kind(t)
   if not t.options.is_counted then return end
   t.options.is_counted = nil
-  if redis.call('HINCRBY', k_kinds, t.sig, -1) == 0 then redis.call('HDEL', k_kinds, t.sig) end
+  if redis.call('HINCRBY', kinds_of(t.sig), t.sig, -1) == 0 then redis.call('HDEL', kinds_of(t.sig), t.sig) end
 end
 
 -- Indexes of tasks by label and by parent.
@@ -131,12 +147,14 @@ local function relabel(t, labels)
 end
 
 -- The comments of people and agents on a task.
--- Defines add_comment(n, by, text) -> position, where `text` is a JSON string. Above COMMENTS_MAX the oldest comments
--- are deleted; their events remain.
+-- Defines add_comment(n, by, text, is_question) -> position, where `text` is a JSON string. Above COMMENTS_MAX the
+-- oldest comments are deleted; their events remain. A caller that cannot change the task is a `guest`, whose comment
+-- reaches only their own agents. A question is exempt, because the task's person reads it before any agent.
 local COMMENTS_MAX = 100
-local function add_comment(n, by, text)
+local function add_comment(n, by, text, is_question)
+  local guest = not is_question and refuse_task(load_task(n)) and '"guest":"' .. person(calling_member()) .. '",' or ''
   local comment = '"by":"' .. by .. '","text":' .. text .. '}'
-  redis.call('LPUSH', k_comments(n), '{"at":' .. string.format('%d', now_ms) .. ',' .. comment)
+  redis.call('LPUSH', k_comments(n), '{"at":' .. string.format('%d', now_ms) .. ',' .. guest .. comment)
   redis.call('LTRIM', k_comments(n), 0, COMMENTS_MAX - 1)
   return emit('task.commented', 't-' .. n, '{' .. comment)
 end

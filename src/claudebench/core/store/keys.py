@@ -96,6 +96,7 @@ KEYS: dict[str, Key] = {
             "stalled", "stalled:{sig}", "string", "whether the queue ready:sig was reported as stalled in the last hour"
         ),
         Key("kinds", "kinds", "hash", "sig -> number of unfinished tasks that need it, without ''; at most 500"),
+        Key("memberkinds", "kinds:{member}", "hash", "the same for the tasks of a member; at most 50"),
         Key("delayed", "delayed", "zset", "n -> ms until which a pending task is delayed"),
         Key("denied", "denied:{sig}:{i}", "zset", "n -> rank: the tasks of ready:sig that i cannot claim for a while"),
         Key("held", "held:{i}", "zset", "n -> rank: tasks reserved for i or in progress by i; its size is the load"),

@@ -24,13 +24,14 @@ from claudebench.core.rpc.envelope import Metadata
 from claudebench.core.store.origin import Origin
 from claudebench.core.store.script import LuaScript
 from claudebench.core.telemetry.tracing import NO_TRACER
-from claudebench.errors import ClaudeBenchError, NotFound, TimedOut, Unavailable
+from claudebench.errors import ClaudeBenchError, NotFound, TimedOut, Unauthorized, Unavailable
 from claudebench.identity import OWN_AGENT, Identity, Role
 from claudebench.retry import ExponentialBackoff
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
+    from claudebench.core.cluster.members import Members
     from claudebench.core.rpc.dispatcher import Dispatcher
     from claudebench.core.store.connection import Connection
     from claudebench.core.telemetry.tracing import Tracer
@@ -56,11 +57,12 @@ _pack = msgspec.msgpack.encode
 
 
 class BatchCaller(msgspec.Struct, rename="camel", omit_defaults=True):
-    """The caller that created a batch. All items run with its rights."""
+    """The caller that created a batch. All items run with its rights, while its member has this `token_hash`."""
 
     address: str
     metadata: Metadata
     identity: Identity = OWN_AGENT
+    token_hash: str = ""
 
     def for_item(self, workspace: str, batch_id: str, idempotency_key: str) -> Caller:
         """Return the caller of an item, the instance `batch:ID`: the id of the caller itself would be a heartbeat."""
@@ -131,7 +133,9 @@ _decode_failure = msgspec.json.Decoder(ItemFailure).decode
 class BatchStore:
     connection: Connection
 
-    async def add(self, origin: Origin, batch_id: str, caller: Caller, new: BatchItems) -> Change[None]:
+    async def add(
+        self, origin: Origin, batch_id: str, caller: Caller, new: BatchItems, token_hash: str = ""
+    ) -> Change[None]:
         """Add items to a batch, and create it with the first ones.
 
         Raises:
@@ -139,7 +143,7 @@ class BatchStore:
             LimitReached: the workspace has too many batches, or too large ones.
         """
         texts = [_encode(each).decode() for each in new.items]
-        stored = BatchCaller(caller.address, replace(caller.metadata, idempotency_key=""), caller.identity)
+        stored = BatchCaller(caller.address, replace(caller.metadata, idempotency_key=""), caller.identity, token_hash)
         digest = sha256("\n".join(texts).encode()).hexdigest()[:32]
         position = await self.connection.change(
             ADD,
@@ -221,6 +225,7 @@ class BatchRunner:
     server: str
     given_ms: Callable[[], str]
     tracer: Tracer = NO_TRACER
+    members: Members | None = None
     dispatcher: Dispatcher = field(init=False)
     _processors: dict[tuple[str, str, str], asyncio.Task[None]] = field(default_factory=dict)
 
@@ -238,6 +243,11 @@ class BatchRunner:
             self._processors[key] = task
             task.add_done_callback(lambda _: self._processors.pop(key))
         return self._processors.get(key)
+
+    def token_hash(self, member: str) -> str:
+        """Return the hash of a member's present token, '' for none."""
+        found = self.members and self.members.by_name.get(member)
+        return found.token_hash if found else ""
 
     async def run(self) -> None:
         """Wait until cancelled, then stop all processors. Other servers continue when the claims have expired."""
@@ -280,7 +290,7 @@ class BatchRunner:
             turn = BatchTurn(turn)
             key = f"batch:{batch_id}:{batch.created_ms}:{index}"
             caller = replace(batch.caller.for_item(workspace, batch_id, key), turn=turn)
-            tasks.append(asyncio.create_task(self._run_item(batch.method, index, item, caller)))
+            tasks.append(asyncio.create_task(self._run_item(batch, index, item, caller)))
         try:
             while (await asyncio.wait(tasks, timeout=RENEW_EVERY_S))[1]:
                 with suppress(Unavailable, TimedOut):
@@ -291,12 +301,14 @@ class BatchRunner:
             for each in tasks:
                 each.cancel()
 
-    async def _run_item(self, method: str, index: int, item: bytes, caller: Caller) -> ItemFailure | None:
+    async def _run_item(self, batch: StoredBatch, index: int, item: bytes, caller: Caller) -> ItemFailure | None:
         """Run the method once. A call that was refused for a time is repeated with the same idempotency key."""
         backoff = ExponentialBackoff(0.1, 5.0)
         while True:
             try:
-                await self.dispatcher.dispatch(method, item, caller)
+                if (member := caller.identity.member) and self.token_hash(member) != (batch.caller.token_hash or None):
+                    return ItemFailure(index, Unauthorized.code, f"the token of {member} was revoked", "not_done")
+                await self.dispatcher.dispatch(batch.method, item, caller)
             except ClaudeBenchError as error:
                 if error.outcome == "done":  # by an earlier attempt, whose reply was lost
                     return None

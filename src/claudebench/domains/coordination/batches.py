@@ -172,7 +172,8 @@ async def process(
             new = BatchItems(_check_method(request.method, context, runner), total, request.first, request.items)
             metadata = msgspec.structs.replace(context.metadata, traceparent=context.traceparent)
             creator = replace(context.caller, metadata=metadata)
-            context.record_change(await batches.add(context.origin(processor), batch_id, creator, new))
+            token_hash = runner.token_hash(context.identity.member)
+            context.record_change(await batches.add(context.origin(processor), batch_id, creator, new, token_hash))
         read = partial(batches.show, workspace, batch_id)
         batch = await read()
         wait_s = request.timeout_ms / 1000

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from claudebench.core.background import every
 from claudebench.core.cluster.consensus import ConsensusEngine
+from claudebench.core.cluster.members import Members
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.rpc.dispatcher import Dispatcher
@@ -36,7 +37,8 @@ def _services(server: Services) -> Iterable[object]:
     # Handlers name the interfaces, so that another implementation needs no change in them.
     server.by_type.update({locks.LockTable: lock_table, votes.VoteTable: vote_box, state.SharedState: shared_state})
     batch_store = BatchStore(server.connection)
-    return locks.LockQueues(), batch_store, BatchRunner(batch_store, server.process, server.given_ms, server[Tracer])
+    runner = BatchRunner(batch_store, server.process, server.given_ms, server[Tracer], server[Members])
+    return locks.LockQueues(), batch_store, runner
 
 
 def _background(server: Services) -> Mapping[str, Loop]:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec import UNSET, UnsetType
 
+from claudebench.core.cluster.members import Members
 from claudebench.core.log.event import EventPayload, EventType
 from claudebench.core.patterns.label import Consistency
 from claudebench.core.resilience.policy import COSTLY, UNLIMITED
@@ -20,6 +21,8 @@ from claudebench.core.store.workspaces import Workspaces
 from claudebench.core.telemetry.timestamps import iso
 from claudebench.domains.instances import model
 from claudebench.domains.instances.model import InstanceSpec
+from claudebench.errors import Unauthorized
+from claudebench.identity import EVERYBODY, OWNER, member_of
 
 if TYPE_CHECKING:
     from claudebench.core.store.connection import Connection
@@ -174,9 +177,14 @@ def _task_ids(numbers: list[int]) -> list[str]:
 
 @handler("system.register", right="work", consistency=LINEARIZABLE, idempotent=True)
 async def register(
-    request: model.RegisterRequest, context: Context, instances: InstanceStore, workspaces: Workspaces
+    request: model.RegisterRequest, context: Context, instances: InstanceStore, workspaces: Workspaces, members: Members
 ) -> model.RegisterResult:
     """Register an instance and return the tasks that it holds. A new `bootId` releases those of its last process."""
+    origin, member = context.origin(request.instance), context.identity.member
+    if member and member_of(origin.actor) != member:  # an operator, whose worker would run the tasks of the owner
+        raise Unauthorized(f"register {origin.actor} with the token of your agents, not with that of an operator")
+    for name in sorted(set(request.from_members) - {OWNER, EVERYBODY}):
+        await members.find(name)
     workspaces.add(context.workspace)
     spec = model.InstanceSpec(
         roles=sorted(set(request.roles)),
@@ -185,8 +193,11 @@ async def register(
         capabilities=request.capabilities,
         metadata=request.metadata,
         types=sorted(set(request.types)),
+        from_members=sorted(set(request.from_members)),
     )
-    return context.record_change(await instances.register(context.origin(request.instance), spec, request.boot_id))
+    result = context.record_change(await instances.register(origin, spec, request.boot_id))
+    result.instance_id = origin.actor if members.by_name else UNSET
+    return result
 
 
 @handler("instance.unregister", right="work", consistency=LINEARIZABLE)

@@ -48,6 +48,10 @@ class RegisterRequest(SystemRequest):
             "without, only tasks without a type",
         ),
     ] = []
+    from_members: Annotated[
+        list[Annotated[str, Meta(max_length=64)]],
+        Meta(max_length=100, description="Other persons whose tasks it takes: members, `owner`, or `all`"),
+    ] = []
     capacity: Annotated[int, Meta(ge=1, le=1000, description="Maximum number of tasks to hold at once")] = 10
     dead_after_ms: Annotated[
         Annotated[int, Meta(ge=500, le=86_400_000)] | None,
@@ -97,11 +101,13 @@ class InstanceSpec(msgspec.Struct, rename="camel", omit_defaults=True):
     capabilities: Any = None
     metadata: dict[str, Any] = {}
     types: list[str] = []
+    from_members: list[str] = []
 
     @property
     def script_roles(self) -> str:
-        """The types and roles as `core/ledger/queue.lua` reads them."""
-        return f",{','.join([*self.roles, *(f'@{type_}' for type_ in self.types)])},"
+        """The roles, types and persons as `core/ledger/queue.lua` reads them."""
+        names = [*self.roles, *(f"@{each}" for each in self.types), *(f"~{each}" for each in self.from_members)]
+        return f",{','.join(names)},"
 
     @property
     def timeouts_ms(self) -> tuple[int, int]:
@@ -139,6 +145,7 @@ class RegisterResult(msgspec.Struct, rename="camel"):
     boot_id: str
     released: list[str]
     held: list[HeldTask]
+    instance_id: Annotated[str, Meta(description="Its full name, if the server has members")] | UnsetType = UNSET
 
 
 class HeartbeatResult(msgspec.Struct):

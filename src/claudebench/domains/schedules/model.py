@@ -81,6 +81,7 @@ class ScheduleSpec(msgspec.Struct, omit_defaults=True):
     tz: str = "UTC"
     missed: Missed = "latest"
     overlap: Overlap = "allow"
+    member: str = ""
 
     def parse_timing(self, start_ms: int) -> Timing:
         """Return the times of the schedule, which was created at `start_ms`.
@@ -153,6 +154,7 @@ class Schedule(msgspec.Struct, rename="camel", kw_only=True):
     problem: Annotated[str, Meta(description="Why the run that is due cannot start")] | UnsetType = UNSET
     created_at: str
     created_by: Annotated[str, Meta(description="Id of the instance that created it")] | UnsetType = UNSET
+    member: Annotated[str, Meta(description="Whose it and its tasks are; absent for the owner")] | UnsetType = UNSET
 
 
 class SchedulePage(msgspec.Struct):

@@ -248,7 +248,7 @@ class ScheduleStore:
         """Return the arguments `task queue_max aging_setting`. The metadata of the task name its schedule."""
         request = _decode_task(record.task)
         request.metadata |= {"schedule": record.schedule.name, **occurrence}
-        return _pack(task_to_create(request)), self.queue_max, self.priority_aging
+        return _pack(task_to_create(request, member=record.schedule.spec.member)), self.queue_max, self.priority_aging
 
 
 def _times(spec: ScheduleSpec) -> dict[str, str]:
@@ -281,6 +281,7 @@ async def create(request: model.ScheduleCreateRequest, context: Context, schedul
         tz=request.tz,
         missed=request.missed,
         overlap=request.overlap,
+        member=context.identity.member,
     )
     task = check_size("task", _encode(_given_fields(request.task)), model.TASK_MAX)
     now_ms = await schedules.read_time(context.workspace, context.given_ms)
@@ -322,6 +323,7 @@ def _schedule_fields(stored: model.StoredSchedule) -> dict[str, Any]:
         "problem": stored.problem or UNSET,
         "created_at": iso(stored.created_ms),
         "created_by": stored.created_by or UNSET,
+        "member": spec.member or UNSET,
     }
 
 

@@ -70,12 +70,19 @@ class RunReports:
         report = {"outcome": request.outcome, "summary": request.summary}
         parts = {"parts": msgspec.to_builtins(check_parts(request.parts))} if request.outcome == "split" else {}
         task = task_number(request.id) if request.id else "", "" if epoch is None else epoch
-        arguments = session, *task, request.outcome, msgspec.json.encode(mask_json(report | parts))
+        arguments = (
+            context.identity.member,
+            session,
+            *task,
+            request.outcome,
+            msgspec.json.encode(mask_json(report | parts)),
+        )
         n = await self.connection.run(SET, context.workspace, context.given_ms, *arguments)
         return FinishedTask(f"t-{n}", request.outcome, _hint(request.outcome), is_reported=True) if n else None
 
     async def get(self, context: Context, n: int, within_ms: int, *, halted: bool) -> RunReport:
-        session, reported, asked = await self.connection.run(GET, context.workspace, context.given_ms, n, within_ms)
+        arguments = context.given_ms, context.identity.member, n, within_ms
+        session, reported, asked = await self.connection.run(GET, context.workspace, *arguments)
         found = {"halted": halted, "guarded": bool(session), **msgspec.json.decode(reported or b"{}")}
         report = msgspec.convert(found, RunReport)
         report.instance_id = session.decode() or UNSET

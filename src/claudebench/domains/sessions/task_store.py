@@ -119,9 +119,10 @@ class SessionTaskStore:
         )
         return Change(position.decode(), handover)
 
-    async def add(self, origin: Origin, tasks: Sequence[NewTask]) -> Change[int]:
+    async def add(self, origin: Origin, tasks: Sequence[NewTask], member: str = "") -> Change[int]:
         """Create all tasks or none, and return the number of the first one."""
-        position, first = await self.connection.change(ADD, origin, *pack_tasks(tasks), QUEUE_MAX, self.priority_aging)
+        packed = pack_tasks(tasks, member)
+        position, first = await self.connection.change(ADD, origin, *packed, QUEUE_MAX, self.priority_aging)
         await self.connection.witness.reserve(origin.workspace, first + len(tasks) - 1)
         return Change(position.decode(), first)
 

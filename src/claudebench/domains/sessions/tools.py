@@ -123,7 +123,9 @@ async def next_task(
         return tool_model.TakenTask(hint=f"No task can be taken: {halt.notice}. Answer the user now.")
     if own := await _worker_task(context, sessions):
         task = await context.call("task.get", id=own)
-        comments = join_lines(f"{each.by}: {each.text}" for each in reversed(task.comments or ()))
+        comments = join_lines(
+            f"{each.by}: {each.text}" for each in reversed(task.comments_for(context.identity.member))
+        )
         details, hint = task.description or "", tool_model.FOR_WORKER.format(own)
         return tool_model.TakenTask(id=own, text=task.text, description=details, earlier_work=comments, hint=hint)
     n = task_number(request.id) if request.id else None
@@ -156,7 +158,7 @@ async def add_tasks(
     added = [msgspec.structs.replace(each, text=masked(each.text)) for each in request.tasks]
     session = _session(context)
     with loops.watch(context.caller, added):
-        first = context.record_change(await tasks.add(session, added))
+        first = context.record_change(await tasks.add(session, added, context.identity.member))
     ids = [f"t-{n}" for n in range(first, first + len(request.tasks))]
     if own := await _worker_task(context, sessions):
         return tool_model.AddedTasks(ids, f"Other agents get them. Go on with {own}.")
@@ -318,6 +320,7 @@ def _in_short(task: Task, activity: str) -> tool_model.ListedTask:
         activity=activity,
         waits_for=task.waits_for or 0,
         type=task.type or "",
+        member=task.member or "",
         run_at=task.run_at or "",
         is_asking=bool(task.question),
     )

@@ -82,7 +82,7 @@ async def session_start(
 async def _describe_worker_task(task_id: str, context: Context) -> str:
     comments: list[TaskComment] = []
     with suppress(ClaudeBenchError):  # a deleted task, or an open circuit
-        comments = (await context.call("task.get", id=task_id)).comments or []
+        comments = (await context.call("task.get", id=task_id)).comments_for(context.identity.member)
     lines = (f"- {each.by} commented: {each.text}" for each in reversed(comments))
     return join_lines((FOR_WORKER.format(task_id), *lines))
 

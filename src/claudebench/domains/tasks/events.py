@@ -17,7 +17,7 @@ class TaskChanged(EventPayload, kw_only=True):
     `leaseUntilMs` and `completedMs` are 0 if they are not set. `waitsFor` is the number of dependencies that are not
     completed, `blocked` the number of those that failed, were cancelled or deleted; both are absent if 0. `lost` is the
     number of workers that stopped without a report, `releases` the number of times that a worker released the task.
-    `runAtMs` is the end of a delay.
+    `runAtMs` is the end of a delay. `member` is whose task it is, and absent for the owner of the server.
     """
 
     id: str
@@ -37,6 +37,7 @@ class TaskChanged(EventPayload, kw_only=True):
     lost: int | UnsetType = UNSET
     releases: int | UnsetType = UNSET
     run_at_ms: int | UnsetType = UNSET
+    member: str | UnsetType = UNSET
 
 
 class CreatedTaskSpec(EventPayload, kw_only=True):
@@ -54,6 +55,7 @@ class CreatedTaskSpec(EventPayload, kw_only=True):
     timeout_ms: int | UnsetType = UNSET
     parent_id: str | UnsetType = UNSET
     labels: list[str] | UnsetType = UNSET
+    member: str | UnsetType = UNSET
 
 
 class TaskCreated(TaskChanged):

@@ -20,6 +20,7 @@ from claudebench.domains.tasks.examples import CREATE
 from claudebench.domains.tasks.model import Status, TaskIdRequest, task_number
 from claudebench.domains.tasks.stored_task import read_question
 from claudebench.errors import NotFound, join_names
+from claudebench.identity import OWNER
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -45,6 +46,7 @@ Reason = Literal[
     "delayed",
     "asking",
     "no_worker",
+    "member",
     "type",
     "roles",
     "denied",
@@ -58,7 +60,7 @@ Reason = Literal[
     "halted",
 ]
 CLAIMABLE: frozenset[Reason] = frozenset(
-    {"no_worker", "denied", "capacity", "worker_paused", "session", "queue", "next", "leader"}
+    {"no_worker", "member", "denied", "capacity", "worker_paused", "session", "queue", "next", "leader"}
 )
 """Reasons of tasks that somebody could take if no agent was halted."""
 
@@ -97,6 +99,7 @@ class TaskReason(msgspec.Struct, kw_only=True):
     is_placed: bool = False
     question: str = ""
     pause: str = ""
+    member: str = ""
 
 
 class Explanation(NamedTuple):
@@ -196,6 +199,11 @@ def _explain_type(_: str, found: TaskReason) -> Explanation:
     return Explanation(f"No live worker has the function {_type(found)}; start the program that has it.")
 
 
+def _explain_member(_: str, found: TaskReason) -> Explanation:
+    person = found.member or OWNER
+    return Explanation(f"It waits for a worker of {person}. That of somebody else takes it only with --from {person}.")
+
+
 def _type(found: TaskReason) -> str:
     return found.required.partition(",")[0][1:] if found.required.startswith("@") else ""
 
@@ -272,6 +280,7 @@ EXPLAIN_REASON: dict[Reason, Callable[[str, TaskReason], Explanation]] = {
     "leader": _explain_leader,
     "type": _explain_type,
     "roles": _explain_roles,
+    "member": _explain_member,
 }
 
 

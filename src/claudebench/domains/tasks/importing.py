@@ -53,7 +53,7 @@ async def import_(request: TaskImportRequest, context: Context, tasks: TaskStore
     """Create a task for each open item of a Markdown list, all or none. No text is ever imported twice."""
     items, skipped = await asyncio.to_thread(read_list, request.markdown)
     positions = {item: number for number, item in enumerate(items, 1)}
-    rows = msgspec.msgpack.encode([_to_row(item, positions) for item in items])
+    rows = msgspec.msgpack.encode([_to_row(item, positions, context.identity.member) for item in items])
     try:
         arguments = rows, tasks.queue_max, tasks.priority_aging
         position, *found = await tasks.connection.change(IMPORT, context.origin(), *arguments)
@@ -67,13 +67,13 @@ async def import_(request: TaskImportRequest, context: Context, tasks: TaskStore
     return context.record_change(Change(position.decode(), ImportedList(imported, skipped)))
 
 
-def _to_row(item: ListItem, positions: dict[ListItem, int]) -> tuple[object, ...]:
+def _to_row(item: ListItem, positions: dict[ListItem, int], member: str) -> tuple[object, ...]:
     text, description = item.text, item.description
     if len(text) > TEXT_MAX:
         text, description = f"{text[: TEXT_MAX - 1]}…", f"{text}\n\n{description}".strip()
     after = [each[2:] if isinstance(each, str) else positions[each] for each in item.after]
     key = sha256(comparable(item.text).encode()).hexdigest()[:20]
-    return key, task_to_create(TaskCreateRequest(text=text, description=description)), after
+    return key, task_to_create(TaskCreateRequest(text=text, description=description), member=member), after
 
 
 COMMANDS = (import_,)

@@ -153,6 +153,7 @@ class LostWork:
         kept = {f"t-{row.n}": row for row in connection.execute(query.where(TASKS.c.n.in_(numbers)))}
         self.tasks: dict[str, LostTask] = {}
         self.requests: dict[str, TaskCreateRequest] = {}
+        self.members = {id_: decode_spec(change.doc).member for id_, change in changes.items() if change.doc}
         for id_, change in changes.items():
             before = "deleted" if change.deleted else change.state.status if change.state else ""
             if id_ in kept and (before in ENDED or (id_, "task.reopened") in steps):
@@ -183,7 +184,8 @@ class LostWork:
             meta = TraceContext(causation_id=CAUSE + id_, role="operator").encode()
             once = replace(origin, meta=meta, idempotency=(CAUSE + id_, b"lost"))
             try:
-                task.now = self.new_ids[id_] = (await store.create(once, task_to_create(request))).result.id
+                new = task_to_create(request, member=self.members[id_])
+                task.now = self.new_ids[id_] = (await store.create(once, new)).result.id
             except (NotFound, LimitReached, InvalidParams, Conflict) as error:
                 task.problem = error.message
 

@@ -13,6 +13,7 @@ from claudebench.core.log.event import Position
 from claudebench.core.rpc.envelope import InstanceId
 from claudebench.domains.instances.model import Role, TaskType
 from claudebench.errors import InvalidParams
+from claudebench.identity import OWNER
 
 Status = Literal["pending", "in_progress", "completed", "failed", "cancelled"]
 SettableStatus = Literal["pending", "in_progress", "completed", "failed"]
@@ -385,9 +386,10 @@ class TaskComment(msgspec.Struct):
     text: str
     by: str
     at: str
+    guest: Annotated[str, Meta(description="A colleague who wrote it; only their agents get it")] | UnsetType = UNSET
 
 
-class TaskQuestion(TaskComment):
+class TaskQuestion(TaskComment, kw_only=True):
     """What a task waits for a person to answer."""
 
     kind: QuestionKind
@@ -408,6 +410,7 @@ class Task(msgspec.Struct, rename="camel", kw_only=True):
     created_at: str
     updated_at: str
     depends_on: list[str]
+    member: Annotated[str, Meta(description="Whose it is; absent for the owner of the server")] | UnsetType = UNSET
     type: str | UnsetType = UNSET
     arguments: Annotated[Raw, Meta(description="In replies of task.get and task.claim")] | UnsetType = UNSET
     description: Annotated[str, Meta(description="In replies of task.get and task.claim")] | UnsetType = UNSET
@@ -467,6 +470,10 @@ class Task(msgspec.Struct, rename="camel", kw_only=True):
     ) = UNSET
     correlation_id: str | UnsetType = UNSET
     traceparent: str | UnsetType = UNSET
+
+    def comments_for(self, member: str) -> list[TaskComment]:
+        """Return the comments that an agent of this member receives."""
+        return [each for each in self.comments or () if each.guest in {UNSET, member or OWNER}]
 
 
 class TaskPage(msgspec.Struct, rename="camel"):
@@ -530,19 +537,21 @@ class TaskCounts(msgspec.Struct, rename="camel"):
 class UnservedTasks(msgspec.Struct, rename="camel"):
     """Ready tasks that no live instance can claim, because none has the type and all of the roles in `requires`.
 
-    `waitingMs` is the age of the oldest of them.
+    `waitingMs` is the age of the oldest of them. An instance must also take the tasks of their `member`.
     """
 
     requires: list[str]
     tasks: int
     waiting_ms: int
     type: str | UnsetType = UNSET
+    member: str | UnsetType = UNSET
 
     @property
     def needs(self) -> str:
         """What an instance must have registered to get these tasks."""
         names = [f"the type {self.type}"] if self.type else []
         names += [f"roles {', '.join(self.requires)}"] if self.requires else []
+        names += [f"the member {self.member}"] if self.member else []
         return " and ".join(names) or "any role"
 
 

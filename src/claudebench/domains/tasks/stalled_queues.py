@@ -30,7 +30,7 @@ CHECK_EVERY_S = 30.0
 
 
 class QueueStalled(EventPayload):
-    """Ready tasks with the same type and roles. The event is about the most urgent one, which waits for `waitingMs`.
+    """Ready tasks with the same type, roles and member. The event is about the first one, which waits for `waitingMs`.
 
     The cause is `no_worker` if no live worker has the type and the roles, and `ignored` if one has, but
     takes none, although it has nothing to do.
@@ -41,6 +41,7 @@ class QueueStalled(EventPayload):
     waiting_ms: int
     cause: Literal["no_worker", "ignored"]
     type: str | UnsetType = UNSET
+    member: str | UnsetType = UNSET
 
 
 EVENTS = (EventType("queue.stalled", "nobody has taken the next task of a queue for a minute", QueueStalled),)

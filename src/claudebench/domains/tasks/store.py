@@ -17,6 +17,7 @@ from claudebench.core.store.workspaces import Rotation
 from claudebench.core.telemetry.timestamps import iso
 from claudebench.domains.tasks import model
 from claudebench.domains.tasks.stored_task import StoredTask, pack_tasks, read_task
+from claudebench.identity import OWN_AGENT
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
     from claudebench.core.store.resp import Argument
     from claudebench.core.store.workspaces import Workspaces
     from claudebench.domains.tasks.stored_task import TaskToCreate
+    from claudebench.identity import Identity
 
 CREATE = LuaScript(__package__, "create", is_frequent=True)
 CLAIM = LuaScript(__package__, "claim", is_frequent=True)
@@ -107,7 +109,7 @@ class TaskChanges(msgspec.Struct, omit_defaults=True):
     """The argument of update.lua. Texts and the values of `metadata` are JSON; `changed` has members of the event."""
 
     changed: str
-    is_operator: bool
+    is_person: bool
     status: str | None = None
     priority: int | None = None
     text: str | None = None
@@ -217,11 +219,13 @@ class TaskStore:
         return _task_change(await self.connection.change(ANSWER, origin, *task, *answer))
 
     async def split(
-        self, origin: Origin, n: int, fence: tuple[str, str], parts: Sequence[model.NewTask]
+        self, origin: Origin, n: int, fence: tuple[str, str], parts: Sequence[model.NewTask], who: Identity = OWN_AGENT
     ) -> Change[model.Task]:
         parent = await self.get(origin.workspace, n)
         inherited = {name: value for name in INHERITED if (value := getattr(parent, name)) is not UNSET}
-        new = *pack_tasks(parts, parent_id=parent.id, **inherited), self.queue_max, self.priority_aging
+        member = parent.member or ""
+        member = member if who.may_change(member) else who.member
+        new = *pack_tasks(parts, member, parent_id=parent.id, **inherited), self.queue_max, self.priority_aging
         reply = await self.connection.change(SPLIT, origin, n, *fence, *new)
         await self.connection.witness.reserve(origin.workspace)
         return _task_change(reply)
@@ -234,14 +238,14 @@ class TaskStore:
         return _task_change(await self.connection.change(UNASSIGN, origin, n, holder, int(denied)))
 
     async def update(
-        self, origin: Origin, n: int, updates: model.TaskUpdates, fence: tuple[str, str], *, operator: bool
+        self, origin: Origin, n: int, updates: model.TaskUpdates, fence: tuple[str, str], *, is_person: bool
     ) -> Change[model.Task]:
-        changes = _pack(_changes(updates, is_operator=operator))
+        changes = _pack(_changes(updates, is_person=is_person))
         return _task_change(await self.connection.change(UPDATE, origin, n, *fence, changes))
 
-    async def retry(self, origin: Origin, n: int, epoch: int | None = None, *, operator: bool) -> Change[model.Task]:
+    async def retry(self, origin: Origin, n: int, epoch: int | None = None, *, is_person: bool) -> Change[model.Task]:
         return _task_change(
-            await self.connection.change(RETRY, origin, n, "" if epoch is None else epoch, int(operator))
+            await self.connection.change(RETRY, origin, n, "" if epoch is None else epoch, int(is_person))
         )
 
     async def delete(self, origin: Origin, n: int) -> Change[model.TaskDeleteResult]:
@@ -339,13 +343,13 @@ def _query(request: model.TaskListRequest) -> TaskListQuery:
     return query
 
 
-def _changes(updates: model.TaskUpdates, *, is_operator: bool) -> TaskChanges:
+def _changes(updates: model.TaskUpdates, *, is_person: bool) -> TaskChanges:
     given = {name: value for name in UPDATED_FIELDS if (value := getattr(updates, name)) is not None}
     if updates.metadata:
         check_size("metadata", _encode(updates.metadata), model.METADATA_MAX)
     return TaskChanges(
         changed=_json({"changed": list(given), "patch": given})[1:-1],
-        is_operator=is_operator,
+        is_person=is_person,
         status=updates.status,
         priority=updates.priority,
         text=None if updates.text is None else _json(updates.text),
@@ -360,9 +364,11 @@ def _json(value: object) -> str:
 
 
 def _unserved(queue: TaskQueue) -> model.UnservedTasks:
-    names = queue.signature.split(",") if queue.signature else []
+    needs, _, member = queue.signature.partition("~")
+    names = list(filter(None, needs.split(",")))
     types = [name[1:] for name in names if name[0] == "@"]
-    return model.UnservedTasks(names[len(types) :], queue.tasks, queue.waiting_ms, types[0] if types else UNSET)
+    type_ = types[0] if types else UNSET
+    return model.UnservedTasks(names[len(types) :], queue.tasks, queue.waiting_ms, type_, member or UNSET)
 
 
 def _task_change(reply: list[Any]) -> Change[model.Task]:

@@ -100,6 +100,7 @@ class TaskSpec(msgspec.Struct, rename="camel", omit_defaults=True):
     timeout_ms: int | None = None
     parent_id: str | None = None
     labels: list[str] = []  # the first ones; OptionalTaskState has the present ones
+    member: str = ""
 
 
 # -- reading a stored task
@@ -110,6 +111,7 @@ class StoredComment(msgspec.Struct):
     by: str
     text: str
     kind: QuestionKind = "question"  # of a question
+    guest: str | UnsetType = UNSET
 
 
 decode_state = msgspec.msgpack.Decoder(TaskState).decode
@@ -194,6 +196,7 @@ def make_task(n: int, spec: TaskSpec, state: TaskState) -> Task:
         correlation_id=spec.correlation_id or UNSET,
         traceparent=spec.traceparent or UNSET,
         type=spec.type or UNSET,
+        member=spec.member or UNSET,
         parent_id=spec.parent_id or UNSET,
         timeout_ms=spec.timeout_ms or UNSET,
         retry_delay_ms=spec.retry_delay_ms or UNSET,
@@ -214,12 +217,12 @@ def set_result(task: Task, stored: bytes) -> None:
 
 def read_question(stored: bytes) -> TaskQuestion:
     question = _decode_comment(stored)
-    return TaskQuestion(question.text, question.by, iso(question.at), question.kind)
+    return TaskQuestion(question.text, question.by, iso(question.at), kind=question.kind)
 
 
 def _read_comments(newest_first: Sequence[bytes]) -> list[TaskComment]:
     comments = map(_decode_comment, reversed(newest_first))
-    return [TaskComment(each.text, each.by, iso(each.at)) for each in comments]
+    return [TaskComment(each.text, each.by, iso(each.at), each.guest) for each in comments]
 
 
 def _read_progress(stored: bytes, epoch: int) -> TaskProgress | UnsetType:
@@ -240,9 +243,9 @@ def merge_metadata(metadata: Raw, changed: bytes) -> Raw:
 # -- creating a task
 
 
-def signature(type_: str | None, requires: list[str]) -> str:
-    """Return the name of the queue for tasks with this type and these roles, which `core/ledger/queue.lua` reads."""
-    return ",".join([*([f"@{type_}"] if type_ else []), *sorted(set(requires))])
+def signature(type_: str | None, requires: list[str], member: str = "") -> str:
+    """Return the name of the queue for tasks with this type, roles and member, which `core/ledger/queue.lua` reads."""
+    return ",".join([*([f"@{type_}"] if type_ else []), *sorted(set(requires)), *([f"~{member}"] if member else [])])
 
 
 class TaskToCreate(msgspec.Struct, omit_defaults=True):
@@ -264,8 +267,10 @@ class TaskToCreate(msgspec.Struct, omit_defaults=True):
     traceparent: str = ""
 
 
-def task_to_create(request: TaskCreateRequest, correlation_id: str = "", traceparent: str = "") -> TaskToCreate:
-    """Return the task of a request. Work on the task continues the span `traceparent`.
+def task_to_create(
+    request: TaskCreateRequest, correlation_id: str = "", traceparent: str = "", *, member: str = ""
+) -> TaskToCreate:
+    """Return the task of a request, which belongs to `member`. Work on the task continues the span `traceparent`.
 
     Raises:
         InvalidParams: the metadata or the arguments of the task are too large.
@@ -284,6 +289,7 @@ def task_to_create(request: TaskCreateRequest, correlation_id: str = "", tracepa
         timeout_ms=request.timeout_ms,
         parent_id=request.parent_id,
         labels=list(dict.fromkeys(request.labels)),
+        member=member,
         correlation_id=correlation_id,
         traceparent=traceparent,
     )
@@ -291,7 +297,7 @@ def task_to_create(request: TaskCreateRequest, correlation_id: str = "", tracepa
         doc=_encode(spec).decode(),
         priority=request.priority,
         max_attempts=request.max_attempts,
-        sig=signature(request.type, request.requires),
+        sig=signature(request.type, request.requires, member),
         depends_on=" ".join(task_id[2:] for task_id in spec.depends_on),
         delay_ms=request.delay_ms,
         run_at_ms=_unix_ms(request.run_at) if request.run_at else 0,
@@ -307,11 +313,12 @@ def task_to_create(request: TaskCreateRequest, correlation_id: str = "", tracepa
     )
 
 
-def pack_tasks(tasks: Sequence[NewTask], **fields: Any) -> tuple[bytes, bytes]:
+def pack_tasks(tasks: Sequence[NewTask], member: str = "", **fields: Any) -> tuple[bytes, bytes]:
     """Return the arguments of `new_tasks` (core/ledger/new_task.lua). All tasks get `fields` of TaskCreateRequest."""
     created, places = [], []
     for each in tasks:
-        task, references = task_to_create(TaskCreateRequest(text=each.text, **fields)), dict.fromkeys(each.after)
+        task = task_to_create(TaskCreateRequest(text=each.text, **fields), member=member)
+        references = dict.fromkeys(each.after)
         task.depends_on = " ".join(name[2:] for name in references if name.startswith("t-"))
         created.append(task)
         places.append(" ".join(name[1:] for name in references if name.startswith("#")))

@@ -35,7 +35,7 @@ async def ask(request: TaskAskRequest, context: Context, tasks: TaskStore) -> mo
     return context.record_change(await tasks.ask(origin, request.number, request.fence, question, request.kind))
 
 
-@handler("task.answer", consistency=Consistency.LINEARIZABLE, right="operator")
+@handler("task.answer", consistency=Consistency.LINEARIZABLE, right="answer")
 async def answer(request: model.TaskAnswerRequest, context: Context, tasks: TaskStore) -> model.Task:
     """Answer the question of a task, which can then be claimed again. Question and answer are comments on it."""
     request.text = request.text and masked(request.text)
@@ -47,10 +47,11 @@ async def split(request: TaskSplitRequest, context: Context, tasks: TaskStore) -
     """Create 2 to 20 parts of a task, and release it until they are completed. This uses no attempt.
 
     The parts have the type, roles, priority and limits of the task. They can be split, but their parts cannot.
+    They belong to its person, unless another person holds it: their text must not run on the machine of the first.
     """
     parts = [replace(each, text=masked(each.text)) for each in model.check_parts(request.parts)]
     origin = context.origin(request.instance_id or "")
-    return context.record_change(await tasks.split(origin, request.number, request.fence, parts))
+    return context.record_change(await tasks.split(origin, request.number, request.fence, parts, context.identity))
 
 
 COMMANDS = (ask, answer, split)

@@ -34,7 +34,7 @@ async def create(
     request: model.TaskCreateRequest, context: Context, tasks: TaskStore, loops: LoopDetector, waiting: WaitingClaims
 ) -> model.Task:
     """Create a task. It can be claimed as soon as its dependencies are completed and its delay has ended."""
-    task = task_to_create(request, context.metadata.correlation_id, context.traceparent)
+    task = task_to_create(request, context.metadata.correlation_id, context.traceparent, member=context.identity.member)
     # A task with a type is a function call of a program, which can need many equal ones.
     with loops.watch(context.caller, [] if request.type else [request]):
         if not (task.depends_on or task.delay_ms or task.run_at_ms):
@@ -98,11 +98,9 @@ async def assign(request: model.TaskAssignRequest, context: Context, tasks: Task
 
 @handler("task.unassign", right="work", consistency=LINEARIZABLE)
 async def unassign(request: model.TaskUnassignRequest, context: Context, tasks: TaskStore) -> model.Task:
-    """Take a task from its holder. If the operator does this, the holder cannot claim it again for 30 seconds."""
-    n = model.task_number(request.id)
-    return context.record_change(
-        await tasks.unassign(context.origin(), n, request.instance_id or "", denied=context.is_operator)
-    )
+    """Take a task from its holder. If a person does this, the holder cannot claim it again for 30 seconds."""
+    n, is_person = model.task_number(request.id), context.identity.has_right("person")
+    return context.record_change(await tasks.unassign(context.origin(), n, request.instance_id or "", denied=is_person))
 
 
 @handler(
@@ -170,16 +168,15 @@ async def release(request: model.TaskReleaseRequest, context: Context, tasks: Ta
 async def update(request: model.TaskUpdateRequest, context: Context, tasks: TaskStore) -> model.Task:
     """Change the text, description, priority, labels, metadata and status of a task atomically."""
     n, origin = model.task_number(request.id), context.origin(request.instance_id or "")
-    return context.record_change(
-        await tasks.update(origin, n, request.updates, request.fence, operator=context.is_operator)
-    )
+    is_person = context.identity.has_right("person")
+    return context.record_change(await tasks.update(origin, n, request.updates, request.fence, is_person=is_person))
 
 
 @handler("task.retry", right="work", consistency=LINEARIZABLE)
 async def retry(request: model.TaskRetryRequest, context: Context, tasks: TaskStore) -> model.Task:
-    """Reset a finished task to pending, and its attempts to 0. A dead letter needs the operator token."""
-    n = model.task_number(request.id)
-    return context.record_change(await tasks.retry(context.origin(), n, request.epoch, operator=context.is_operator))
+    """Reset a finished task to pending, and its attempts to 0. A dead letter needs the token of a person."""
+    n, is_person = model.task_number(request.id), context.identity.has_right("person")
+    return context.record_change(await tasks.retry(context.origin(), n, request.epoch, is_person=is_person))
 
 
 @handler("task.cancel", right="work", consistency=LINEARIZABLE)

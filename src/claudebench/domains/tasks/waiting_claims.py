@@ -28,6 +28,7 @@ from claudebench.core.rpc.context import Change
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.domains.tasks.model import TaskClaimResult, script_fence, task_number
 from claudebench.errors import ClaudeBenchError, Conflict, LimitReached, Unavailable
+from claudebench.identity import EVERYBODY, OWNER
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator
@@ -82,8 +83,10 @@ class RoleGroup:
 
     def covers(self, required: str) -> bool:
         """Like `covers` in `queue.lua`. Task types begin with `@`; an instance with types gets only tasks of these."""
-        has_roles = all(f",{role}," in self.roles for role in required.split(",") if role)
-        return has_roles and ("@" in required) == ("@" in self.roles)
+        needs, _, member = required.partition("~")
+        has_roles = all(f",{role}," in self.roles for role in needs.split(",") if role)
+        takes_from = f",~{member or OWNER}," in self.roles or f",~{EVERYBODY}," in self.roles
+        return has_roles and takes_from and ("@" in required) == ("@" in self.roles)
 
     @contextmanager
     def add_idle(self, claim: WaitingClaim) -> Iterator[None]:

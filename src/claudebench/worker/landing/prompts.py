@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, Any
 
 from claudebench.worker.landing.model import LANDED
@@ -39,7 +40,7 @@ def write_prompt(task: Mapping[str, Any], worktree: Worktree, check: str, *, is_
         sections.append("\n".join(["It builds on these completed tasks:", *dependencies]))
     if comments:
         sections.append("\n".join(["Comments on the task, with the answers to questions, oldest first:", *comments]))
-    if isinstance(former, dict) and former.get("commit"):
+    if isinstance(former, dict) and re.fullmatch(r"[0-9a-f]+", str(former.get("commit"))):  # any holder can write it
         sections.append(f"An earlier change for this task was rejected and reverted: git show {former['commit']}")
     if worktree.memory.get("agent"):
         sections.append(f"Work on this task has begun here. To see it: git status; git diff {worktree.base[:12]}")

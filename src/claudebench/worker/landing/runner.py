@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from claudebench.errors import join_names
+from claudebench.identity import OWNER, member_of
 from claudebench.retry import doubled_s
 from claudebench.worker.job import AskPerson, FailTask, Paused, SplitTask
 from claudebench.worker.landing.check import SetupFailed
@@ -82,10 +83,10 @@ class LandingRunner:
         if change.commit:
             mark = "" if change.check.state == "passed" else "  unchecked"
             self.on_event(job, "landed", f"{job.text}  +{change.added} -{change.deleted}{mark}")
-        if parts := job.task["metadata"].get("parts"):
+        if parts := job.task["metadata"].get(_parts_key(job)):
             if not job.task.get("isSplit"):
                 raise SplitTask(parts)
-            await self._save(job, parts=None)
+            await self._save(job, **{_parts_key(job): None})
         if not change.commit:
             return {"summary": PARTS_COMPLETED}
         files = [each.path for each in change.files]
@@ -163,7 +164,7 @@ class LandingRunner:
                 job.task, snapshot, summary, confirm=confirm, on_step=on_step
             )
             change.agent = memory["agent"]
-            if state == "landed" or (state == "unchanged" and job.task["metadata"].get("parts")):
+            if state == "landed" or (state == "unchanged" and job.task["metadata"].get(_parts_key(job))):
                 return change
             await self._save(job, change=change)
             if state == "unchanged":
@@ -208,9 +209,12 @@ class LandingRunner:
             change = await self.branch.describe(commit, base)
             await self._save(job, change=msgspec.structs.replace(change, summary=summary, agent=program.name))
             raise
-        is_outdated = job.task["metadata"].get("parts") and not worktree.memory.get("feedback")  # a repair keeps them
+        is_outdated = job.task["metadata"].get(_parts_key(job)) and not worktree.memory.get(
+            "feedback"
+        )  # a repair keeps them
         if (parts := ending.report.get("parts")) or is_outdated:
-            await self._save(job, parts=parts)  # the parts begin when the change has landed, whoever then has the task
+            # The parts begin when the change has landed, whoever then has the task.
+            await self._save(job, **{_parts_key(job): parts})
         worktree.remember(summary=summary, request=_request(job))
 
     async def _run_program(self, job: Job, worktree: Worktree, program: Program) -> Ending | None:
@@ -240,11 +244,14 @@ class LandingRunner:
     async def _read_task(self, job: Job, worktree: Worktree) -> dict[str, Any]:
         """Return the task with its newest comments, the summaries of its dependencies, its parent and the feedback."""
         task: dict[str, Any] = await self.programs.call("task.get", id=job.id)
-        task["dependencies"] = []
+        own = member_of(job.task.get("assignedTo", ""))  # a third person must not instruct the agent
+        task["dependencies"], trusted = [], {own, task.get("member", "")}
+        if "comments" in task:
+            task["comments"] = [each for each in task["comments"] if each.get("guest") in {None, own or OWNER}]
         for id_ in task["dependsOn"]:
             with suppress(TaskInterrupted):  # it was deleted after it had been completed
                 found = await self.programs.call("task.get", id=id_)
-                result = found.get("result")
+                result = found.get("result") if member_of(found.get("assignedTo", "")) in trusted else None
                 summary = str(result.get("summary", "")) if isinstance(result, dict) else ""
                 task["dependencies"].append(
                     {"id": id_, "text": found["text"], "summary": fit(summary, SHORT_BYTES_MAX)}
@@ -285,6 +292,12 @@ def _reopen(worktree: Worktree, **memory: Any) -> None:
     """Let the agent run again before the next try to land."""
     worktree.memory.pop("summary", None)
     worktree.remember(**memory)
+
+
+def _parts_key(job: Job) -> str:
+    """Return where the metadata have the planned parts. Those of another person must not become tasks of this one."""
+    member = member_of(job.task.get("assignedTo", ""))
+    return "parts" if member == job.task.get("member", "") else f"parts:{member}"
 
 
 def _request(job: Job) -> str:

@@ -11,7 +11,7 @@ local former, closed_because, asker, session, call, member =
 if not former then
   return refuse(NOT_FOUND, 'there is no question ' .. id .. '; list them with: claudebench approval list')
 end
-if not is_for_caller(meta, member) then
+if not is_for_caller(member) then
   return refuse(UNAUTHORIZED, id .. ' is a question for ' .. (member or 'the owner') .. ', or for an operator')
 end
 if former == 'closed' then return refuse(CONFLICT, id .. ' needs no answer any more: ' .. closed_because) end

@@ -7,7 +7,7 @@
 -- Returns {position, id, state, reason, 0}; the position is '' if the question was not open.
 local state, former_reason, asker, session, call_hash, member =
   unpack(redis.call('HMGET', k_question(id), 'state', 'reason', 'actor', 'session', 'callHash', 'member'))
-if not state or session ~= session_of(actor) or not is_for_caller(meta, member) then
+if not state or session ~= session_of(actor) or not is_for_caller(member) then
   return refuse(NOT_FOUND, 'this session has no question ' .. id)
 end
 if state ~= 'open' then return {'', id, state, former_reason, 0} end

@@ -43,7 +43,7 @@ end
 for _, old in ipairs(redis.call('ZRANGEBYSCORE', k_questions, '-inf', now_ms - OPEN_MS, 'LIMIT', 0, 2)) do
   close_question(old, redis.call('HGET', k_question(old), 'actor'), 'nobody has answered for a day')
 end
-local member = calling_member(meta)
+local member = calling_member()
 local limit = redis.call('ZCARD', k_questions) >= OPEN_MAX and OPEN_MAX
   or member ~= '' and count_questions(member) >= MEMBER_MAX and MEMBER_MAX
 if limit then

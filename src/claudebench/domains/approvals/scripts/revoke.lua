@@ -10,7 +10,7 @@ if not kept then
   return refuse(NOT_FOUND, 'there is no remembered answer ' .. id .. '; list them with: claudebench guard rules list')
 end
 local answer = cjson.decode(kept)
-if not is_for_caller(meta, answer.member) then
+if not is_for_caller(answer.member) then
   return refuse(UNAUTHORIZED, id .. ' covers the agents of another person; ask them or an operator to revoke it')
 end
 redis.call('HDEL', k_answers(answer.session), answer.hash)

@@ -1,6 +1,6 @@
 -- batch_add: adds items to a batch, and creates it with the first ones.
 --
--- uses  presence refuse batch event
+-- uses  presence refuse persons batch event
 -- KEYS  batch batches batchitems batchwork meta
 -- ARGV  given_ms actor meta id method caller role total first digest items
 -- `items` (MessagePack) are JSON texts. The first one has the number `first` in the batch. Without a `method` they
@@ -9,15 +9,15 @@
 local BATCHES_MAX, BYTES_MAX, PART_BYTES, PART = 10000, 67108864, 100, 'part:' .. first
 delete_expired_batches() -- first, because their memory counts towards the limits
 total, first, items = tonumber(total), tonumber(first), cmsgpack.unpack(items)
-local old = redis.call('HMGET', k_batch(id), 'method', 'role', 'total', 'received', 'state', PART)
+local old = redis.call('HMGET', k_batch(id), 'method', 'role', 'total', 'received', 'state', PART, 'member')
 local is_new, received = not old[1], tonumber(old[4] or 0)
 if not is_new then
   if old[1] ~= method or tonumber(old[3]) ~= total or first < received and old[6] ~= digest then
     return refuse(CONFLICT, 'a batch with this id has another method or other items; use another id', 'reason', 'batch')
   end
   if old[6] then return '' end
-  if old[2] ~= role then
-    return refuse(UNAUTHORIZED, 'the batch belongs to a caller with other rights; use another id')
+  if old[2] ~= role or (old[7] or '') ~= calling_member() then
+    return refuse(UNAUTHORIZED, 'the batch belongs to another person, or a caller with other rights; use another id')
   end
   if old[5] ~= 'receiving' then
     return refuse(CONFLICT, 'the batch is ' .. old[5] .. '; use another id', 'state', old[5])
@@ -41,7 +41,7 @@ end
 local position = ''
 if is_new then
   redis.call('HSET', k_batch(id), 'method', method, 'caller', caller, 'role', role, 'total', total,
-    'state', 'receiving', 'createdMs', now_ms)
+    'state', 'receiving', 'createdMs', now_ms, 'member', calling_member())
   position = emit('batch.created', id, cjson.encode({batchId = id, method = method, items = tonumber(total)}))
 end
 for i = 1, method == '' and 0 or #items, 1000 do

@@ -10,6 +10,7 @@ local exists = redis.call('ZSCORE', k_schedules, name)
 if exists and replace ~= '1' then
   return refuse(CONFLICT, 'the schedule ' .. name .. ' exists; set `replace`, or use another name', 'name', name)
 end
+if refuse_schedule(name) then return refuse_schedule(name) end
 if not exists and redis.call('ZCARD', k_schedules) >= SCHEDULES_MAX then
   return refuse(LIMIT, 'the workspace has too many schedules; delete one first',
     'reason', 'schedules', 'limit', SCHEDULES_MAX)

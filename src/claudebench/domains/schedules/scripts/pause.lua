@@ -6,6 +6,7 @@
 -- ARGV  given_ms actor meta name version next_ms read_ms
 -- Returns {position}. To pause, `next_ms` is 'inf'. A call that changes nothing returns the position of the newest
 -- event. `read_ms` is the time from which `next_ms` was calculated.
+if refuse_schedule(name) then return refuse_schedule(name) end
 local current = redis.call('ZSCORE', k_schedules, name)
 if not current then return refuse(NOT_FOUND, 'there is no schedule ' .. name, 'name', name) end
 if redis.call('HGET', k_schedule(name), 'version') ~= version then

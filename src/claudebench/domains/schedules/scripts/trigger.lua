@@ -5,6 +5,7 @@
 -- ARGV  given_ms actor meta name version overlap task queue_max aging_setting
 -- `task` is a `TaskToCreate` (MessagePack). Returns {position, number of the task}; fails with LIMIT if the queue is
 -- full, and with CONFLICT if the last task has not finished and `overlap` is 'skip'.
+if refuse_schedule(name) then return refuse_schedule(name) end
 local found = redis.call('HGET', k_schedule(name), 'version')
 if not found then return refuse(NOT_FOUND, 'there is no schedule ' .. name, 'name', name) end
 if found ~= version then

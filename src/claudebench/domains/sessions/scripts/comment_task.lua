@@ -24,7 +24,7 @@ if n == '' and to ~= '' then t = current_tasks(to)[1]
 elseif n ~= '' or current_tasks(session)[1] then t, refusal = choose(session, n) end
 if refusal then return refusal end
 
-local reader = to ~= '' and to or t and reader_of(t) or ''
+local reader = to ~= '' and to or t and comment_reader(t) or ''
 if not send_message(reader, session, t and t.n, text) then reader = '' end
 remember(session, 'written', to == '' and text or '"to ' .. to .. ': ' .. string.sub(text, 2))
 local position = t and add_comment(t.n, session, text)

@@ -2,7 +2,7 @@
 --
 -- flags  allow-oom
 -- uses  presence sweep session claiming refuse event
--- KEYS  task ls comments memory work session
+-- KEYS  task ls memory work session
 -- ARGV  given_ms actor meta n keep_going
 -- A session that works on a task gets it again.
 -- Returns {position, 0, pending tasks, tasks in progress} if no task is free, else {position, n, doc, row, result,
@@ -20,7 +20,7 @@ local is_new = t and not (t.status == 'in_progress' and t.owner == holder)
 if n ~= '' and is_new then
   local is_busy = is_taken(t, actor) and not finished(t)
   local refusal = is_busy and refuse(CONFLICT, 'the task t-' .. n .. ' belongs to ' .. t.owner, 'assignedTo', t.owner)
-    or may_begin(t, actor)
+    or may_begin(t, actor, true)
   if refusal then
     return refuse(refusal[1], refusal[2] .. '; call next_task without `id` for another one', unpack(refusal, 3))
   end
@@ -46,7 +46,7 @@ local former, description = unpack(redis.call('HMGET', k_task(t.n), 'former', 'd
 local worker, began_ms, ended_ms = unpack(former and former ~= '' and cmsgpack.unpack(former) or {'', 0, 0})
 local reply = {position or last_position(), t.n, unpack(stored(t.n))}
 for _, value in ipairs({
-  redis.call('LRANGE', k_comments(t.n), 0, -1),
+  comments_for(t.n, actor),
   worker, began_ms, ended_ms, worker ~= '' and redis.call('LRANGE', k_memory(worker), 0, -1) or {},
   description, redis.call('HGET', k_session(worker), 'details'), redis.call('HGET', k_session(actor), 'details'),
   is_new and 0 or 1,

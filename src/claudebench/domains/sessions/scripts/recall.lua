@@ -2,7 +2,7 @@
 -- With `n`, a worker has started the session for this task, and the session gets the comments on it.
 --
 -- uses  clock session
--- KEYS  sigs comments memory work
+-- KEYS  sigs memory work
 -- ARGV  given_ms instance n
 -- Returns {free tasks, {n, doc, row, result, error, text, metadata, comments, ...}, memory}. Without a task in
 -- progress, the list has the task that the session worked on last, if it is not finished.
@@ -15,6 +15,7 @@ end
 for _, t in ipairs(tasks) do
   held[#held + 1] = t.n
   for _, value in ipairs(stored(t.n)) do held[#held + 1] = value end
-  held[#held + 1] = redis.call('LRANGE', k_comments(t.n), 0, -1)
+  held[#held + 1] = comments_for(t.n, instance)
 end
-return {tonumber(redis.call('HGET', k_sigs, '') or 0), held, redis.call('LRANGE', k_memory(instance), 0, -1)}
+local free = tonumber(redis.call('HGET', k_sigs, own_sig(instance)) or 0)
+return {free, held, redis.call('LRANGE', k_memory(instance), 0, -1)}

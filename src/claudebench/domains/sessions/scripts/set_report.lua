@@ -2,7 +2,7 @@
 --
 -- flags  allow-oom
 -- uses  runs new_task refuse
--- ARGV  given_ms session n epoch outcome report
+-- ARGV  given_ms member session n epoch outcome report
 -- With `session`, it is the task for which a worker has started this session, and `n` is '' or the same. Without it,
 -- `epoch` can be ''. `report` is JSON. Returns the number of the task, 0 if no worker has started the session.
 if session ~= '' then
@@ -13,6 +13,7 @@ if session ~= '' then
 end
 local t = running_task(n, epoch)
 if not t then return refuse(STALE, 'the task t-' .. n .. ' has ended or was taken from your worker; stop now') end
+if member_of(t.owner) ~= member then return refuse(UNAUTHORIZED, 'a worker of another person has t-' .. n) end
 local refusal = outcome == 'split' and refuse_split(t)
 if refusal then return refusal end
 set_fact(t, 'report', report)

@@ -18,6 +18,6 @@ t.options.is_asking = true
 free_task(t)
 redis.call('HSET', k_task(n), 'result', question)
 redis.call('ZADD', k_asking, t.n, t.n)
-add_comment(n, by, text)
+add_comment(n, by, text, true)
 return {emit('task.asked', 't-' .. t.n, '{' .. task_members(t) .. ',"result":' .. question .. '}'), t.n,
   unpack(stored(n))}

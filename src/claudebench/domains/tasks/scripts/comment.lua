@@ -5,5 +5,5 @@
 -- `text` is a JSON string. Returns {position, now_ms}.
 local t = load_task(n)
 if not t then return refuse(NOT_FOUND, 'there is no such task') end
-send_message(reader_of(t), by, t.n, text)
+send_message(comment_reader(t), by, t.n, text)
 return {add_comment(n, by, text), now_ms}

@@ -43,5 +43,6 @@ elseif t.options.is_asking then found = {reason = 'asking', question = redis.cal
 elseif t.waiting > 0 then found = describe_dependencies()
 elseif t.options.run_at_ms then found = {reason = 'delayed', until_ms = t.options.run_at_ms}
 else found = explain_ready(t) end
-found.status, found.now_ms, found.required, found.attempts = t.status, now_ms, t.sig, t.attempts
+found.status, found.now_ms, found.required, found.attempts = t.status, now_ms, needs_in(t.sig), t.attempts
+found.member = member_in(t.sig)
 return cmsgpack.pack(found)

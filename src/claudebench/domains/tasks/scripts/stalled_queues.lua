@@ -10,7 +10,7 @@
 -- AGAIN_MS, if it was stalled for STALLED_MS.
 local STALLED_MS, AGAIN_MS, QUEUES_CHECKED, OFFLINE_CHECKED, AT = 60000, 3600000, 16, 100, string.byte('@')
 local CAUSES = {next = 'ignored', leader = 'ignored', no_worker = 'no_worker', session = 'no_worker',
-  type = 'no_worker', roles = 'no_worker'}
+  type = 'no_worker', roles = 'no_worker', member = 'no_worker'}
 local function ignores_tasks(i)
   local reserved = redis.call('ZCARD', k_reserved(i))
   return redis.call('ZCARD', k_held(i)) == reserved and redis.call('ZCARD', k_own(i)) > reserved
@@ -23,17 +23,18 @@ end
 local function find_cause(t)
   local found = t.owner == '' and explain_ready(t) or {reason = 'next', instances = {t.owner}}
   local cause = CAUSES[found.reason]
-  if cause == 'no_worker' then return (t.sig ~= '' or has_lost_worker()) and cause end
+  if cause == 'no_worker' then return (needs_in(t.sig) ~= '' or has_lost_worker()) and cause end
   for _, i in ipairs(cause and found.instances or {}) do
     if ignores_tasks(i) then return cause end
   end
 end
 local function report(t, cause)
   local roles = {}
-  for role in string.gmatch(t.sig, '[^,@]+') do roles[#roles + 1] = cjson.encode(role) end
+  for role in string.gmatch(needs_in(t.sig), '[^,@]+') do roles[#roles + 1] = cjson.encode(role) end
   local task_type = string.byte(t.sig) == AT and '"type":' .. table.remove(roles, 1) .. ',' or ''
-  emit('queue.stalled', 't-' .. t.n, '{' .. task_type .. '"requires":[' .. table.concat(roles, ',') .. '],"tasks":'
-    .. (redis.call('HGET', k_sigs, t.sig) or 1) .. ',"waitingMs":'
+  local member = member_in(t.sig) ~= '' and '"member":"' .. member_in(t.sig) .. '",' or ''
+  emit('queue.stalled', 't-' .. t.n, '{' .. task_type .. member .. '"requires":[' .. table.concat(roles, ',')
+    .. '],"tasks":' .. (redis.call('HGET', k_sigs, t.sig) or 1) .. ',"waitingMs":'
       .. now_ms - t.ready_ms .. ',"cause":"' .. cause .. '"}')
 end
 local firsts, stalled, events = {}, 0, 0

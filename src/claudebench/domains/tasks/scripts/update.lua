@@ -53,24 +53,36 @@ local function apply(t, new)
   store_task(t, unpack(fields))
 end
 
+-- Another person can start a task for an instance, and while they hold it, end it and record how its change lands.
+-- They write nothing that a worker of the task's own person would run.
+local function is_open_to_others(t, new, caller)
+  if new.text or new.description or new.priority or new.labels then return false end
+  for key in pairs(new.metadata or {}) do
+    if not holds(t) or key ~= 'change' and key ~= 'worktree' and key ~= 'parts:' .. calling_member() then
+      return false
+    end
+  end
+  return holds(t) or new.status == 'in_progress' and caller ~= ''
+end
+
 local t, new = load_task(n), cmsgpack.unpack(update)
 if not t then return refuse(NOT_FOUND, 'there is no such task') end
 if is_stale(t, epoch) then return stale(t, CHANGED_HANDS) end
+local caller = instance ~= '' and instance or actor
+if refuse_task(t) and not is_open_to_others(t, new, caller) then return refuse_task(t) end
 new.metadata = new.metadata and merge_metadata(t, new.metadata)
 if new.metadata and #new.metadata > METADATA_MAX then
   return refuse(LIMIT, 'the metadata of the task are too large', 'reason', 'metadata', 'limit', METADATA_MAX)
 end
 local status = new.status
 local changes_status = status and status ~= t.status
-local caller = instance ~= '' and instance or actor
 local starts = status == 'in_progress' and (changes_status or caller ~= '' and caller ~= t.owner)
 local finishes = (status == 'completed' or status == 'failed')
   and (changes_status or instance ~= '' and instance ~= t.owner)
 local refusal
 if changes_status and status == 'pending' then
   refusal = not finished(t) and refuse(CONFLICT, 'the task is in progress; release or unassign it', 'status', t.status)
-    or t.dead and not new.is_operator and refuse(UNAUTHORIZED, 'retrying a dead letter needs the operator token')
-    or refuse_kind(t.sig)
+    or refuse_reopen(t, new.is_person)
 elseif starts then refusal = may_begin(t, caller)
 elseif finishes then refusal = may_end(t, instance, epoch, status) end
 if refusal then return refusal end

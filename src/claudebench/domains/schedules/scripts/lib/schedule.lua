@@ -8,8 +8,13 @@
 -- record_run(name, outcome, fields) -> payload of the event, which adds a run to the history;
 -- miss(name, from_ms, until_ms) -> position, which records runs that do not start; miss_due(name) does so for one that
 -- is due; start_task(name, scheduled_ms, new, aging_setting) -> position, n, which creates the task of a run with
--- new_task.
+-- new_task; and refuse_schedule(name) -> error or nil, for a caller that must not change the schedule.
 local HISTORY_MAX = 100
+local function refuse_schedule(name)
+  local spec = redis.call('HGET', k_schedule(name), 'spec')
+  return spec and refuse_other(cjson.decode(spec).member or '', 'the schedule ' .. name)
+end
+
 local function plan_run(name, next_ms, read_ms)
   redis.call('ZADD', k_schedules, next_ms, name)
   local newest_ms = redis.call('HGET', k_meta, 'schedulesMs') or 0

@@ -1,6 +1,6 @@
 -- session: the work of an agent session.
 -- uses  task refuse agent_sessions claiming clock path_leases runs
--- KEYS  held work session ready inst task
+-- KEYS  held work session ready inst task comments
 
 -- The tasks that an agent session works on.
 -- Defines current_tasks(i) -> tasks in progress, most urgent first; choose(i, n) -> the task n, or for '' the one that
@@ -52,11 +52,20 @@ local function set_work(i, ...)
   redis.call('PEXPIRE', k_work(i), WORK_KEPT_MS)
 end
 
+-- Defines comments_for(n, i) -> the comments on a task, without those of guests other than the person of i.
+local function comments_for(n, i)
+  local found, own = {}, person(member_of(i))
+  for _, comment in ipairs(redis.call('LRANGE', k_comments(n), 0, -1)) do
+    if (string.match(comment, '^{"at":%d+,"guest":"([^"]+)"') or own) == own then found[#found + 1] = comment end
+  end
+  return found
+end
+
 -- Defines join_run(i, n), for a session that a worker has started for the task n.
 local function join_run(i, n)
   local t = load_task(n)
   set_work(i, 'startedFor', n .. ' ' .. (t and t.epoch or 0))
-  if not t then return end
+  if not t or member_of(t.owner) ~= member_of(i) then return end
   redis.call('HSET', k_task(n), 'agent', t.epoch .. ' ' .. i)
   set_fact(t, 'session', i)
 end
@@ -76,8 +85,9 @@ end
 -- Prefers tasks that an instance has neither failed nor given back.
 -- Defines pick_untried(i, limits) -> t, was_tried. If i has tried the most urgent task, it finds another one among the
 -- UNTRIED_CHECKED most urgent ones that need no role. Without this, an agent that works alone would get the same task
--- for ever.
+-- for ever. own_sig(i) is the queue of these tasks.
 local UNTRIED_CHECKED = 50
+local function own_sig(i) return member_of(i) ~= '' and '~' .. member_of(i) or '' end
 local function has_tried(t, i)
   for _, denied in ipairs(t.deny) do
     if denied == i then return true end
@@ -88,7 +98,8 @@ end
 local function pick_untried(i, limits)
   local t = pick(i, limits)
   if not t or t.owner ~= '' or not has_tried(t, i) then return t, false end
-  for _, n in ipairs(redis.call('ZRANGE', k_ready(''), 0, UNTRIED_CHECKED - 1)) do
+  local sig = own_sig(i)
+  for _, n in ipairs(redis.call('ZRANGE', k_ready(sig), 0, UNTRIED_CHECKED - 1)) do
     local other = load_task(n)
     if not has_tried(other, i) then return other, false end
   end

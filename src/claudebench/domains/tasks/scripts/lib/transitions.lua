@@ -7,10 +7,13 @@
 -- stale(t, message) -> error, and may_end(t, instance, epoch, status) -> error or nil. may_end also lets callers
 -- without an instance id end a pending task that has no owner. `instance` and `epoch` are '' if the caller did not send
 -- them. In that case a task that was ever released is rejected, because it may have another holder now. Every caller
--- can end a task in progress that has no owner.
+-- can end a task in progress that has no owner. All this is only for the person of the task or of its holder, for whom
+-- holds(t) is true, and for operators.
 local CHANGED_HANDS = 'the task has had another holder since this epoch'
 local function stale(t, message) return refuse(STALE, message, 'current', t.epoch) end
 local function is_stale(t, epoch) return epoch ~= '' and tonumber(epoch) ~= t.epoch end
+
+local function holds(t) return t.owner ~= '' and not finished(t) and member_of(t.owner) == calling_member() end
 
 local function is_repeat(t, instance, epoch, status)
   return t.status == status and (instance ~= '' or epoch ~= '')
@@ -26,7 +29,7 @@ local function not_holder(t, instance, epoch, status)
   end
   if finished(t) then return refuse(CONFLICT, 'the task is already ' .. t.status, 'status', t.status) end
   if t.options.is_asking then return refuse_asking(t) end
-  if t.owner == '' and t.status == 'in_progress' then return nil end
+  if t.owner == '' and t.status == 'in_progress' then return refuse_task(t) end
   if t.owner == '' and named and t.was_released then return stale(t, 'the task was released; claim it again') end
   if t.owner == '' then return refuse(CONFLICT, 'the task has no holder; claim it first', 'status', t.status) end
   if instance ~= '' and instance ~= t.owner then return stale(t, 'the task belongs to ' .. t.owner) end
@@ -36,6 +39,7 @@ local function not_holder(t, instance, epoch, status)
   if not named and status == 'completed' and redis.call('HEXISTS', k_task(t.n), 'agent') == 1 then
     return refuse(CONFLICT, t.owner .. ' completes the task when its agent has ended; the agent calls finish_task')
   end
+  if not holds(t) then return refuse_task(t) end
 end
 
 local function may_end(t, instance, epoch, status)
@@ -51,7 +55,14 @@ local function may_end(t, instance, epoch, status)
 end
 
 -- Resets a finished task to pending.
--- Defines reopen(t, field, value, ...) -> packed row. A script must call refuse_kind(t.sig) before.
+-- Defines reopen(t, field, value, ...) -> packed row. A script must call refuse_reopen(t, is_person) -> error or nil
+-- before.
+local function refuse_reopen(t, is_person)
+  if not t.dead or is_person then return refuse_kind(t.sig) end
+  local token = calling_member() == '' and 'the operator token' or "the member's own token, not that of their agents"
+  return refuse(UNAUTHORIZED, 'retrying a dead letter needs ' .. token)
+end
+
 local function reopen(t, ...)
   if t.owner ~= '' then redis.call('ZREM', k_own(t.owner), t.n) end
   redis.call('ZREM', k_dead, t.n)

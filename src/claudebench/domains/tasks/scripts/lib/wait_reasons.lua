@@ -23,7 +23,7 @@ end
 local CANDIDATES_MAX, ROLES_MAX = 200, 100
 local function missing_roles(limits, sig)
   local names = {}
-  for role in string.gmatch(sig, '[^,]+') do
+  for role in string.gmatch(needs_in(sig), '[^,]+') do
     if not limits.has[role] then names[#names + 1] = role end
   end
   return names
@@ -49,9 +49,9 @@ local function explain_ready(t)
       local state = is_denied(t, i) and 'denied' or has_room(i, limits) and 'able' or 'capacity'
       if redis.call('HGET', k_inst(i), 'claims') == '0' then state = 'worker_paused' end
       table.insert(found[redis.call('EXISTS', k_session(i)) == 1 and 'session' or state], i)
-    else
+    elseif takes_from(limits, t.sig) then
       local missing = missing_roles(limits, t.sig)
-      local has_type = covers(limits, string.match(t.sig, '^@[^,]+') or '')
+      local has_type = limits.has[string.match(t.sig, '^@[^,]+')] or string.byte(t.sig) ~= AT and not limits.has_types
       local distance = #missing + (has_type and 0 or ROLES_MAX)
       if not nearest or distance < nearest.distance then
         nearest = {reason = has_type and 'roles' or 'type', instances = {i}, roles = missing, distance = distance}
@@ -71,5 +71,5 @@ local function explain_ready(t)
         pause = redis.call('HGET', k_inst(instances[1]), 'pause') or nil}
     end
   end
-  return nearest or {reason = 'no_worker'}
+  return nearest or {reason = (alive[1] or member_in(t.sig) ~= '') and 'member' or 'no_worker'}
 end
