@@ -51,7 +51,7 @@ async def test_the_token_reaches_nothing_but_its_task(team: Team) -> None:
             b"about the task t-1 only" in (await program.post(path, b'{"jsonrpc":"2.0","id":1,"method":"ping"}')).body
         )
     await program.call("task.report", id="t-1", progress=0.5)
-    assert (await program.call("task.get", id="t-1"))["progress"]["progress"] == 0.5
+    assert (await program.call("task.get", id="t-1"))["progress"]["share"] == 0.5
 
 
 async def test_the_token_ends_with_its_attempt_and_its_member(team: Team) -> None:
