@@ -45,6 +45,7 @@ class Identity(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
         workspaces: the only ones that it may use, the default first. Empty for all.
         is_phone: it has only the rights `read` and `answer` of its role.
         task: the only task that it may use, with `TASK_COMMANDS`, while the task has this `epoch`.
+        session: the agent session whose process has sent the token of a person. The role is then `agent`.
     """
 
     role: Role = "agent"
@@ -55,6 +56,7 @@ class Identity(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
     is_phone: bool = False
     task: str = ""
     epoch: int = 0
+    session: str = ""
 
     @property
     def is_guest(self) -> bool:
@@ -83,10 +85,18 @@ class Identity(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
             raise Unauthorized(f"{command} is not available on a phone, which can only read, answer and halt")
         if self.role == "viewer":
             raise Unauthorized(f"{self.member} is a viewer and can only read; {command} needs another role")
+        if self.session:
+            raise Unauthorized(
+                f"{command} is for people, and this process was started by {self.session}; "
+                "use the dashboard, or another terminal",
+                reason="session",
+            )
         if not self.member:
-            raise Unauthorized(f"{command} needs the operator token, which is in the data directory")
+            raise Unauthorized(f"{command} needs the operator token, which is in the data directory", reason="right")
         needs = "an operator" if right == "operator" else "a person"
-        raise Unauthorized(f"{command} needs the token of {needs}, and this is that of {self._describe()}")
+        raise Unauthorized(
+            f"{command} needs the token of {needs}, and this is that of {self._describe()}", reason="right"
+        )
 
     def check_workspace(self, workspace: str) -> None:
         """Raise Unauthorized if the caller is limited to other workspaces."""

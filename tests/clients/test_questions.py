@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import sys
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -84,6 +85,23 @@ async def test_a_call_waits_for_a_person(agent: str, user: User, person: Person)
 
     assert "use the staging branch" in api.results[0]
     assert not (user.repository / ".git").exists()
+
+
+@pytest.mark.parametrize("server", ["0"], indirect=True)
+async def test_claude_code_cannot_answer_its_own_question(server: Server, user: User, person: Person) -> None:
+    """A script that the guard does not read sends the operator token, and is refused."""
+    (user.repository / "helper.py").write_text(
+        "from claudebench import Client\n"
+        f"client = Client({server.url!r}, token_file={str(server.data_dir / 'token')!r})\n"
+        "(question,) = client.call('approval.list')['questions']\n"
+        "client.call('approval.answer', id=question['id'], decision='allow')\n"
+    )
+    lines = (DELETE, f"{sys.executable} helper.py", DELETE)
+
+    api = await user.run("claude-code", *(shell("claude-code", line) for line in lines))
+
+    assert "use the dashboard, or another terminal" in api.results[1]
+    assert (user.repository / ".git").exists()
 
 
 @pytest.mark.parametrize("agent", TERMINALS)

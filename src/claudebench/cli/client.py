@@ -2,6 +2,9 @@
 
 It reports each failure at once, since a person can repeat the command. Only for a used-up rate limit it waits: some
 commands make many calls, and a script may not look at the exit status.
+
+A command runs with the rights of an agent. Only after a refusal is it repeated with the token of the person, and only
+here: see `TerminalClient._repeats_as_person`.
 """
 
 from __future__ import annotations
@@ -12,11 +15,13 @@ import os
 from math import inf
 from pathlib import Path
 from time import monotonic, sleep
-from typing import TYPE_CHECKING, Any, TypeVar
-from urllib.parse import quote, urlencode
+from typing import TYPE_CHECKING, Any, Literal, TypeVar
+from urllib.parse import quote, unquote, urlencode
+
+import click
 
 from claudebench.cli.caller import current_workspace, person_name
-from claudebench.cli.output import print_note
+from claudebench.cli.output import format_cell, print_note
 from claudebench.client import client
 from claudebench.client.base_client import TIMEOUT_S, encode_headers
 from claudebench.client.calls import Attempts
@@ -27,10 +32,12 @@ from claudebench.errors import (
     RateLimited,
     SettingsError,
     TimedOut,
+    Unauthorized,
     Unavailable,
     UnknownCommand,
     from_wire,
 )
+from claudebench.machine.peer_user import find_peer_user
 from claudebench.machine.workspace import as_exact, expand_workspace, read_names, without_hash
 
 if TYPE_CHECKING:
@@ -38,6 +45,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 SESSION_VARIABLE = "CLAUDE_CODE_SESSION_ID"
+DATA_DIR_HEADER = b"claudebench-data-dir"
 PIDS_MAX = 8
 AGENTS_MAX = 500
 RECONNECT_S, QUIET_S = 0.5, 60.0
@@ -97,6 +105,16 @@ def start_own_server(url: str) -> None:
             print_note(f"the server {problem}")
 
 
+def find_person_token(client: TerminalClient) -> str:
+    """Return the token of the person for the server of a client, or ''. A token that was given is never replaced."""
+    if client.options()["token"] or not (folder := client.find_data_dir()):
+        return ""
+    try:
+        return (Path(folder) / "token").read_text(encoding="utf-8").strip()
+    except OSError:
+        return ""
+
+
 def _print_age(age_s: int) -> None:
     print_note(f"the server has no current result; this one is {age_s} s old")
 
@@ -105,10 +123,32 @@ class TerminalClient(client.Client):
     """A client that can change its workspace and headers. While it `is_following`, calls outlast a server's restart."""
 
     is_following = False
+    acts_as_person: Literal["never", "if needed", "always"] = "if needed"
+    """`never` is for commands that take the name of a method, `always` for those that the guard denies as a whole."""
+    _person: TerminalClient | None = None
     _failed_s = -inf
 
     def __init__(self, url: str, **options: Any) -> None:
         super().__init__(url, **{"workspace": "", "retries": False, "on_degraded": _print_age, **options})
+
+    def close(self) -> None:
+        """Close the idle connections, also those that carry the token of the person."""
+        super().close()
+        if person := self._person:
+            self._person = None
+            person.close()
+
+    def find_data_dir(self) -> str:
+        """Return the data directory of the server, or '' unless it runs on this machine as the same user."""
+        until_s = monotonic() + self.timeout_s
+        connection = self._connect(until_s)
+        try:
+            folder = connection.exchange(self._live_line, b"", until_s).headers.get(DATA_DIR_HEADER, b"")
+            return unquote(folder.decode("latin-1")) if find_peer_user(connection.socket) == os.geteuid() else ""
+        except OSError as error:
+            raise self._no_reply(error) from None
+        finally:
+            connection.close()
 
     def add_headers(self, headers: dict[str, str]) -> None:
         """Send these headers with all further requests."""
@@ -130,6 +170,40 @@ class TerminalClient(client.Client):
                 sleep(waiting.next_delay_s(error, was_reached=True))
             except (Unavailable, TimedOut) as error:
                 self.pause_or_raise(error)
+            except Unauthorized as error:
+                left_s = attempts.until_s - monotonic()  # the person may take a while to confirm
+                if not (person := self._repeats_as_person(error)):
+                    raise
+                return person._send(body, read, Attempts(left_s, retries=False))  # noqa: SLF001 - of the same class
+
+    def _read_stream(self, line: bytes) -> Iterator[bytes]:
+        try:
+            yield from super()._read_stream(line)
+        except Unauthorized as error:
+            if not (person := self._repeats_as_person(error)):
+                raise
+            yield from person._read_stream(line)  # noqa: SLF001 - of the same class
+
+    def _repeats_as_person(self, refusal: Unauthorized) -> TerminalClient | None:
+        """Return the client that repeats a refused call, or None.
+
+        The guard denies agents the commands that need a person. Agents may run the others, such as `task delete`, so
+        an operator must confirm those on a terminal.
+        """
+        if self.acts_as_person == "never" or not (person := self._find_person()):
+            return None
+        if self.acts_as_person == "always" or refusal.data.get("reason") in {"right", "token"}:
+            return person
+        can_confirm = os.isatty(0) and os.isatty(2) and person.call("member.get_own")["role"] == "operator"
+        question = f"{format_cell(refusal.message)}\nDo it as the operator?"
+        return person if can_confirm and click.confirm(question, err=True) else None
+
+    def _find_person(self) -> TerminalClient | None:
+        if not self._person and (token := find_person_token(self)):
+            person = TerminalClient(**self.options() | {"token": token})
+            person.acts_as_person, person.is_following, person._headers = "never", self.is_following, self._headers
+            self._person = person
+        return self._person
 
     def pause_or_raise(self, error: Unavailable | TimedOut) -> None:
         """Pause before the next attempt, or raise the error if the client is not following or never had a reply."""
@@ -160,7 +234,7 @@ class TerminalClient(client.Client):
         """
         until_s = monotonic() + self.timeout_s
         own = TerminalClient(**self.options() | {"token": ""})  # `CLAUDEBENCH_TOKEN` can be the token of an agent
-        sender = own._find_operator(until_s) or self
+        sender = own._find_person() or self
         return self._read(sender._exchange(b"POST %b/session" % self._base, b"{}", until_s), self._login_url)  # noqa: SLF001
 
     def _login_url(self, body: bytes) -> str:

@@ -10,14 +10,12 @@ import os
 import pwd
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
-from urllib.parse import unquote, urlsplit
+from urllib.parse import urlsplit
 
 from claudebench.errors import SettingsError
-from claudebench.machine.peer_user import UNKNOWN_USER, find_peer_user, find_server_user
+from claudebench.machine.peer_user import UNKNOWN_USER, find_server_user
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
     from claudebench.machine.peer_user import ConnectedSocket
 
 TOKEN_CHARS_MAX = 4096
@@ -27,7 +25,6 @@ URL_VARIABLE = "CLAUDEBENCH_URL"
 WORKSPACE_VARIABLE = "CLAUDEBENCH_WORKSPACE"
 SERVER_USER_VARIABLE = "CLAUDEBENCH_SERVER_USER"
 VARIABLES = frozenset({TOKEN_VARIABLE, TOKEN_FILE_VARIABLE, URL_VARIABLE, WORKSPACE_VARIABLE, SERVER_USER_VARIABLE})
-DATA_DIR_HEADER = b"claudebench-data-dir"
 DEFAULT_PORTS = {"http": 80, "https": 443}
 ROOT = 0
 
@@ -155,20 +152,6 @@ def check_server_user(url: str, connection: ConnectedSocket) -> None:
         f"the server at {url} belongs to {name}, another user of this machine, so the token was not sent; "
         f"if you trust this user, set {SERVER_USER_VARIABLE}={name}"
     )
-
-
-def read_server_token(headers: Mapping[bytes, bytes], connection: ConnectedSocket) -> str:
-    """Return the token in the data directory of a server, '' if the server does not run here as the same user.
-
-    `headers` are those of a response that was received on this connection.
-    """
-    folder = unquote(headers.get(DATA_DIR_HEADER, b"").decode("latin-1"))
-    if not folder or find_peer_user(connection) != os.geteuid():
-        return ""
-    try:
-        return (Path(folder) / "token").read_text(encoding="utf-8").strip()
-    except OSError:
-        return ""
 
 
 def _user_name(user: int | None) -> str:

@@ -9,14 +9,13 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from claudebench.client import calls
-from claudebench.client.address import read_server_token
 from claudebench.client.async_connection import ConnectionPool, open_connection
 from claudebench.client.base_client import OK, BaseClient
 from claudebench.client.connection import CHUNK_BYTES, ResponseReader
 from claudebench.client.events import SILENT_MAX_S, EventStream
 from claudebench.client.generated.async_commands import AsyncClientCommands
 from claudebench.client.shared_request import SHARED_BYTES_MAX, SHARED_COMMANDS, SharedRequest
-from claudebench.errors import ClaudeBenchError, Unauthorized
+from claudebench.errors import ClaudeBenchError
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
@@ -41,7 +40,6 @@ class AsyncClient(AsyncClientCommands, BaseClient):
     def __init__(self, url: str = "", **options: Any) -> None:
         super().__init__(url, **options)
         self._pools: dict[asyncio.AbstractEventLoop, ConnectionPool] = {}
-        self._operator: AsyncClient | None = None
 
     async def __aenter__(self) -> Self:
         return self
@@ -55,8 +53,6 @@ class AsyncClient(AsyncClientCommands, BaseClient):
             while pool.idle:
                 with suppress(RuntimeError):  # the event loop is closed
                     pool.idle.pop().close_from_any_thread(loop)
-        if self._operator:
-            self._operator.close()
 
     async def call(
         self,
@@ -159,11 +155,7 @@ class AsyncClient(AsyncClientCommands, BaseClient):
             raise self._no_reply(error) from None
         finally:
             connection.close()
-        refusal = self._refusal(response)
-        if isinstance(refusal, Unauthorized) and (operator := await self._find_operator(monotonic() + self.timeout_s)):
-            async for part in operator._read_stream(line):  # noqa: SLF001 - of the same class
-                yield part
-        raise refusal
+        raise self._refusal(response)
 
     @property
     def is_crowded(self) -> bool:
@@ -201,10 +193,6 @@ class AsyncClient(AsyncClientCommands, BaseClient):
             try:
                 response = await shared.join(body) if shared and shared.is_open else None
                 return self._read(response or await self._exchange(body, attempts.until_s), read)
-            except Unauthorized:
-                if operator := await self._find_operator(attempts.until_s):
-                    return await operator._send(body, read, attempts)  # noqa: SLF001 - of the same class
-                raise
             except ClaudeBenchError as error:
                 await asyncio.sleep(attempts.next_delay_s(error, was_reached=self._was_reached))
 
@@ -242,24 +230,6 @@ class AsyncClient(AsyncClientCommands, BaseClient):
                 raise self._unreachable(error) from None
             raise
         return connection
-
-    async def _find_operator(self, until_s: float) -> AsyncClient | None:
-        """Return a client with the operator token, or None if this client cannot read it.
-
-        It is a client of its own, because some commands do more for an operator.
-        """
-        if not self._operator and not self._token:
-            connection = await self._connect(until_s)
-            try:
-                async with asyncio.timeout_at(until_s):
-                    response = await connection.exchange(self._live_line, b"")
-                token = read_server_token(response.headers, connection.socket)
-            except OSError as error:
-                raise self._no_reply(error) from None
-            finally:
-                connection.close()
-            self._operator = self._operator or (AsyncClient(**self.options() | {"token": token}) if token else None)
-        return self._operator
 
 
 def _take_usable(idle: list[AsyncConnection]) -> AsyncConnection | None:

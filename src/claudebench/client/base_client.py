@@ -49,8 +49,7 @@ class BaseClient:
             workspace: '' is the default workspace of the server. Default: `CLAUDEBENCH_WORKSPACE`, else that of the
                 repository in the working directory, else ''. The first reply replaces a short name by the full one.
             token: '' is none. Default: the content of `token_file` or of `CLAUDEBENCH_TOKEN_FILE`, else
-                `CLAUDEBENCH_TOKEN`. Without a token, the client reads the operator token by itself if a command needs
-                it and the server runs on this machine as the same user.
+                `CLAUDEBENCH_TOKEN`. The client never reads the operator token by itself.
             token_file: a file that contains the token.
             instance_id: the instance in whose name all commands run.
             timeout_s: time limit of a call with all its attempts. The time that the server is asked to wait is added.

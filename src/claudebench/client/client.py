@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 import os
-import threading
 import time
 from math import inf
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from claudebench.client import calls
-from claudebench.client.address import read_server_token
 from claudebench.client.base_client import OK, BaseClient
 from claudebench.client.connection import BlockingConnection
 from claudebench.client.events import SILENT_MAX_S, EventStream
 from claudebench.client.generated.commands import ClientCommands
-from claudebench.errors import ClaudeBenchError, Unauthorized
+from claudebench.errors import ClaudeBenchError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
@@ -36,7 +34,6 @@ class Client(ClientCommands, BaseClient):
 
     def __init__(self, url: str = "", **options: Any) -> None:
         super().__init__(url, **options)
-        self._operator: Client | None = None
         self._begin_process()
 
     def __enter__(self) -> Self:
@@ -50,8 +47,6 @@ class Client(ClientCommands, BaseClient):
         for connection in self._idle:
             connection.close()
         self._idle.clear()
-        if self._operator:
-            self._operator.close()
 
     def call(
         self,
@@ -146,19 +141,12 @@ class Client(ClientCommands, BaseClient):
             raise self._no_reply(error) from None
         finally:
             connection.close()
-        refusal = self._refusal(response)
-        if isinstance(refusal, Unauthorized) and (operator := self._find_operator(monotonic() + self.timeout_s)):
-            yield from operator._read_stream(line)  # noqa: SLF001 - of the same class
-        raise refusal
+        raise self._refusal(response)
 
     def _send(self, body: bytes, read: Callable[[bytes], T], attempts: calls.Attempts) -> T:
         while True:
             try:
                 return self._read(self._exchange(self._rpc_line, body, attempts.until_s), read)
-            except Unauthorized:
-                if operator := self._find_operator(attempts.until_s):
-                    return operator._send(body, read, attempts)  # noqa: SLF001 - of the same class
-                raise
             except ClaudeBenchError as error:
                 time.sleep(attempts.next_delay_s(error, was_reached=self._was_reached))
 
@@ -209,29 +197,7 @@ class Client(ClientCommands, BaseClient):
             raise
         return connection
 
-    def _find_operator(self, until_s: float) -> Client | None:
-        """Return a client with the operator token, or None if this client cannot read it.
-
-        It is a client of its own, because some commands do more for an operator.
-        """
-        with self._lock:
-            if not self._operator and not self._token:
-                connection = self._connect(until_s)
-                try:
-                    response = connection.exchange(self._live_line, b"", until_s)
-                    token = read_server_token(response.headers, connection.socket)
-                except OSError as error:
-                    raise self._no_reply(error) from None
-                finally:
-                    connection.close()
-                self._operator = Client(**self.options() | {"token": token}) if token else None
-                if self._operator:
-                    self._operator._headers = self._headers  # noqa: SLF001 - the command line adds some
-            return self._operator
-
     def _begin_process(self) -> None:
         """Start without connections: a forked process must not use those of its parent."""
         self._pid = os.getpid()
         self._idle: list[BlockingConnection] = []
-        self._operator = None
-        self._lock = threading.Lock()

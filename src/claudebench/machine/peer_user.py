@@ -1,4 +1,4 @@
-"""Finds the local user at the other end of a TCP connection on loopback.
+"""Finds the local user or process at the other end of a TCP connection.
 
 Linux reports the owner of one socket in constant time (sock_diag(7)). Where this is not available, `/proc/net/tcp`
 lists all sockets. macOS reports only the sockets of one's own processes.
@@ -6,10 +6,12 @@ lists all sockets. macOS reports only the sockets of one's own processes.
 
 from __future__ import annotations
 
+import errno
 import os
 import socket
 import struct
 import threading
+from contextlib import suppress
 from functools import cache
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
@@ -28,6 +30,8 @@ UNKNOWN_USER = -1
 ESTABLISHED = 1
 SYN_SENT = 2
 CLOSED = b"\x07"
+# The option whose first byte is the state of a connection (TCP_CONNECTION_INFO on macOS), and its value while open.
+TCP_STATE = (getattr(socket, "TCP_INFO"), b"\x01") if hasattr(socket, "TCP_INFO") else (0x106, b"\x04")  # noqa: B009
 PROC_FILES = (Path("/proc/net/tcp"), Path("/proc/net/tcp6"))
 OVERFLOW_USER_FILE = Path("/proc/sys/kernel/overflowuid")
 OVERFLOW_USER = 65_534
@@ -101,6 +105,51 @@ def find_server_user(connection: ConnectedSocket) -> int | None:
     return owner.user if owner else None
 
 
+def find_peer_process(connection: ConnectedSocket) -> int | None:
+    """Return the process that holds the other end of a connection, on any address of this machine. This can take 0.1 s.
+
+    The result is None for another machine, and for a process that this user may not inspect, such as `sshd`.
+
+    Raises:
+        OSError: the other end is closed, so that its process cannot be known.
+    """
+    peer, local = _endpoint(connection.getpeername()), _endpoint(connection.getsockname())
+    if not _is_own_address(peer):
+        return None
+    if hasattr(socket, "AF_NETLINK"):
+        owner = _query_kernel(peer, local)
+        pid = _find_holder(owner.inode) if owner else None
+        if not pid and (owner := _query_kernel(peer, local)) and not owner.inode:  # closed, with data still to send
+            raise ConnectionAbortedError
+    else:
+        pid = _find_process(peer, local)
+    option, established = TCP_STATE
+    if not pid and connection.getsockopt(socket.IPPROTO_TCP, option, 1) != established:
+        raise ConnectionAbortedError
+    return pid
+
+
+def _is_own_address(peer: Endpoint) -> bool:
+    with socket.socket(_family(peer), socket.SOCK_DGRAM) as probe:
+        try:
+            probe.bind((str(peer.address), 0))
+        except OSError as error:
+            return error.errno != errno.EADDRNOTAVAIL
+    return True
+
+
+def _find_holder(inode: int) -> int | None:
+    """Search the processes for a socket, the newest first, because most clients have just been started."""
+    wanted = f"socket:[{inode}]"
+    for pid in sorted((int(name) for name in os.listdir("/proc") if name.isdigit()), reverse=True):  # noqa: PTH208
+        with suppress(OSError), os.scandir(f"/proc/{pid}/fd") as descriptors:
+            for each in descriptors:
+                with suppress(OSError):
+                    if os.readlink(each.path) == wanted:  # noqa: PTH115 - three times as fast
+                        return pid
+    return None
+
+
 def _find_owner(connection: ConnectedSocket) -> SocketOwner | None:
     """Return the owner of the other end of a connection, or None if it is not on this machine."""
     peer, local = _endpoint(connection.getpeername()), _endpoint(connection.getsockname())
@@ -108,12 +157,16 @@ def _find_owner(connection: ConnectedSocket) -> SocketOwner | None:
         return None
     if hasattr(socket, "AF_NETLINK"):
         return _query_kernel(peer, local)
-    return SocketOwner(ESTABLISHED, os.geteuid() if _is_own_process(peer, local) else UNKNOWN_USER, inode=1)
+    return SocketOwner(ESTABLISHED, os.geteuid() if _find_process(peer, local) else UNKNOWN_USER, inode=1)
 
 
 def _endpoint(name: tuple[str, int]) -> Endpoint:
     address = ip_address(name[0].partition("%")[0])
     return Endpoint(getattr(address, "ipv4_mapped", None) or address, name[1])
+
+
+def _family(endpoint: Endpoint) -> socket.AddressFamily:
+    return socket.AF_INET if isinstance(endpoint.address, IPv4Address) else socket.AF_INET6
 
 
 def _is_closed(connection: ConnectedSocket) -> bool:
@@ -123,10 +176,9 @@ def _is_closed(connection: ConnectedSocket) -> bool:
 
 def _query_kernel(peer: Endpoint, local: Endpoint) -> SocketOwner | None:
     """Return the owner of the socket whose own address is `peer`."""
-    family = socket.AF_INET if peer.address.version == 4 else socket.AF_INET6  # noqa: PLR2004 - the version of IP
     body = b"".join(
         (
-            REQUEST.pack(family, socket.IPPROTO_TCP, 0, 0xFFFFFFFF),
+            REQUEST.pack(_family(peer), socket.IPPROTO_TCP, 0, 0xFFFFFFFF),
             PORTS.pack(peer.port, local.port),
             peer.address.packed.ljust(16, b"\0"),
             local.address.packed.ljust(16, b"\0"),
@@ -180,7 +232,7 @@ def _proc_address(endpoint: Endpoint, prefix: bytes) -> str:
     return f"{''.join(f'{word:08X}' for word in words)}:{endpoint.port:04X}"
 
 
-def _is_own_process(peer: Endpoint, local: Endpoint) -> bool:
+def _find_process(peer: Endpoint, local: Endpoint) -> int | None:
     """Search the processes of this user, the newest first, because most clients have just been started."""
     import psutil  # noqa: PLC0415 - Linux does not need it, and importing it takes 15 ms
 
@@ -190,8 +242,8 @@ def _is_own_process(peer: Endpoint, local: Endpoint) -> bool:
         except psutil.Error:
             continue
         if any(each.raddr and (_endpoint(each.laddr), _endpoint(each.raddr)) == (peer, local) for each in connections):
-            return bool(psutil.Process(pid).uids().effective == os.geteuid())
-    return False
+            return pid if psutil.Process(pid).uids().effective == os.geteuid() else None
+    return None
 
 
 @cache

@@ -65,6 +65,10 @@ class RequestRouter:
                 return self._answer_ping(request)
             self._access_control.check_headers(request)
             workspace, path = _split_workspace(request.path)
+            if request.is_upgrade:
+                websocket.add_subprotocol_token(request)
+            if b"authorization" in request.headers:
+                await self._access_control.check_sender(request, path)
             if request.method == "GET" and _is_stream(request, path):
                 await self._serve_stream(request, workspace, path)
                 return None
@@ -98,7 +102,6 @@ class RequestRouter:
         if is_websocket:
             if path != websocket.PATH:
                 raise NotFound(f"no resource at {path[:100]}")
-            websocket.add_subprotocol_token(request)
         elif path == updates.PATH:
             reader = self._page_request(request, workspace, path).identity
             feed = self._updates.setdefault(reader, updates.UpdateFeed(self._app, reader))

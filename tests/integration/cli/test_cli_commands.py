@@ -307,7 +307,7 @@ async def test_a_lost_reply_leaves_the_outcome_unknown(tmp_path: Path) -> None:
 
 
 async def test_retrying_a_dead_letter_needs_the_operator_token(shell: Shell) -> None:
-    """Retrying a dead-lettered task needs the operator token, and a given token has precedence over the found one."""
+    """Retrying a dead-lettered task needs the operator token, which a script passes in a file or a variable."""
     await shell.call("system.register", instanceId="w", roles=[], deadAfterMs=600_000)
     for n in (1, 2, 3):
         await shell.call("task.create", text="x", maxAttempts=1)
@@ -316,7 +316,7 @@ async def test_retrying_a_dead_letter_needs_the_operator_token(shell: Shell) -> 
     token = shell.server.data_dir / "token"
     (shell.cwd / "wrong").write_text("not-the-operator-token")
     refused = await shell("task", "retry", "t-1", "--token-file", str(shell.cwd / "wrong"))
-    found, by_file, by_variable = await asyncio.gather(
+    without, by_file, by_variable = await asyncio.gather(
         shell("task", "retry", "t-3"),
         shell("task", "retry", "t-1", "--token-file", str(token)),
         run_command(
@@ -333,7 +333,7 @@ async def test_retrying_a_dead_letter_needs_the_operator_token(shell: Shell) -> 
     )
 
     assert (refused.code, "--token-file" in refused.err) == (FAILED, True)
-    assert (found.code, by_file.code, by_variable.code) == (DONE, DONE, DONE)
+    assert (without.code, by_file.code, by_variable.code) == (FAILED, DONE, DONE)
 
 
 async def test_an_idempotency_key_prevents_a_second_change(shell: Shell) -> None:

@@ -18,7 +18,7 @@ from tests.support import other_user
 
 from claudebench import AsyncClient, Client, EventsLost, InvalidParams, NotFound
 from claudebench.client.async_connection import CONNECTIONS_MAX, AsyncConnection
-from claudebench.errors import ClaudeBenchError, SettingsError, TimedOut, Unavailable
+from claudebench.errors import ClaudeBenchError, SettingsError, TimedOut, Unauthorized, Unavailable
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:
@@ -300,12 +300,15 @@ def test_a_forked_process_has_its_own_connections_and_keys(blocking: Client) -> 
     assert Counter(task.text for task in blocking.task.list().tasks) == {"parent": 2, "child": 1}
 
 
-def test_operator_commands_use_the_token_of_the_data_directory(blocking: Client, shared: Server) -> None:
-    """The client finds the operator token of a server of the same user. Other commands still run without it."""
-    blocking.task.create("audited")
-
-    assert blocking.audit.tail(after=blocking.event.list().next_after, timeout_ms=20_000).rows
-    assert blocking.task.create("plain").id == "t-2"
+async def test_no_client_reads_the_operator_token_by_itself(blocking: Client, shared: Server) -> None:
+    """A command of the operator is refused, also on the machine of the server, unless the program passes the token."""
+    with pytest.raises(Unauthorized):
+        blocking.audit.tail()
+    async with AsyncClient(shared.url) as client:
+        with pytest.raises(Unauthorized):
+            await client.audit.tail()
+    with Client(shared.url, token_file=shared.data_dir / "token") as operator:
+        operator.audit.tail()
 
 
 async def test_events_survive_lost_connections(server: Server) -> None:

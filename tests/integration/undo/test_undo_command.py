@@ -111,15 +111,16 @@ async def test_a_secret_is_forgotten_through_a_link(ada: Developer, shop: Path, 
     assert "KEY" not in (await undo(shop, "show", ada.name)).out
 
 
-async def test_an_agent_can_undo_after_approval(ada: Developer, shop: Path, undo: Undo) -> None:
-    """The call asks. When it runs, the restored files are not taken for changes of the agent."""
+async def test_an_agent_leaves_the_undo_to_the_user(ada: Developer, shop: Path, undo: Undo) -> None:
+    """Its own call is denied. What the user restores while it works is not taken for a change of the agent."""
     await undo(shop)  # in these tests, the first command writes its settings into the checkout
     await ada.execute("rm src/auth.py")
 
-    async with ada.calling("Bash", {"command": f"claudebench undo {ada.name} --yes"}) as answer:
+    with pytest.raises(AssertionError, match="Give the user the command"):
+        await ada.execute(f"claudebench undo {ada.name} --yes")
+    async with ada.calling("Bash", {"command": "make"}):
         await undo(shop, ada.name, "--yes")
 
-    assert answer.decision == "ask"
     assert (shop / "src/auth.py").read_text() == LINES
     assert (await undo(shop, ada.name)).out == "Nothing is left to undo.\n"
 

@@ -42,6 +42,24 @@ WITHOUT_SERVER = (
 """Commands for the operator that call none of the `OPERATOR_COMMANDS`."""
 WITH_ARGUMENTS = {"guard mode": "standard", "guard packs": "disable aws", "guard learn": "--apply"}
 """Commands that only read, unless they get these arguments."""
+PROGRAMS = (
+    "python3 /opt/bin/claudebench",
+    "python3.12 -I -X dev .venv/bin/claudebench",
+    "python3 $(which claudebench)",
+    "python3 -mclaudebench",
+    "python3 -um claudebench",
+    "pypy3 -m claudebench.__main__",
+    "python3 src/claudebench/__main__.py",
+    "uvx claudebench",
+    "uvx claudebench@latest",
+    "uvx --from claudebench claudebench",
+    "uv tool run claudebench",
+    "uv run claudebench",
+    "uv run -m claudebench",
+    "uv run python -m claudebench",
+    "pipx run claudebench",
+    "pipx run --spec claudebench claudebench",
+)
 
 
 def _walk(command: click.Command, name: str = "") -> Iterator[tuple[str, click.Command]]:
@@ -88,15 +106,30 @@ def test_the_commands_of_the_operator_are_found() -> None:
 
 @for_each_row("name", PROTECTED)
 def test_no_spelling_lets_an_agent_run_a_command_of_the_operator(name: str) -> None:
-    """The command is denied, or asks for an undo, also if `--help` or `-h` is only an argument or a value."""
-    expected = {"ask", "deny"} if name.startswith("undo") else {"deny"}
+    """The command is denied, also if `--help` or `-h` is only an argument or a value."""
     line = f"{name} {WITH_ARGUMENTS.get(name, 'x')}"
     spellings = [line, f"{line} -- --help", f"{line} -- -h"]
     for option in _options(ALL[name], are_flags=False):
         spellings += [f"{line} {option} --help", f"{line} {option} -h", f"{name} {option} x {line.removeprefix(name)}"]
 
     for program in ("claudebench", "python3 -m claudebench"):
-        assert [each for each in spellings if decide(f"{program} {each}") not in expected] == []
+        assert [each for each in spellings if decide(f"{program} {each}") != "deny"] == []
+
+
+@for_each_row("program", PROGRAMS)
+def test_the_program_is_recognised_however_it_is_started(program: str) -> None:
+    """The same rules apply to a module, a script and a tool that runs packages."""
+    lines = ("approval allow q-1", "undo c-1", "", "up --app x.py", "task list")
+
+    assert [decide(f"{program} {each}") for each in lines] == ["deny", "deny", "deny", "ask", "allow"]
+
+
+@for_each_row("method", sorted(OPERATOR_COMMANDS))
+def test_no_generic_command_runs_a_method_of_the_operator(method: str) -> None:
+    """A batch is denied like a single call."""
+    lines = (f"batch run {method} x.jsonl", f"command call system.batch.process method={method}")
+
+    assert {decide(f"claudebench {each}") for each in lines} == {"deny"}
 
 
 @for_each_row("name", ["", *ALL])

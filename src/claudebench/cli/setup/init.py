@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import difflib
 import shlex
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -24,8 +25,10 @@ from claudebench.cli.parsing.options import PATH, example, json_option
 from claudebench.cli.setup import background, restart, user_service
 from claudebench.client.address import find_own_server, read_token_file
 from claudebench.core.store.datadir import DataDir
-from claudebench.errors import SettingsError, Unauthorized, Unavailable, UnknownCommand
+from claudebench.errors import SettingsError, TimedOut, Unauthorized, Unavailable, UnknownCommand
+from claudebench.identity import ROLES
 from claudebench.machine.lock_file import describe_old_server
+from claudebench.machine.member_token import parse_token
 from claudebench.machine.repository import find_root
 from claudebench.machine.workspace import expand_workspace, find_workspace, join_workspace, read_names
 from claudebench.settings import load, user_file
@@ -34,6 +37,8 @@ if TYPE_CHECKING:
     from claudebench.agents.checks import AgentCheck
     from claudebench.agents.setup.settings_files import SettingsChange, SettingsFile, SettingsOutcome
     from claudebench.agents.supported import Agent
+
+ROLE_WITHIN_S = 5.0
 
 
 class InitOptions(NamedTuple):
@@ -130,7 +135,21 @@ def _join_workspace(name: str, options: InitOptions) -> str:
     return f"this repository uses the tasks of the workspace {name}{earlier}"
 
 
+def _check_token_for_agents(server: str, token_file: Path) -> None:
+    """Refuse the token of a person, which every agent could read in its settings."""
+    role = "member" if (token := parse_token(read_token_file(token_file))) and not token.is_agent else "agent"
+    with suppress(Unavailable, TimedOut, Unauthorized, UnknownCommand):  # the hook token runs no commands
+        role = connect(server, token_file=token_file, timeout_s=ROLE_WITHIN_S).call("member.get_own")["role"]
+    if role in ROLES["person"]:
+        raise SettingsError(
+            f"{token_file} has the token of a person, with which agents could answer their own questions; "
+            "ask the operator to run: claudebench member add NAME"
+        )
+
+
 def _set_up(options: InitOptions, agents: list[Agent], home: Path, data_dir: Path) -> Setup:
+    if options.server and options.token_file:
+        _check_token_for_agents(options.server, options.token_file)
     if options.server and options.check:
         connect(options.server, token_file=options.token_file).call("task.list", limit=1)  # raises if it refuses
     DataDir(data_dir).create()

@@ -289,6 +289,20 @@ class SessionDirectory:
             raise TimedOut("the store did not reply in time; call the tool again", reason="store") from None
         return session
 
+    async def list_processes(self) -> dict[Process, Session]:
+        """Return the sessions of all servers on this machine by their process; without the store, the known ones."""
+        with suppress(TimeoutError, ClaudeBenchError):
+            async with self._store.connection.timeout_when_away(FIND_WITHIN_S):
+                return dict(await self._store.load_processes())
+        return self._known.list_processes()
+
+    async def is_registered(self, session: Session) -> bool:
+        """Return False only if the store reports that a session has ended."""
+        with suppress(TimeoutError, ClaudeBenchError):
+            async with self._store.connection.timeout_when_away(FIND_WITHIN_S):
+                return bool(await self._store.observe(session))
+        return True
+
     def observe(self, session: Session, call: HookCall, result: Json, address: str) -> None:
         """Store what a session does, according to a hook and its result. The hook does not wait for it."""
         if session.instance_id:

@@ -70,6 +70,9 @@ class KnownSessions:
         found = (self._by_process[each] for each in processes if each in self._by_process)
         return next((each.session for each in found if not each.has_ended and agent in ("", each.session.agent)), None)
 
+    def list_processes(self) -> dict[Process, Session]:
+        return {process: known.session for process, known in self._by_process.items() if not known.has_ended}
+
     def add_call(self, tool_use_id: str, session: Session) -> None:
         _add(self._by_call, tool_use_id, session, CALLS_MAX)
 

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
 WATCHED_MAX = 1_000
-PARENTS_MAX = 32
+PARENTS_MAX = 1_000
 STATE, PARENT, START_TIME = 0, 1, 19  # fields of /proc/PID/stat after the name
 ENDED_STATES = ("Z", "X")
 # They start a hook or an MCP server for the agent, and end before it.

@@ -337,7 +337,8 @@ def _select_workspaces(context: Context, *, all_workspaces: bool) -> list[str]:
     if not all_workspaces:
         return [context.workspace]
     if context.caller.transport and not context.is_operator:  # the pages of the dashboard have no transport
-        raise Unauthorized("traces of all workspaces need the operator token; --workspace NAME selects one")
+        problem = "traces of all workspaces need the operator token; --workspace NAME selects one"
+        raise Unauthorized(problem, reason="right")
     return list(context.identity.workspaces)
 
 

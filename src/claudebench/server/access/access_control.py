@@ -12,14 +12,18 @@ from ipaddress import ip_address
 from time import monotonic
 from typing import TYPE_CHECKING
 from urllib.parse import parse_qsl
+from weakref import WeakKeyDictionary
 
 from msgspec.structs import replace
 
 from claudebench.core.cluster.members import Members
 from claudebench.core.cluster.servers import Servers
 from claudebench.domains.members.task_tokens import TaskTokens
+from claudebench.domains.sessions.directory import SessionDirectory
 from claudebench.errors import Unauthorized
+from claudebench.identity import ROLES
 from claudebench.server.access import sign_in_pages
+from claudebench.server.access.agent_barrier import UNKNOWN_SESSION, find_calling_session
 from claudebench.server.access.browser_sessions import BrowserSessions, cookie_name
 from claudebench.server.store import read_tokens_again
 from claudebench.server.transports.access_policy import (
@@ -41,6 +45,8 @@ if TYPE_CHECKING:
 READ_METHODS = frozenset({"GET", "HEAD"})
 SESSION_PATH = "/session"
 CHECK_EVERY_S = 1.0
+PERSONS = ROLES["person"]
+UNCHECKED = (b"", UNKNOWN_SESSION)
 
 
 class AccessControl:
@@ -51,6 +57,8 @@ class AccessControl:
         self._proxies = read_networks(app.settings.trusted_proxies)
         self._tokens_read_s = monotonic()
         self._admitted: dict[asyncio.Future[None], tuple[HttpRequest, str]] = {}  # the last request of a connection
+        # The Authorization header of a connection, and the agent session that may not use it as a person, or ''.
+        self._senders: WeakKeyDictionary[asyncio.Future[None], tuple[bytes, str]] = WeakKeyDictionary()
 
     def check_headers(self, request: HttpRequest) -> None:
         """Give a request its `headers`, and behind a trusted proxy the address of its client.
@@ -71,6 +79,18 @@ class AccessControl:
             if error.kind:
                 self.record_denied(error, error.kind, request)
             raise
+
+    async def check_sender(self, request: HttpRequest, path: str) -> None:
+        """Find out whether an agent has sent the token of a person. The result is kept for the connection."""
+        closed, header = request.connection.closed, request.headers[b"authorization"]
+        if not self._app.ready or self._senders.get(closed, UNCHECKED)[0] == header:
+            return
+        self._policy.members = self._app.services[Members]
+        with suppress(Unauthorized):  # it is reported later
+            session = UNKNOWN_SESSION
+            if self._policy.authenticate(request.headers, path, request.peer_user, request.address).role in PERSONS:
+                session = await find_calling_session(request.protocol.transport, self._app.services[SessionDirectory])
+            self._senders[closed] = header, session
 
     def authenticate(self, request: HttpRequest, path: str) -> Identity:
         """Return the identity of the caller, or record that it has none.
@@ -95,7 +115,10 @@ class AccessControl:
             self._policy.members = self._app.services[Members]
         identity = self._find_session(request) if b"cookie" in headers else None
         has_credential = identity or b"authorization" in headers
-        identity = identity or self._policy.authenticate(headers, path, user, request.address)
+        if not identity:  # a browser is not checked for its parents, because an agent may have opened it for the person
+            identity = self._policy.authenticate(headers, path, user, request.address)
+            if identity.role in PERSONS and (session := self._senders.get(request.connection.closed, UNCHECKED)[1]):
+                identity = replace(identity, role="agent", session=session)
         if identity.task and (request.method != "POST" or path in (SESSION_PATH, MCP_PATH) or HOOKS_PREFIX in path):
             raise Unauthorized(f"this token is for commands about the task {identity.task} only")
         if has_credential:
@@ -138,6 +161,8 @@ class AccessControl:
         headers, user = request.headers, request.peer_user
         request.headers.pop(b"cookie", None)
         identity = self.authenticate(request, SESSION_PATH)
+        if identity.session:
+            identity.check_right("signing in", "person")
         code = self._sessions.create_code(user if PROXY_HEADERS.isdisjoint(headers) else None, identity)
         await self._app.services[Servers].change_login_codes("add", code)
         return HttpResponse(200, encode_json({"loginCode": code}))

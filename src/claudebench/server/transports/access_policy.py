@@ -155,7 +155,9 @@ class AccessPolicy:
             file = "hook-token" if _accepts_hook_token(path) else "token"
             source = f"the value of {PREFIX}TOKEN" if self._token else f"in the file {file} of its data directory"
             source = "from claudebench member add" if self.members and self.members.by_name else source
-            raise Unauthorized(f"{reason}; send it as 'Authorization: Bearer TOKEN'. The token is {source}")
+            raise Unauthorized(
+                f"{reason}; send it as 'Authorization: Bearer TOKEN'. The token is {source}", reason="token"
+            )
         return own
 
     def is_own_user(self, headers: dict[bytes, bytes], peer_user: int | None) -> bool:

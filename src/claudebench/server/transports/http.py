@@ -41,6 +41,8 @@ _encode_header = b"%b: %b\r\n".__mod__
 class RequestSource(Protocol):
     """The connection on which a request arrives."""
 
+    transport: asyncio.Transport
+
     async def wait_for_body(self, request: HttpRequest, *, send_continue: bool) -> None:
         """Wait until more of the body has arrived, or the request has failed."""
 

@@ -10,6 +10,7 @@ import msgspec
 
 from claudebench.shell.bash.unwrap import follow_wrapped_command
 from claudebench.shell.bash.written_files import texts_of
+from claudebench.shell.command_builder import ExpandedWord
 from claudebench.shell.languages.awk_code import read_awk
 from claudebench.shell.languages.python_code import read_python
 from claudebench.shell.languages.script_code import read_script
@@ -19,10 +20,12 @@ from claudebench.shell.model import EMPTY_RANGE, UNKNOWN, UNKNOWN_NONEMPTY
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from claudebench.shell.command_builder import CommandBuilder, ExpandedWord
+    from claudebench.shell.command_builder import CommandBuilder
     from claudebench.shell.visitor import Visitor
 
 _MODULE_OPTION = re.compile(r"-\w*m")
+_VALUE_OPTION = re.compile(r"-[A-Za-ln-z]*[cWX]")
+_OWN_PROGRAM = re.compile(r"(-\w*m|.*/)?claudebench([./](__main__|cli)[\w./]*|/)?", re.DOTALL)
 _NAMES_OTHER_PLACE = re.compile(r"[\"'](~|/)(?!tmp/)")
 # `alarm 60; exec @ARGV`, which replaces `timeout` on macOS
 _RUNS_ARGUMENTS = re.compile(
@@ -119,11 +122,15 @@ def _analyse_written_script(effects: SideEffects, language: str) -> None:
 
 
 def _follow_module(visitor: Visitor, command: CommandBuilder) -> None:
-    """Follow `python -m claudebench` like `claudebench`."""
-    for index, (option, module) in enumerate(pairwise(word.text for word in command.words), 1):
-        if _MODULE_OPTION.fullmatch(option) and module == "claudebench":
-            follow_wrapped_command(visitor, command, command.words[index:], command.name)
+    """Follow `python -m claudebench` and `python bin/claudebench` like `claudebench`."""
+    words, index = command.words, 1
+    while index < len(words) and not _OWN_PROGRAM.fullmatch(words[index].text):
+        if not words[index].text.startswith("-"):
             return
+        index += 2 if _VALUE_OPTION.fullmatch(words[index].text) else 1
+    if index < len(words):
+        program = ExpandedWord("claudebench", words[index].start)
+        follow_wrapped_command(visitor, command, (program, *words[index + 1 :]), command.name)
 
 
 def _is_generated(words: Sequence[ExpandedWord]) -> bool:

@@ -136,14 +136,13 @@ def test_operator_commands_are_denied(data_dir: Path, command: CommandSpec) -> N
 
     assert called == ("deny" if command.needs_person else "allow")
     if command.needs_person:
-        expected = "ask" if command.name.startswith("undo.") else "deny"
-        assert decide(data_dir, "Bash", command=f"claudebench {typed} x") == expected
-        assert decide(data_dir, "Bash", command=f"python3 -m claudebench {typed} x") == expected
+        assert decide(data_dir, "Bash", command=f"claudebench {typed} x") == "deny"
+        assert decide(data_dir, "Bash", command=f"python3 -m claudebench {typed} x") == "deny"
 
 
 USER_COMMANDS = {
     "init", "uninstall", "stop", "audit", "backup", "restore", "config", "delivery", "open", "halt", "resume",
-    "approval", "restart", "logs", "work", "loss",
+    "approval", "restart", "logs", "work", "loss", "undo",
 }  # fmt: skip
 AGENT_COMMANDS = {
     "up", "status", "mcp", "workspace", "demo", "scripts", "doctor", "completion", "bench", "new",
@@ -157,8 +156,7 @@ def test_each_command_of_the_command_line_is_for_agents_or_not(data_dir: Path) -
     """Commands that change the guard, the server or its data are denied to agents. Each command needs a decision."""
     commands = app.load_all().commands
 
-    assert set(commands) == USER_COMMANDS | AGENT_COMMANDS | {"undo"}
-    assert decide(data_dir, "Bash", command="claudebench undo") == "ask"
+    assert set(commands) == USER_COMMANDS | AGENT_COMMANDS
     for name in USER_COMMANDS:
         assert decide(data_dir, "Bash", command=f"claudebench {name}") == "deny"
         assert decide(data_dir, "Bash", command=f"claudebench {name} --help") != "deny"

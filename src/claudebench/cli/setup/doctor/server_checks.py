@@ -105,7 +105,9 @@ def check_undo(installation: Installation) -> Finding:
         status = installation.call("undo.status")
     except Unavailable:
         return ok("unknown, because no server answers")
-    except Unauthorized:  # the token of the user's own server would have been found
+    except Unauthorized as error:  # the token of the user's own server would have been found
+        if error.data.get("reason") == "session":
+            return ok("unknown, because an agent has started this command")
         status = {"isLocal": False}
     if not status["isLocal"]:
         return ok("no undo with a server on another machine, or of another user")
