@@ -227,6 +227,24 @@ async def test_a_page_without_access_states_how_to_sign_in(browser: Browser, tmp
         await expect(page.get_by_role("alert")).to_contain_text("claudebench open")
 
 
+async def test_a_phone_signs_in_and_follows_a_link(browser: Browser, tmp_path: Path) -> None:
+    """The code in the fragment signs a phone in, and the link in a notice on another site then opens the dashboard."""
+    async with (
+        serve(tmp_path / "data", env={"CLAUDEBENCH_TOKEN": TOKEN}) as server,
+        server.client(token=server.operator_token) as client,
+        open_context(browser, server) as context,
+    ):
+        code = (await client.post("/session?phone", b"{}")).json["loginCode"]
+        page = await context.new_page()
+        await page.goto(f"/login#{code}", wait_until="commit")
+        await expect(connection(page)).to_contain_text("Live")
+
+        await page.goto(f"data:text/html,<a href='{server.url}/'>Open ClaudeBench</a>")
+        await page.get_by_role("link").click()
+
+        await expect(connection(page)).to_contain_text("Live")
+
+
 async def test_a_new_need_is_reported_once(context: BrowserContext, client: RawClient) -> None:
     """With notifications switched on, one tab of all reports something new that needs a person."""
     shown: list[str] = []

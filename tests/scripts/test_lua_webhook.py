@@ -196,3 +196,22 @@ async def test_a_removed_webhook_has_no_gaps(hooks: WorkspaceWebhooks) -> None:
     await hooks.store.remove(hooks.ledger.origin(), id_)
     await hooks.cursors.record_gap(hooks.workspace, f"webhook.{id_}", 3, "1-0", "2-0")
     assert [type_ for _, type_, _ in await hooks.webhook_events()] == ["webhook.added", "webhook.removed"]
+
+
+async def test_a_need_is_in_one_notice(ledger: Ledger) -> None:
+    """A need is due after 20 s and only once, and those within 30 s after a notice share the next one."""
+    hooks = WorkspaceWebhooks(ledger)
+    id_, first_ms = await hooks.add(), ledger.now_ms
+    times_ms = [first_ms, first_ms + SECOND, first_ms + 2 * SECOND]
+
+    counts = []
+    for passed_ms in (19_999, 20_000, 20_000, 49_999, 50_000, 100_000):
+        ledger.now_ms = first_ms + passed_ms
+        await hooks.store.create_notice(ledger.origin(), id_, times_ms)
+        counts.append(len(await hooks.webhook_events()) - 1)
+
+    assert counts == [0, 1, 1, 1, 2, 2]
+    assert [payload for _, _, payload in await hooks.webhook_events()][1:] == [
+        {"afterMs": 0, "untilMs": first_ms},
+        {"afterMs": first_ms, "untilMs": times_ms[-1]},
+    ]

@@ -16,7 +16,7 @@ from math import inf
 from pathlib import Path
 from time import monotonic, sleep
 from typing import TYPE_CHECKING, Any, Literal, TypeVar
-from urllib.parse import quote, unquote, urlencode
+from urllib.parse import quote, unquote
 
 import click
 
@@ -224,8 +224,8 @@ class TerminalClient(client.Client):
         for part in self._read_stream(stream.begin(self._root)):
             yield from stream.split(part)
 
-    def browser_url(self) -> str:
-        """Return the URL that signs a browser in, once within 60 s.
+    def request_login(self, *, is_phone: bool) -> dict[str, str]:
+        """Return the `loginCode` that signs a browser in once, and the `publicUrl` of the server or ''.
 
         The browser becomes the operator if the server runs here as the same user, or if the operator token was given.
 
@@ -235,13 +235,11 @@ class TerminalClient(client.Client):
         until_s = monotonic() + self.timeout_s
         own = TerminalClient(**self.options() | {"token": ""})  # `CLAUDEBENCH_TOKEN` can be the token of an agent
         sender = own._find_person() or self
-        return self._read(sender._exchange(b"POST %b/session" % self._base, b"{}", until_s), self._login_url)  # noqa: SLF001
-
-    def _login_url(self, body: bytes) -> str:
-        reply = json.loads(body)
-        if "loginCode" in reply:
-            return f"{self.url}/login?{urlencode({'code': reply['loginCode']})}"
-        raise from_wire(reply)
+        line = b"POST %b/session%b" % (self._base, b"?phone" if is_phone else b"")
+        reply: dict[str, str] = self._read(sender._exchange(line, b"{}", until_s), json.loads)  # noqa: SLF001
+        if "loginCode" not in reply:
+            raise from_wire(reply)
+        return reply
 
     def _forget_connections(self) -> None:
         self.close()

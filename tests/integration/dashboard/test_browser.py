@@ -48,7 +48,7 @@ async def log_in(server: Server, browser: RawClient, folder: Path) -> dict[str, 
     answer = await browser.get(json.loads(opened.out)["url"].removeprefix(server.url))
     cookie, *attributes = answer.headers["set-cookie"].split("; ")
     assert answer.status == 200
-    assert {"HttpOnly", "SameSite=Strict"} <= set(attributes)
+    assert {"HttpOnly", "SameSite=Lax"} <= set(attributes)
     assert server.operator_token not in cookie
     assert TOKEN not in cookie
     key = answer.body.decode().partition('data-key="')[2].partition('"')[0]

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import signal
+import sys
 from typing import TYPE_CHECKING, Any
+from urllib.parse import urlsplit
 
 import pytest
 import pytest_asyncio
@@ -12,6 +15,7 @@ from tests.integration.command_line import run_command
 from tests.support import other_user
 
 from claudebench.testing import RawClient, Server, eventually, serve
+from claudebench.testing.server import isolated_environment
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -154,6 +158,45 @@ async def test_a_stolen_cookie_is_refused_after_the_connection_is_closed(server:
             server.process.send_signal(signal.SIGCONT)
 
         assert await eventually(lambda: is_denied(client, "/w/stolen/task/create"))
+
+
+@other_user.needs_root
+async def test_a_local_code_works_only_directly_and_for_its_user(server: Server) -> None:
+    """Another user cannot use a code that they read in a command line, also not through a proxy that runs as root."""
+    async with server.client() as client:
+        path = f"/login?code={(await client.post('/session', b'{}')).json['loginCode']}"
+        with other_user.connect(server.port) as connection:
+            connection.request("GET", path)
+            assert connection.getresponse().status == 401
+
+        assert (await client.get(path, {"Host": "bench.example", "X-Forwarded-For": "192.0.2.1"})).status == 401
+        assert (await client.get(path)).status == 200
+
+
+@other_user.needs_root
+async def test_the_code_of_another_server_is_in_no_command_line(server: Server, tmp_path: Path) -> None:
+    """The browser is started with an address that redirects its user to the code, and nobody else."""
+    program, arguments = tmp_path / "browser", tmp_path / "arguments"
+    program.write_text(f'#!/bin/sh\necho "$@" > {arguments}.new && mv {arguments}.new {arguments}\n')
+    program.chmod(0o755)
+    environment = isolated_environment(tmp_path) | {"BROWSER": str(program)}
+    command = sys.executable, "-m", "claudebench", "open", "--url", server.url
+    opening = await asyncio.create_subprocess_exec(*command, env=environment, cwd=tmp_path)
+    await eventually(arguments.exists)
+    given = urlsplit(arguments.read_text().strip())
+    assert given.port
+    assert not given.query
+
+    with other_user.connect(given.port) as connection, pytest.raises(ConnectionError):  # noqa: PT012 - either can fail
+        connection.request("GET", given.path)
+        connection.getresponse()
+    reader, writer = await asyncio.open_connection(given.hostname, given.port)
+    writer.write(f"GET {given.path} HTTP/1.1\r\n\r\n".encode())
+    redirect = (await reader.read()).decode()
+    writer.close()
+
+    assert f"Location: {server.url}/login?code=" in redirect
+    assert await opening.wait() == 0
 
 
 async def is_denied(client: RawClient, path: str) -> bool:

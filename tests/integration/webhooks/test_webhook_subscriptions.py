@@ -14,6 +14,7 @@ from claudebench.core.log.event import Event
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection
 from claudebench.core.store.origin import Origin
+from claudebench.core.store.workspaces import Workspaces
 from claudebench.domains.webhooks import delivery
 from claudebench.domains.webhooks.allowed_hosts import AllowedHosts
 from claudebench.domains.webhooks.delivery import WebhookSubscriptions
@@ -37,7 +38,7 @@ class WebhookProcess:
 
     def __init__(self, connection: Connection) -> None:
         self.store, self.workspace, self.now_s = WebhookStore(connection), f"k{next(_numbers)}", 1000.0
-        self.webhooks = WebhookSubscriptions(self.store, WebhookSender(AllowedHosts()))
+        self.webhooks = WebhookSubscriptions(self.store, WebhookSender(AllowedHosts()), Workspaces(connection))
 
     async def add(self) -> str:
         """Add a webhook and return its id."""

@@ -2,17 +2,30 @@
 
 from __future__ import annotations
 
+import os
+import secrets
+import socket
 import webbrowser
+from contextlib import suppress
+from io import StringIO
+from threading import Thread
 from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
 
 import click
 
 from claudebench.cli import output
 from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.options import example, json_option, with_creating_client, with_global_client
+from claudebench.errors import SettingsError
+from claudebench.machine.lock_file import read_server_url
+from claudebench.machine.peer_user import find_peer_user
+from claudebench.settings import FILE, LOOPBACK, load
 
 if TYPE_CHECKING:
     from claudebench.cli.client import TerminalClient
+
+OPEN_WITHIN_S, REQUEST_WITHIN_S = 30.0, 2.0
 
 app = create_group("metrics", "claudebench metrics alerts > claudebench.rules.yml")
 
@@ -20,22 +33,69 @@ app = create_group("metrics", "claudebench metrics alerts > claudebench.rules.ym
 @click.command("open", epilog=example("claudebench open"))
 @with_global_client
 @click.option("--print", "print_only", is_flag=True, help="Print the URL instead of opening it.")
+@click.option("--phone", is_flag=True, help="Show a QR code for a phone, which can then read, answer and halt.")
 @json_option
-def open_page(client: TerminalClient, print_only: bool, json: bool) -> None:
+def open_page(client: TerminalClient, print_only: bool, phone: bool, json: bool) -> None:
     """Open the dashboard in a web browser.
 
-    You are signed in as the operator: the URL contains a code that is valid once, for one minute.
+    The URL signs you in. It contains a code that is valid once, for one minute; with --phone for five.
     """
-    url = client.browser_url()
+    login = client.request_login(is_phone=phone)
+    url = f"{client.url}/login?code={login['loginCode']}"
+    if phone:
+        url = f"{_url_for_phone(client.url, login['publicUrl'])}/login#{login['loginCode']}"
     if json:
         output.print_json({"url": url})
     elif print_only:
         output.print_text(url)
-    elif webbrowser.open(url):
+    elif phone:
+        _print_qr_code(url)
+        output.print_text(url)
+        output.print_note("scan this within 5 minutes; the phone can then read, answer and halt for 7 days")
+    elif _open_browser(url):
         output.print_note(f"opened {client.url}/ in your browser")
     else:
-        output.print_note("no browser was found; open this address within a minute:")
+        output.print_note("no browser has opened the page; open this address now:")
         output.print_text(url)
+
+
+def _url_for_phone(used: str, public: str) -> str:
+    url = public if public and not used.startswith("https:") else used
+    if urlsplit(url).hostname in LOOPBACK:
+        raise SettingsError(
+            "a phone cannot reach this server; give it an address, such as with: tailscale serve --bg "
+            f"{urlsplit(used).port}. Then set advertise to that URL in {FILE}, and type: claudebench restart"
+        )
+    return url
+
+
+def _print_qr_code(url: str) -> None:
+    import segno
+
+    segno.make_qr(url).terminal(lines := StringIO(), compact=True)
+    for line in lines.getvalue().splitlines():
+        click.secho(line, fg="bright_white", bg="black")  # a light theme would invert it
+
+
+def _open_browser(url: str) -> bool:
+    """All users can read the command line of a browser, and only the own server on loopback refuses them the code.
+
+    Else the browser gets an address that redirects only this user. A browser in a snap could not read a private file.
+    """
+    own = urlsplit(read_server_url(load().data_dir) or "")
+    if own.hostname in LOOPBACK and own.netloc == urlsplit(url).netloc:
+        return webbrowser.open(url)
+    with suppress(webbrowser.Error, TimeoutError), socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(OPEN_WITHIN_S)
+        path = secrets.token_hex(8)  # so that pages of other sites cannot request it
+        Thread(target=webbrowser.get().open, args=(f"http://127.0.0.1:{listener.getsockname()[1]}/{path}",)).start()
+        while True:
+            with listener.accept()[0] as connection, suppress(OSError):
+                connection.settimeout(REQUEST_WITHIN_S)  # browsers open spare connections
+                if find_peer_user(connection) in {os.geteuid(), 0} and path.encode() in connection.recv(65_536):
+                    connection.sendall(f"HTTP/1.0 303 See Other\r\nLocation: {url}\r\n\r\n".encode())
+                    return True
+    return False
 
 
 @app.command(epilog=example("claudebench metrics alerts > claudebench.rules.yml"))

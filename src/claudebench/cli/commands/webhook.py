@@ -31,7 +31,8 @@ def print_webhooks(answer: dict[str, Any]) -> None:
 
 
 def _webhook_row(each: dict[str, Any]) -> tuple[Any, ...]:
-    return each["id"], each["state"], each["events"], each["retries"], each["url"], each["description"]
+    events = f"{each['format']} notices for {each.get('member', 'everybody')}" if "format" in each else each["events"]
+    return each["id"], each["state"], events, each["retries"], each["url"], each["description"]
 
 
 webhook_group = create_group("webhook", "claudebench webhook add https://hooks.example.com/tasks --events 'task.*'")
@@ -42,7 +43,7 @@ add_commands(
         name="add",
         command="webhook.add",
         request_type=f"{MODEL}:WebhookAddRequest",
-        help="Send events to a URL. Prints the signing secret, which is not shown again.",
+        help="Send events, or notices for a phone, to a URL. Prints the signing secret, which is not shown again.",
         example="claudebench webhook add https://hooks.example.com/tasks --events 'task.*'",
         arguments=("url",),
     ),
@@ -84,7 +85,7 @@ add_commands(
         name="test",
         command="webhook.test",
         request_type=f"{MODEL}:WebhookIdRequest",
-        help="Send a test event and print the response. Exits with 1 if it was not accepted.",
+        help="Send a test event or notice, and print the response. Exits with 1 if it was not accepted.",
         example="claudebench webhook test wh-1",
         arguments=("id",),
         changes=False,

@@ -1183,12 +1183,14 @@ class AsyncWebhookCommands(AsyncCommandGroup):
     """The commands `webhook.*`."""
 
     async def add(
-        self, url: str, events: Sequence[str], *, description: str | None = None, retries: int | None = None,
+        self, url: str, *, events: Sequence[str] | None = None, format: Literal["ntfy", "slack"] | None = None,
+        member: str | None = None, description: str | None = None, retries: int | None = None,
         **options: Unpack[CallOptions],
     ) -> WebhookAddResult:
-        """Send new events to a URL. The reply contains the signing secret, which is not shown again."""
+        """Send new events or notices to a URL. The reply contains the signing secret, which is not shown again."""
         return await self._run(
-            "webhook.add", WebhookAddResult, options, url=url, events=events, description=description, retries=retries,
+            "webhook.add", WebhookAddResult, options, url=url, events=events, format=format, member=member,
+            description=description, retries=retries,
         )
 
     async def get(self, id: str, **options: Unpack[CallOptions]) -> WebhookDetails:
@@ -1210,7 +1212,7 @@ class AsyncWebhookCommands(AsyncCommandGroup):
         return await self._run("webhook.rotate", WebhookRotateResult, options, id=id, keepSeconds=keep_seconds)
 
     async def test(self, id: str, **options: Unpack[CallOptions]) -> WebhookTestResult:
-        """Send a signed `webhook.ping` immediately, and return the status of the response."""
+        """Send a signed `webhook.ping` or a sample notice immediately, and return the status of the response."""
         return await self._run("webhook.test", WebhookTestResult, options, id=id)
 
 

@@ -1149,12 +1149,14 @@ class WebhookCommands(CommandGroup):
     """The commands `webhook.*`."""
 
     def add(
-        self, url: str, events: Sequence[str], *, description: str | None = None, retries: int | None = None,
+        self, url: str, *, events: Sequence[str] | None = None, format: Literal["ntfy", "slack"] | None = None,
+        member: str | None = None, description: str | None = None, retries: int | None = None,
         **options: Unpack[CallOptions],
     ) -> WebhookAddResult:
-        """Send new events to a URL. The reply contains the signing secret, which is not shown again."""
+        """Send new events or notices to a URL. The reply contains the signing secret, which is not shown again."""
         return self._run(
-            "webhook.add", WebhookAddResult, options, url=url, events=events, description=description, retries=retries,
+            "webhook.add", WebhookAddResult, options, url=url, events=events, format=format, member=member,
+            description=description, retries=retries,
         )
 
     def get(self, id: str, **options: Unpack[CallOptions]) -> WebhookDetails:
@@ -1176,7 +1178,7 @@ class WebhookCommands(CommandGroup):
         return self._run("webhook.rotate", WebhookRotateResult, options, id=id, keepSeconds=keep_seconds)
 
     def test(self, id: str, **options: Unpack[CallOptions]) -> WebhookTestResult:
-        """Send a signed `webhook.ping` immediately, and return the status of the response."""
+        """Send a signed `webhook.ping` or a sample notice immediately, and return the status of the response."""
         return self._run("webhook.test", WebhookTestResult, options, id=id)
 
 

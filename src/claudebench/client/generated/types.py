@@ -2195,6 +2195,8 @@ class Webhook(ApiType, kw_only=True):
     retries: int
     state: str
     created_at: str
+    format: str | None = None
+    member: str | None = None
     disabled_at: str | None = None
     disabled_reason: str | None = None
     former_secret_until: str | None = None
@@ -2222,6 +2224,8 @@ class WebhookDetails(ApiType, kw_only=True):
     retries: int
     state: str
     created_at: str
+    format: str | None = None
+    member: str | None = None
     disabled_at: str | None = None
     disabled_reason: str | None = None
     former_secret_until: str | None = None

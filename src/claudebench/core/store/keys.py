@@ -201,7 +201,8 @@ KEYS: dict[str, Key] = {
             "webhook",
             "webhook:{id}",
             "hash",
-            "doc, createdMs; secret; former: old secret, valid until formerMs; off, offMs",
+            "doc, createdMs; secret; former: old secret, valid until formerMs; off, offMs; "
+            "noticeMs: time of the last notice; coveredMs: of the newest question in a notice",
         ),
         Key("webhookmeta", "webhooks_meta", "hash", "seq: the last id; version: the position of the last change"),
         Key("schedules", "schedules", "zset", "name -> ms of the next run, inf while it is paused; at most 1,000"),

@@ -2,29 +2,44 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
+from claudebench.core.background import every
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
+from claudebench.core.store.workspaces import Workspaces
 from claudebench.domains.webhooks import webhooks
 from claudebench.domains.webhooks.allowed_hosts import AllowedHosts
-from claudebench.domains.webhooks.delivery import WebhookSubscriptions
+from claudebench.domains.webhooks.delivery import NOTICES_EVERY_S, WebhookSubscriptions
 from claudebench.domains.webhooks.sender import WebhookSender
 from claudebench.domains.webhooks.webhooks import WebhookStore
 from claudebench.guard.secrets.redaction import masked
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Mapping
 
+    from claudebench.core.background import Loop
     from claudebench.core.domain import Services
 
 
+def _dashboard_url(server: Services) -> str:
+    settings = server.settings
+    host = f"[{settings.host}]" if ":" in settings.host else settings.host
+    return settings.advertise or f"http://{host}:{settings.port}"
+
+
 def _services(server: Services) -> Iterable[object]:
-    store, sender = (
-        WebhookStore(server.connection),
-        WebhookSender(AllowedHosts.parse(server.settings.webhook_allowed_hosts), masked),
-    )
-    return store, sender, WebhookSubscriptions(store, sender)
+    store, allowed = WebhookStore(server.connection), AllowedHosts.parse(server.settings.webhook_allowed_hosts)
+    sender = WebhookSender(allowed, masked, dashboard_url=lambda: _dashboard_url(server))
+    return store, sender, WebhookSubscriptions(store, sender, server[Workspaces])
 
 
-DOMAIN = Domain(name="webhooks", pattern=Pattern.CENTRALIZED, modules=(webhooks,), services=_services)
+def _background(server: Services) -> Mapping[str, Loop]:
+    step = partial(server[WebhookSubscriptions].create_notices, server.given_ms)
+    return {"webhook notices": partial(every, NOTICES_EVERY_S, step, server.connection.idle.sleep)}
+
+
+DOMAIN = Domain(
+    name="webhooks", pattern=Pattern.CENTRALIZED, modules=(webhooks,), services=_services, background=_background
+)

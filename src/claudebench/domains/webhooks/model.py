@@ -4,16 +4,19 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from time import time
-from typing import Annotated, Literal
+from typing import Annotated, Literal, NamedTuple
 
 import msgspec
 from msgspec import UNSET, Meta, UnsetType
 
 from claudebench.core.log.type_filter import LENGTH_MAX, PATTERN_REGEX
+from claudebench.identity import OWNER
 
 URL_MAX = 2048
 EVENTS_MAX = 50
 KEEP_MAX_S = 604_800
+NOTICE = "webhook.notice_created"
+NoticeFormat = Literal["ntfy", "slack"]
 Url = Annotated[
     str,
     Meta(min_length=1, max_length=URL_MAX, description="URL that receives the events as POST requests"),
@@ -38,10 +41,15 @@ class WebhookAddRequest(WebhookRequest):
     url: Url
     events: Annotated[
         list[EventFilter],
-        Meta(
-            min_length=1, max_length=EVENTS_MAX, description="Event types to send, such as task.completed, task.* or *"
-        ),
-    ]
+        Meta(max_length=EVENTS_MAX, description="Event types to send, such as task.completed, task.* or *"),
+    ] = []
+    format: Annotated[
+        NoticeFormat | None,
+        Meta(description="Instead of events, send a notice when a question has waited for 20 s in any workspace"),
+    ] = None
+    member: Annotated[
+        str, Meta(max_length=64, description="Only notices about the agents of this member, or owner")
+    ] = ""
     description: Annotated[str, Meta(max_length=200, description="Purpose of the webhook")] = ""
     retries: Annotated[
         int, Meta(ge=0, le=100, description="Number of retries before an event becomes a dead letter")
@@ -73,6 +81,21 @@ class WebhookSpec(msgspec.Struct, rename="camel"):
     description: str
     retries: int
     nonce: str
+    format: NoticeFormat | None = None
+    member: str = ""
+
+
+class Need(NamedTuple):
+    """A question of an instance. `id` is that of the question about a tool call, or that of the task."""
+
+    since_ms: int
+    workspace: str
+    id: str
+    instance_id: str
+    member: str
+
+    def is_for(self, spec: WebhookSpec) -> bool:
+        return spec.member in {"", self.member or OWNER}
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,6 +143,8 @@ class Webhook(msgspec.Struct, rename="camel"):
     retries: int
     state: Literal["enabled", "disabled"]
     created_at: str
+    format: NoticeFormat | UnsetType = UNSET
+    member: str | UnsetType = UNSET
     disabled_at: str | UnsetType = UNSET
     disabled_reason: str | UnsetType = UNSET
     former_secret_until: str | UnsetType = UNSET

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import hmac
+import html
 import re
 import secrets
 import ssl
@@ -15,6 +16,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from time import time
 from typing import TYPE_CHECKING, Any
+from urllib.parse import quote
 
 import msgspec
 
@@ -79,25 +81,37 @@ class WebhookBody(msgspec.Struct):
 class WebhookMessage:
     id: str
     body: bytes
+    headers: dict[str, str] = field(default_factory=dict)
 
     @classmethod
     def from_event(cls, webhook: StoredWebhook, event: Event, workspace: str) -> WebhookMessage:
         return cls(webhook.message_id(event.id), _encode(WebhookBody(event.type, event.time, workspace, event)))
 
     @classmethod
-    def ping(cls, webhook: StoredWebhook, workspace: str) -> WebhookMessage:
+    def ping(cls, webhook: StoredWebhook, workspace: str, link: str) -> WebhookMessage:
         now_ms = int(time() * 1000)
+        if webhook.doc.format:
+            return cls.notice(webhook, f"ping-{now_ms}", "This is a test. No agent waits for your answer.", link)
         body = WebhookBody(PING, iso(now_ms), workspace, {"webhook": webhook.id})
         return cls(webhook.message_id(f"ping-{now_ms}"), _encode(body))
+
+    @classmethod
+    def notice(cls, webhook: StoredWebhook, event: str, text: str, link: str) -> WebhookMessage:
+        if webhook.doc.format == "slack":
+            text = f"{html.escape(text, quote=False)}\n<{link}|Open ClaudeBench>"
+            return cls(webhook.message_id(event), _encode({"text": text, "unfurl_links": False}))
+        headers = {"Content-Type": "text/plain; charset=utf-8", "Title": "ClaudeBench", "Click": quote(link, "%/:[]")}
+        return cls(webhook.message_id(event), text.encode(), headers)
 
 
 @dataclass
 class WebhookSender:
-    """Sends messages. `mask` hides secrets in the error texts of receivers."""
+    """Sends messages. `mask` hides secrets in the error texts of receivers. Notices link to `dashboard_url`."""
 
     allowed: AllowedHosts
     mask: Callable[[str], str] = str
     look_up: LookUp = field(default_factory=Resolver)
+    dashboard_url: Callable[[], str] = str
 
     @cached_property
     def tls(self) -> ssl.SSLContext:
@@ -144,7 +158,7 @@ class WebhookSender:
     async def _post_to(
         self, address: str, target: WebhookTarget, webhook: StoredWebhook, message: WebhookMessage
     ) -> WebhookResponse:
-        headers = {"Content-Type": "application/json", "User-Agent": USER_AGENT}
+        headers = {"Content-Type": "application/json", "User-Agent": USER_AGENT, **message.headers}
         headers |= sign_headers(webhook.secrets, message.id, int(time()), message.body)
         with begin_span("webhook", target.authority) as span:
             if span.traceparent:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 from msgspec import UNSET
 
+from claudebench.core.cluster.members import Members
 from claudebench.core.delivery.dead_letters import DeadLetters
 from claudebench.core.log.cursors import PARTITIONS, Cursors
 from claudebench.core.log.event import EventPayload, EventType
@@ -32,6 +33,8 @@ from claudebench.domains.webhooks.sender import (
     new_secret,
 )
 from claudebench.errors import InvalidParams, LimitReached, NotFound, nearest
+from claudebench.identity import OWNER
+from claudebench.settings import NOTIFY_AFTER_MS
 
 if TYPE_CHECKING:
     from claudebench.core.store.connection import Connection
@@ -43,7 +46,10 @@ REMOVE = LuaScript(__package__, "remove")
 ROTATE = LuaScript(__package__, "rotate")
 DISABLE = LuaScript(__package__, "disable")
 LIST = LuaScript(__package__, "list")
-SCRIPTS = (ADD, REMOVE, ROTATE, DISABLE, LIST)
+NEEDS = LuaScript(__package__, "needs")
+NOTICE = LuaScript(__package__, "notice")
+SCRIPTS = (ADD, REMOVE, ROTATE, DISABLE, LIST, NEEDS, NOTICE)
+NEEDS_MAX = 1000  # of one notice
 FIELDS = 8  # per webhook in the reply of LIST
 NO_VERSION = "-"  # equals no version, so LIST returns all webhooks
 LINEARIZABLE = Consistency.LINEARIZABLE
@@ -80,11 +86,19 @@ class WebhookRemoved(EventPayload):
     id: str
 
 
+class WebhookNoticeCreated(EventPayload):
+    """When the questions were asked. It does not name them, since they can be of other workspaces."""
+
+    after_ms: int
+    until_ms: int
+
+
 EVENTS = (
     EventType("webhook.added", "a webhook was added", WebhookAdded),
     EventType("webhook.rotated", "the signing secret of a webhook was replaced", WebhookRotated),
     EventType("webhook.disabled", "a webhook was disabled, because its receiver returned 410 Gone", WebhookDisabled),
     EventType("webhook.removed", "a webhook was removed with its dead letters", WebhookRemoved),
+    EventType(model.NOTICE, "questions have waited for 20 s, so a webhook sends a notice", WebhookNoticeCreated),
 )
 
 
@@ -125,6 +139,16 @@ class WebhookStore:
         _, is_new = await self.connection.change(DISABLE, origin, id_, _encode(reason))
         return bool(is_new)
 
+    async def list_needs(self, workspace: str) -> list[model.Need]:
+        rows = await self.connection.run(NEEDS, workspace)
+        return [model.Need(since_ms, workspace, *map(bytes.decode, names)) for since_ms, *names in rows]
+
+    async def create_notice(self, origin: Origin, id_: str, times_ms: list[int]) -> int:
+        """Append a notice if one is due; return the time in milliseconds up to which needs are covered."""
+        return int(
+            (await self.connection.change(NOTICE, origin, id_, _encode(times_ms[:NEEDS_MAX]), NOTIFY_AFTER_MS))[1]
+        )
+
     async def list(self, workspace: str) -> dict[str, StoredWebhook]:
         """Return the webhooks by id, the oldest first."""
         snapshot = await self.list_if_changed(workspace, NO_VERSION)
@@ -150,14 +174,26 @@ def _parse_webhook(  # noqa: PLR0917 - the order of the fields in the reply of L
 
 
 @handler("webhook.add", consistency=LINEARIZABLE, right="operator", policy=Policy(timeout_s=LOOKUP_TIMEOUT_S + 5.0))
-async def add(
-    request: model.WebhookAddRequest, context: Context, webhooks: WebhookStore, sender: WebhookSender, log: EventLog
+async def add(  # noqa: PLR0917 - the services of a handler
+    request: model.WebhookAddRequest,
+    context: Context,
+    webhooks: WebhookStore,
+    sender: WebhookSender,
+    log: EventLog,
+    members: Members,
 ) -> model.WebhookAddResult:
-    """Send new events to a URL. The reply contains the signing secret, which is not shown again."""
+    """Send new events or notices to a URL. The reply contains the signing secret, which is not shown again."""
+    if bool(request.events) == bool(request.format) or (request.member and not request.format):
+        message = "pass either `events`, or `format` with or without `member`"
+        raise InvalidParams(message, errors=[{"path": "events", "message": message}])
+    if request.member not in {"", OWNER}:
+        await members.find(request.member)
     log.catalogue.check_patterns(request.events, "events")
     target = await _check_url(request.url, sender)
-    events = list(dict.fromkeys(request.events))
-    spec = model.WebhookSpec(request.url, events, request.description, request.retries, secrets.token_hex(8))
+    events = list(dict.fromkeys(request.events)) or [model.NOTICE]
+    spec = WebhookSpec(
+        request.url, events, request.description, request.retries, secrets.token_hex(8), request.format, request.member
+    )
     id_, added_ms = context.record_change(await webhooks.add(context.origin(), spec, new_secret(), target.origin))
     return model.WebhookAddResult(id_, await _read_secret(id_, context, webhooks), iso(added_ms))
 
@@ -192,12 +228,14 @@ def _webhook_fields(webhook: model.StoredWebhook, context: Context) -> dict[str,
     spec = webhook.doc
     return {
         "id": webhook.id,
-        "url": spec.url if context.is_operator else parse_url(spec.url).origin + HIDDEN_PATH,
+        "url": spec.url if context.identity.has_right("operator") else parse_url(spec.url).origin + HIDDEN_PATH,
         "events": spec.events,
         "description": spec.description,
         "retries": spec.retries,
         "state": "enabled" if webhook.is_enabled else "disabled",
         "created_at": iso(webhook.created_ms),
+        "format": spec.format or UNSET,
+        "member": spec.member or UNSET,
         "disabled_at": UNSET if webhook.is_enabled else iso(webhook.disabled_ms),
         "disabled_reason": webhook.disabled_reason or UNSET,
         "former_secret_until": iso(webhook.former_ms) if len(webhook.secrets) > 1 else UNSET,
@@ -251,12 +289,12 @@ async def rotate(
 async def test(
     request: model.WebhookIdRequest, context: Context, webhooks: WebhookStore, sender: WebhookSender
 ) -> model.WebhookTestResult:
-    """Send a signed `webhook.ping` immediately, and return the status of the response."""
+    """Send a signed `webhook.ping` or a sample notice immediately, and return the status of the response."""
     webhook = await _find_webhook(request.id, context, webhooks)
     started_s = monotonic()
     result = model.WebhookTestResult(delivered=False, took_ms=0)
     try:
-        response = await sender.send(webhook, WebhookMessage.ping(webhook, context.workspace))
+        response = await sender.send(webhook, WebhookMessage.ping(webhook, context.workspace, sender.dashboard_url()))
     except WebhookNotSent as error:
         result.error = str(error)
     else:
@@ -290,7 +328,7 @@ EXAMPLES = {
                 "send completed and failed tasks to a URL", _ADD[1], {"id": "wh-1", "secret": _SECRET, "createdAt": _AT}
             ),
         ),
-        errors=(InvalidParams, LimitReached),
+        errors=(InvalidParams, NotFound, LimitReached),
     ),
     "webhook.list": CommandDocs((Example("without the operator token", {}, {"webhooks": [_SHOWN]}, given=(_ADD,)),)),
     "webhook.get": CommandDocs(

@@ -129,7 +129,7 @@ class AccessControl:
 
     def _find_session(self, request: HttpRequest) -> Identity | None:
         is_read = request.method in READ_METHODS and not request.is_upgrade  # a WebSocket can run any command
-        identity = self._sessions.find_identity(request.headers, request.peer_user, is_read=is_read)
+        identity = self._sessions.find_identity(request.headers, _direct_user(request), is_read=is_read)
         is_local = identity and not identity.member and self.is_own_user(request)
         return identity and replace(identity, address="" if is_local else request.address)
 
@@ -158,24 +158,31 @@ class AccessControl:
 
     async def create_login_code(self, request: HttpRequest) -> HttpResponse:
         """Return a code for `/login`. A session cannot create one, because it could then extend itself without end."""
-        headers, user = request.headers, request.peer_user
         request.headers.pop(b"cookie", None)
         identity = self.authenticate(request, SESSION_PATH)
         if identity.session:
             identity.check_right("signing in", "person")
-        code = self._sessions.create_code(user if PROXY_HEADERS.isdisjoint(headers) else None, identity)
+        if is_phone := request.query == b"phone":
+            identity = replace(identity, is_phone=True, machine=identity.machine and "phone", address="")
+        code = self._sessions.create_code(None if is_phone else _direct_user(request), identity)
         await self._app.services[Servers].change_login_codes("add", code)
-        return HttpResponse(200, encode_json({"loginCode": code}))
+        return HttpResponse(200, encode_json({"loginCode": code, "publicUrl": self._public_url()}))
 
     async def log_in(self, request: HttpRequest) -> HttpResponse:
         """Return the page that starts a browser session, or the reason why the code does not."""
-        code = dict(parse_qsl(request.query.decode("latin-1"))).get("code", "")
-        session = self._sessions.start(code, request.peer_user)
+        if not (code := dict(parse_qsl(request.query.decode("latin-1"))).get("code")):
+            return sign_in_pages.refused_page(request.headers)  # its script sends a code that is in the fragment
+        session = self._sessions.start(code, _direct_user(request))
         if not session or not await self._app.services[Servers].change_login_codes("take", code):
-            error = Unauthorized("this link is valid once, for one minute; create a new one with: claudebench open")
+            error = Unauthorized("this link is valid once, for a short time; create a new one with: claudebench open")
             self.record_denied(error, "token", request)
-            return sign_in_pages.refused_page(request.headers, "This link has been used or is older than a minute.")
-        return sign_in_pages.login_page(cookie_name(request.headers), session)
+            return sign_in_pages.refused_page(request.headers, "This link has been used or has expired.")
+        headers, origin = request.headers, f"https://{request.headers[b'host'].decode('latin-1')}"
+        is_https = headers.get(b"x-forwarded-proto") == b"https" or self._public_url() == origin
+        return sign_in_pages.login_page(cookie_name(headers), session, is_https=is_https)
+
+    def _public_url(self) -> str:
+        return (self._app.settings.advertise or "").rstrip("/")
 
     def log_out(self, headers: dict[bytes, bytes]) -> HttpResponse:
         """Delete the cookie of the browser."""
@@ -189,3 +196,8 @@ class AccessControl:
         """Return the key that signs the browser sessions of a person. A new token ends them."""
         self._read_tokens()
         return self._app.signing_key(name)
+
+
+def _direct_user(request: HttpRequest) -> int | None:
+    """Return the local user who sent a request, or None behind a proxy: it can run as root, for any client."""
+    return request.peer_user if PROXY_HEADERS.isdisjoint(request.headers) else None

@@ -27,7 +27,8 @@ if TYPE_CHECKING:
 
 CODE_WITHIN_S = 60
 SESSION_S = 12 * 3600
-COOKIE_ATTRIBUTES = f"Path=/; HttpOnly; SameSite=Strict; Max-Age={SESSION_S}"
+PHONE_CODE_WITHIN_S = 300
+PHONE_SESSION_S = 7 * 24 * 3600
 KEY_HEADER = b"claudebench-session-key"
 ROOT = 0
 
@@ -35,6 +36,7 @@ ROOT = 0
 class BrowserSession(NamedTuple):
     cookie: str
     key: str
+    valid_s: int
 
 
 class BrowserSessions:
@@ -44,15 +46,16 @@ class BrowserSessions:
         self._clock = clock
 
     def create_code(self, user: int | None, identity: Identity) -> str:
-        """Return a code that starts a session within 60 s. `user` requested it; None through a proxy or from afar."""
-        return self._issue("code", CODE_WITHIN_S, user, identity)
+        """Return a code that starts a session. `user` requested it; None through a proxy, from afar or for a phone."""
+        return self._issue("code", PHONE_CODE_WITHIN_S if identity.is_phone else CODE_WITHIN_S, user, identity)
 
     def start(self, code: str, user: int | None) -> BrowserSession | None:
         """Return a new session, or None if the code is forged or expired, or another local user requested it."""
         if not (identity := self.read_identity(code, user, "code")):
             return None
-        cookie = self._issue("cookie", SESSION_S, user if code.split(".")[2] else None, identity)
-        return BrowserSession(cookie, self._sign("key", cookie))
+        valid_s = PHONE_SESSION_S if identity.is_phone else SESSION_S
+        cookie = self._issue("cookie", valid_s, user if code.split(".")[2] else None, identity)
+        return BrowserSession(cookie, self._sign("key", cookie), valid_s)
 
     def find_identity(self, headers: dict[bytes, bytes], user: int | None, *, is_read: bool) -> Identity | None:
         """Return the identity of the session of a request, or None if there is no session or also a token.

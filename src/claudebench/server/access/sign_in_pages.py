@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from claudebench.errors import TimedOut, Unavailable
-from claudebench.server.access.browser_sessions import COOKIE_ATTRIBUTES
 from claudebench.server.dashboard.formats import begin_sentence
 from claudebench.server.transports.access_policy import host_name
 from claudebench.server.transports.http import PROBLEM_HEADER, HttpResponse
@@ -17,15 +16,16 @@ if TYPE_CHECKING:
 RELOAD_AFTER_S = 2
 
 
-def login_page(cookie_name: str, session: BrowserSession) -> HttpResponse:
+def login_page(cookie_name: str, session: BrowserSession, *, is_https: bool) -> HttpResponse:
     """Set the cookie of a session, store its key, and continue to the home page.
 
-    After a redirect, browsers would not send the cookie if the link was opened from another site.
+    With `SameSite=Strict`, the link in a notice would arrive without the cookie. `Lax` adds it only to opening a page.
     """
     from claudebench.server.dashboard.rendering import render_plain  # noqa: PLC0415 - imports Jinja2 on first use
 
     page = render_plain(200, "You are signed in.", session_key=session.key)
-    cookie = f"{cookie_name}={session.cookie}; {COOKIE_ATTRIBUTES}"
+    cookie = f"{cookie_name}={session.cookie}; Path=/; HttpOnly; SameSite=Lax; Max-Age={session.valid_s}"
+    cookie += "; Secure" if is_https else ""
     return HttpResponse(page.status, page.body, (*page.headers, (b"set-cookie", cookie.encode())))
 
 
@@ -39,7 +39,8 @@ def refused_page(headers: dict[bytes, bytes], message: str = "Sign in to open th
     scheme = "https" if headers.get(b"x-forwarded-proto") == b"https" else "http"
     return render_plain(
         401,
-        f"{message} Run this command where FILE contains a token of the server, and open the printed address here:",
+        f"{message} On a phone, scan the code of claudebench open --phone. Elsewhere, run this command where FILE "
+        "contains a token of the server, and open the printed address here:",
         command=f"claudebench open --print --url {scheme}://{host} --token-file FILE",
     )
 

@@ -61,6 +61,20 @@ def test_a_code_expires(given: Fixture) -> None:
     assert not given.sessions.start(code, OWNER)
 
 
+def test_a_phone_has_more_time(given: Fixture) -> None:
+    """Its code is valid for five minutes, and its session for seven days."""
+    code = given.sessions.create_code(None, Identity("member", "alice", is_phone=True))
+    given.clock.now += 299
+    cookie = given.start(code, None).cookie
+    given.clock.now += 1
+    assert not given.sessions.start(code, None)
+
+    given.clock.now += 7 * 24 * 3600 - 2
+    assert given.sessions.read_identity(cookie, None)
+    given.clock.now += 1
+    assert not given.sessions.read_identity(cookie, None)
+
+
 def test_codes_and_cookies_do_not_replace_each_other(given: Fixture) -> None:
     """A code is no cookie, a cookie is no code, and the role in a code cannot be changed."""
     code = given.sessions.create_code(OWNER, OWN_AGENT)
