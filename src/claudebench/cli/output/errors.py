@@ -155,7 +155,7 @@ def _hint(error: ClaudeBenchError, data: dict[str, Any]) -> str:
             hint = f"the current {'version' if 'version' in error.message else 'epoch'} is {data['current']}"
         case Conflict() if "status" in data or "assignedTo" in data:
             hint = "show the task with: claudebench task get ID"
-        case Unauthorized() if data.get("reason") != "session":  # no token would help
+        case Unauthorized() if "token" in error.message:  # otherwise, the option would not help
             hint = OPERATOR_HINT if "operator token" in error.message else TOKEN_HINT
         case Internal() if "reference" in data:
             hint = f"search the server log for {data['reference']}"
