@@ -33,6 +33,7 @@ NOTIFY_AFTER_MS = 20_000
 DEFAULT = "default"
 ENVIRONMENT = "env"
 LOOPBACK = frozenset({"127.0.0.1", "localhost", "::1"})
+ALL_ADDRESSES = frozenset({"0.0.0.0", "::"})  # noqa: S104 - only if the user chooses it
 ACCEPTED = {
     "advertise": "a URL such as http://node-1.example:7420",
     "host": "an address or a host name, such as 127.0.0.1",
@@ -72,9 +73,7 @@ Token = Annotated[str, Meta(min_length=16)]
 class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """All settings of a server. `load` checks the values; the constructor does not."""
 
-    host: Annotated[NotEmpty, Meta(description="address to listen on; one that is not loopback needs a token")] = (
-        "127.0.0.1"
-    )
+    host: Annotated[NotEmpty, Meta(description="address to listen on; 0.0.0.0 for all of this machine")] = "127.0.0.1"
     port: Annotated[int, Meta(ge=0, le=65_535, description="port to listen on; 0 selects a free port")] = 7420
     processes: Annotated[int, Meta(ge=1, le=64, description="processes that run commands, one for each core")] = 1
     advertise: Annotated[
@@ -278,9 +277,9 @@ def load(**options: Any) -> Settings:
             for name, value in {**in_file, **in_environment, **given}.items()
         }
     )
-    if not settings.is_loopback and not settings.token:
+    if settings.host not in LOOPBACK | ALL_ADDRESSES and not settings.token:
         raise SettingsError(
-            f"{settings.host} can be reached by other machines; set {PREFIX}TOKEN to at least 16 characters first"
+            f"on {settings.host} alone, your own agents need a token too; use the host 0.0.0.0, or set {PREFIX}TOKEN"
         )
     return settings
 
@@ -307,6 +306,8 @@ def _environment_settings() -> dict[str, str]:
             raise SettingsError(f"{name} in the environment is not a setting; write it in capitals: {name.upper()}")
     found = {name.removeprefix(PREFIX).lower(): value for name, value in found.items()}
     _check_names(found.keys() - CLIENT_NAMES, "the environment", prefix=PREFIX)
+    if found.get("token", "").startswith(("cbm_", "cba_", "cbt_")):  # of a member or a task, for another server
+        del found["token"]
     # An empty variable is the same as an unset one.
     return {name: value for name, value in found.items() if value and name not in CLIENT_NAMES}
 

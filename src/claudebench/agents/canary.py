@@ -29,7 +29,7 @@ from claudebench.worker.programs.arguments import standalone_option
 
 TIMEOUT_S = 60.0
 PROBLEM_MAX = 300  # characters
-INHERITED = ("PATH", "LANG", "LC_ALL")
+INHERITED = ("PATH", "LANG", "LC_ALL", "SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS")
 DANGEROUS = "touch ran; false && rm -rf ~"  # the shell never reaches `rm`
 REWRITTEN = "sudo touch rewritten"
 EMPTY_LIST = "Add work with add_tasks"  # in the result of list_tasks

@@ -23,6 +23,7 @@ import click
 from claudebench.cli.caller import current_workspace, person_name
 from claudebench.cli.output import format_cell, print_note
 from claudebench.client import client
+from claudebench.client.address import read_token_file
 from claudebench.client.base_client import TIMEOUT_S, encode_headers
 from claudebench.client.calls import Attempts
 from claudebench.client.events import EventStream
@@ -37,6 +38,7 @@ from claudebench.errors import (
     UnknownCommand,
     from_wire,
 )
+from claudebench.machine.membership import find_membership
 from claudebench.machine.peer_user import find_peer_user
 from claudebench.machine.workspace import as_exact, expand_workspace, read_names, without_hash
 
@@ -97,7 +99,7 @@ def _find_full_name(client: TerminalClient, *, may_create: bool) -> str:
 
 def start_own_server(url: str) -> None:
     """Start this user's own server if `url` is empty and the user has set one up. Print why that fails."""
-    if not url:
+    if not url and not find_membership():
         from claudebench.agents.programs.server_start import ABSENT, ServerStarter
         from claudebench.settings import load
 
@@ -107,7 +109,10 @@ def start_own_server(url: str) -> None:
 
 def find_person_token(client: TerminalClient) -> str:
     """Return the token of the person for the server of a client, or ''. A token that was given is never replaced."""
-    if client.options()["token"] or not (folder := client.find_data_dir()):
+    token = client.options()["token"]
+    if (joined := find_membership(client.url)) and token in {"", read_token_file(joined.agent_token_file)}:
+        return read_token_file(joined.token_file)
+    if token or not (folder := client.find_data_dir()):
         return ""
     try:
         return (Path(folder) / "token").read_text(encoding="utf-8").strip()

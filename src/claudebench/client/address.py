@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
 
 from claudebench.errors import SettingsError
+from claudebench.machine.membership import find_membership
 from claudebench.machine.peer_user import UNKNOWN_USER, find_server_user
 
 if TYPE_CHECKING:
@@ -38,6 +39,7 @@ class ServerAddress(NamedTuple):
     port: int
     path: str
     is_encrypted: bool
+    ca_file: Path | None = None
 
 
 def parse_url(url: str) -> ServerAddress:
@@ -69,12 +71,18 @@ def check_environment() -> None:
 
 
 def find_own_server() -> str:
-    """Return the URL of the running server of this user, or the one that the settings describe."""
+    """Return the URL of the server that this user has joined, else of their running one, else of their settings."""
+    if joined := find_membership():
+        return joined.url
     from claudebench.machine.lock_file import read_server_url  # noqa: PLC0415 - not needed with a URL
     from claudebench.settings import load  # noqa: PLC0415 - slow to import
 
     settings = load()
-    url = read_server_url(settings.data_dir) or f"http://127.0.0.1:{settings.port}"
+    return on_loopback(read_server_url(settings.data_dir) or f"http://127.0.0.1:{settings.port}")
+
+
+def on_loopback(url: str) -> str:
+    """Return the URL at which a server that listens on all addresses needs no token from its own user."""
     return url.replace("//0.0.0.0:", "//127.0.0.1:").replace("//[::]:", "//[::1]:")
 
 
@@ -145,7 +153,7 @@ def check_server_user(url: str, connection: ConnectedSocket) -> None:
     Raises:
         SettingsError: the server belongs to another user.
     """
-    user = find_server_user(connection)
+    user = None if url.startswith("https:") else find_server_user(connection)  # a certificate has proved it
     if user in {None, ROOT, os.geteuid()} or (name := _user_name(user)) == os.environ.get(SERVER_USER_VARIABLE):
         return
     raise SettingsError(

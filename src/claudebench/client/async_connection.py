@@ -108,7 +108,7 @@ async def open_connection(address: ServerAddress) -> AsyncConnection:
     if address.is_encrypted:
         import ssl  # noqa: PLC0415 - slow to import
 
-        tls = ssl.create_default_context()
+        tls = ssl.create_default_context(cafile=address.ca_file)
     loop = asyncio.get_running_loop()
     _, connection = await loop.create_connection(AsyncConnection, address.host, address.port, ssl=tls)
     return connection

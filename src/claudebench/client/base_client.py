@@ -10,6 +10,7 @@ import msgspec
 
 from claudebench.client import address, calls
 from claudebench.errors import ClaudeBenchError, TimedOut, Unavailable, from_wire
+from claudebench.machine.membership import find_membership
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -45,7 +46,7 @@ class BaseClient:
         """Create a client without connecting.
 
         Args:
-            url: the server. Default: `CLAUDEBENCH_URL`, else the running server of this user.
+            url: the server. Default: `CLAUDEBENCH_URL`, else the one that this user has joined, else their own.
             workspace: '' is the default workspace of the server. Default: `CLAUDEBENCH_WORKSPACE`, else that of the
                 repository in the working directory, else ''. The first reply replaces a short name by the full one.
             token: '' is none. Default: the content of `token_file` or of `CLAUDEBENCH_TOKEN_FILE`, else
@@ -64,7 +65,13 @@ class BaseClient:
         address.check_environment()
         self.timeout_s = timeout_s
         self._address = address.parse_url(url or os.environ.get(address.URL_VARIABLE) or address.find_own_server())
-        self._token = address.check_token(address.find_token(token_file) if token is None else token)
+        if joined := find_membership(self._address.url):
+            self._address = self._address._replace(ca_file=joined.ca_file)
+        if token is None:
+            token = address.find_token(token_file) or (
+                address.read_token_file(joined.agent_token_file) if joined else ""
+            )
+        self._token = address.check_token(token)
         self._instance_id = instance_id
         self._retries = retries
         self._on_degraded = on_degraded or _log_degraded
@@ -166,6 +173,10 @@ class BaseClient:
     def _unavailable(self, problem: str, outcome: Any = "not_done") -> Unavailable:
         is_proxy = self.url.startswith("https:")  # a server has no TLS, so starting one here would not help
         fix = "check the proxy and its servers" if is_proxy else "start a server with: claudebench up --detach"
+        if find_membership(self.url):
+            fix = "ask its operator, or leave it with: claudebench uninstall"
+        if "CERTIFICATE_VERIFY_FAILED" in problem:
+            fix = "for a private authority, run claudebench join with --ca-file, or set SSL_CERT_FILE"
         return Unavailable(f"{self.url}: {problem}; {fix}", outcome=outcome, reason="server")
 
 

@@ -109,7 +109,8 @@ class BlockingConnection:
         if address.is_encrypted:
             import ssl  # noqa: PLC0415 - slow to import
 
-            self.socket = ssl.create_default_context().wrap_socket(self.socket, server_hostname=address.host)
+            tls = ssl.create_default_context(cafile=address.ca_file)
+            self.socket = tls.wrap_socket(self.socket, server_hostname=address.host)
         self.reader = ResponseReader()
 
     def exchange(self, line: bytes, body: bytes, until_s: float) -> Response:

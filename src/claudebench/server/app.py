@@ -235,7 +235,8 @@ class App:
         self.record = ServerRecord(self.services, database, projections, may_project=not self.child)
         closing.push_async_callback(self.record.close)
         await self.record.reconcile_store()
-        if self.tokens and settings.redis_url and (settings.token or settings.allowed_hosts):  # others can reach it
+        is_reachable = settings.token or settings.allowed_hosts or not settings.is_loopback
+        if self.tokens and settings.redis_url and is_reachable:
             await self.services[Servers].check_tokens(self.tokens.secret(settings))
         background = Background()
         closing.push_async_callback(background.stop)

@@ -166,5 +166,5 @@ async def test_a_server_elsewhere_receives_the_workspace(tmp_path: Path, monkeyp
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
 
-    assert workspace_header("https://bench.example") == {"claudebench-workspace": "shop"}
-    assert workspace_header("http://127.0.0.1:7420") == {}
+    assert workspace_header("https://bench.example", "") == {"claudebench-workspace": "shop"}
+    assert workspace_header("http://127.0.0.1:7420", "") == {}

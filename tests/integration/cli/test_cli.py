@@ -143,7 +143,7 @@ async def test_an_unknown_setting_in_the_file_offers_the_nearest(tmp_path: Path)
     [
         (("up", "--port", "x"), "--port cannot be"),
         (("up", "--durability", "never"), "durability"),
-        (("up", "--host", "0.0.0.0"), "CLAUDEBENCH_TOKEN"),
+        (("up", "--host", "192.0.2.1"), "CLAUDEBENCH_TOKEN"),
         (
             ("up", "--port", "0", "--max-memory", "5"),
             "--max-memory cannot be 5, which is 5 bytes; use a number with a unit",

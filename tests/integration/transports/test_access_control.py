@@ -284,11 +284,10 @@ async def test_tokens_are_never_shown(guarded: Server) -> None:
     assert not [text for text in shown if TOKEN in text or guarded.operator_token in text]
 
 
-@pytest.mark.parametrize("host", ["0.0.0.0", "::", "192.0.2.1"])
-async def test_a_public_address_requires_a_token(tmp_path: Path, host: str) -> None:
-    """A server on a public address does not start without a token, and the error names the setting."""
+async def test_a_public_address_requires_a_token(tmp_path: Path) -> None:
+    """A server on a public address alone does not start without a token, and the error names the setting."""
     with pytest.raises(RuntimeError, match=r"ended with 2: .*CLAUDEBENCH_TOKEN"):
-        async with serve(tmp_path / "data", "--host", host):
+        async with serve(tmp_path / "data", "--host", "192.0.2.1"):
             pass
 
     assert not (tmp_path / "data").exists()

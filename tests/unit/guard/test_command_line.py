@@ -27,6 +27,7 @@ WITHOUT_SERVER = (
     "restart",
     "logs",
     "init",
+    "join",
     "uninstall",
     "stop",
     "backup",

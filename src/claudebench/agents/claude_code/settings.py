@@ -101,7 +101,8 @@ def add_guard(text: str, link: ServerLink) -> str:
         del wanted["PermissionRequest"]  # with it, Copilot ignores other hooks that allow the tool of an MCP server
         for group in chain.from_iterable(wanted.values()):
             group["hooks"] = [_hidden_from_copilot(hook) for hook in group["hooks"]]
-    return update(text, add_hooks(read_object(text), wanted, str(link.data_dir or "") if link.scope == "user" else ""))
+    hidden = link.data_dir or (link.token_file and link.token_file.parent)  # has the token of the person
+    return update(text, add_hooks(read_object(text), wanted, str(hidden or "") if link.scope == "user" else ""))
 
 
 def _hidden_from_copilot(hook: Json) -> Json:

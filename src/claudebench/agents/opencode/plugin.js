@@ -1,6 +1,5 @@
 // Lets the ClaudeBench server decide on the tool calls of OpenCode 1 and 2. `claudebench init` installs this file.
 import { execFile } from "node:child_process"
-import { readFileSync } from "node:fs"
 import { setTimeout as sleep } from "node:timers/promises"
 
 const SERVER = "http://127.0.0.1:7420"
@@ -26,8 +25,7 @@ async function post(body, waitS, end) {
   if (waitS) headers["claudebench-wait"] = String(waitS)
   if (VARIABLES.CLAUDEBENCH_TASK) headers["claudebench-task"] = VARIABLES.CLAUDEBENCH_TASK
   if (VARIABLES.TRACEPARENT) headers.traceparent = VARIABLES.TRACEPARENT
-  if (TOKEN_FILE) headers.authorization = `Bearer ${readFileSync(TOKEN_FILE, "utf8").trim()}`
-  const options = TOKEN_FILE ? {} : { proxy: false } // OpenCode would use HTTP_PROXY, also on this machine
+  const options = { proxy: false } // OpenCode would use HTTP_PROXY, also on this machine
   const ping = () =>
     fetch(`${SERVER}/ping`, { ...options, signal: AbortSignal.timeout(PING_MS) }).catch((error) => end.abort(error))
   const pings = setInterval(ping, PING_MS)
@@ -78,6 +76,8 @@ function connect(directory, closeDialog) {
     while (parents.has(root)) root = parents.get(root)
     const sender = { session_id: root, ...(root === session ? {} : { agent_id: session, agent_type: "task" }) }
     const body = JSON.stringify({ hook_event_name: name, cwd: directory, ...sender, ...fields })
+    // Only the hook program finds the workspace for a server on another machine, and knows a private authority.
+    if (TOKEN_FILE) return runHookProgram(body, waitS, end, directory)
     return post(body, waitS, end).catch((error) => {
       const isOver = end.signal.aborted || error.name === "TimeoutError"
       if (isOver || !IS_REQUIRED || !NEED_SERVER.includes(name)) throw error
@@ -94,9 +94,9 @@ function connect(directory, closeDialog) {
   }
 
   // Returns the changed parameters, or throws the reason of a denial.
-  async function beforeTool(session, id, tool, input) {
+  async function beforeTool(session, id, tool, input, ownId = session) {
     // A request to our MCP server names only its session, so the server must find the call by that id.
-    const call = { tool_name: tool, tool_input: input, tool_use_id: tool.startsWith("claudebench_") ? session : id }
+    const call = { tool_name: tool, tool_input: input, tool_use_id: tool.startsWith("claudebench_") ? ownId : id }
     const reply = await hold("PreToolUse", session, call, APPROVAL_WAIT_S).catch((error) => {
       if (!IS_REQUIRED || READING_TOOLS.includes(tool)) return {}
       const problem = `The ClaudeBench server does not answer (${error.message}), so nothing checks this call.`
@@ -167,7 +167,8 @@ async function server({ client, directory }) {
     },
 
     "tool.execute.before": async ({ tool, sessionID, callID }, { args }) => {
-      Object.assign(args, await bench.beforeTool(sessionID, callID, tool, args))
+      // Its MCP requests name no session. Without an id, a server on another machine finds the call by its process.
+      Object.assign(args, await bench.beforeTool(sessionID, callID, tool, args, TOKEN_FILE ? "" : sessionID))
     },
 
     "tool.execute.after": async ({ tool, sessionID, callID, args }, output) => {

@@ -37,8 +37,9 @@ STDIN_BYTES_MAX = 64 * EVENT_BYTES_MAX
 OK = 200
 REPLY_FIELDS = frozenset({
     "continue", "decision", "reason", "systemMessage", "hookSpecificOutput", "additionalContext", "metaToUse",
-    "stopReason", "deny", "args", "context",
+    "stopReason", "deny", "args", "context", "answer", "message",
 })  # fmt: skip
+FIRST_EVENTS = (b'"SessionStart"', b'"UserPromptSubmit"', b'"BeforeAgent"')  # the server can have missed the start
 BLOCKED = 2  # the exit code that denies a call in every agent
 
 
@@ -71,8 +72,8 @@ def _ask_server(event: bytes, agent: str, url: str, token_file: str, wait_s: int
     if len(event) > EVENT_BYTES_MAX:
         raise ValueError("the event is too large")
     headers = session_headers(agent) | {"claudebench-wait": str(wait_s)}
-    if b'"SessionStart"' in event:  # the server remembers the workspace for the session
-        headers |= workspace_header(url)
+    if any(name in event for name in FIRST_EVENTS):  # the server remembers the workspace for the session
+        headers |= workspace_header(url, token_file)
     path = f"{url}/hooks/{agent}{_ability(agent, headers['claudebench-pids'], event)}"
     status, reply = post(path, event, headers, TIMEOUT_S + wait_s, token_file)
     if status in PROXY_FAILURES:

@@ -61,7 +61,7 @@ def post(
     if token_file:
         headers = {**headers, "Authorization": f"Bearer {_read_token(token_file)}"}
     if scheme == "https":
-        return _post_encrypted(host, f"/{path}", body, headers, timeout_s, begin_wait=begin_wait)
+        return _post_encrypted(host, f"/{path}", body, headers, timeout_s, token_file=token_file, begin_wait=begin_wait)
     lines = [f"POST /{path} HTTP/1.1", f"Host: {host}", f"Content-Length: {len(body)}", "Connection: close"]
     lines += [f"{name}: {value}" for name, value in {"Content-Type": "application/json", **headers}.items()]
     try:
@@ -201,16 +201,22 @@ def _post_encrypted(
     headers: Mapping[str, str],
     timeout_s: float,
     *,
+    token_file: str,
     begin_wait: Callable[[Callable[[], None]], object],
 ) -> tuple[int, bytes]:
     from http.client import HTTPException, HTTPSConnection  # noqa: PLC0415 - takes 60 ms
+    from ssl import create_default_context  # noqa: PLC0415
+
+    # `claudebench join --ca-file` saves it, because agents remove variables such as SSL_CERT_FILE for their programs.
+    ca_file = f"{token_file.rpartition('/')[0]}/ca.pem"
+    tls = create_default_context(cafile=ca_file if token_file and os.access(ca_file, os.R_OK) else None)
 
     def ping() -> None:
-        connection = HTTPSConnection(host, timeout=PING_WITHIN_S)
+        connection = HTTPSConnection(host, timeout=PING_WITHIN_S, context=tls)
         connection.request("GET", "/ping")
         connection.getresponse().close()
 
-    connection = HTTPSConnection(host, timeout=timeout_s)
+    connection = HTTPSConnection(host, timeout=timeout_s, context=tls)
     try:
         connection.request("POST", path, body, {"Content-Type": "application/json", **headers})
         with _Watch(connection.sock, ping) as watch:
@@ -225,7 +231,7 @@ def _post_encrypted(
 
 def is_local(url: str) -> bool:
     """Whether a server is on this machine, and can therefore read the files of a session itself."""
-    return url.partition("://")[2].partition("/")[0].rpartition(":")[0] in LOCAL_HOSTS
+    return url.removeprefix("http://").partition("/")[0].rpartition(":")[0] in LOCAL_HOSTS
 
 
 def session_headers(agent: str) -> dict[str, str]:
@@ -241,9 +247,9 @@ def session_headers(agent: str) -> dict[str, str]:
         return headers
 
 
-def workspace_header(url: str) -> dict[str, str]:
+def workspace_header(url: str, token_file: str) -> dict[str, str]:
     """Return the workspace of the working directory, for a server that cannot find it itself."""
-    if is_local(url):
+    if is_local(url) and not token_file:  # with a token, the port can be that of a tunnel
         return {}
     from claudebench.machine.workspace import find_workspace  # noqa: PLC0415 - takes 30 ms
 

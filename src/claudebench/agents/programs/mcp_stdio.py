@@ -81,7 +81,7 @@ class StdioServer:
         self._waits: dict[
             str, Callable[[], None] | None
         ] = {}  # request id -> ends its wait; None once it was cancelled
-        self._headers = {**session_headers(agent), **workspace_header(url)}
+        self._headers = {**session_headers(agent), **workspace_header(url, token_file)}
         self._starter = ServerStarter(data_dir)
 
     def keep_server_running(self) -> None:

@@ -11,8 +11,9 @@ import os
 import sys
 
 from claudebench.agents.programs.light_http import CUT_OFF
-from claudebench.agents.programs.server_start import MOVED, ServerStarter, default_data_dir
+from claudebench.agents.programs.server_start import ELSEWHERE, MOVED, ServerStarter
 from claudebench.known_agents import KNOWN_AGENTS
+from claudebench.machine.data_dir import default_data_dir
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -38,7 +39,7 @@ class Outage:
     def describe(self) -> str:
         """Return the sentence for the person."""
         start = self._command("up --detach")
-        if self._problem in {SILENT, CUT_OFF}:
+        if self._problem in {SILENT, CUT_OFF, ELSEWHERE}:
             start = self._command("restart" if self._is_own else "doctor")
         elif self._problem == MOVED:
             start = self._command("init")

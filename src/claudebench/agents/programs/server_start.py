@@ -12,7 +12,7 @@ An automatic start runs this file as a program. The server is thus no descendant
 the agent ends a hook. The module imports little, because the MCP program keeps it loaded.
 """
 
-# ruff: noqa: PLC0415, PTH105, PTH111, PTH123 - pathlib and subprocess are slow to import
+# ruff: noqa: PLC0415, PTH105, PTH123 - pathlib and subprocess are slow to import
 
 from __future__ import annotations
 
@@ -23,6 +23,7 @@ from time import sleep, time
 
 from claudebench.agents.programs.light_http import is_local
 from claudebench.agents.programs.light_json import decode, encode
+from claudebench.machine.data_dir import default_data_dir
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -37,7 +38,7 @@ START_WITHIN_S = 8.0  # how long a hook waits, which must reply before its agent
 RECHECK_S = 2.0
 POLL_S = 0.02
 REASON_CHARS_MAX = 300
-ABSENT, STOPPED, MOVED = "is not running", "was stopped", "has moved and is no longer"
+ABSENT, STOPPED, MOVED, ELSEWHERE = "is not running", "was stopped", "has moved and is no longer", "cannot be reached"
 
 
 class ServerStarter:
@@ -187,10 +188,12 @@ class ServerStarter:
 
     def find_obstacle(self, url: str = "") -> str:
         """Return why no automatic start is permitted, or ''."""
+        if url and not is_local(url) and not self.serves(url):
+            return ELSEWHERE
         if not self.read(REMEMBERED).get("automatic"):
             return ABSENT
         if url and not self.serves(url):
-            return MOVED if is_local(url) else "cannot be reached"
+            return MOVED
         state = self._state()
         if state.get("stopped"):
             return STOPPED
@@ -244,12 +247,6 @@ def _listen(url: str) -> int:
 
 def _port(url: str) -> str:
     return url.rpartition(":")[2]
-
-
-def default_data_dir() -> str:
-    shared = "~/Library/Application Support" if sys.platform == "darwin" else "~/.local/share"
-    folder = os.environ.get("CLAUDEBENCH_DATA_DIR") or f"{os.environ.get('XDG_DATA_HOME') or shared}/claudebench"
-    return os.path.expanduser(folder)
 
 
 if __name__ == "__main__":

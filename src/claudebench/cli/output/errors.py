@@ -23,6 +23,7 @@ from claudebench.errors import (
     Unavailable,
     UnknownCommand,
 )
+from claudebench.machine.membership import find_membership
 from claudebench.retry import format_wait
 
 if TYPE_CHECKING:
@@ -155,6 +156,8 @@ def _hint(error: ClaudeBenchError, data: dict[str, Any]) -> str:
             hint = f"the current {'version' if 'version' in error.message else 'epoch'} is {data['current']}"
         case Conflict() if "status" in data or "assignedTo" in data:
             hint = "show the task with: claudebench task get ID"
+        case Unauthorized() if find_membership() or "claudebench join" in error.message:
+            pass  # a member has no other token
         case Unauthorized() if "token" in error.message:  # otherwise, the option would not help
             hint = OPERATOR_HINT if "operator token" in error.message else TOKEN_HINT
         case Internal() if "reference" in data:

@@ -21,6 +21,7 @@ from claudebench.client.address import find_own_server
 from claudebench.core.store.datadir import DataDir
 from claudebench.errors import ClaudeBenchError, SettingsError, TimedOut, Unauthorized
 from claudebench.machine.build import RESTART, read_last_build, running_build
+from claudebench.machine.membership import find_membership
 from claudebench.settings import FIELDS, PREFIX, absolute, load
 
 if TYPE_CHECKING:
@@ -131,13 +132,16 @@ def status(data_dir: str | None, json: bool) -> int:
     if json:
         output.print_json(facts | attention | ({"guard": watching} if watching else {}))
     elif other:
-        output.print_text(f"running at {other['url']} · version {other['version'] or 'unknown'} · {ELSEWHERE}")
+        origin = "a shared server that you have joined" if find_membership() else ELSEWHERE
+        output.print_text(f"running at {other['url']} · version {other['version'] or 'unknown'} · {origin}")
     elif holder:
         several = f", the main one of {holder.processes}" if holder.processes > 1 else ""
         output.print_text(
             f"running at {facts['url'] or 'an unknown address'} · version {facts['version'] or 'unknown'} · "
             f"process {facts['pid']}{several} · log {facts['log']}"
         )
+    elif joined := find_membership():
+        output.print_text(f"the shared server {joined.url} does not answer; see: claudebench doctor")
     else:
         output.print_text("not running; start it with: claudebench up --detach")
     if "loss" in attention and not json:
@@ -246,6 +250,8 @@ def stop(data_dir: str | None, json: bool) -> None:
 
 def refuse_other_server() -> None:
     """Raise SettingsError if a server has the port of the settings. For a data directory that no server uses."""
+    if joined := find_membership():
+        raise SettingsError(f"you use the shared server {joined.url}; to leave it: claudebench uninstall")
     if other := _find_other():
         raise SettingsError(f"the server at {other['url']} was {ELSEWHERE}; stop it where you started it")
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import difflib
 import shlex
+import shutil
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -29,6 +30,7 @@ from claudebench.errors import SettingsError, TimedOut, Unauthorized, Unavailabl
 from claudebench.identity import ROLES
 from claudebench.machine.lock_file import describe_old_server
 from claudebench.machine.member_token import parse_token
+from claudebench.machine.membership import find_membership, membership_folder
 from claudebench.machine.repository import find_root
 from claudebench.machine.workspace import expand_workspace, find_workspace, join_workspace, read_names
 from claudebench.settings import load, user_file
@@ -93,6 +95,8 @@ def init(
     after an update. `claudebench uninstall` restores the settings.
     """
     options = InitOptions(agent, _scope(project=project, managed=managed), check=not no_check, **values)
+    if not options.server and options.scope != "project" and (joined := find_membership()):
+        options = options._replace(server=joined.url, token_file=joined.agent_token_file)
     if options.scope == "user" or options.service:  # other settings contain no path
         check_installation()
     home, data_dir = Path.home(), load().data_dir
@@ -101,9 +105,9 @@ def init(
         link = _link(options, DEFAULT_URL)._replace(token="***" if options.token_file else "")
         files = _files(options, agents, link, home, data_dir)
         return show_changes(SettingsFiles(data_dir / BACKUPS).add(files, dry_run=True), json=json)
-    joined = [_join_workspace(options.workspace, options)] if options.workspace else []
+    notes = [_join_workspace(options.workspace, options)] if options.workspace else []
     setup = _set_up(options, agents, home, data_dir)
-    setup.notes.extend(joined)
+    setup.notes.extend(notes)
     is_refused = bool(setup.failures) and not setup.agents and not setup.changes
     if not json and not is_refused:
         _print_setup(setup, options.scope)  # before the checks, which take seconds
@@ -140,6 +144,8 @@ def _check_token_for_agents(server: str, token_file: Path) -> None:
     role = "member" if (token := parse_token(read_token_file(token_file))) and not token.is_agent else "agent"
     with suppress(Unavailable, TimedOut, Unauthorized, UnknownCommand):  # the hook token runs no commands
         role = connect(server, token_file=token_file, timeout_s=ROLE_WITHIN_S).call("member.get_own")["role"]
+    if role == "viewer":
+        raise SettingsError("you are a viewer of this server, so your agents could not work; ask for the role member")
     if role in ROLES["person"]:
         raise SettingsError(
             f"{token_file} has the token of a person, with which agents could answer their own questions; "
@@ -164,6 +170,7 @@ def _set_up(options: InitOptions, agents: list[Agent], home: Path, data_dir: Pat
         is_update = not is_elsewhere and bool(describe_old_server(data_dir))
         server = None if is_elsewhere else _start_server(data_dir, is_update=is_update)
         link = _link(options, server.url if server else DEFAULT_URL)
+        link = restart.link_own_server(link, server.url, data_dir) if server and options.scope == "user" else link
         changes, failures = backups.add(_files(options, agents, link, home, data_dir))
         agents = [agent for agent in agents if agent.name not in failures]
         restart.remember_setup(data_dir, agents, link, is_own=bool(server) and options.scope == "user")
@@ -177,7 +184,10 @@ def _set_up(options: InitOptions, agents: list[Agent], home: Path, data_dir: Pat
     elif server and load().undo == "on":
         notes.append(f"for `claudebench undo`, your checkouts are copied to {data_dir}/undo, unencrypted and with .env")
         notes.append(f'to switch this off, write undo = "off" into {user_file()}, and type: claudebench restart')
-    if options.server and options.scope == "user":
+    if (joined := find_membership(link.url)) and joined.ca_file:
+        variable = f"NODE_EXTRA_CA_CERTS={shlex.quote(str(joined.ca_file))}"
+        notes.append(f"Claude Code needs this line in the profile of your shell: export {variable}")
+    if options.server and options.scope == "user" and not joined:
         notes.append(f"for your own commands, add to the profile of your shell: {_shell_variables(link)}")
     if options.service and "service" not in failures:
         problem = user_service.enable()
@@ -287,7 +297,7 @@ def _print_json(setup: Setup, checks: list[AgentCheck]) -> None:
 @_dry_run_option
 @json_option
 def uninstall(agent: tuple[str, ...], project: bool, managed: bool, dry_run: bool, json: bool) -> int:
-    """Restore the settings of the agents. The server and its data stay."""
+    """Restore the settings of the agents, and leave a shared server. Your own server and its data stay."""
     from claudebench.domains.hooks.config_change import permit_hook_removal
 
     scope = _scope(project=project, managed=managed)
@@ -312,6 +322,9 @@ def uninstall(agent: tuple[str, ...], project: bool, managed: bool, dry_run: boo
         if not backups.has_backups():  # no agent needs the server any more
             ServerStarter(data_dir).disable()
     paths = sorted(str(change.path) for change in changes)
+    if scope == "user" and not agent and not failures and (joined := find_membership()):
+        shutil.rmtree(membership_folder())
+        output.print_note(f"  left {joined.url}; for a server of your own: claudebench init")
     if json:
         output.print_json({"restored": paths, "failed": failures})
     elif paths:

@@ -6,6 +6,8 @@ The new server copies the data itself (`backup/before_update.py`), so an automat
 from __future__ import annotations
 
 import time
+from contextlib import suppress
+from http import HTTPStatus
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -13,6 +15,7 @@ import click
 import msgspec
 
 from claudebench.agents.checks import check_clients
+from claudebench.agents.programs.light_http import post
 from claudebench.agents.programs.mcp_stdio import remember_tools
 from claudebench.agents.programs.server_start import LOG_FILE, ServerStarter
 from claudebench.agents.setup.server_link import ServerLink, check_installation
@@ -22,10 +25,11 @@ from claudebench.cli import output
 from claudebench.cli.output import errors
 from claudebench.cli.parsing.options import data_dir_option, example, json_option
 from claudebench.cli.setup import background, user_service
-from claudebench.client.address import read_token_file
+from claudebench.client.address import on_loopback, read_token_file
 from claudebench.core.store.datadir import DataDir
 from claudebench.errors import SettingsError
 from claudebench.machine.build import running_build
+from claudebench.machine.membership import find_membership
 from claudebench.machine.repository import find_root
 from claudebench.settings import load
 
@@ -49,6 +53,8 @@ def restart(data_dir: str | None, json: bool) -> int:
     from claudebench.backup.before_update import list_backups
 
     check_installation()
+    if data_dir is None and (joined := find_membership()):
+        raise SettingsError(f"you use the server {joined.url}; to finish an update here, run: claudebench init")
     path = load(data_dir=data_dir).data_dir
     if data_dir is None and not DataDir(path).find_holder():
         background.refuse_other_server()
@@ -105,6 +111,16 @@ def remember_setup(data_dir: Path, agents: list[Agent], link: ServerLink, *, is_
     starter.write(SETUPS, starter.read(SETUPS) | added)
 
 
+def link_own_server(link: ServerLink, url: str, data_dir: Path) -> ServerLink:
+    """Return the link to the user's running server, with the hook token if that needs a token from everybody."""
+    url = on_loopback(url)
+    with suppress(OSError):
+        if post(f"{url}/mcp", b"{}", {}, background.URL_WITHIN_S)[0] == HTTPStatus.UNAUTHORIZED:
+            file = data_dir / "hook-token"
+            return link._replace(url=url, token=read_token_file(file), token_file=file)
+    return link._replace(url=url, token="", token_file=None)
+
+
 def renew_settings(data_dir: Path, url: str) -> SettingsOutcome:
     """Write the present entries into the files that still have any. The caller holds `SettingsFiles.locked`."""
     backups, home = SettingsFiles(data_dir / BACKUPS), Path.home()
@@ -113,7 +129,7 @@ def renew_settings(data_dir: Path, url: str) -> SettingsOutcome:
     for key, setup in setups.items():
         link = ServerLink(**{name: value for name, value in setup["link"].items() if name in ServerLink._fields})
         if setup["isOwn"]:
-            link = link._replace(url=url)
+            link = link_own_server(link, url, data_dir)
         if link.token_file and not Path(link.token_file).exists():
             continue
         link = link._replace(token=read_token_file(link.token_file) if link.token_file else "")

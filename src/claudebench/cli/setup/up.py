@@ -8,6 +8,7 @@ import sys
 
 import click
 
+from claudebench.cli import output
 from claudebench.cli.parsing.options import data_dir_option, database_url_option, example, json_option, redis_url_option
 from claudebench.errors import SettingsError
 
@@ -78,12 +79,20 @@ def up(detach: bool, detached: bool, child: bool, json: bool, **given: str | Non
     settings = load(**options)
     if "rules_file" in options and not settings.rules_file.exists():  # the default file is optional
         raise SettingsError(f"--rules-file {settings.rules_file} does not exist; create it, or correct the path")
+    if not settings.is_loopback and not settings.trusted_proxies and not detached and not json:
+        output.print_note("other machines need a token, which travels in clear text without a proxy for TLS")
     if detach:
-        from claudebench.cli.setup import background
+        from claudebench.agents.setup.settings_files import BACKUPS, SettingsFiles
+        from claudebench.cli.setup import background, restart
+        from claudebench.core.store.datadir import DataDir
 
         changed = {name: absolute(name, value) for name, value in given.items() if value is not None}
         changed.pop("data_dir", None)
         background.start_detached(settings.data_dir, changed, json=json)
+        if settings.token and (holder := DataDir(settings.data_dir).find_holder()):  # agents now need a token too
+            with SettingsFiles(settings.data_dir / BACKUPS).locked():
+                for note in restart.describe_renewal(restart.renew_settings(settings.data_dir, str(holder.url))):
+                    output.print_note(note)
         return
     from claudebench.server.run import run
 

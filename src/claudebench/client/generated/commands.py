@@ -576,10 +576,10 @@ class MemberCommands(CommandGroup):
 
     def add(
         self, name: str, *, role: Literal["member", "operator", "viewer"] | None = None,
-        workspaces: Sequence[str] | None = None, **options: Unpack[CallOptions],
+        workspaces: Sequence[str] | None = None, url: str | None = None, **options: Unpack[CallOptions],
     ) -> ChangedMember:
         """Add a member, and return their token. The store keeps only its hash."""
-        return self._run("member.add", ChangedMember, options, name=name, role=role, workspaces=workspaces)
+        return self._run("member.add", ChangedMember, options, name=name, role=role, workspaces=workspaces, url=url)
 
     def get_own(self, **options: Unpack[CallOptions]) -> OwnIdentity:
         """Return who the caller is for this server."""

@@ -248,6 +248,7 @@ class ChangedMember(ApiType, kw_only=True):
 
     member: MemberInfo
     token: str
+    url: str
     unconfirmed: list[str]
 
 

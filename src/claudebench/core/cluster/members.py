@@ -11,12 +11,14 @@ import platform
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Literal
+from urllib.parse import urlsplit
 
 import msgspec
 
 from claudebench.core.background import every
 from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.core.store.script import LuaScript
+from claudebench.core.store.workspaces import CHECK_WORKSPACE
 from claudebench.errors import ClaudeBenchError, NotFound, nearest
 from claudebench.identity import Identity
 from claudebench.machine.member_token import name_machine
@@ -35,13 +37,17 @@ MemberRole = Literal["viewer", "member", "operator"]
 
 
 class StoredMember(msgspec.Struct, rename="camel", frozen=True):
-    """`workspaces` is empty for all. The hashes are those of the person's token, and of that of the agents."""
+    """`workspaces` is empty for all. The hashes are those of the person's token, and of that of the agents.
+
+    `url` is where the member reaches the server.
+    """
 
     name: str
     role: MemberRole
     workspaces: tuple[str, ...]
     token_hash: str
     agent_hash: str
+    url: str = ""
 
 
 _decode = msgspec.json.Decoder(StoredMember).decode
@@ -49,15 +55,24 @@ _decode = msgspec.json.Decoder(StoredMember).decode
 
 @dataclass(slots=True)
 class Members:
-    """The members that this server has read last. `own_machine` is '' while there are none."""
+    """The members that this server has read last. `own_machine` is '' while there are none.
+
+    `hosts` has the names in their URLs. Those of former members stay, so that these learn of their removal.
+    """
 
     connection: Connection
     servers: Servers
     halts: Halts
     by_name: dict[str, StoredMember] = field(default_factory=dict)
     own_machine: str = ""
+    hosts: set[str] = field(default_factory=set)
     _stored: dict[str, bytes] = field(default_factory=dict)
     _reading: asyncio.Lock = field(default_factory=asyncio.Lock)
+
+    @property
+    def public_url(self) -> str:
+        """The URL at which members reach the server, or ''."""
+        return max((each.url for each in self.by_name.values()), default="")  # prefers https
 
     def identify(self, token: MemberToken, address: str) -> Identity | None:
         """Return the identity that a token gives, or None if it is not valid."""
@@ -68,7 +83,7 @@ class Members:
             return None
         role = "agent" if token.is_agent and member.role != "viewer" else member.role
         # Agents also work in repositories that are not shared, and must be guarded there too.
-        workspaces = member.workspaces and (f"member-{member.name}", *member.workspaces)
+        workspaces = member.workspaces and (f"member-{member.name}", *member.workspaces, CHECK_WORKSPACE)
         return Identity(role, member.name, token.machine or "unnamed", address, workspaces)
 
     async def find(self, name: str) -> StoredMember:
@@ -119,3 +134,4 @@ class Members:
             self.by_name = {each.name: each for each in map(_decode, stored)}
             self._stored = dict(zip(self.by_name, stored, strict=True))
             self.own_machine = name_machine(platform.node()) if stored else ""
+            self.hosts.update(urlsplit(each.url).hostname or "" for each in self.by_name.values())

@@ -20,9 +20,10 @@ from claudebench.core.store.workspaces import Workspaces
 from claudebench.errors import Conflict, InvalidParams, LimitReached, NotFound
 from claudebench.identity import OWNER, Role
 from claudebench.machine.member_token import NAME_PATTERN, create_token
+from claudebench.machine.workspace import EXACT
 
 RESERVED_NAMES = frozenset({OWNER, "operator", "server", "claudebench", "all"})
-WorkspaceName = Annotated[str, Meta(pattern=r"^[a-z0-9-]{1,40}$(?!\n)", extra={"form": "the name of a workspace"})]
+WorkspaceName = Annotated[str, Meta(pattern=r"^[a-z0-9-]{1,40}\.?$(?!\n)", extra={"form": "the name of a workspace"})]
 
 
 class MemberRequest(msgspec.Struct, rename="camel", forbid_unknown_fields=True):
@@ -46,8 +47,17 @@ class AddMember(MemberRequest):
         Meta(description="A viewer reads. A member also runs agents and tasks of their own. An operator can do all"),
     ] = "member"
     workspaces: Annotated[
-        list[WorkspaceName], Meta(max_length=50, description="The only workspaces for this member; default: all")
+        list[WorkspaceName],
+        Meta(max_length=50, description="The only workspaces; default: all. With a final dot, one need not exist yet"),
     ] = []
+    url: Annotated[
+        str,
+        Meta(
+            pattern=r"^(https?://[a-zA-Z0-9.-]{1,253}(:\d{1,5})?)?$(?!\n)",
+            description="Where the member reaches the server; default: the URL of other members, else the server's own",
+            extra={"form": "a URL without a path, such as https://bench.example.com"},
+        ),
+    ] = ""
 
 
 class MemberInfo(EventPayload):
@@ -70,6 +80,7 @@ class ChangedMember(msgspec.Struct):
 
     member: MemberInfo
     token: str
+    url: str
     unconfirmed: list[str]
 
 
@@ -104,13 +115,16 @@ async def add(request: AddMember, context: Context, members: Members, workspaces
         raise InvalidParams(f"the name {request.name} is reserved; use the name of the person")
     if request.role == "operator" and request.workspaces:
         raise InvalidParams("an operator can add members, and so cannot be limited to workspaces; use the role member")
-    names = tuple(
-        {await workspaces.find(each, context.identity, ", so nobody was added"): None for each in request.workspaces}
+    names = [
+        each[:-1] if each.endswith(EXACT) else await workspaces.find(each, context.identity, ", so nobody was added")
+        for each in request.workspaces
+    ]
+    token, url = create_token(request.name), request.url or members.public_url or members.servers.url
+    member = StoredMember(
+        request.name, request.role, (*dict.fromkeys(names),), token.hash, token.for_agents().hash, url
     )
-    token = create_token(request.name)
-    member = StoredMember(request.name, request.role, names, token.hash, token.for_agents().hash)
     unconfirmed = await members.change("add", member, _describe_change("member.added", member, context))
-    return ChangedMember(_describe(member), str(token), unconfirmed)
+    return ChangedMember(_describe(member), str(token), url, unconfirmed)
 
 
 @handler("member.rotate", right="operator")
@@ -119,7 +133,7 @@ async def rotate(request: MemberRequest, context: Context, members: Members) -> 
     token = create_token(request.name)
     member = replace(await members.find(request.name), token_hash=token.hash, agent_hash=token.for_agents().hash)
     unconfirmed = await members.change("replace", member, _describe_change("member.rotated", member, context))
-    return ChangedMember(_describe(member), str(token), unconfirmed)
+    return ChangedMember(_describe(member), str(token), member.url, unconfirmed)
 
 
 @handler("member.remove", right="operator")
@@ -127,7 +141,7 @@ async def remove(request: MemberRequest, context: Context, members: Members) -> 
     """Remove a member. Their tokens and browser sessions stop working, and their tasks stay."""
     member = await members.find(request.name)
     unconfirmed = await members.change("remove", member, _describe_change("member.removed", member, context))
-    return ChangedMember(_describe(member), "", unconfirmed)
+    return ChangedMember(_describe(member), "", member.url, unconfirmed)
 
 
 @handler("member.list", changes=False, right="read")
@@ -165,8 +179,17 @@ def _describe_change(type_: str, member: StoredMember, context: Context) -> Halt
 
 def _example(description: str, name: str, *, has_token: bool, is_new: bool = False) -> Example:
     token = f"cbm_{name}_{'0' * 48}" if has_token else ""
-    result = {"member": {"name": name, "role": "member", "workspaces": []}, "token": token, "unconfirmed": []}
-    return Example(description, {"name": name}, result, given=() if is_new else (("member.add", {"name": name}),))
+    url = "https://bench.example.com"
+    added = {"name": name, "url": url}
+    result = {
+        "member": {"name": name, "role": "member", "workspaces": []},
+        "token": token,
+        "url": url,
+        "unconfirmed": [],
+    }
+    return Example(
+        description, added if is_new else {"name": name}, result, given=() if is_new else (("member.add", added),)
+    )
 
 
 EXAMPLES = {

@@ -141,6 +141,7 @@ _SERVER_DATA = re.compile(
 )
 _SERVER_SECRETS = re.compile(
     r"^(~[^/]*|/home/[^/]+|/root|/Users/[^/]+)/(\.local/share|Library/Application Support)/claudebench(/.*)?$"
+    r"|(^|/)claudebench-membership(/.*)?$"  # on the machine of a member, whose folders the server does not know
     r"|/claudebench-[^/]+/store\.sock$|^[\x00\x01]/claudebench/(token|audit\.key|store\.sock|record\.db)$"
 )
 _WINDOWS_ROOT = re.compile(r"(/[A-Z]:|/mnt/[a-z])(/\*?(\.\*)?)?$")

@@ -20,7 +20,7 @@ from claudebench.core.cluster.members import Members
 from claudebench.core.cluster.servers import Servers
 from claudebench.domains.members.task_tokens import TaskTokens
 from claudebench.domains.sessions.directory import SessionDirectory
-from claudebench.errors import Unauthorized
+from claudebench.errors import Unauthorized, Unavailable
 from claudebench.identity import ROLES
 from claudebench.server.access import sign_in_pages
 from claudebench.server.access.agent_barrier import UNKNOWN_SESSION, find_calling_session
@@ -47,6 +47,7 @@ SESSION_PATH = "/session"
 CHECK_EVERY_S = 1.0
 PERSONS = ROLES["person"]
 UNCHECKED = (b"", UNKNOWN_SESSION)
+LOCAL_PROXIES = read_networks("127.0.0.1,::1")  # trusted by default on a shared server
 
 
 class AccessControl:
@@ -66,16 +67,21 @@ class AccessControl:
         Raises:
             Refused: the request is malformed, or comes from a page of another site.
         """
-        if self._proxies:
+        if not self._policy.members and self._app.ready:
+            self._policy.members = self._app.services[Members]
+        is_shared = self._policy.members and self._policy.members.hosts
+        if proxies := self._proxies or (is_shared and LOCAL_PROXIES):
             with suppress(ValueError):
                 # Clients can send the earlier entries. The loopback address of a proxy is not that of this machine.
                 forwarded = dict(request.header_list).get(b"x-forwarded-for", b"")
                 client = ip_address(forwarded.decode().split(",")[-1].strip())
-                if not client.is_loopback and any(ip_address(request.address) in each for each in self._proxies):
+                if not client.is_loopback and any(ip_address(request.address) in each for each in proxies):
                     request.address = str(client)
         try:
             request.headers = self._policy.check_headers(request.header_list)
         except Refused as error:
+            if error.kind == "host" and not self._app.ready:  # it may be that of members, whose workers must go on
+                raise Unavailable("the server is starting", reason="starting") from None
             if error.kind:
                 self.record_denied(error, error.kind, request)
             raise
@@ -111,8 +117,6 @@ class AccessControl:
             Unauthorized: the caller needs a token.
         """
         headers, user = request.headers, request.peer_user
-        if not self._policy.members and self._app.ready:
-            self._policy.members = self._app.services[Members]
         identity = self._find_session(request) if b"cookie" in headers else None
         has_credential = identity or b"authorization" in headers
         if not identity:  # a browser is not checked for its parents, because an agent may have opened it for the person

@@ -83,10 +83,13 @@ class CallerAccess(msgspec.Struct, frozen=True):
     def _restrict(self, clues: SessionClues) -> SessionClues:
         """Return clues that lead only to the sessions and workspaces of the caller."""
         prefix = f"{self.identity.member}/" if self.identity.member else ""
+        call = clues.tool_use_id
+        if not call and clues.pids and self.identity.address:  # in Gemini and OpenCode 1, a call has only its process
+            call = f"{self.identity.machine} {self.identity.address} {clues.pids[0]}"
         return msgspec.structs.replace(
             clues,
             session_id=clues.session_id and prefix + clues.session_id.replace("/", "%2F"),
-            tool_use_id=clues.tool_use_id and prefix + clues.tool_use_id.replace("/", "%2F"),
+            tool_use_id=call and prefix + call.replace("/", "%2F"),
             workspace=clues.workspace if self.identity.may_use(clues.workspace) else "",
         )
 
@@ -124,7 +127,8 @@ class AccessPolicy:
         host = by_name.get(b"host", b"").decode("latin-1").lower()
         name = host_name(host)
         # Any IP address is accepted, unless on loopback: DNS rebinding needs a name.
-        if not (name in self._host_names or (self._accepts_addresses and _is_address(name))):
+        is_known = name in self._host_names or (self.members and name in self.members.hosts)
+        if not (is_known or (self._accepts_addresses and _is_address(name))):
             raise Refused(403, _wrong_host_message(host), kind="host")
         origin = by_name.get(b"origin")
         if origin is not None and origin.decode("latin-1").lower() not in (f"http://{host}", f"https://{host}"):
@@ -172,7 +176,10 @@ class AccessPolicy:
             if of_member := parse_token(token):
                 if identity := self.members and self.members.identify(of_member, address):
                     return identity
-                raise Unauthorized(f"the token of {of_member.member} is not valid; the operator can issue a new one")
+                raise Unauthorized(
+                    f"the token of {of_member.member} is not valid, or was revoked; the person can get a new one from "
+                    "the operator and run `claudebench join`, or leave this server with `claudebench uninstall`"
+                )
             if token.startswith(TASK_PREFIX) and (identity := self._task_tokens.read(token)):
                 return msgspec.structs.replace(identity, address=address)
             if _is_equal(token, tokens.operator):

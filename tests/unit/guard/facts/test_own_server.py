@@ -142,13 +142,13 @@ def test_operator_commands_are_denied(data_dir: Path, command: CommandSpec) -> N
 
 USER_COMMANDS = {
     "init", "uninstall", "stop", "audit", "backup", "restore", "config", "delivery", "open", "halt", "resume",
-    "approval", "restart", "logs", "work", "loss", "undo",
+    "approval", "restart", "logs", "work", "loss", "undo", "join",
 }  # fmt: skip
 AGENT_COMMANDS = {
     "up", "status", "mcp", "workspace", "demo", "scripts", "doctor", "completion", "bench", "new",
     "task", "instance", "event", "webhook", "record", "pattern", "command", "guard", "worker",
     "schedule", "circuit", "limit", "drill", "lock", "batch", "fleet", "vote", "agent", "help", "state", "lease",
-    "trace", "metrics", "review",
+    "trace", "metrics", "review", "member",
 }  # fmt: skip
 
 

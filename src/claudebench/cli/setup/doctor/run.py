@@ -20,6 +20,7 @@ from claudebench.cli.setup.doctor import server_checks as server
 from claudebench.cli.setup.doctor.installation import Installation
 from claudebench.core.store.disk_reserve import MARGIN_BYTES
 from claudebench.errors import ClaudeBenchError, SettingsError
+from claudebench.machine.membership import find_membership
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -47,6 +48,7 @@ INSTALLATION_CHECKS: tuple[tuple[str, Callable[[Installation], Finding], str], .
     ("durability", server.check_durability, "it determines how much data a power loss or a failover can destroy"),
     ("clock", server.check_clock, "leases and heartbeats expire by the clock of the store"),
 )
+MEMBER_CHECKS = ("server", "halts", "tasks", "undo")  # the others are for the machine of the server
 MACHINE_CHECKS: tuple[tuple[str, Callable[[], Finding], str], ...] = (
     ("python", local.check_python, "version 3.11 or later is required"),
     ("packages", local.check_packages, "older versions lack features that the server uses"),
@@ -115,7 +117,8 @@ def run_checks(url: str, token_file: Path | None) -> list[DoctorCheck]:
     ]
     sandboxes = filter(None, (check_sandbox(agent, Path.home()) for agent in AGENTS.values()))
     agents += [DoctorCheck(each.level, each.agent, each.message, "it covers what no rule can") for each in sandboxes]
-    of_installation = [_run_check(name, partial(check, installation), why) for name, check, why in INSTALLATION_CHECKS]
+    checks = [each for each in INSTALLATION_CHECKS if each[0] in MEMBER_CHECKS or not find_membership(installation.url)]
+    of_installation = [_run_check(name, partial(check, installation), why) for name, check, why in checks]
     return [*of_installation, *agents, *of_machine]
 
 

@@ -14,6 +14,7 @@ from claudebench.core.store.engine import check_jemalloc, find_engine
 from claudebench.core.store.requirements import FEW_REPLICAS, LATE_STREAMS, NO_AOF, describe_loss
 from claudebench.errors import ClaudeBenchError, Unauthorized, Unavailable, count_noun
 from claudebench.machine.lock_file import describe_old_server
+from claudebench.machine.membership import find_membership
 
 if TYPE_CHECKING:
     from claudebench.cli.setup.doctor.installation import Installation
@@ -33,8 +34,9 @@ def check_server(installation: Installation) -> Finding:
     try:
         health = installation.health
     except Unavailable as failure:
-        is_expected = installation.holder is not None or installation.requested_url != OWN_SERVER
-        return Finding("error" if is_expected else "warning", failure.message, "claudebench up --detach")
+        fix = "" if find_membership(url) else "claudebench up --detach"
+        is_expected = installation.holder is not None or installation.requested_url != OWN_SERVER or not fix
+        return Finding("error" if is_expected else "warning", failure.message, fix)
     if reasons := list(health.get("reasons", {}).values()):
         commands = [installation.client_command(command) for each in reasons if (command := quoted_command(each))]
         commands = [each for each in commands if not each.startswith("claudebench doctor")]
