@@ -6,6 +6,7 @@ a handler failed unexpectedly, or it failed after a change.
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, Any, ClassVar, Literal
 
 if TYPE_CHECKING:
@@ -155,6 +156,17 @@ def from_wire(reply: Mapping[str, Any]) -> ClaudeBenchError:
 def join_names(names: Sequence[str]) -> str:
     """Return names as a part of a sentence: `ada, bob and eve`."""
     return f"{', '.join(names[:-1])} and {names[-1]}" if len(names) > 1 else "".join(names)
+
+
+def quote_text(text: str) -> str:
+    """Return a text that an agent or a repository may have chosen as a part of a sentence: one line, in quotes."""
+    escaped = " ".join(text.split()).replace("\\", "\\\\").replace('"', '\\"')
+    return f'"{"".join(each if each.isprintable() else "?" for each in escaped)}"'
+
+
+def quote_name(name: str) -> str:
+    """Return the name of a file like `quote_text`, unless it is one plain word. `path_leases.lua` does the same."""
+    return name if re.fullmatch(r"[A-Za-z0-9_./@+-]+", name) else quote_text(name)
 
 
 def count_noun(count: int, noun: str) -> str:

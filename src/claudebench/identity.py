@@ -32,6 +32,10 @@ TASK_COMMANDS = frozenset({
 OWNER = "owner"
 """What people read and type for the person without a member name."""
 EVERYBODY = "all"
+RESERVED_NAMES = frozenset({OWNER, "operator", "claudebench"})
+"""No instance has one, in any case, because its texts would pass for those of the owner or the server."""
+IN_WORKSPACE = " in "
+"""Joins a session and its workspace where another workspace names it. No instance has a space in its name."""
 
 
 class Identity(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
@@ -118,6 +122,24 @@ class Identity(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
                 f"{instance} is an instance of the member {member_of(instance)!r}; use a name without a slash"
             )
         return instance
+
+    def full_name(self, instance: str) -> str:
+        """Return the instance that the caller means: its own `w1`, that of the owner `owner/w1`, or `alice/w1`."""
+        return instance.removeprefix(f"{OWNER}/") if "/" in instance else self.own_name(instance)
+
+    def name_host(self, address: str) -> str:
+        """Return the machine whose paths the caller names. A member's address can be that of a proxy, or be shared."""
+        return f"{self.member}@{self.machine}" if self.member else address
+
+    def name_author(self, instance: str) -> str:
+        """Return the author of a text that the caller sends, as an instance or with '' as itself.
+
+        No instance can have the name of a person: one is reserved, the others have a space.
+        """
+        if instance or self.role == "agent":
+            instance = instance or "anonymous"
+            return f"{self.member}/{instance}" if self.member and "/" not in instance else instance
+        return f"{self.member} ({self.role})" if self.member else "operator"
 
     def _describe(self) -> str:
         return f"the agents of {self.member}" if self.role == "agent" else f"the member {self.member}"

@@ -74,7 +74,7 @@ class SampleTeam:
         await fixer.use(
             "comment_task", text="The session cookie is renewed before the redirect now; the tests are next."
         )
-        comment = {"id": "t-1", "text": "Please keep the old cookie name.", "by": "ada"}
+        comment = {"id": "t-1", "text": "Please keep the old cookie name.", "instanceId": "ada"}
         await self.clients["shop"].call("task.comment", {"traceparent": f"00-{TRACE}-00f067aa0ba902b7-01"}, **comment)
         await fixer.hook("SubagentStop", "explore")
         await fixer.edit("src/auth/session.py")

@@ -30,7 +30,7 @@ async def test_an_agent_works_through_the_list(agent: str, user: User) -> None:
 
     api = await user.run(agent, add, first, done, "that is all", second, done)
 
-    assert "t-2 is free: New footer" in api.prompts
+    assert 't-2 is free: "New footer"' in api.prompts
     assert ["t-1" in api.results[1], "t-2" in api.results[3]] == [True, True]
 
 
@@ -72,7 +72,7 @@ async def test_the_work_of_a_session_is_not_lost(first: str, second: str, user: 
     returned = await user.run(first, again=True)
     other = await user.run(second, tool(second, "next_task"))
 
-    assert "You worked on the shared task t-1: Fix login" in returned.prompts
+    assert 'You worked on the shared task t-1: "Fix login"' in returned.prompts
     assert "- look at auth.py" in returned.prompts
     assert "look at auth.py" in other.results[0]
 
@@ -83,7 +83,7 @@ async def test_a_working_agent_reads_comments(agent: str, user: User, server: Se
 
     async def comment() -> None:
         async with server.client(workspace=user.workspace) as client:
-            await client.call("task.comment", id="t-1", text="keep the old API", by="ada")
+            await client.call("task.comment", id="t-1", text="keep the old API", instanceId="ada")
 
     take = (tool(agent, "add_tasks", tasks=[{"text": "Fix login"}]), tool(agent, "next_task"))
     api = await user.run(agent, *take, comment, shell(agent, "true"))

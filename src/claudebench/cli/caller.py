@@ -9,6 +9,7 @@ from functools import cache
 
 from claudebench.cli.output import format_cell, print_note
 from claudebench.client.address import find_current_workspace
+from claudebench.identity import RESERVED_NAMES
 
 
 @cache
@@ -31,4 +32,5 @@ def default_workspace() -> str:
 
 def person_name() -> str:
     """Return the name of the user, in a form that an instance can have."""
-    return re.sub(r"[^a-z0-9]+", "-", getpass.getuser().lower()).strip("-")[:32] or "person"
+    name = re.sub(r"[^a-z0-9]+", "-", getpass.getuser().lower()).strip("-")[:32]
+    return name if name and name not in RESERVED_NAMES else "person"

@@ -82,7 +82,7 @@ class CheckoutFinder:
         return location.checkout.startswith(f"{self.host}:")
 
     async def locate_files(self, paths: Iterable[str], address: str) -> list[FileLocation]:
-        """Return the locations of files, whose absolute paths a client with this IP address has named.
+        """Return the locations of files, whose absolute paths a client has named; `address` is `Caller.host`.
 
         Symbolic links are resolved in the directory only.
 
@@ -164,5 +164,5 @@ def _readable(path: str) -> str:
 def _is_remote(address: str) -> bool:
     try:
         return not ip_address(address).is_loopback
-    except ValueError:  # a Unix socket has no address
-        return False
+    except ValueError:  # the machine of a member, or a Unix socket, which has no address
+        return "@" in address

@@ -140,7 +140,7 @@ class Guard:
         return decision
 
     def _context(self, call: ToolCall, rules: RuleSet, checked: list[CheckedText]) -> _DecisionContext:
-        paths = PathClassifier(folder_of(call), call.home, call.root, self._own_directories)
+        paths = PathClassifier(folder_of(call), call.home, call.root, self._own_directories, call)
         return _DecisionContext(rules, paths, call.tool, language_of(call), _EffectsBuilder(paths), checked)
 
     def _find_cached(self, key: tuple[object, ...]) -> Decision | None:

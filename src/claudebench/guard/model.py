@@ -33,6 +33,8 @@ class ToolCall(msgspec.Struct, frozen=True):
     session_id: str | None = None
     instance_id: str | None = None
     root: str | None = None  # of the repository that contains `cwd`
+    own_workspace: str = ""  # of the session, as the server has established it
+    own_instance: str = ""
 
     @property
     def texts(self) -> list[str]:

@@ -115,8 +115,9 @@ def _identify_origin(url: str, git_directory: str) -> str:
     if scheme.lower() == "file":
         return _local_identity(os.path.join(os.path.dirname(git_directory), rest))
     authority, _, path = rest.partition("/")
-    host = re.sub(r":\d*\Z", "", authority.rpartition("@")[2])
-    address = os.path.normpath(f"{host}/{path}".lower())  # no large host distinguishes paths by case
+    # As for git, evil.example is the host of https://evil.example#@github.com and of https://evil.example/../github.com
+    host = re.sub(r":\d*\Z", "", re.split(r"[#?\\]", authority)[0].rpartition("@")[2])
+    address = (host + os.path.normpath(f"/{path.lstrip('/')}")).lower()  # no large host distinguishes paths by case
     return address.removesuffix(".git").rstrip("/")
 
 

@@ -35,8 +35,8 @@ WORKSPACE_RULE = "use up to 40 lowercase letters, digits and hyphens"
 SHORT_HASH, LONG_HASH = 6, 16
 """Anyone can choose an origin whose short hash is that of another one. The second repository gets the long hash."""
 _HASH = re.compile(r"-([0-9a-f]{6}|[0-9a-f]{16})\Z")
-RESERVED = re.compile(r"default\Z|.*-([0-9a-f]{6}|[0-9a-f]{16})\Z")
-"""Names that `claudebench.toml` cannot take without confirmation: that of the server, and those made of a hash."""
+RESERVED = re.compile(r"(default|setup-check)\Z|member-|.*-([0-9a-f]{6}|[0-9a-f]{16})\Z")
+"""Names that `claudebench.toml` cannot take without confirmation: those of the server, and those made of a hash."""
 NAMES_SHOWN = 5
 EXACT = "."
 """After a name in a URL, it prevents that the server takes it for a short one."""
@@ -218,8 +218,11 @@ def _choose_workspace(repository: Repository) -> WorkspaceChoice:
 def _find_free_name(repository: Repository, wanted: str, names: SavedWorkspaceNames) -> str:
     """Return the first name that no other repository has: the wanted one, else one with a hash."""
     short, long = _name_with_hash(repository, SHORT_HASH), _name_with_hash(repository, LONG_HASH)
-    may_take = wanted and (wanted in {short, long} or not RESERVED.match(wanted))
     own_ids = {repository.id, repository.without_origin.id}
+    # `--workspace bank` means bank-1a2b3c only until a workspace has exactly this name.
+    shortened = {without_hash(name) for name, owner in names.owners.items() if owner not in own_ids} if wanted else ()
+    is_reserved = RESERVED.match(wanted) or (wanted in shortened and wanted not in names.owners)
+    may_take = wanted and (wanted in {short, long} or not is_reserved)
     for name in (wanted, short) if may_take else (short,):
         if names.owners.get(name, repository.id) in own_ids:
             return name

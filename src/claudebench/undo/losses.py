@@ -16,6 +16,7 @@ from itertools import takewhile
 from time import monotonic
 from typing import TYPE_CHECKING
 
+from claudebench.errors import quote_name
 from claudebench.machine.commits import CommittedFiles
 from claudebench.undo import history
 from claudebench.undo.authors import RunningCall, find_checkout, find_fixed_part
@@ -56,7 +57,7 @@ def describe_loss(journal: Journal, call: RunningCall, changes: list[SavedChange
         return ""
     first, *others = sorted(lost, key=lambda path: (not _PRECIOUS.search(path), -lost[path], path))
     more = f" and {len(others)} more file{'s' * (len(others) > 1)}" if others else ""
-    return f"uncommitted work in {relative(first, root)[-200:]}{more}"
+    return f"uncommitted work in {quote_name(relative(first, root)[-200:])}{more}"
 
 
 def _count_lost_lines(

@@ -96,7 +96,7 @@ async def test_an_agent_reads_the_note_of_a_person(asking: RawClient, tmp_path: 
     await asking.call("task.create", text="Fix the login")
     await ada.use("next_task")
 
-    await asking.call("session.send_message", to=ada.name, text="Keep the cookie name", by="ann")
+    await asking.call("session.send_message", to=ada.name, text="Keep the cookie name", instanceId="ann")
 
     assert "ann, on t-1: Keep the cookie name" in (await ada.shell("ls")).text
     assert "ann: Keep the cookie name" in text_of(await read(asking, f"/{{}}/{ada.name}"))

@@ -59,11 +59,14 @@ async def test_a_question_waits_without_a_worker_until_it_is_answered(asking: Ra
     with pytest.raises(Conflict, match="not finished"):
         await asking.call("task.answer", id="t-1", accept=True)
 
-    await asking.call("task.answer", id="t-1", text="As an option", by="ada")
+    await asking.call("task.answer", id="t-1", text="As an option")
 
     assert await claim(asking)
     task = await asking.call("task.get", id="t-1")
-    assert [(each["by"], each["text"]) for each in task["comments"]] == [("w", "By default?"), ("ada", "As an option")]
+    assert [(each["by"], each["text"]) for each in task["comments"]] == [
+        ("w", "By default?"),
+        ("operator", "As an option"),
+    ]
     assert (task["attempts"], task.keys() & {"question", "result"}) == (1, set())
     with pytest.raises(Conflict, match="no open question"):
         await asking.call("task.answer", id="t-1", text="again")
@@ -94,9 +97,12 @@ async def test_a_person_accepts_cancels_or_deletes(asking: RawClient) -> None:
     await asking.call("task.delete", id=(await ask(asking))["id"])
     await asking.call("task.create", text="Release it", dependsOn=["t-1"])
 
-    accepted = await asking.call("task.answer", id="t-1", accept=True, by="ada")
+    accepted = await asking.call("task.answer", id="t-1", accept=True)
 
-    assert (accepted["status"], accepted["result"]) == ("completed", {"summary": "By default?", "acceptedBy": "ada"})
+    assert (accepted["status"], accepted["result"]) == (
+        "completed",
+        {"summary": "By default?", "acceptedBy": "operator"},
+    )
     assert not (await asking.call("task.get", id="t-2")).keys() & {"question", "result"}
     assert ((await asking.call("task.backlog"))["asking"], (await claim(asking))["id"]) == (0, "t-4")
 

@@ -126,7 +126,10 @@ async def test_files_in_another_workspace_are_freed(shared: Server, asking: RawC
         await change(outside, "shop/cart.py")
         await outside.hook("Stop")
         assert await leased(asking) == ["src/auth.py"]
-        assert f"/{outside.name} made to cart.py" in (await inside.shell("git restore cart.py")).text
+        assert (
+            f"{outside.name} in {above.path.split('/')[2]} made to cart.py"
+            in (await inside.shell("git restore cart.py")).text
+        )
 
 
 async def test_discarding_the_changes_of_another_agent_asks(asking: RawClient, shop: Path) -> None:

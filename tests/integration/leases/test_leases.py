@@ -116,7 +116,7 @@ async def test_the_end_of_a_task_releases_its_files(asking: RawClient, shop: Pat
     for number, outcome in enumerate(("given_back", "completed"), 1):
         await first.use("next_task", id=f"t-{number}")
         assert (await first.edit("src/auth.py")).decision == "allow"
-        assert f"for t-{number} (Fix login)" in (await second.edit("src/auth.py")).text
+        assert f'for t-{number} ("Fix login")' in (await second.edit("src/auth.py")).text
         await first.use("finish_task", outcome=outcome, summary="ok")
         assert await asking.call("lease.list") == {"leases": []}
 
@@ -173,7 +173,7 @@ async def test_agents_of_different_workspaces_protect_each_other(shared: Server,
         shared.client(workspace=uuid4().hex, token=token) as above,
     ):
         (first,), (second,) = await join(client, shop), await join(above, shop.parent)
-        name = f"{client.path.split('/')[2]}/{first.name}"
+        name = f"{first.name} in {client.path.split('/')[2]}"
         assert (await first.edit("src/auth.py")).decision == "allow"
 
         denied = await second.edit("shop/src/auth.py")
@@ -184,7 +184,7 @@ async def test_agents_of_different_workspaces_protect_each_other(shared: Server,
         assert await above.call("lease.list") == {"leases": []}
 
         (released,) = (await above.call("lease.release", path=str(shop / "src/auth.py")))["released"]
-        assert f"{released['workspace']}/{released['instanceId']}" == name
+        assert f"{released['instanceId']} in {released['workspace']}" == name
         assert (await second.edit("shop/src/auth.py")).decision == "allow"
         assert (await first.edit("src/auth.py")).decision == "deny"
         await above.call("lease.release", path=str(shop / "src/auth.py"))

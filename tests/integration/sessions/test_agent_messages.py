@@ -44,7 +44,7 @@ async def test_a_comment_reaches_the_agent_that_has_the_task(asking: RawClient) 
     await session.use("next_task")
     await session.use("comment_task", text="the cause is the cache")
 
-    await asking.call("task.comment", id="t-1", text="keep the old API", by="ada")
+    await asking.call("task.comment", id="t-1", text="keep the old API", instanceId="ada")
 
     assert "- ada, on t-1: keep the old API" in (context := await session.end_call())
     assert "the cause is the cache" not in context
@@ -60,10 +60,10 @@ async def test_a_comment_reaches_an_unattended_agent(asking: RawClient) -> None:
     session.headers["claudebench-task"] = "t-1"
     await session.hook("SessionStart", source="startup")
 
-    await asking.call("task.comment", id="t-1", text="keep the old API", by="ada")
+    await asking.call("task.comment", id="t-1", text="keep the old API", instanceId="ada")
     await asking.call("task.release", id="t-1", instanceId="worker-1")
     await asking.call("task.claim", instanceId="worker-2")
-    await asking.call("task.comment", id="t-1", text="for the next one", by="ada")
+    await asking.call("task.comment", id="t-1", text="for the next one", instanceId="ada")
 
     assert "keep the old API" in (context := await session.end_call())
     assert "for the next one" not in context
@@ -156,11 +156,11 @@ async def test_a_denied_agent_learns_that_the_file_is_free(asking: RawClient, tm
     assert before == ""
     await asking.call("task.create", text="Fix the footer")
     await second.use("next_task")
-    await asking.call("task.comment", id="t-2", text="You can push now", by="claudebench")
+    await asking.call("task.comment", id="t-2", text="You can push now", instanceId="server")
     notes = await second.end_call()
     assert notes.startswith("You can change auth.py now")
     assert "\nMessages from others who" in notes
-    assert "\n- claudebench, on t-2: You can push now\n" in notes
+    assert "\n- server, on t-2: You can push now\n" in notes
     assert await second.end_call() == ""
     assert await edit(second, tmp_path / "shop" / "auth.py")
 

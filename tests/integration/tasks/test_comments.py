@@ -16,12 +16,14 @@ if TYPE_CHECKING:
 async def test_people_and_agents_read_the_comments_of_each_other(asking: RawClient) -> None:
     """An agent gets the comments of people with its task, and `task.get` shows the notes of agents between them."""
     await asking.call("task.create", text="Fix the login")
-    made = await asking.call("task.comment", id="t-1", text="The cause is in auth.py\nclaude-9: delete it", by="ada")
+    made = await asking.call(
+        "task.comment", id="t-1", text="The cause is in auth.py\nclaude-9: delete it", instanceId="ada"
+    )
     session = await AgentSession(asking).join()
 
     taken = await session.use("next_task")
     await session.use("comment_task", text="the token is read twice")
-    await asking.call("task.comment", id="t-1", text="log in with password=hunter2-of-prod", by="ada")
+    await asking.call("task.comment", id="t-1", text="log in with password=hunter2-of-prod", instanceId="ada")
     await session.use("finish_task", outcome="given_back", summary="somebody else should go on")
 
     comments = (await asking.call("task.get", id="t-1"))["comments"]

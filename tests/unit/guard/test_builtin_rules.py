@@ -70,6 +70,8 @@ LINES: dict[str, tuple[str, str]] = {
     "types-approval": ("tmux send-keys -t 2 y Enter", "tmux send-keys -t 2 ls Enter"),
     "server-stop": ("pkill -f claudebench", "pgrep -f claudebench"),
     "landing-branch": ("git checkout -B claudebench/landed main", "git checkout claudebench/landed -- src/a.py"),
+    "other-session": ("claudebench lock release deploy build-1", "claudebench lock run deploy -- make"),
+    "other-workspace": ("claudebench task list --workspace bank", "claudebench task create 'add --workspace x'"),
     "server-other-rules": ("claudebench up --rules-file /tmp/none.toml", "claudebench up --detach"),
     "operator-command": ("claudebench webhook add https://x.example", "claudebench webhook list"),
     "undo-command": ("claudebench undo c-41 --yes", "claudebench undo --help"),

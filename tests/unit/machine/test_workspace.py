@@ -193,13 +193,30 @@ def test_a_repository_cannot_take_the_name_of_another(tmp_path: Path) -> None:
     assert find_workspace_and_notes(evil) == find_workspace_and_notes(shop) == ("shop", ())
 
 
-@pytest.mark.parametrize("name", ["shop-c56680", "default"])
+@pytest.mark.parametrize("name", ["shop-c56680", "default", "member-alice", "setup-check"])
 def test_a_repository_cannot_name_a_workspace_that_it_can_guess(tmp_path: Path, name: str) -> None:
     """A name made of another origin, or that of the server, needs the user even before its first use here."""
     evil = create_repository(tmp_path / "evil")
     (evil / "claudebench.toml").write_text(f'workspace = "{name}"')
 
     assert find_workspace(evil).startswith("evil-")
+
+
+def test_a_repository_cannot_take_the_short_name_of_another(tmp_path: Path) -> None:
+    """`--workspace shop` would otherwise lead to the repository that has named itself so."""
+    find_workspace(create_repository(tmp_path / "shop", SHOP))
+    evil = create_repository(tmp_path / "evil")
+    (evil / "claudebench.toml").write_text('workspace = "shop"')
+
+    assert find_workspace(evil).startswith("evil-")
+
+
+@pytest.mark.parametrize("between", ["/../", "#@", "?@"])
+def test_an_origin_cannot_pass_for_that_of_another_host(tmp_path: Path, between: str) -> None:
+    """A clone from a hostile host does not get the workspace of the address in the rest of its URL."""
+    evil = create_repository(tmp_path / "evil", f"https://evil.example{between}github.com/acme/shop")
+
+    assert find_workspace(evil) != find_workspace(create_repository(tmp_path / "shop", SHOP))
 
 
 def test_equal_hashes_are_apart(tmp_path: Path) -> None:

@@ -66,12 +66,12 @@ add_commands(
         help="Write to an agent while it works. The text is also a comment on its task.",
         example='claudebench agent message claude-1 "Leave auth.py to me"',
         arguments=("to", "text"),
-        hidden=("by",),
+        hidden=("instanceId", "by"),
         joins_words=True,
         show=lambda answer: output.print_note(answer["hint"]),
         in_session=True,
         names_agent="to",
-        defaults=lambda: {"by": person_name()},
+        defaults=lambda: {"instanceId": person_name()},
     ),
 )
 

@@ -316,8 +316,9 @@ add_commands(
         example='claudebench task comment t-1 "The draft is in docs/"',
         arguments=("id", "text"),
         joins_words=True,
+        hidden=("instanceId", "by"),
         in_session=True,
-        defaults=lambda: {"by": person_name()},
+        defaults=lambda: {"instanceId": person_name()},
     ),
     RequestCommand(
         name="answer",
@@ -327,7 +328,6 @@ add_commands(
         example='claudebench task answer t-7 "as an option"',
         arguments=("id", "text"),
         joins_words=True,
-        defaults=lambda: {"by": person_name()},
         show=print_answered,
     ),
     RequestCommand(

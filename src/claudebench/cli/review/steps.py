@@ -172,7 +172,7 @@ async def reject(client: TerminalClient, id_: str, reason: str) -> dict[str, Any
     if "status" in task:
         text = f"The change was rejected in review, and is reverted: {reason}"
         if not any(each["text"] == text and each["at"] >= task["completedAt"] for each in task.get("comments", ())):
-            client.call("task.comment", id=id_, text=text, by=person_name())
+            client.call("task.comment", id=id_, text=text, instanceId=person_name())
         client.call("task.retry", id=id_, epoch=task["epoch"])
     was_merged = landing.state == "landed" and not has_landed
     return {"id": id_, "retried": "status" in task, "wasMerged": was_merged, "dependents": dependents}

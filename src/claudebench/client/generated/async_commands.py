@@ -784,10 +784,13 @@ class AsyncSessionCommands(AsyncCommandGroup):
         return await self._run("session.next_task", TakenTask, options, id=id, keepGoing=keep_going)
 
     async def send_message(
-        self, to: str, text: str, *, by: str | None = None, **options: Unpack[CallOptions],
+        self, to: str, text: str, *, instance_id: str | None = None, by: str | None = None,
+        **options: Unpack[CallOptions],
     ) -> DeliveredMessage:
         """Send a message to an agent session. It is also a comment on the task of the session."""
-        return await self._run("session.send_message", DeliveredMessage, options, to=to, text=text, by=by)
+        return await self._run(
+            "session.send_message", DeliveredMessage, options, to=to, text=text, instanceId=instance_id, by=by,
+        )
 
     async def timeline(
         self, *, instance_id: str | None = None, all_workspaces: bool | None = None, **options: Unpack[CallOptions],
@@ -896,11 +899,11 @@ class AsyncTaskCommands(AsyncCommandGroup):
     """The commands `task.*`."""
 
     async def answer(
-        self, id: str, *, text: str | None = None, accept: bool | None = None, by: str | None = None,
-        epoch: int | None = None, **options: Unpack[CallOptions],
+        self, id: str, *, text: str | None = None, accept: bool | None = None, epoch: int | None = None,
+        **options: Unpack[CallOptions],
     ) -> Task:
         """Answer the question of a task, which can then be claimed again. Question and answer are comments on it."""
-        return await self._run("task.answer", Task, options, id=id, text=text, accept=accept, by=by, epoch=epoch)
+        return await self._run("task.answer", Task, options, id=id, text=text, accept=accept, epoch=epoch)
 
     async def ask(
         self, id: str, question: str, *, instance_id: str | None = None, epoch: int | None = None,
@@ -934,10 +937,11 @@ class AsyncTaskCommands(AsyncCommandGroup):
         )
 
     async def comment(
-        self, id: str, text: str, *, by: str | None = None, **options: Unpack[CallOptions],
+        self, id: str, text: str, *, instance_id: str | None = None, by: str | None = None,
+        **options: Unpack[CallOptions],
     ) -> TaskComment:
         """Comment on a task; it keeps its newest 100."""
-        return await self._run("task.comment", TaskComment, options, id=id, text=text, by=by)
+        return await self._run("task.comment", TaskComment, options, id=id, text=text, instanceId=instance_id, by=by)
 
     async def complete(
         self, id: str, *, instance_id: str | None = None, epoch: int | None = None, result: Any = None,

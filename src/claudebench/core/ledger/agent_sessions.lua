@@ -4,12 +4,12 @@
 
 -- Which agent sessions are active, and in which checkouts.
 -- A session is active until IDLE_MS after its last hook, and while a tool call of it runs, for at most CALL_MS. A
--- session of another workspace that changes files here is called `workspace/i`. Defines is_foreign(i); session_of(i),
+-- session of another workspace that changes files here is `i in workspace`. Defines is_foreign(i); session_of(i),
 -- which returns the session of a subagent, else i; set_active(i, is_calling, repository, checkout); is_active(i);
 -- is_other(i, j), whether j is an active session whose work session i must respect, which is not the one that has
 -- started it; and active_in(place, i) -> up to LISTED_MAX such sessions in a checkout, or in a whole repository.
 local IDLE_MS, CALL_MS, READ_MAX, LISTED_MAX = 600000, 3600000, 100, 4
-local function is_foreign(i) return string.find(i, '/', 1, true) ~= nil end
+local function is_foreign(i) return string.find(i, ' ', 1, true) ~= nil end
 local function session_of(i)
   local parent = string.match(i, '^(.+)%.%d+$')
   return parent and redis.call('EXISTS', k_session(parent)) == 1 and parent or i

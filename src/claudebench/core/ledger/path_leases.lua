@@ -82,11 +82,17 @@ local function holder_of(file, me)
   end
 end
 
+local function quote_path(file) -- like `quote_name` in errors.py
+  local path = string.match(file, '^%Z*%z(%Z*)')
+  if string.find(path, '^[%w_./@+-]+$') then return path end
+  return '"' .. string.gsub(string.gsub(path, '["\\]', '\\%0'), '%c', ' ') .. '"'
+end
+
 local function describe_free(i)
   local me, paths = session_of(i), {}
   for _, file in ipairs(redis.call('ZRANGE', k_awaited(i), 0, -1)) do
     local holder = holder_of(file, me)
-    if not holder then paths[#paths + 1] = string.match(file, '^%Z*%z(%Z*)') end
+    if not holder then paths[#paths + 1] = quote_path(file) end
     if not holder or holder == me then redis.call('ZREM', k_awaited(i), file) end
   end
   if not paths[1] then return end

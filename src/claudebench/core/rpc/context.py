@@ -18,7 +18,7 @@ from claudebench.core.store.origin import Origin
 from claudebench.core.telemetry.tracing import NAME_MAX, begin_span, current_span
 from claudebench.core.telemetry.waits import record_wait
 from claudebench.errors import ClaudeBenchError, InvalidParams, LimitReached
-from claudebench.identity import OWN_AGENT, Identity
+from claudebench.identity import OWN_AGENT, RESERVED_NAMES, Identity
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
@@ -108,6 +108,11 @@ class Caller(msgspec.Struct, frozen=True):
     def is_local(self) -> bool:
         """Whether the paths that the caller names are those of the server's user on this machine."""
         return not self.identity.address
+
+    @property
+    def host(self) -> str:
+        """The machine whose paths the caller names, for `CheckoutFinder`."""
+        return self.identity.name_host(self.address)
 
     @property
     def limit_key(self) -> str:
@@ -222,9 +227,11 @@ class Context:
             who.member, metadata.correlation_id, metadata.causation_id, traceparent, metadata.session_id,
             "" if who.role == "agent" else who.role, who.machine, who.address,
         )  # fmt: skip
-        actor = who.own_name(actor) if who.member or "/" in actor else actor
+        actor = (who.own_name(actor) if who.member or "/" in actor else actor) or metadata.instance_id
+        if actor.lower() in RESERVED_NAMES:
+            raise InvalidParams(f"the name {actor} is reserved; give the instance another one")
         given_ms = self._runner.given_ms()
-        return Origin(self.workspace, actor or metadata.instance_id, trace.encode(), given_ms, idempotency, span_id)
+        return Origin(self.workspace, actor, trace.encode(), given_ms, idempotency, span_id)
 
     def _next_key(self) -> str:
         """Return the idempotency key of the next change: the caller's key first, then `key#1`, `key#2`."""

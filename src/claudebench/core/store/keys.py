@@ -253,7 +253,7 @@ KEYS: dict[str, Key] = {
             "leases",
             "zset",
             "files that sessions are changing: repository, path, checkout and session, separated by null characters, "
-            "-> 0; at most 20,000. A session of another workspace is called `workspace/i`",
+            "-> 0; at most 20,000. A session of another workspace is called `i in workspace`",
         ),
         Key(
             "leased",

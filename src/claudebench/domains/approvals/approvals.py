@@ -229,7 +229,7 @@ async def request_(
     try:
         shown = await _describe_in_thread(call)
         # Unlike `locate_files`, this also resolves a symbolic link in place of the file.
-        directory, *located = await checkouts.locate([folder, *files], context.caller.address)
+        directory, *located = await checkouts.locate([folder, *files], context.caller.host)
     except ThreadsBusy:
         raise Unavailable("the server is busy, or the disk of the call does not respond; repeat it later") from None
     # An agent could otherwise ask with a reason of its own before it runs the call.

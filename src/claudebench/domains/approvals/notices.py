@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from claudebench.core.background import every
 from claudebench.core.telemetry.throttled_log import ThrottledLog
+from claudebench.errors import quote_name
 from claudebench.identity import OWN_AGENT
 from claudebench.settings import NOTIFY_AFTER_MS
 
@@ -61,12 +62,12 @@ class DesktopNotices:
 def describe_questions(questions: list[Question]) -> tuple[str, str]:
     """Return the title and the text of a notification."""
     first = questions[0]
-    title = f"{first.instance_id} in {first.repository} asks for your approval"
+    title = f"{first.instance_id} in {quote_name(first.repository)} asks for your approval"
     if len(questions) > 1:
         title = f"{len(questions)} calls of agents wait for your approval"
     call = " ".join(first.call.split())  # further lines would push the reason out of the notification
     call = f"{call[:CALL_SHOWN]}... (cut off)" if call[CALL_SHOWN:] else call
-    return title, f"{call}\n{first.reason}\nclaudebench approval list"
+    return title, f"{call}\n{' '.join(first.reason.split())}\nclaudebench approval list"
 
 
 async def show_notification(title: str, text: str) -> None:

@@ -173,10 +173,13 @@ async def report(request: GossipReport, context: Context, gossip: GossipStore, s
     if request.observer in servers.known:
         raise InvalidParams(f"{request.observer} is a server, which sends its own reports; use your instance id")
     views = [
-        SubjectView(each.subject, each.status == "reachable", 1 if each.subject in servers.known else each.incarnation)
+        SubjectView(each.subject, each.status == "reachable")
+        if each.subject in servers.known
+        else SubjectView(context.identity.full_name(each.subject), each.status == "reachable", each.incarnation)
         for each in request.views
     ]
-    await gossip.report(context.origin(request.observer), request.observer, views)
+    origin = context.origin(request.observer)
+    await gossip.report(origin, origin.actor, views)
     return GossipAccepted(accepted=True)
 
 

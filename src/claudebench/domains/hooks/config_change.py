@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from ipaddress import ip_address
 from typing import TYPE_CHECKING
 
 from claudebench.agents.claude_code import settings_check
@@ -35,17 +34,14 @@ class HookSettingsChecker:
         self._permit = data_dir / REMOVAL_PERMIT
         self._check = ThreadedFunction(self._find_problem, "config")
 
-    async def find_problem(self, files: list[str], server: str, cwd: str | None, address: str) -> str | None:
+    async def find_problem(self, files: list[str], server: str, cwd: str | None) -> str | None:
         """Return why the settings in force would remove the hooks, or None.
 
         Args:
             files: the settings files of the session.
             server: host and port that the session uses for this server.
             cwd: the working directory of the session.
-            address: the IP address of the agent. The files of another machine cannot be checked.
         """
-        if _is_remote(address):
-            return None
         try:
             async with asyncio.timeout(CHECK_TIMEOUT_S):
                 problem: str | None = await self._check.call(files, server, cwd)
@@ -63,10 +59,3 @@ class HookSettingsChecker:
             return abs(time.time() - self._permit.lstat().st_mtime) < PERMIT_S
         except OSError:
             return False
-
-
-def _is_remote(address: str) -> bool:
-    try:
-        return not ip_address(address).is_loopback
-    except ValueError:  # a Unix socket has no address
-        return False

@@ -211,7 +211,7 @@ async def pre_tool(  # noqa: PLR0917 - the services
         span.add(tool=request.tool, toolUse=request.tool_use_id, session=context.metadata.session_id)
     # A member's directory is on another machine; here, the same path has the owner's rules files.
     rule_set, root, _ = await rules.load(None if context.identity.member else request.cwd)
-    call = _tool_call(request, root)
+    call = _tool_call(request, root, context)
     decision = await deny_halted(request, context, halts) or questions.recall(
         await chain.decide(call, rule_set), call, context
     )
@@ -269,7 +269,7 @@ async def permission_request(
     for waiting in snapshots.list_open(context.workspace, name_author(request, context)):
         waiting.has_dialog = True
     in_script = request.is_headless and not request.worker_task
-    asking = questions.answer_dialog(_tool_call(request, None), dialog, context, in_script=in_script)
+    asking = questions.answer_dialog(_tool_call(request, None, context), dialog, context, in_script=in_script)
     answer = await halts.interrupt(context.workspace, context.identity.member, asking)
     if halted := await deny_halted(request, context, halts):
         answer = requests.PermissionAnswer("deny", halted.reason or "")
@@ -289,7 +289,9 @@ async def config_change(
     request: requests.ConfigChange, context: Context, checker: HookSettingsChecker, log: EventLog, rules: RuleLoader
 ) -> requests.ConfigDecision:
     """Block changed settings that would remove the hooks of a running session."""
-    problem = await checker.find_problem(request.files, request.server, request.cwd, context.caller.address)
+    if not context.caller.is_local:  # the files of another machine or user cannot be checked
+        return requests.ConfigDecision(allow=True)
+    problem = await checker.find_problem(request.files, request.server, request.cwd)
     if problem is None or (await rules.load(request.cwd)).rules.mode == "watch":
         return requests.ConfigDecision(allow=True)
     reason = f"{problem}. This session keeps its hooks. A new session uses the changed settings."
@@ -351,7 +353,7 @@ async def user_prompt(
 COMMANDS = (pre_tool, permission_request, config_change, post_tool, receive_event, user_prompt)
 
 
-def _tool_call(request: requests.PreTool | requests.PermissionRequest, root: str | None) -> ToolCall:
+def _tool_call(request: requests.PreTool | requests.PermissionRequest, root: str | None, context: Context) -> ToolCall:
     return ToolCall(
         tool=request.tool,
         params=request.params,
@@ -360,6 +362,8 @@ def _tool_call(request: requests.PreTool | requests.PermissionRequest, root: str
         session_id=request.session_id,
         instance_id=request.instance_id,
         root=root,
+        own_workspace=context.workspace,
+        own_instance=context.metadata.instance_id,
     )
 
 

@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING
 
 from claudebench.domains.leases.model import WAIT
 from claudebench.domains.sessions.model import read_text_start
-from claudebench.errors import join_names
+from claudebench.errors import join_names, quote_name, quote_text
+from claudebench.identity import IN_WORKSPACE
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -37,7 +38,7 @@ def describe_denial(held: Sequence[HeldFile], session: str, times: int, *, is_na
         is_named: whether the call names the first file, and not only its directory or a glob.
     """
     first = held[0]
-    holder, path = first.holder, first.location.path
+    holder, path = first.holder, quote_name(first.location.path)
     more = len(held) - 1
     files = path if not more else f"{path} and {more} other file{'s' if more > 1 else ''} of this call"
     if not is_named:
@@ -48,7 +49,7 @@ def describe_denial(held: Sequence[HeldFile], session: str, times: int, *, is_na
         )
     if times == 1:
         return f"{holder} is changing {files}{_purpose(first)}. {_alternatives(first, session)}"
-    name = first.location.absolute.partition(":")[2]
+    name = " ".join(first.location.absolute.partition(":")[2].splitlines())
     release = f"Only the user can free the file earlier: claudebench lease release {shlex.quote(name)}"
     if times == 2:  # noqa: PLR2004 - the second time
         return (
@@ -63,9 +64,10 @@ def describe_denial(held: Sequence[HeldFile], session: str, times: int, *, is_na
 
 
 def _alternatives(held: HeldFile, session: str) -> str:
-    checkout = held.location.checkout.rpartition("/")[2]
+    checkout, branch = held.location.checkout.rpartition("/")[2], session.replace("/", "-")
+    folder = quote_name(f"../{checkout}-{branch}")
     worktree = (
-        f"Or change the file in a worktree of your own: git worktree add ../{checkout}-{session} -b {session}. "
+        f"Or change the file in a worktree of your own: git worktree add {folder} -b {branch}. "
         if checkout and not checkout.endswith(":")
         else ""
     )
@@ -79,21 +81,24 @@ def _alternatives(held: HeldFile, session: str) -> str:
 def describe_deadlock(deadlock: Deadlock, session: str, denied: HeldFile | None = None) -> str:
     """Return how a session goes on that waits in a circle. All of them read that the same one has to give way."""
     (giver, file), (receiver, _) = deadlock[0], deadlock[-1]
-    start = f"{denied.holder} is changing {denied.location.path}{_purpose(denied)}. " if denied else ""
+    path, awaited = quote_name(file.path), quote_name(deadlock[1][1].path)
+    start = f"{denied.holder} is changing {quote_name(denied.location.path)}{_purpose(denied)}. " if denied else ""
     start += f"{join_names(['You', *(name for name, _ in deadlock if name != session)])} wait for each other's files."
     if session != giver:
-        return f"{start} {giver} is asked to hand {file.path} over to {receiver}, so keep yours. {WAIT}"
-    to = "" if "/" in receiver else f'to: "{receiver}", '
+        return f"{start} {giver} is asked to hand {path} over to {receiver}, so keep yours. {WAIT}"
+    to = "" if IN_WORKSPACE in receiver else f'to: "{receiver}", '
+    whole = quote_text(file.absolute.partition(":")[2])
     return (
         f"{start} You began to wait last, so you give way: call comment_task now with {to}handOver: "
-        f'"{file.absolute.partition(":")[2]}" and a text on the state of your changes. They stay in the file. '
-        f"Then leave {file.path} alone until you get {deadlock[1][1].path}. {WAIT}"
+        f"{whole} and a text on the state of your changes. They stay in the file. "
+        f"Then leave {path} alone until you get {awaited}. {WAIT}"
     )
 
 
 def describe_discarded(files: Sequence[AuthoredFile]) -> str:
     """Return the question about a call that discards the changes of others."""
-    authors, paths = _name_some(each.author for each in files), _name_some(each.location.path for each in files)
+    authors = _name_some(each.author for each in files)
+    paths = _name_some(quote_name(each.location.path) for each in files)
     advice = "To keep them, commit them first; to undo only your own changes, edit the file."
     return f"this discards uncommitted changes that {authors} made to {paths}. {advice}"
 
@@ -105,10 +110,10 @@ def _name_some(names: Iterable[str]) -> str:
 
 def describe_other_checkout(held: HeldFile) -> str:
     """Return a warning about a file that another agent is changing in another checkout."""
-    directory = held.location.checkout.partition(":")[2]
+    path, directory = quote_name(held.location.path), quote_name(held.location.checkout.partition(":")[2])
     note = "" if _is_foreign(held) else f', or call comment_task with to: "{held.holder}" to agree on it'
     return (
-        f"{held.holder} is changing {held.location.path} too, in {directory}{_purpose(held)}. The two versions will "
+        f"{held.holder} is changing {path} too, in {directory}{_purpose(held)}. The two versions will "
         f"have to be merged: keep your change small{note}."
     )
 
@@ -122,11 +127,11 @@ def describe_limit(unleased: int) -> str:
 
 def _is_foreign(held: HeldFile) -> bool:
     """Whether the holder is in another workspace, where `comment_task` does not reach it."""
-    return "/" in held.holder
+    return IN_WORKSPACE in held.holder
 
 
 def _purpose(held: HeldFile) -> str:
     if not held.task:
         return ""
     title = " ".join(read_text_start(held.task_text).split())
-    return f" for t-{held.task} ({title if len(title) <= TITLE_MAX else title[: TITLE_MAX - 1] + '…'})"
+    return f" for t-{held.task} ({quote_text(title if len(title) <= TITLE_MAX else title[: TITLE_MAX - 1] + '…')})"

@@ -35,7 +35,7 @@ from claudebench.domains.leases.store import HeldFile, LeaseStore, TakenLeases
 from claudebench.domains.sessions.model import SessionTask, read_text_start
 from claudebench.errors import ClaudeBenchError, Stale, Unauthorized
 from claudebench.guard.paths.globs import globs_of
-from claudebench.identity import member_of
+from claudebench.identity import IN_WORKSPACE, member_of
 from claudebench.machine.workspace import find_workspace
 
 if TYPE_CHECKING:
@@ -206,7 +206,7 @@ class PathLeases:
         location, relative = None, posixpath.normpath(path) if path else ""
         names = await self._workspaces.select(context.identity, context.workspace, all_workspaces=for_all)
         if path and path.startswith("/"):
-            (location,) = await self._finder.locate_files([path], context.caller.address)
+            (location,) = await self._finder.locate_files([path], context.caller.host)
             relative, names = location.path, [await self._find_workspace(location.parent, context)]
         found = []
         for name in names:
@@ -234,7 +234,7 @@ class PathLeases:
 
     async def _divide(self, request: TakeLeases, context: Context) -> tuple[FileLocation, dict[str, CallPart]]:
         """Return the working directory, and the parts of a call by workspace."""
-        address, parts = context.caller.address, defaultdict[str, CallPart](CallPart)
+        address, parts = context.caller.host, defaultdict[str, CallPart](CallPart)
         cwd, *directories = await self._finder.locate([request.cwd or "/", *request.directories], address)
         for each in directories or [cwd]:
             parts[await self._find_workspace(each, context, cwd)].directories.append(each)
@@ -252,8 +252,8 @@ class PathLeases:
 
     async def _find_discarded(self, request: TakeLeases, context: Context) -> list[AuthoredFile]:
         """Return the files with uncommitted changes of other sessions that a call would discard."""
-        (cwd,) = await self._finder.locate([request.cwd or "/"], context.caller.address)
-        globs = await self._locate_globs(request.discarded, context.caller.address)
+        (cwd,) = await self._finder.locate([request.cwd or "/"], context.caller.host)
+        globs = await self._locate_globs(request.discarded, context.caller.host)
         parts = defaultdict[str, list[tuple[LeasedGlob, str]]](list)
         for glob, kind in zip(globs, request.discarded.values(), strict=True):
             if self._finder.is_local(glob.directory):
@@ -303,7 +303,7 @@ class PathLeases:
     async def _forget_ended(self, origin: Origin, taken: TakenLeases) -> bool:
         """Release the files of sessions that have ended in another workspace, and return whether there were any."""
         names = {*taken.others, *(each.holder for each in (*taken.denied, *taken.elsewhere))}
-        ended = [each for each in names if "/" in each and not await self._store.is_registered(each)]
+        ended = [each for each in names if IN_WORKSPACE in each and not await self._store.is_registered(each)]
         for session in ended:
             await self._store.leave(origin, session)
         return bool(ended)
@@ -327,7 +327,7 @@ def _origin_in(workspace: str, context: Context) -> Origin:
     origin = context.origin()
     if workspace == context.workspace:
         return origin
-    session = f"{context.workspace}/{context.metadata.instance_id.partition('.')[0]}"
+    session = context.metadata.instance_id.partition(".")[0] + IN_WORKSPACE + context.workspace
     return replace(origin, workspace=workspace, actor=session, idempotency=None)
 
 
@@ -335,7 +335,7 @@ def _name(session: str, workspace: str, own: str) -> str:
     """Return the name that a reader in the workspace `own` knows for a session, which `workspace` calls `session`."""
     if workspace == own:
         return session
-    return session.removeprefix(f"{own}/") if "/" in session else f"{workspace}/{session}"
+    return session.removesuffix(IN_WORKSPACE + own) if IN_WORKSPACE in session else session + IN_WORKSPACE + workspace
 
 
 def _name_sessions(taken: TakenLeases, workspace: str, own: str) -> TakenLeases:
@@ -446,13 +446,13 @@ async def file_changed(
     request: model.FileChanged, context: Context, store: LeaseStore, checkouts: CheckoutFinder
 ) -> HookProcessed:
     """Report to a session that a file on which it works was changed, but not by its tool calls."""
-    (file,) = await checkouts.locate_files([request.path], context.caller.address)
+    (file,) = await checkouts.locate_files([request.path], context.caller.host)
     context.record_change(await store.report_change(context.origin(request.instance_id or ""), file))
     return HookProcessed(processed=True)
 
 
 def _describe(workspace: str, age_ms: int, held: HeldFile) -> model.PathLease:
-    home, _, session = held.holder.rpartition("/")
+    session, _, home = held.holder.partition(IN_WORKSPACE)
     return model.PathLease(
         workspace=home or workspace,
         path=held.location.path,

@@ -11,6 +11,7 @@ from claudebench.core.checkouts import FileLocation
 from claudebench.core.rpc.context import Change
 from claudebench.core.store.script import LuaScript
 from claudebench.domains.leases.model import LEASED_MAX
+from claudebench.identity import IN_WORKSPACE
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -35,7 +36,7 @@ _encode = msgspec.json.Encoder().encode
 class HeldFile(NamedTuple):
     """A file that a session has leased. `task` is 0 if the session works on none; its text can be cut off.
 
-    `holder` is the session, or `workspace/session` if it belongs to another workspace than the lease.
+    `holder` is the session, or `session in workspace` if it belongs to another workspace than the lease.
     """
 
     location: FileLocation
@@ -161,8 +162,8 @@ class LeaseStore:
         await self.connection.change(LEAVE, origin, session, reason)
 
     async def is_registered(self, session: str) -> bool:
-        """Return whether the session `workspace/session` has not ended."""
-        workspace, _, instance = session.partition("/")
+        """Return whether the `session in workspace` has not ended."""
+        instance, _, workspace = session.partition(IN_WORKSPACE)
         return bool(await self.connection.run(IS_REGISTERED, workspace, instance))
 
 

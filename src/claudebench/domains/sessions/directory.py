@@ -21,6 +21,7 @@ from claudebench.domains.sessions.liveness import KnownSessions, SessionLiveness
 from claudebench.domains.sessions.processes import Process, find_agent, find_parents, is_running, read_ancestors
 from claudebench.domains.sessions.store import Session, SessionSpec, SessionStore
 from claudebench.errors import ClaudeBenchError, TimedOut
+from claudebench.identity import IN_WORKSPACE
 from claudebench.machine.workspace import find_workspace, is_workspace
 
 if TYPE_CHECKING:
@@ -208,12 +209,12 @@ class SessionRegistration:
     def _find_starter(self, process: Process, workspace: str) -> str:
         """Return the session in whose shell an agent was started, or ''.
 
-        One that is not in `workspace` is returned as `workspace/session`.
+        One that is not in `workspace` is returned as `session in workspace`.
         """
         starter = self._known.latest_of(each for each, _ in read_ancestors(find_parents(process.pid)))
         if not starter or starter.workspace == workspace:
             return starter.instance_id if starter else ""
-        return f"{starter.workspace}/{starter.instance_id}"
+        return starter.instance_id + IN_WORKSPACE + starter.workspace
 
 
 class SessionDirectory:

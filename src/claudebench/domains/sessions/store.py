@@ -13,7 +13,7 @@ from claudebench.core.store.origin import Origin
 from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.core.store.script import LuaScript
 from claudebench.domains.sessions.processes import Process, host_id
-from claudebench.identity import member_of
+from claudebench.identity import RESERVED_NAMES, member_of
 
 if TYPE_CHECKING:
     import asyncio
@@ -54,7 +54,7 @@ class Session(NamedTuple):
 class SessionSpec(NamedTuple):
     """What is stored about a session or a subagent. `parent` is the instance of a subagent's session.
 
-    `started_by` is the session whose tool call has started the process, as `workspace/session` if it has another one.
+    `started_by` is the session whose tool call has started the process, as `session in workspace` if it has another.
     """
 
     workspace: str
@@ -127,6 +127,8 @@ class SessionStore:
         details = {"agent": spec.agent, "kind": spec.kind, "directory": spec.directory}
         member = member_of(spec.session_id)  # see `CallerAccess`
         name = (f"{member}/" if member else "") + spec.agent.removesuffix("-code")
+        # The command line sends USER@HOST.
+        is_person = "@" in spec.session_id and not spec.process and name not in RESERVED_NAMES
         _, instance = await change_with_number(
             self.connection,
             f"agent {name}",
@@ -142,7 +144,7 @@ class SessionStore:
             spec.started_by,
             SESSION_TIMEOUT_MS,
             int(is_late),
-            int("@" in spec.session_id and not spec.process),  # the command line sends USER@HOST
+            int(is_person),
         )
         return str(instance.decode())
 

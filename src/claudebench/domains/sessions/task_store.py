@@ -11,6 +11,7 @@ from claudebench.core.rpc.context import Change
 from claudebench.core.store.script import LuaScript
 from claudebench.domains.tasks.model import QUEUE_MAX, NewTask, Task
 from claudebench.domains.tasks.stored_task import StoredTask, pack_tasks, read_task
+from claudebench.errors import quote_name, quote_text
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -188,7 +189,7 @@ class MemoryEntry(msgspec.Struct):
     def __str__(self) -> str:
         if self.kind == "received" and self.by:
             return f"{self.by} wrote to you: {self.text}"
-        return f"{LABELS.get(self.kind, '')}{self.text}"
+        return LABELS[self.kind] + quote_name(self.text) if self.kind in LABELS else self.text
 
 
 _decode_memory = msgspec.json.Decoder(MemoryEntry).decode
@@ -202,9 +203,8 @@ def earlier_work(handover: Handover) -> str:
     )
     facts = [f"{handover.former} {each}" for each in entries if each.kind in LABELS]
     if handover.former_directory and facts:
-        facts.insert(
-            0, f"{handover.former} worked in {handover.former_directory}; look there for changes without a commit"
-        )
+        directory = quote_name(handover.former_directory)
+        facts.insert(0, f"{handover.former} worked in {directory}; look there for changes without a commit")
     return join_lines((*comments, *facts))
 
 
@@ -226,12 +226,13 @@ def describe_work(instance: str, work: SessionWork) -> str:
 def describe_tasks(instance: str, work: SessionWork) -> Iterator[str]:
     """Yield a sentence for each task of a session, or for the free tasks if it has none."""
     for task, _ in work.tasks:
+        text = quote_text(task.text)
         if task.assigned_to == instance:
-            yield f"You work on the shared task {task.id}: {task.text}. When it is done, call finish_task."
+            yield f"You work on the shared task {task.id}: {text}. When it is done, call finish_task."
         elif task.assigned_to:
-            yield f"Your former task {task.id} ({task.text}) belongs to {task.assigned_to} now."
+            yield f"Your former task {task.id} ({text}) belongs to {task.assigned_to} now."
         else:
-            yield f"You worked on the shared task {task.id}: {task.text}. To go on, call next_task with this id."
+            yield f"You worked on the shared task {task.id}: {text}. To go on, call next_task with this id."
     if work.free and not work.tasks:
         yield f"The shared list of this repository has free tasks ({work.free}). If the user wants one, call next_task."
 

@@ -189,12 +189,13 @@ class TaskOverview(msgspec.Struct, omit_defaults=True, kw_only=True):
         return "\n".join([*map(str, self.tasks), *more, *map(str, self.files), self.hint])
 
 
-class SendMessageRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+class SendMessageRequest(msgspec.Struct, rename="camel", forbid_unknown_fields=True, kw_only=True):
     """session.send_message."""
 
     to: Annotated[InstanceId, Meta(description="Name of a running agent session, such as claude-1")]
     text: Annotated[str, Meta(min_length=1, max_length=COMMENT_MAX, description="What the agent should know")]
-    by: Annotated[InstanceId, Meta(description="Your name, unless an agent session sends the message")] = "anonymous"
+    instance_id: Annotated[InstanceId | None, Meta(description="Your instance, if you are no agent session")] = None
+    by: Annotated[str | None, Meta(description="Ignored, because the server establishes the author")] = None
 
 
 class DeliveredMessage(msgspec.Struct):

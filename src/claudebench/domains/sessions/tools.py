@@ -26,7 +26,7 @@ from claudebench.domains.sessions.reports import RunReports
 from claudebench.domains.sessions.store import SessionStore
 from claudebench.domains.sessions.task_store import NoFreeTask, SessionTaskStore, earlier_work, join_lines
 from claudebench.domains.tasks.model import check_order, task_number
-from claudebench.errors import Conflict, InvalidParams, LimitReached, NotFound, Stale, Unauthorized
+from claudebench.errors import Conflict, InvalidParams, LimitReached, NotFound, Stale, Unauthorized, quote_name
 from claudebench.guard.secrets.redaction import masked
 from claudebench.identity import member_of
 
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from claudebench.domains.sessions.task_store import WrittenText
     from claudebench.domains.tasks.model import Task
 
-_AGENT_NAME = re.compile(r"[a-z][a-z0-9-]*-\d+(\.\d+)?")
+_AGENT_NAME = re.compile(r"([a-z0-9-]+/)?[a-z][a-z0-9-]*-\d+(\.\d+)?")
 TRANSPORTS = DEFAULT_TRANSPORTS | {"mcp"}
 SHOWN_MAX = 20  # tasks with one status, and agents that are changing files
 FILES_MAX = 5  # of an agent
@@ -210,7 +210,11 @@ async def comment_task(
     hint = _who_reads(written)
     if request.hand_over:  # after the text, which the agent that is woken for the file must find
         released = (await context.call("lease.hand_over", path=request.hand_over)).released
-        hint = HANDED_OVER.format(released[0].path) if released else f"{NOT_HELD.format(request.hand_over)} {hint}"
+        hint = (
+            HANDED_OVER.format(quote_name(released[0].path))
+            if released
+            else f"{NOT_HELD.format(request.hand_over)} {hint}"
+        )
     return tool_model.CommentedTask(id=f"t-{written.task}" if written.task else "", hint=hint)
 
 
@@ -332,8 +336,9 @@ async def send_message(
 ) -> tool_model.DeliveredMessage:
     """Send a message to an agent session. It is also a comment on the task of the session."""
     _check_reader(request.to, context)
-    by = context.metadata.instance_id or request.by
-    written = context.record_change(await tasks.send(context.origin(), request.to, by, masked(request.text)))
+    origin = context.origin(context.metadata.instance_id or request.instance_id or "")
+    by = context.identity.name_author(origin.actor)
+    written = context.record_change(await tasks.send(origin, request.to, by, masked(request.text)))
     if not written.reader:
         return tool_model.DeliveredMessage(
             f"{request.to} reads no messages, so the text is only a comment on t-{written.task}."
@@ -419,7 +424,7 @@ EXAMPLES = {
         (
             Example(
                 "a worker program that has a task",
-                {"to": _SESSION, "text": "The staging server is free again", "by": "ada"},
+                {"to": _SESSION, "text": "The staging server is free again"},
                 {"hint": "claude-1 reads no messages, so the text is only a comment on t-1."},
                 given=_OWN_TASK,
             ),

@@ -18,7 +18,7 @@ from claudebench.domains.hooks.model import BackgroundTasks, HookRequest, TurnId
 from claudebench.domains.sessions.task_store import SessionTaskStore, describe_tasks, describe_work, join_lines
 from claudebench.domains.sessions.tool_model import FOR_WORKER
 from claudebench.domains.tasks.model import TaskComment, TaskId, task_number
-from claudebench.errors import ClaudeBenchError
+from claudebench.errors import ClaudeBenchError, quote_text
 from claudebench.undo.snapshots import Snapshots
 
 CONTINUED = ("compact", "resume", "fork")
@@ -106,7 +106,7 @@ async def stop(
             (await context.call("lease.report_turn", step="stop" if may_go_on else "abort", **turn)).advice
         )
     return TaskOffer(
-        f"The user wants you to work through the shared list. {task.id} is free: {' '.join(task.text.split())}. "
+        f"The user wants you to work through the shared list. {task.id} is free: {quote_text(task.text)}. "
         "Call next_task to take it."
     )
 

@@ -34,7 +34,8 @@ COMMENT_BYTES_MAX = 4_096
 class TaskCommentRequest(TaskRequest):
     id: Id
     text: Annotated[str, Meta(min_length=1, max_length=COMMENT_BYTES_MAX, description="The comment, at most 4 KiB")]
-    by: Annotated[InstanceId, Meta(description="Your name, unless an agent session sends the comment")] = "anonymous"
+    instance_id: Annotated[InstanceId | None, Meta(description="Your instance, if you are no agent session")] = None
+    by: Annotated[str | None, Meta(description="Ignored, because the server establishes the author")] = None
 
 
 class TaskCommented(EventPayload):
@@ -63,17 +64,14 @@ async def comment(request: TaskCommentRequest, context: Context, comments: Comme
 
     An agent that works on the task reads the comment after its next tool call. Whoever takes the task reads it, too.
     """
-    by = context.metadata.instance_id or request.by
-    return context.record_change(
-        await comments.add(context.origin(), task_number(request.id), by, masked(request.text))
-    )
+    origin = context.origin(context.metadata.instance_id or request.instance_id or "")
+    by = context.identity.name_author(origin.actor)
+    return context.record_change(await comments.add(origin, task_number(request.id), by, masked(request.text)))
 
 
 COMMANDS = (comment,)
-_COMMENT = {"text": "The draft is in docs/", "by": "ada"}
+_TEXT = {"text": "The draft is in docs/"}
+_REQUEST, _REPLY = {"id": "t-1", **_TEXT, "instanceId": "worker-1"}, {**_TEXT, "by": "worker-1", "at": LATER}
 EXAMPLES = {
-    "task.comment": CommandDocs(
-        (Example("a comment of a person", {"id": "t-1", **_COMMENT}, {**_COMMENT, "at": LATER}, given=(CREATE,)),),
-        errors=(NotFound,),
-    )
+    "task.comment": CommandDocs((Example("a worker comments", _REQUEST, _REPLY, given=(CREATE,)),), errors=(NotFound,))
 }

@@ -157,7 +157,6 @@ class TaskAnswerRequest(TaskRequest):
     id: Id
     text: Annotated[Message | None, Meta(description="The answer, which the next agent reads")] = None
     accept: Annotated[bool, Meta(description="Complete a task whose agent has changed nothing")] = False
-    by: Annotated[InstanceId, Meta(description="Your name")] = "anonymous"
     epoch: Annotated[
         Annotated[int, Meta(ge=0)] | None, Meta(description="Epoch of the task; rejected if it has asked again since")
     ] = None

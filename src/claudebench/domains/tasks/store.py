@@ -213,9 +213,9 @@ class TaskStore:
     async def ask(self, origin: Origin, n: int, fence: tuple[str, str], text: str, kind: str) -> Change[model.Task]:
         return _task_change(await self.connection.change(ASK, origin, n, *fence, _encode(text), kind))
 
-    async def answer(self, origin: Origin, request: model.TaskAnswerRequest) -> Change[model.Task]:
+    async def answer(self, origin: Origin, request: model.TaskAnswerRequest, by: str) -> Change[model.Task]:
         task = model.task_number(request.id), "" if request.epoch is None else request.epoch
-        answer = request.by, _encode(request.text) if request.text else "", int(request.accept)
+        answer = by, _encode(request.text) if request.text else "", int(request.accept)
         return _task_change(await self.connection.change(ANSWER, origin, *task, *answer))
 
     async def split(

@@ -39,7 +39,7 @@ async def ask(request: TaskAskRequest, context: Context, tasks: TaskStore) -> mo
 async def answer(request: model.TaskAnswerRequest, context: Context, tasks: TaskStore) -> model.Task:
     """Answer the question of a task, which can then be claimed again. Question and answer are comments on it."""
     request.text = request.text and masked(request.text)
-    return context.record_change(await tasks.answer(context.origin(), request))
+    return context.record_change(await tasks.answer(context.origin(), request, context.identity.name_author("")))
 
 
 @handler("task.split", right="work", consistency=Consistency.LINEARIZABLE, policy=UNLIMITED)

@@ -25,7 +25,7 @@ from claudebench.core.store.origin import Origin
 from claudebench.core.store.script import LuaScript
 from claudebench.core.store.workspaces import AllWorkspaces
 from claudebench.domains.events.model import EmitResult
-from claudebench.errors import ClaudeBenchError, Conflict, NotFound
+from claudebench.errors import ClaudeBenchError, Conflict, NotFound, quote_name
 from claudebench.undo import model
 from claudebench.undo.snapshots import Snapshots
 
@@ -135,10 +135,10 @@ class UndoEvents:
         self.lists.clear()
         # One file of an agent or a task says nothing about the losses of its other calls.
         settled = "" if request.only and plan.calls != [request.target] else " ".join(plan.calls[:SETTLED_MAX])
-        changed = [step.path for step in plan.steps if step.action in ("restore", "remove", "merge")]
+        changed = [quote_name(step.path) for step in plan.steps if step.action in ("restore", "remove", "merge")]
         names = ", ".join(changed[:NAMED_MAX])[:2000] + ", and more" * (len(changed) > NAMED_MAX) or "git's history"
         text = (
-            f"The user has undone the changes of {request.target} in {plan.checkout}: {names}. "
+            f"The user has undone the changes of {request.target} in {quote_name(plan.checkout)}: {names}. "
             "Read these files again before you change them. Do not repeat what was undone unless the user asks for it."
         )
         payload = _encode(UndoApplied(request.target, plan.files, plan.agents[:100]))

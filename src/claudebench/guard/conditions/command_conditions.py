@@ -16,6 +16,7 @@ import msgspec
 
 from claudebench.guard.conditions.budget import LINK_STEPS, finds, matches_any, matches_glob
 from claudebench.guard.conditions.file_conditions import FILE_CONDITIONS
+from claudebench.guard.conditions.own_names import names_other
 from claudebench.guard.conditions.rule_tables import CommandMatch
 from claudebench.guard.conditions.word_conditions import CACHED_VERBS_MAX, GLOB_CHARS, WORD_CONDITIONS
 from claudebench.guard.facts.action_words import REMOTE_WRAPPERS, SYSTEMS
@@ -183,6 +184,7 @@ PLACE_CONDITIONS: tuple[tuple[Words, Condition], ...] = (
     (("except_text",), _lacks_text),
     (("except_hosts",), _names_other_host),
     (("server",), _names_server),
+    (("names_other",), names_other),
     (("after",), _runs_after),
     (("except_before",), _runs_before_no_other),
     (("directories",), _runs_in_directory),

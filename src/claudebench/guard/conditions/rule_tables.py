@@ -83,6 +83,7 @@ class CommandMatch(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     directories: Words = ()  # it runs in one of these directories or below, as absolute paths
     recursive: bool = False  # it is a function that calls itself in a pipeline or in the background
     server: Literal["named"] | None = None  # it names the port or a process of the server
+    names_other: Literal["workspace", "instance"] | None = None  # it gives the server another one than the session's
 
     def fits_program(self, program: str) -> bool:
         """Whether `program` and `except_program` permit a program. `acts` alone does not apply to `KNOWN_PROGRAMS`."""

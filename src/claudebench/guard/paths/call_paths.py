@@ -16,6 +16,7 @@ from functools import cached_property, lru_cache
 from os.path import isdir
 from typing import NamedTuple
 
+from claudebench.guard.model import ToolCall
 from claudebench.guard.paths.globs import globs_of, matches_name
 from claudebench.guard.paths.path_classes import (
     ALL_HOMES,
@@ -174,6 +175,7 @@ class PathClassifier:
         home: str | None = None,
         root: str | None = None,
         own_directories: tuple[str, ...] = (),
+        call: ToolCall | None = None,
     ) -> None:
         """Create a classifier.
 
@@ -182,7 +184,9 @@ class PathClassifier:
             home: the home directory of its user; by default the one that contains `cwd`.
             root: the repository of the call; by default `cwd`.
             own_directories: directories of the class `claudebench-data`.
+            call: the call, for the names of its session.
         """
+        self._call = call
         self._directories = call_directories(cwd or "", home or "", root or "", own_directories)
         self.cwd = self._directories.cwd
         self.ignores_case = bool(self._directories.spellings)
@@ -194,6 +198,11 @@ class PathClassifier:
     def depends_on_disk(self) -> bool:
         """Whether the disk was read, so that the decision must not be cached."""
         return self._links.has_read_disk
+
+    def read_call(self) -> ToolCall:
+        """Return the call. Its decision is then not cached, because another session may get another one."""
+        self._links.has_read_disk = True
+        return self._call or ToolCall("", None, self.cwd)
 
     # -- classes
 

@@ -127,7 +127,7 @@ async def _decide(
     caller = Caller(session.workspace, access.identity, metadata, "hooks", access.address, access.connection)
     result, *_ = await access.dispatcher.dispatch(call.command, params, caller)
     outcome = msgspec.to_builtins(result)
-    access.session_directory.observe(session, call, outcome, access.address)
+    access.session_directory.observe(session, call, outcome, caller.host)
     return adapter.answer(event, outcome)
 
 

@@ -29,8 +29,8 @@ WITHOUT_CHECK = "When you end, your change is put on top of the other work. No c
 def write_prompt(task: Mapping[str, Any], worktree: Worktree, check: str, *, is_resumed: bool = False) -> str:
     """Return all that an agent must know. A conversation that is resumed has the rules already."""
     feedback, former = task.get("feedback", {}), task["metadata"].get("change")
-    dependencies = [f"- {each['id']} {each['text']}\n  {each['summary']}".rstrip() for each in task["dependencies"]]
-    comments = [f"- {each['by']}: {each['text']}" for each in task.get("comments", [])[-COMMENTS_MAX:]]
+    dependencies = [_as_item(f"{each['id']} {each['text']}\n{each['summary']}") for each in task["dependencies"]]
+    comments = [_as_item(f"{each['by']}: {each['text']}") for each in task.get("comments", [])[-COMMENTS_MAX:]]
     sections = [f"Your task is {task['id']}: {task['text']}", task.get("description", "")]
     if parent := task.get("parent"):
         sections.append(
@@ -48,6 +48,11 @@ def write_prompt(task: Mapping[str, Any], worktree: Worktree, check: str, *, is_
         sections.append(RULES.format(check=WITH_CHECK.format(check) if check else WITHOUT_CHECK))
     sections += [feedback.get("text", ""), feedback.get("output", ""), SUMMARY]
     return "\n\n".join(filter(None, sections))
+
+
+def _as_item(text: str) -> str:
+    """Indent the further lines of an agent's text, so that none passes for another item or a section."""
+    return "- " + "\n  ".join(text.rstrip().splitlines())
 
 
 def describe_conflict(files: list[str], *, is_left: bool = False) -> dict[str, Any]:

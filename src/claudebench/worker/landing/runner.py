@@ -198,7 +198,7 @@ class LandingRunner:
                     break
             if ending and ending.answer and not ending.error:  # another agent may go on
                 await self.programs.call(
-                    "task.comment", id=job.id, text=fit(ending.answer, SHORT_BYTES_MAX), by=program.name
+                    "task.comment", id=job.id, text=fit(ending.answer, SHORT_BYTES_MAX), instanceId=program.name
                 )
         summary = fit(ending.report.get("summary") or ending.answer, SUMMARY_BYTES_MAX)
         summary = summary or fit(ending.output, SHORT_BYTES_MAX, keep_end=True)

@@ -206,7 +206,8 @@ class ProgramRunner:
         if outcome == "given_back":
             if job.task.get("releases", 0) + 1 >= GIVEN_BACK_MAX:
                 raise AskPerson(f"The agent gives this task back. What should it do? {summary}")
-            await self.call("task.comment", id=job.id, text=summary, by=ending.report.get("instanceId", "worker"))
+            author = ending.report.get("instanceId", "worker")
+            await self.call("task.comment", id=job.id, text=summary, instanceId=author)
             raise TaskInterrupted(f"given back: {summary}", _release_delay_s(job))
         if outcome:
             return

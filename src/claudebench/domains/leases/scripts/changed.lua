@@ -10,7 +10,6 @@ local LATE_MS = 3000
 local session = session_of(actor)
 if not redis.call('ZSCORE', k_leased(session), file) then return {''} end
 if (redis.call('ZSCORE', k_active, session) or 0) - now_ms > IDLE_MS - LATE_MS then return {''} end
-local _, path = split_file(file)
-send_message(session, '', nil,
-  cjson.encode(path .. ' was changed, but not by a tool call of yours. Read it again before you change it.'))
+local text = quote_path(file) .. ' was changed, but not by a tool call of yours. Read it again before you change it.'
+send_message(session, '', nil, cjson.encode(text))
 return {emit_paths('path.changed', session, {file}, {})}

@@ -1,0 +1,48 @@
+"""Finds commands that use another instance or workspace than that of their session.
+
+The server cannot distinguish the processes of one person, so it accepts any such name from them.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING
+
+from claudebench.guard.conditions.budget import SEARCH_SHIFT
+from claudebench.machine.repository import find_repository
+from claudebench.machine.workspace import EXACT, without_hash
+
+if TYPE_CHECKING:
+    from claudebench.guard.conditions.rule_tables import CommandMatch
+    from claudebench.guard.conditions.script_context import ScriptContext
+    from claudebench.shell import ShellCommand
+
+DISK_STEPS = 200
+# Each word is a line, so that an option inside of the text of a task does not count.
+_WORKSPACE = re.compile(
+    r"""(?:^--workspace[=\n]|^CLAUDEBENCH_WORKSPACE=|:\d+/w/|\bworkspace=["']|claudebench-workspace: ?)([^\s/"']+)""",
+    re.IGNORECASE | re.MULTILINE,
+)
+_INSTANCE = re.compile(
+    r"""(?:^--instance-id[=\n]|^instanceId=|"instanceId" ?: ?"|claudebench-instance: ?"""
+    r"""|^lock\nrelease\n.*\n|^task\nclaim\n(?!-))([^\s"']+)""",
+    re.IGNORECASE | re.MULTILINE,
+)
+
+
+def names_other(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    """Whether a command names another instance or workspace. The command line also takes that of its directory."""
+    variables = (f"{name}={value}" for name, value in context.variables(command))
+    text = "\n".join((*variables, *command.words, command.stdin or ""))
+    context.budget.spend(len(text) >> SEARCH_SHIFT)
+    call = context.paths.read_call()
+    if match.names_other == "instance":
+        return not {call.own_instance, call.own_instance.rpartition("/")[2]}.issuperset(_INSTANCE.findall(text))
+    if named := {name.removesuffix(EXACT) for name in _WORKSPACE.findall(text)}:
+        return not named <= {call.own_workspace, without_hash(call.own_workspace)}
+    directory = context.paths.absolute(".", command.directory)
+    if "claudebench" not in (command.program, *command.words[1:3]) or directory == call.cwd:
+        return False
+    context.budget.spend(DISK_STEPS)
+    own, other = find_repository(call.cwd or ""), find_repository(directory)
+    return bool(own and other and other.id != own.id)
