@@ -51,6 +51,7 @@ from claudebench.domains.tasks.schedulers import Schedulers
 from claudebench.domains.tasks.stalled_queues import StalledQueues
 from claudebench.domains.tasks.store import TaskStore
 from claudebench.errors import InvalidParams, SettingsError
+from claudebench.guard.secrets.copies import mask_copy
 from claudebench.machine.build import PACKAGE, running_build
 from claudebench.machine.workspace import EXACT, expand_workspace, is_workspace
 from claudebench.server.health.backlog import BacklogMonitor
@@ -302,7 +303,7 @@ class App:
         metrics.registry = self.api.registry = HandlerRegistry((*COMMANDS, *apps.commands), server.by_type)
         security_events = self.security_events = SecurityEventRecorder(server[Spool], self.settings.workspace)
         closing.push_async_callback(security_events.stop)
-        self.dispatcher = Dispatcher(metrics.registry, server[EventLog], self._given_ms, security_events)
+        self.dispatcher = Dispatcher(metrics.registry, server[EventLog], self._given_ms, security_events, mask_copy)
         server.add(self.dispatcher)
         self.maintenance = Maintenance(
             store.connection,

@@ -26,6 +26,7 @@ from claudebench.core.record.batch import EventBatch, write_batch
 from claudebench.core.record.database import Database
 from claudebench.core.record.rows import parse_entry
 from claudebench.domains.audit.writer import append_rows
+from claudebench.guard.secrets.redaction import OWN_TOKENS
 from claudebench.machine.build import was_replaced
 
 if TYPE_CHECKING:
@@ -76,7 +77,7 @@ async def _run_until_quiet(projector: Projector, audit: AuditWriter) -> None:
 
     async def write(workspace: str, start: str, raw_entries: list[Any]) -> bool:
         packed = msgspec.msgpack.encode(raw_entries)  # several times as fast as a pickle
-        if heads := await _request(process, (workspace, start, packed, audit.known_chain(workspace))):
+        if heads := await _request(process, (workspace, start, packed, audit.known_chain(workspace), OWN_TOKENS)):
             audit.add_written(workspace, *heads)
         return bool(heads)
 
@@ -114,7 +115,8 @@ async def _kill(process: asyncio.subprocess.Process) -> None:
 async def serve() -> None:
     """In the second process, write batches until the input ends or a write fails, whose error the server will log."""
 
-    async def write(workspace: str, start: str, packed: bytes, chain: AuditChainState) -> None:
+    async def write(workspace: str, start: str, packed: bytes, chain: AuditChainState, tokens: set[str]) -> None:
+        OWN_TOKENS.update(tokens)
         batch = EventBatch(workspace, start, [parse_entry(*each) for each in msgspec.msgpack.decode(packed)])
 
         def work(sql: Any) -> object:

@@ -22,6 +22,7 @@ from claudebench.core.store.requirements import LATE_STREAMS, NO_AOF, describe_l
 from claudebench.core.store.schema_version import check_schema_version
 from claudebench.core.store.server import EmbeddedStore
 from claudebench.errors import SettingsError
+from claudebench.guard.secrets.redaction import OWN_TOKENS
 from claudebench.server.transports.access_policy import TOKEN_FILES, ServerTokens
 
 if TYPE_CHECKING:
@@ -58,6 +59,7 @@ class ServerStore:
     halts_file: Path | None
 
     def __init__(self, settings: Settings, data_dir: DataDir, child: ChildSpec | None) -> None:
+        OWN_TOKENS.update((settings.token or "").split())
         self._settings, self._data_dir, self._child = settings, data_dir, child
         self._embedded: EmbeddedStore | None = None
         self.reserve = DiskReserve(data_dir.path)
@@ -195,4 +197,5 @@ def _load_or_create_token(path: Path) -> str:
     token = path.read_text().strip()
     if not token:
         raise SettingsError(f"{path} is empty; delete it to create a new token")
+    OWN_TOKENS.add(token)
     return token

@@ -36,6 +36,16 @@ ENDINGS = {
 log = logging.getLogger("claudebench.worker")
 
 
+@log.addFilter
+def _mask_secrets(record: logging.LogRecord) -> bool:
+    from claudebench.guard.secrets.redaction import mask_text  # noqa: PLC0415 - a process that only enqueues needs none
+
+    record.msg, record.args = mask_text(record.getMessage()), ()
+    if record.exc_info:  # formatters print this text instead of making their own
+        record.exc_text = mask_text(logging.Formatter().formatException(record.exc_info))
+    return True
+
+
 class Outcome(NamedTuple):
     """A command and its parameters, without the instance."""
 

@@ -11,6 +11,7 @@ from math import inf
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Self, TypedDict, Unpack
 
+from claudebench.core.telemetry.secret_names import MASK, names_secret
 from claudebench.worker.job import FailTask, encode_json
 from claudebench.worker.outcome import log
 from claudebench.worker.threads import is_importing, run_in_event_loop, run_in_thread
@@ -272,7 +273,8 @@ class TaskFunction:
         for parameter in self._signature.parameters.values():
             if parameter.kind is Parameter.VAR_KEYWORD:
                 bound |= bound.pop(parameter.name, {})
-        call = f"{self.type}({', '.join(f'{name}={value!r}' for name, value in bound.items())})"
+        shown = (f"{name}={MASK if names_secret(name) else repr(value)}" for name, value in bound.items())
+        call = f"{self.type}({', '.join(shown)})"
         try:
             encoded = encode_json(bound)
         except TypeError as error:

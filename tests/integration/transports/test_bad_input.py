@@ -13,6 +13,7 @@ import pytest
 import pytest_asyncio
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from tests.integration.stream_clients import open_websocket
 from tests.support.tables import for_each_row
 
 from claudebench.server.app import COMMANDS
@@ -539,3 +540,37 @@ async def test_no_bytes_cause_an_internal_error(server: Server, body: bytes) -> 
 
     assert answer.status in {200, 204}, answer
     assert b"-32603" not in answer.body
+
+
+@pytest.mark.parametrize("path", ["/rpc", "/mcp", "/task/create", "/hooks/claude-code", "/ws"])
+async def test_a_lone_surrogate_is_no_internal_error(server: Server, path: str) -> None:
+    """Wherever it is in a request, the reply does not repeat it, since UTF-8 has no form for it."""
+    valid = {"jsonrpc": "2.0", "id": 1, "method": "ping", "params": {}}
+    requests = [{**valid, name: "\ud800"} for name in (*valid, "type", "\udc00")]
+    requests += [{**valid, name: {"\ud800": "\udfff"}} for name in ("params", "metadata")]
+    async with server.client() as client, open_websocket(server) as opened:
+        for body in map(json.dumps, [*requests, *([each] for each in requests)]):
+            if path == "/ws":
+                await opened.line.send(body)
+                reply = str(await opened.receive())
+            else:
+                response = await client.post(path, body.encode())
+                assert response.status < 500, body
+                reply = response.body.decode()
+            assert "-32603" not in reply, body
+
+
+@pytest.mark.parametrize("position", ["0-0", "1-0", "00-01", f"{'9' * 16}-{'9' * 16}"])
+async def test_an_extreme_position_is_no_internal_error(server: Server, position: str) -> None:
+    """Each query that takes a position accepts the first and the last possible one."""
+    needed: dict[str, Any] = {"trace.get": {"id": "0" * 31 + "1"}, "event.wait": {"types": ["x.none"]}}
+    async with server.client(token=server.operator_token, workspace="positions") as client:
+        await client.call("task.create", text="a")
+        for command in (each for each in COMMANDS if not each.changes):
+            fields = set(command.input.__struct_encode_fields__)
+            params = needed.get(command.name, {"id": "t-1"} if "id" in fields else {})
+            params = params | ({"timeoutMs": 0} if "timeoutMs" in fields else {})
+            for name in sorted(fields & {"after", "before", "around", "about"}):
+                for more in ({}, {"archived": True}) if "archived" in fields else ({},):
+                    reply = await client.rpc(request(command.name, {**params, **more, name: position}))
+                    assert reply.get("error", {}).get("code") != -32603, (command.name, name)

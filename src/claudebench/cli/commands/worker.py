@@ -28,6 +28,7 @@ from claudebench.cli.parsing.options import example, json_option, server_options
 from claudebench.cli.parsing.values import parse_duration
 from claudebench.client.async_client import AsyncClient
 from claudebench.errors import ClaudeBenchError, SettingsError, join_names
+from claudebench.guard.secrets.redaction import mask_text
 from claudebench.machine import project
 from claudebench.worker.job import AskPerson, ReleaseTask, SplitTask
 from claudebench.worker.landing.branch import LandingBranch
@@ -102,13 +103,13 @@ class WorkerDisplay:
             self.report(job, outcome, reason or line, seconds=round(monotonic() - began_s, 1))
 
     def report(self, job: Job, event: str, text: str, **more: Any) -> None:
-        start = text[:EVENT_CHARACTERS_MAX].replace("\n", " ")
+        start = (text := mask_text(text))[:EVENT_CHARACTERS_MAX].replace("\n", " ")
         line = output.format_cell(f"{job.id:<5} {event:<15} {start}")
         self._print(line.rstrip(), {"event": event, "id": job.id, "attempt": job.attempt, "text": text, **more})
 
     def announce(self, event: str, text: str) -> None:
         """Report an event that belongs to no task, such as a pause."""
-        self._print(output.escape_controls(text), {"event": event, "text": text})
+        self._print(output.escape_controls(shown := mask_text(text)), {"event": event, "text": shown})
 
     def _print(self, line: str, fields: dict[str, Any]) -> None:
         with suppress(OSError):  # the tasks go on if the reader of a pipe has ended, or the disk of a log is full
@@ -123,7 +124,7 @@ class WorkerDisplay:
 
         table = Table.grid(padding=(0, 2, 0, 0))
         for job, (began_s, line) in self._running.items():
-            cells = (job.id, f"{monotonic() - began_s:.0f} s", job.text[:TEXT_WIDTH], line)
+            cells = (job.id, f"{monotonic() - began_s:.0f} s", mask_text(job.text)[:TEXT_WIDTH], mask_text(line))
             table.add_row(*(Text(output.format_cell(cell), no_wrap=True, overflow="ellipsis") for cell in cells))
         return table
 

@@ -160,7 +160,7 @@ class EventLog:
             workspace,
             search.after,
             search.before,
-            min(limit, RECENT_MAX),
+            limit,
             search.subject,
             search.actor,
             len(search.types),

@@ -19,11 +19,11 @@ from claudebench.core.rpc.envelope import CommandResult
 from claudebench.core.rpc.validation import find_issues, format_issue
 from claudebench.core.telemetry.tracing import NO_SPAN, begin_command, record_failure
 from claudebench.errors import ClaudeBenchError, Internal, InvalidParams, Unauthorized, Unavailable
-from claudebench.identity import ROLES
+from claudebench.identity import ROLES, member_of
 from claudebench.machine.build import RESTART, was_replaced
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
 
     from claudebench.core.log.stream import EventLog
     from claudebench.core.rpc.registry import BoundCommand, HandlerRegistry
@@ -46,10 +46,12 @@ class Dispatcher:
         event_log: EventLog,
         given_ms: Callable[[], str],
         security_events: SecurityEventRecorder | None = None,
+        mask: Callable[[Any, str], Awaitable[Any]] | None = None,
     ) -> None:
         """Create a dispatcher; `given_ms` injects time into a test store and returns an empty string in production."""
         self.registry = registry
         self._security_events = security_events
+        self._mask = mask  # for the results of queries that leave the server
         self.log = event_log
         self.given_ms = given_ms
         self.batch_slices = asyncio.Semaphore(SLICES_AT_ONCE)  # large JSON-RPC batches take turns
@@ -82,6 +84,8 @@ class Dispatcher:
                 call = PolicyCall(caller.workspace, caller.limit_key, who.role, arguments, is_limited=is_limited)
                 function = partial(bound.call, request, context)
                 result = await bound.enforcer.run(call, partial(turn.run, function) if turn else function)
+                if command.right == "read" and caller.transport and self._mask and not _needs_real(name, result, who):
+                    result = await self._mask(result, name)
                 return CommandResult(result, context.position)
             except ClaudeBenchError as error:
                 code = error.code
@@ -146,6 +150,14 @@ def _accept(bound: BoundCommand, params: bytes | msgspec.Raw, context: Context) 
     if command.changes and caller.metadata.idempotency_key:
         context.fingerprint = fingerprint(command.name, caller, params)
     return request
+
+
+def _needs_real(command: str, result: Any, who: Identity) -> bool:
+    """Whether a query returns real secrets: those of shared state, or of a task that the caller may change or holds."""
+    if command in {"task.get", "task.wait"} and who.has_right("work"):
+        holder = result.assigned_to
+        return who.may_change(result.member or "") or bool(holder and member_of(holder) == who.member)
+    return command == "state.get" and who.has_right("work")
 
 
 def _with_own_name(given: Fields, who: Identity) -> Fields:

@@ -247,7 +247,8 @@ def _reject_constant(name: str) -> None:
 def read_id(body: bytes | msgspec.Raw) -> RequestId:
     """Return the id of an invalid request, or None if it has none."""
     try:
-        return msgspec.convert(json.loads(bytes(body).decode()), _Identified).id
+        id_ = msgspec.convert(json.loads(bytes(body).decode()), _Identified).id
+        return id_.encode().decode() if isinstance(id_, str) else id_  # no reply can contain a lone surrogate
     except (ValueError, RecursionError, msgspec.ValidationError):
         return None
 

@@ -13,6 +13,7 @@ SECRET_NAME = (
     rf"(?:{_PART}secret{_PART}|{_PART}(?:token|apikey|authkey|password|passwd|passphrase){_SUFFIX}"
     rf"|{_PART}[_-](?:key|pass|pwd|pw|auth|credentials?){_SUFFIX}|{_PART}(?<!ask)(?<!by)(?<!com)pass)"
 )
+PUBLIC_KEY = r"(?:public|sort|primary|foreign|partition|cache|unique|idempotency|host)[_-]?key"
 MASK = "***"
 _MEMBER_NAME = r"\w{0,64}(?:Key|Pwd)|(?:proxy-)?authorization|auth|key|pwd|credentials?|bearer|(?:set-)?cookie"
 _SECRET_NAME = re.compile(SECRET_NAME, re.IGNORECASE)
@@ -32,6 +33,11 @@ def may_contain_secret(text: bytes) -> bool:
 def is_secret_name(name: str) -> bool:
     """Whether a JSON member with this name holds a secret."""
     return len(name) <= _NAME_MAX and _matches(name)
+
+
+def names_secret(name: str) -> bool:
+    """Like `is_secret_name`, but not for names whose values programs read, such as `key` and `cacheKey`."""
+    return is_secret_name(name) and not re.fullmatch(rf"key|{PUBLIC_KEY}", name, re.IGNORECASE)
 
 
 @lru_cache(maxsize=512)

@@ -24,6 +24,8 @@ from claudebench.core.log.event import TraceContext
 from claudebench.core.record.rows import decode_text, replace_nul
 from claudebench.core.telemetry.secret_names import MASK, is_secret_name, may_contain_secret
 from claudebench.core.telemetry.timestamps import iso
+from claudebench.guard.secrets.copies import has_hint, mask_payload
+from claudebench.guard.secrets.redaction import mask_text
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -132,7 +134,7 @@ def build_rows(
             event.type,
             event.subject,
             _outcome(event.payload),
-            encode_detail(event.payload),
+            encode_detail(event.payload, event.type),
             key_id,
         )
         mac = _compute_mac(secret, workspace, mac, seq, fields)
@@ -180,19 +182,21 @@ def _outcome(payload: bytes) -> str:
     except (msgspec.DecodeError, RecursionError):
         return DONE
     outcome = fields.outcome if isinstance(fields.outcome, str) else fields.decision
-    return replace_nul(outcome[:TEXT_MAX]) if isinstance(outcome, str) else DONE
+    text = outcome if isinstance(outcome, str) else DONE
+    return text[:TEXT_MAX] if text.isalpha() else replace_nul(mask_text(text)[:TEXT_MAX])
 
 
-def encode_detail(payload: bytes) -> str:
+def encode_detail(payload: bytes, type_: str = "") -> str:
     """Return a payload with masked secrets in at most `DETAIL_MAX` bytes.
 
     If it is too long, lists and objects are replaced by their lengths, and the size and the hash of the payload are
     added.
     """
-    if len(payload) <= DETAIL_MAX and not may_contain_secret(payload):
-        return decode_text(payload)
+    shown = mask_payload(type_, payload) if (is_suspect := has_hint(payload)) else payload
+    if len(shown) <= DETAIL_MAX and not (is_suspect and may_contain_secret(shown)):
+        return decode_text(shown)
     try:
-        value = _decode(payload)
+        value = _decode(shown)
         detail = _encode(_mask_value(value, 0))
         if len(detail) > DETAIL_MAX and isinstance(value, dict):
             summary = {name: _summarize(member) for name, member in value.items()}

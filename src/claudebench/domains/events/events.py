@@ -28,6 +28,7 @@ from claudebench.core.telemetry.timestamps import iso
 from claudebench.domains.events import model
 from claudebench.domains.events.consumer_groups import unknown_group
 from claudebench.errors import InvalidParams, NotFound
+from claudebench.guard.secrets.copies import mask_copy
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -36,6 +37,7 @@ if TYPE_CHECKING:
 
 PAYLOAD_BYTES_MAX = 65_536
 RECORD_READS_MAX = 2000
+WITHOUT_LIMIT = 10_000  # more events than a search reads
 RECORD_BYTES_MAX = 1_048_576
 RECORD_ROWS = 100  # read at a time, since a payload can have 64 KiB
 _encode = msgspec.json.Encoder().encode
@@ -65,13 +67,19 @@ async def search(
         actor=request.actor,
         words=request.text,
     )
+    limit = WITHOUT_LIMIT if request.text else request.limit  # else the end of a page would reveal a masked match
     if request.archived:
-        query = partial(search_record, workspace=context.workspace, search=wanted, limit=request.limit)
+        query = partial(search_record, workspace=context.workspace, search=wanted, limit=limit)
         found = await record.read(context.workspace, query)
     else:
-        found = await log.search(context.workspace, wanted, request.limit)
+        found = await log.search(context.workspace, wanted, limit)
+    events = await mask_copy(found.events) if request.text else found.events
+    texts = {new.id: _encode(new).decode().lower() for new, old in zip(events, found.events, strict=True) if new != old}
+    events = [each for each in events if each.id not in texts or all(w.lower() in texts[each.id] for w in request.text)]
+    if len(events) >= request.limit:
+        found = found._replace(has_more=True, oldest=events[request.limit - 1].id)
     reply = model.EventSearchResult(
-        found.events, found.has_more, found.oldest or request.before, found.newest or request.after
+        events[: request.limit], found.has_more, found.oldest or request.before, found.newest or request.after
     )
     if request.after and not request.archived:
         await _report_missing(reply, log, context.workspace, request.after, found.trimmed)

@@ -5,6 +5,7 @@ Output is stored only as events. It is read from the SQL record, or from the eve
 
 from __future__ import annotations
 
+from asyncio import to_thread
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Annotated, NamedTuple
@@ -28,6 +29,7 @@ from claudebench.domains.tasks.examples import CLAIMED, HOLDER
 from claudebench.domains.tasks.model import Id, TaskReportRequest, TaskRequest, TimeoutMs, task_number
 from claudebench.domains.tasks.tables import HISTORY
 from claudebench.errors import LimitReached, NotFound, Stale
+from claudebench.guard.secrets.redaction import mask_text
 
 if TYPE_CHECKING:
     from sqlalchemy import Connection as Database
@@ -40,6 +42,7 @@ REPORT = LuaScript(__package__, "report")
 OUTPUT = LuaScript(__package__, "output")
 SCRIPTS = (REPORT, OUTPUT)
 OUTPUT_BYTES_MAX = 65_536  # in one call; report.lua has the limit of a task
+UNFINISHED_MAX = 256  # characters
 PAGE_EVENTS = 1_000
 PAGE_BYTES = 1_048_576
 
@@ -56,9 +59,10 @@ class TaskProgressed(EventPayload):
 
 
 class TaskOutputWritten(EventPayload):
-    """More output of the task."""
+    """More output of the task. `before` is the unfinished line that it continues; only apps receive that."""
 
     text: str
+    before: str | UnsetType = UNSET
 
 
 EVENTS = (
@@ -77,7 +81,8 @@ class ReportStore:
         given = {name: value for name in ("progress", "message") if (value := getattr(request, name)) is not None}
         progress = _encode(given) if given else b""
         output = _encode(TaskOutputWritten(request.output)) if text else b""
-        arguments = (request.number, *request.fence, progress, output, len(text))
+        unfinished = request.output[-UNFINISHED_MAX:].rpartition("\n")[2]
+        arguments = (request.number, *request.fence, progress, output, len(text), unfinished)
         (position,) = await self.connection.change(REPORT, origin, *arguments)
         return Change(position.decode(), TaskReportResult())
 
@@ -180,8 +185,10 @@ async def output(
         page = await record.read(workspace, query, range_.end, request.timeout_ms)
     else:
         page = await outputs.read_log(workspace, n, request.after, range_)
+    pieces = list(map(_decode_output, page.payloads))
+    text, before = "".join(each.text for each in pieces), pieces[0].before if pieces else ""
     return TaskOutput(
-        text="".join(_decode_output(each).text for each in page.payloads),
+        text=await to_thread(mask_text, text, before) if before else text,  # a secret can begin on the previous page
         next_after=page.next or range_.end,
         has_more=bool(page.next),
         ended=not range_.is_open,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
+from msgspec import to_builtins
 from msgspec.structs import replace
 
 from claudebench.core.cluster.halts import Halts
@@ -21,6 +22,7 @@ from claudebench.domains.tasks import history, model
 from claudebench.domains.tasks.store import TaskStore
 from claudebench.domains.tasks.stored_task import task_to_create
 from claudebench.domains.tasks.waiting_claims import WaitingClaims
+from claudebench.guard.secrets.copies import mask_copy
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable
@@ -68,12 +70,23 @@ async def list_(
     request: model.TaskListRequest, context: Context, tasks: TaskStore, record: RecordQueries, log: EventLog
 ) -> model.TaskPage:
     """Return a page of tasks. Filter them by status, holder, priority, label, type, parent or text."""
+    if (request.text or request.text_prefix) and not context.identity.has_right("work"):
+        return await _search_masked(request, context)
     if request.archived:
         query = partial(history.list_tasks, workspace=context.workspace, request=request)
         return await record.read(context.workspace, query, request.after, request.timeout_ms)
     if request.after:
         await log.wait(context.workspace, request.after, request.timeout_ms)
     return await tasks.list(context.workspace, request)
+
+
+async def _search_masked(request: model.TaskListRequest, context: Context) -> model.TaskPage:
+    """Search one page of all tasks. A search of the store would let a viewer guess a secret letter by letter."""
+    words, others = (request.text or "").lower().split(), replace(request, text=None, text_prefix=None)
+    page: model.TaskPage = await context.call("task.list", **to_builtins(others))
+    tasks = [each for each in await mask_copy(page.tasks) if each.text.startswith(request.text_prefix or "")]
+    page.tasks = [each for each in tasks if all(word == each.id or word in each.text.lower() for word in words)]
+    return replace(page, total_count=len(page.tasks), total_count_exact=not (page.has_more or request.cursor))
 
 
 @handler("task.count", right="read", consistency=LINEARIZABLE, changes=False)

@@ -174,7 +174,7 @@ async def find_trace_events(
         reads: the maximum number of calls of the store.
     """
     periods_ms = merge_periods(
-        (begin // 1000 - CLOCKS_DIFFER_MS, end // 1000 + CLOCKS_DIFFER_MS) for begin, end in periods_us
+        (max(0, begin // 1000 - CLOCKS_DIFFER_MS), end // 1000 + CLOCKS_DIFFER_MS) for begin, end in periods_us
     )
     words = (id_prefix,)
     searches = [EventSearch(after=f"{begin}-0", before=f"{end}-0", words=words) for begin, end in periods_ms]

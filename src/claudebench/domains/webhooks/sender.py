@@ -31,6 +31,7 @@ from claudebench.domains.webhooks.allowed_hosts import (
     resolve_target,
 )
 from claudebench.domains.webhooks.http_client import NoConnection, NoResponse, WebhookResponse, post
+from claudebench.guard.secrets.copies import mask_payload
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -85,7 +86,8 @@ class WebhookMessage:
 
     @classmethod
     def from_event(cls, webhook: StoredWebhook, event: Event, workspace: str) -> WebhookMessage:
-        return cls(webhook.message_id(event.id), _encode(WebhookBody(event.type, event.time, workspace, event)))
+        shown = msgspec.structs.replace(event, payload=msgspec.Raw(mask_payload(event.type, bytes(event.payload))))
+        return cls(webhook.message_id(event.id), _encode(WebhookBody(event.type, event.time, workspace, shown)))
 
     @classmethod
     def ping(cls, webhook: StoredWebhook, workspace: str, link: str) -> WebhookMessage:

@@ -9,13 +9,14 @@ characters, so it hides no operator, expansion or second word, in any language a
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 from base64 import b64decode
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Literal
 
-from claudebench.core.telemetry.secret_names import MASK, is_secret_name
+from claudebench.core.telemetry.secret_names import MASK, PUBLIC_KEY, is_secret_name
 from claudebench.core.telemetry.secret_names import SECRET_NAME as _NAME
 from claudebench.guard import regex
 from claudebench.guard.facts.tools import LINE_FIELDS
@@ -38,8 +39,7 @@ FILE_PROGRAMS = frozenset({"rm", "rmdir", "mv", "cp", "ln", "dd", "tee", "shred"
 
 # All expressions take linear time: they start only at a name or a URL, and look ahead a limited distance.
 # The secret is the last group that matches. A quoted value is not consumed, since it may contain another secret.
-_PUBLIC_KEY = r"(?:public|sort|primary|foreign|partition|cache|unique|idempotency|host)[_-]?key"
-_NOT_SECRET = rf"(?!-{{0,2}}(?:[\w-]{{0,32}}[_-])?{_PUBLIC_KEY}|nopasswd)"
+_NOT_SECRET = rf"(?!-{{0,2}}(?:[\w-]{{0,32}}[_-])?{PUBLIC_KEY}|nopasswd)"
 _QUOTED = r"""\\*"(?=((?:[^"\\]|\\(?!"))*))|'(?=([^']*))"""
 _VALUE = rf"""(?!(?:\d\d?|true|false|null|none)\b)(?:[bfr]?(?:{_QUOTED})|([^\s"'&;|<>,)}}]+))"""
 _ASSIGNED = r"\\*[\"']?\]?(?::[-=?+]|=|[ \t]?:[ \t]?|[ \t]=[ \t]?)"  # in `TOKEN= ls`, the value is empty
@@ -73,11 +73,12 @@ _URL_TOKEN = re.compile(r"https?://(?![a-z_][a-z._-]*[:@])([^/\s:@\"'<>]+)(?::[^
 _WEBHOOK = re.compile(r"(?:hooks\.slack\.com/[a-z]+/|discord(?:app)?\.com/api/webhooks/\d+/)([\w/-]+)")
 _PRIVATE_KEY = re.compile(r"-----BEGIN [A-Z ]{0,32}PRIVATE KEY(?: BLOCK)?-----(.*?)(?=-----END |\Z)", re.DOTALL)
 _KEY_LINE = re.compile(r"(?:\n|\\n)[ \t]*+(?!-)([\w+/=-]{12,}+)(?![ \t])")
-_PREFIXES = (
+PREFIXES = (
     r"gh[pousr]_|github_pat_|glpat-|glsa_|sk-|[sr]k_(?:live|test)_|xox[abeprs]-|xapp-|AKIA|ASIA|npm_|pypi-|AIza|ya29\."
-    r"|hf_|hvs\.|SG\.|dckr_pat_|dop_v1_|shpat_|tskey-|whsec_|ATATT|AGE-SECRET-KEY-1"
+    r"|hf_|hvs\.|SG\.|dckr_pat_|dop_v1_|shpat_|tskey-|whsec_|ATATT|AGE-SECRET-KEY-1|cb[mat]_"
 )
-_KNOWN_TOKEN = re.compile(rf"(?<![A-Za-z0-9])(?:(?:{_PREFIXES})[\w.-]{{16,}}|eyJ[\w-]{{8,}}\.[\w.-]{{8,}})")
+_JWT = r"(?<![_-])eyJ[\w-]{8,}\.[\w.-]{8,}"
+KNOWN_TOKEN = re.compile(rf"(?<![A-Za-z0-9])(?:whsec_[\w+/=]{{16,}}|(?:{PREFIXES})[\w.-]{{16,}}|{_JWT})")
 # Not checksums, which begin with `SHA256:`, `sha512-` or `h1:`, and not public SSH keys, which begin with `AAAA`.
 _RANDOM = re.compile(
     r"(?<![\w+/=-])(?<!SHA256:)(?<!h1:)(?!sha\d{1,3}-|AAAA[BCE][23][NV][zj])[\w+/-]{" + str(RANDOM_MIN) + r",}={0,2}"
@@ -107,9 +108,10 @@ _BY_HINT = {
     r"(?i)password|identified by|auth=": (_NETRC, _SQL, _PAIR),
     r"(?i)-\S*(?:pass|token|secret|key|pw|auth|credential|otp)": (_OPTION,),
     r"(?i)(?:pass|token|secret|key|pw|auth|credential|otp|sig|[?&]code)[^\s:=]*[ \t]?[:=]": (_NAMED, _PARAMETER),
-    f"{_PREFIXES}|eyJ": (_KNOWN_TOKEN,),
+    f"{PREFIXES}|eyJ": (KNOWN_TOKEN,),
 }
 _ANY_HINT = regex.union(_BY_HINT)
+OWN_TOKENS: set[str] = set()  # those of a server's settings and files, which need not look like secrets
 
 
 def masked(text: str, language: CodeLanguage | None = None) -> str:
@@ -117,11 +119,20 @@ def masked(text: str, language: CodeLanguage | None = None) -> str:
     return _replace(text, _find_secrets(text, language), MASK)
 
 
+def mask_text(text: str, before: str = "") -> str:
+    """Mask a text that continues `before`. A single word may be an id, so it is not judged by its randomness."""
+    whole, offset = before + text, len(before)
+    spans = find_candidates(whole, may_be_random=" " in whole or "\n" in whole)
+    return _replace(text, [(max(0, start - offset), end - offset) for start, end in spans if end > offset], MASK)
+
+
 @lru_cache(maxsize=4)  # a hook asks before it masks
-def find_candidates(text: str) -> list[TextSpan]:
+def find_candidates(text: str, *, may_be_random: bool = True) -> list[TextSpan]:
     """Return the spans that look like secrets, before any is left visible to show a command."""
     spans = find_argument_secrets(text)
-    if regex.search(_MIXED, text):
+    own = (*OWN_TOKENS, *os.environ.get("CLAUDEBENCH_TOKEN", "").split())
+    spans += [found.span() for token in own if token in text for found in re.finditer(re.escape(token), text)]
+    if may_be_random and regex.search(_MIXED, text):
         spans += [found.span() for found in _RANDOM.finditer(text) if _is_random(found[0])]
     if regex.search(_ANY_HINT, text):
         patterns = [pattern for hint, some in _BY_HINT.items() if regex.search(hint, text) for pattern in some]

@@ -15,6 +15,7 @@ from claudebench.core.rpc.context import Caller
 from claudebench.core.store.workspaces import Workspaces
 from claudebench.domains.undo.undo import UndoEvents
 from claudebench.errors import ClaudeBenchError, TimedOut, Unavailable
+from claudebench.guard.secrets.copies import mask_copy
 from claudebench.server.transports.http import encode_json
 
 if TYPE_CHECKING:
@@ -89,7 +90,8 @@ class PageRequest:
         if not self.app.dispatcher.is_query(command):
             raise ValueError(f"{command} is not a query")
         caller = Caller(workspace or self.workspace or self.app.resolve_workspace("", self.identity), self.identity)
-        return (await self.app.dispatcher.dispatch(command, encode_json(params), caller)).result
+        result = (await self.app.dispatcher.dispatch(command, encode_json(params), caller)).result
+        return await mask_copy(result, command)
 
     async def read_all(self, command: str, **params: Any) -> Any:
         """Return the result of a command with the parameter `allWorkspaces`, for the workspaces of the page."""

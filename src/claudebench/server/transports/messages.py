@@ -33,6 +33,7 @@ import msgspec
 from claudebench.core.log.position import POSITION_PATTERN
 from claudebench.core.rpc import envelope
 from claudebench.errors import ClaudeBenchError, InvalidRequest, ParseError
+from claudebench.guard.secrets.copies import mask_event
 from claudebench.server.transports.http import encode_json
 
 if TYPE_CHECKING:
@@ -204,7 +205,7 @@ def encode_message(message: _ServerMessage) -> bytes:
 
 
 def encode_event(frame: Frame) -> bytes:
-    return encode_text_frame(b'{"type":"event","event":%b}' % frame.json)
+    return encode_text_frame(b'{"type":"event","event":%b}' % mask_event(frame.json))
 
 
 def encode_response(reply: bytes) -> bytes:

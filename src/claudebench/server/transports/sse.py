@@ -17,6 +17,7 @@ from urllib.parse import parse_qsl
 from claudebench.core.log.position import POSITION_PATTERN
 from claudebench.core.log.type_filter import compile_filter
 from claudebench.errors import InvalidParams, nearest
+from claudebench.guard.secrets.copies import mask_event
 from claudebench.server.transports.http import encode_json
 from claudebench.server.transports.messages import Gap, Lagged
 from claudebench.server.transports.streams import ResponseStream
@@ -84,9 +85,8 @@ def parse_query(query: bytes, last_event_id: bytes, catalogue: Catalogue) -> tup
 
 
 def encode_event(frame: Frame) -> bytes:
-    return encode_chunk(
-        b"id: %b\nevent: %b\ndata: %b\n\n" % (frame.position.encode(), frame.type.encode(), _one_line(frame.json))
-    )
+    json = _one_line(mask_event(frame.json))
+    return encode_chunk(b"id: %b\nevent: %b\ndata: %b\n\n" % (frame.position.encode(), frame.type.encode(), json))
 
 
 def encode_chunk(data: bytes) -> bytes:

@@ -2,10 +2,10 @@
 --
 -- uses  presence sweep transitions refuse event
 -- KEYS  task evmeta
--- ARGV  given_ms actor meta n instance epoch progress output output_bytes
+-- ARGV  given_ms actor meta n instance epoch progress output output_bytes unfinished
 -- `progress` and `output` are the payloads of the events, '' for none. Returns {position}. `outputAfter` is a position
 -- before the first output. If subscribers do not read, the log cannot be trimmed. Output is refused before it fills the
--- store.
+-- store. The next event repeats the `unfinished` last line, so that readers recognise a secret that is split.
 local OUTPUT_MAX, LARGE_MAX = 1048576, 536870912
 local t = load_task(n)
 if not t then return refuse(NOT_FOUND, 'there is no such task') end
@@ -31,7 +31,9 @@ if progress ~= '' then
 end
 if output ~= '' then
   redis.call('HSETNX', k_task(t.n), 'outputAfter', last_position())
-  redis.call('HSET', k_task(t.n), 'outputBytes', written)
+  local before = redis.call('HGET', k_task(t.n), 'outputLine') or ''
+  if before ~= '' then output = string.sub(output, 1, -2) .. ',"before":' .. cjson.encode(before) .. '}' end
+  redis.call('HSET', k_task(t.n), 'outputBytes', written, 'outputLine', unfinished)
   position = emit('task.output', 't-' .. t.n, output)
 end
 return {position}
