@@ -40,7 +40,7 @@ class AgentSession:
     async def _find_name(self) -> str:
         for each in (await self.client.call("instance.list", limit=500))["instances"]:
             metadata = each["registration"].get("metadata", {})
-            if metadata.get("sessionId") == self.session_id and "subagentId" not in metadata:
+            if metadata.get("sessionId", "").endswith(self.session_id) and "subagentId" not in metadata:
                 return str(each["instanceId"])
         return ""
 

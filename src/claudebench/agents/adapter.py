@@ -53,6 +53,7 @@ class SessionClues(msgspec.Struct, frozen=True, kw_only=True):
         cwd: the working directory, an absolute path.
         workspace: the workspace that the client side has determined.
         replaces_former: whether the session has just begun, and any other one of the same process has ended.
+        machine: the name of its machine on a shared server; only the server sets it.
     """
 
     agent: str = ""
@@ -64,6 +65,7 @@ class SessionClues(msgspec.Struct, frozen=True, kw_only=True):
     cwd: str = ""
     workspace: str = ""
     replaces_former: bool = False
+    machine: str = ""
 
 
 class Adapter(Protocol):

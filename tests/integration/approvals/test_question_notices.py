@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 import pytest_asyncio
+from msgspec import UNSET
 from tests.integration.approvals.test_approvals import PUSH, Agent, Person, started
 from tests.integration.command_line import run_command
 from tests.support.terminal import run_on_terminal
@@ -149,13 +150,14 @@ async def test_the_status_names_what_waits_for_the_user(server: Server, person: 
 
 
 async def test_the_desktop_shows_a_question_that_waits(tmp_path: Path, store_socket: str) -> None:
-    """With `--notify on`, the server shows a notification for questions that have waited for 20 s."""
+    """With `--notify on`, the server shows a notification for the owner's questions that have waited for 20 s."""
     program, shown = tmp_path / "notify-send", tmp_path / "shown"
     program.write_text(f'#!/bin/sh\nprintf "%s\\n" "$@" > {shown}.new && mv {shown}.new {shown}\n')
     program.chmod(0o755)
     connection = Connection(StoreAddress(socket=store_socket), SCRIPTS)
     await connection.open()
     await connection.command("HSET", f"{prefix('shop')}{KEYS['meta'].tail}", "test", 1)  # to set its clock
+    await ask_earlier(connection, "git push", member="ada")
     await ask_earlier(connection, "echo '<b>' | sh")
 
     env = {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
@@ -166,12 +168,13 @@ async def test_the_desktop_shows_a_question_that_waits(tmp_path: Path, store_soc
     assert shown.read_text().splitlines()[2:4] == ["claude-1 in shop asks for your approval", "echo '&lt;b&gt;' | sh"]
 
 
-async def ask_earlier(connection: Connection, command: str) -> None:
+async def ask_earlier(connection: Connection, command: str, member: str = "") -> None:
     """Add a question that is a minute old."""
     covers = Covers("", "")
     asked = AskedCall(
         agent="claude-code", repository="shop", cwd="/srv/shop", tool="Bash", call=command, reason="", covers=covers
     )
+    asked.member = member or UNSET
     Workspaces(connection).add("shop")
     origin = Origin("shop", actor="claude-1", given_ms=str(round(time.time() * 1000) - 60_000))
-    await QuestionStore(connection).request(origin, asked, Coverage("a", "b", "c", covers))
+    await QuestionStore(connection).request(origin, asked, Coverage(command, "b", "c", covers))

@@ -3,14 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from tests.integration.agent_sessions import AgentSession
+from tests.integration.command_line import run_command
+from tests.support.pages import read_page
 
 from claudebench.errors import Conflict, LimitReached, NotFound, Unauthorized
 from claudebench.testing.conditions import eventually
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     from tests.support.team import Team
 
     from claudebench.testing.client import RawClient
@@ -155,3 +161,40 @@ async def test_files_and_messages_stay_with_the_person(team: Team) -> None:
     with pytest.raises(Unauthorized, match="another person"):
         await bob.person.call("lease.release", path=path)
     assert len((await ada.person.call("lease.release", path=path))["released"]) == 1
+
+
+async def _read_buttons(person: RawClient, path: str) -> set[str]:
+    return set(re.findall(r'data-call="([a-z_.]+)"', await read_page(person, path)))
+
+
+async def test_pages_offer_only_what_the_reader_may_do(team: Team) -> None:
+    """The pages of a member's agent and task have buttons for her and the operator, and none for others."""
+    ada, bob, viewer = await team.add("ada"), await team.add("bob"), await team.add("vi", "viewer")
+    agent, root = await AgentSession(ada.agents).join(), f"/w/{team.workspace}"
+    task = await ada.agents.call("task.create", text="Fix the login")
+    await ada.agents.call("approval.request", {"instanceId": agent.name}, reason="it publishes", **PUSH)
+    paths = (f"{root}/", f"{root}/agents/{team.workspace}/{agent.name}", f"{root}/tasks/{team.workspace}/{task['id']}")
+    own = {"agent.halt", "approval.answer", "session.send_message", "task.cancel", "task.comment"}
+    readers = ((ada.person, own), (team.operator, own), (bob.person, {"agent.halt"}), (viewer.person, set[str]()))
+
+    for reader, offered in readers:
+        assert {name for path in paths for name in await _read_buttons(reader, path)} == offered
+    assert f"{ada.name} on laptop" in await read_page(viewer.person, paths[1])
+    assert "waits for your answer" in await read_page(ada.person, paths[0])
+    assert "Nothing needs you" in await read_page(team.operator, paths[0])
+
+
+async def test_the_terminal_lists_own_questions_first(team: Team, tmp_path: Path) -> None:
+    """An operator also gets those of others, and a member only those that they can answer."""
+    ada, olga = await team.add("ada"), await team.add("olga", "operator")
+    ids = [(await _ask(each))["id"] for each in (ada.agents, olga.agents)]
+
+    async def list_questions(client: RawClient) -> list[str]:
+        variables = {"CLAUDEBENCH_URL": team.server.url, "CLAUDEBENCH_TOKEN": client.token}
+        listed = await run_command(tmp_path, "approval", "list", environment=variables)
+        return re.findall(r"^(q-\d+):", listed.out, re.MULTILINE)
+
+    assert await list_questions(ada.agents) == ids[:1]
+    listed = await list_questions(olga.agents)
+    assert listed[0] == ids[1]
+    assert ids[0] in listed

@@ -45,6 +45,8 @@ class FakeServer:
             raise Unavailable("no reply")
         if method == "approval.list":
             return {"questions": list(self.questions)}
+        if method == "member.get_own":
+            return {"member": ""}
         question = next((each for each in self.questions if each["id"] == params["id"]), None)
         if not question:
             raise Conflict("it is already allowed")

@@ -16,6 +16,8 @@ from claudebench.cli.screen.pages import (
     describe_activity,
     describe_halt,
     halted_agents,
+    name_agent,
+    read_identity,
     read_pauses,
     resume_command,
     short_names,
@@ -48,9 +50,9 @@ def list_(url: str, workspace: str, token_file: Any, json: bool) -> None:
         output.print_json({"agents": agents})
     elif agents:
         places = short_names(client, agents)
-        halted = {each["workspace"] for each in client.call("agent.list_halts")["halts"]}
+        halts = client.call("agent.list_halts")["halts"]
         for each in agents:
-            if each["state"] != "ended" and halted & {"", each["workspace"]}:
+            if each["state"] != "ended" and _is_halted(each, halts):
                 each["state"] = "halted"
         output.print_table(COLUMNS, (_agent_row(each, places[each["workspace"]]) for each in agents), fold=2)
     else:
@@ -76,13 +78,18 @@ add_commands(
 )
 
 
+def _is_halted(agent: dict[str, Any], halts: list[dict[str, Any]]) -> bool:
+    members = {None, agent.get("person")}
+    return any(each["workspace"] in {"", agent["workspace"]} and each.get("member") in members for each in halts)
+
+
 def _agent_row(agent: dict[str, Any], workspace: str) -> tuple[str, ...]:
     known, task = KNOWN_AGENTS.get(agent["agent"]), agent.get("task")
     state = agent["state"] if agent["guarded"] or agent["state"] == "ended" else NOT_GUARDED
     seen = f"{format_duration(agent['seenMs'])} ago" if "seenMs" in agent else ""
     work = f"{task['id']} {task['text']}" if task else ""
     return (
-        agent["instanceId"],
+        name_agent(agent),
         known.title if known else agent["agent"],
         workspace,
         state,
@@ -101,15 +108,17 @@ def halt(client: TerminalClient, reason: tuple[str, ...], workspace: str, json: 
     """Stop all agents at once, until you run `claudebench resume`.
 
     Every tool call is denied. Commands that already run continue. Tasks keep their owners, and nobody gets a new one.
+    A member of a shared server stops only their own agents.
     """
     answer = client.call("agent.halt", reason=" ".join(reason), workspace=workspace)
     if json:
         output.print_json(answer)
         return
-    sessions = client.call("session.list", allWorkspaces=True)["sessions"]
+    who, sessions = read_identity(client), client.call("session.list", allWorkspaces=True)["sessions"]
+    sessions = [each for each in sessions if not who.is_guest or each.get("person") == who.member]
     halted = {each["workspace"] for each in answer["halts"]}
     agents = [each for each in sessions if each["state"] != "ended" and each["agent"] != person_name()]
-    concerned = [each for each in agents if halted & {"", each["workspace"]}]
+    concerned = [each for each in agents if _is_halted(each, answer["halts"])]
     places = short_names(client, concerned)
     named = [(f"{each['instanceId']} ({places[each['workspace']]})", each["guarded"]) for each in concerned]
     guarded = ", ".join(name for name, is_guarded in named if is_guarded)
@@ -125,15 +134,16 @@ def halt(client: TerminalClient, reason: tuple[str, ...], workspace: str, json: 
 
 @click.command(epilog=example("claudebench resume"))
 @_workspace_option
+@click.option("--member", metavar="NAME", default="", help="End the halt that this member of a shared server began.")
 @with_global_client
 @json_option
-def resume(client: TerminalClient, workspace: str, json: bool) -> None:
+def resume(client: TerminalClient, workspace: str, member: str, json: bool) -> None:
     """Let the agents work again after `claudebench halt`, and end the pauses of workers."""
     halts = client.call("agent.list_halts")["halts"]
-    answer = client.call("agent.resume", workspace=workspace)
-    pauses = [
-        each for each in read_pauses(client) if workspace in {"", each["workspace"], without_hash(each["workspace"])}
-    ]
+    answer = client.call("agent.resume", workspace=workspace, member=member)
+    member = member or read_identity(client).member
+    pauses = [each for each in read_pauses(client) if each["instanceId"].rpartition("/")[0] == member]
+    pauses = [each for each in pauses if workspace in {"", each["workspace"], without_hash(each["workspace"])}]
     for each in pauses:
         client.select_workspace(each["workspace"])
         client.call("instance.set_pause", instanceId=each["instanceId"])
@@ -141,9 +151,9 @@ def resume(client: TerminalClient, workspace: str, json: bool) -> None:
     if json:
         output.print_json(answer)
         return
-    left = {each["workspace"] for each in answer["halts"]}
-    ended = [each for each in halts if each["workspace"] not in left]
-    if "" in left:
+    left = {(each["workspace"], each.get("member")) for each in answer["halts"]}
+    ended = [each for each in halts if (each["workspace"], each.get("member")) not in left]
+    if left & {("", None), ("", member)}:
         output.print_text("the agents are still halted")
     elif ended or not pauses:
         output.print_text("the agents can work again; ask each one to continue" if ended else "no agent was halted")

@@ -12,6 +12,7 @@ from claudebench.cli import output
 from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.options import example, json_option, with_client
 from claudebench.cli.parsing.request_options import PAGE_SIZE, RequestCommand, add_commands
+from claudebench.cli.screen.pages import name_agent
 from claudebench.errors import NotFound, nearest
 
 if TYPE_CHECKING:
@@ -80,7 +81,7 @@ def print_instances(answer: dict[str, Any]) -> None:
 def _instance_row(instance: dict[str, Any]) -> tuple[Any, ...]:
     registration = instance["registration"]
     counts = (instance["held"], registration["capacity"], instance["incarnation"])
-    return instance["instanceId"], instance["state"], *counts, registration["roles"]
+    return name_agent(instance), instance["state"], *counts, registration["roles"]
 
 
 def print_health(answer: dict[str, Any]) -> None:

@@ -80,9 +80,10 @@ def _show_live(client: TerminalClient) -> None:
             page = _read_page(client, key, prompt)
             if prompt.must_ring:
                 console.bell()
+            halt = HALT if prompt.identity.has_right("answer") else ""
             current = key, page, lines_above(page, prompt, console), console.size
             if current != shown:
-                live.update(_render(*current[:3], console), refresh=True)
+                live.update(_render(*current[:3], console, halt), refresh=True)
                 shown = current
             prompt.mark_shown()
             pressed = wait_for_keys(REFRESH_S)
@@ -91,8 +92,9 @@ def _show_live(client: TerminalClient) -> None:
             pressed = pressed.lower()
             if QUIT in pressed:
                 return
-            if pressed == HALT:
-                prompt.input = TextInput("Halt all agents. What they read", partial(_halt, prompt))
+            if halt and pressed == halt:
+                whose = "all" if prompt.identity.role == "operator" else "your"
+                prompt.input = TextInput(f"Halt {whose} agents. What they read", partial(_halt, prompt))
             key = next((each for each in reversed(pressed) if each in PAGES), key)
 
 
@@ -128,7 +130,7 @@ def lines_above(page: ScreenPage, prompt: QuestionPrompt, console: Console) -> l
     return lines + (question if prompt.is_visible else wrap(TOO_LONG, "bold yellow"))
 
 
-def _render(key: str, page: ScreenPage, above: list[tuple[str, str]], console: Console) -> RenderableType:
+def _render(key: str, page: ScreenPage, above: list[tuple[str, str]], console: Console, halt: str) -> RenderableType:
     """Return all lines, with the keys in the last one. Rows and texts that do not fit are cut."""
     from rich.console import Group
     from rich.padding import Padding
@@ -150,7 +152,8 @@ def _render(key: str, page: ScreenPage, above: list[tuple[str, str]], console: C
     more = [line(f"{len(page.rows) - rows_max} more")] if len(page.rows) > rows_max else []
     keys = Text("  ", no_wrap=True).join(
         Text(f"{each} {name}", "bold" if each == key else "dim")
-        for each, name in (*KEY_NAMES, (HALT, "halt"), (QUIT, "quit"))
+        for each, name in (*KEY_NAMES, (halt, "halt"), (QUIT, "quit"))
+        if each
     )
     return Padding(Group(*(line(*each) for each in above), *tables, *more, *hints, line(""), keys), (0, 0, 0, MARGIN))
 

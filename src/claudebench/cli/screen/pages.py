@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
     from claudebench.cli.client import TerminalClient
+    from claudebench.identity import Identity
 
 NOT_GUARDED = "not guarded"
 HAS_QUESTION = "has a question for you"
@@ -57,12 +58,22 @@ class ScreenPage:
     alerts: list[str] = field(default_factory=list)
 
 
+def read_identity(client: TerminalClient) -> Identity:
+    """Return the rights of the person at the terminal, whose queries carry the token of their agents."""
+    from claudebench.identity import Identity
+
+    member = client.call("member.get_own")["member"]
+    roles = {each["name"]: each["role"] for each in client.call("member.list")["members"]} if member else {}
+    return Identity(roles.get(member, "operator"), member)
+
+
 def read_sessions(client: TerminalClient) -> ScreenPage:
     """Return the page of all sessions, without those of the user in a terminal that have no task."""
     found = client.call("session.list", allWorkspaces=True)["sessions"]
     sessions = [each for each in found if each["agent"] != person_name() or "task" in each]
     questions = client.call("approval.list", allWorkspaces=True)["questions"]
-    asking = {(each["workspace"], each["instanceId"]) for each in questions}
+    own = read_identity(client).member if questions else ""
+    asking = {(each["workspace"], each["instanceId"]) for each in questions if each.get("member", "") == own}
     names = short_names(client, sessions)
     rows = [
         _session_row(each, names[each["workspace"]], has_question=(each["workspace"], each["instanceId"]) in asking)
@@ -98,7 +109,13 @@ def _session_row(session: dict[str, Any], workspace: str, *, has_question: bool)
         activity = f"{HAS_QUESTION}: {activity}"
     work = [_describe_task(session)] if task else []
     work += [f"({session['plan']})"] if "plan" in session else []
-    return session["instanceId"], workspace, " ".join(work) or "-", activity
+    return name_agent(session), workspace, " ".join(work) or "-", activity
+
+
+def name_agent(session: dict[str, Any]) -> str:
+    """Return the name of a session, on a shared server with its person and machine."""
+    whose = " on ".join(session[each] for each in ("person", "machine") if each in session)
+    return f"{session['instanceId']} ({whose})" if whose else str(session["instanceId"])
 
 
 def describe_activity(session: dict[str, Any]) -> str:
@@ -176,11 +193,13 @@ def read_pauses(client: TerminalClient) -> list[dict[str, str]]:
 def read_alerts(client: TerminalClient) -> list[str]:
     """Return one line about a loss, each halt and paused worker, the first questions and destructive calls."""
     found = client.call("problem.list", allWorkspaces=True, limit=QUESTIONS_SHOWN)
+    own = read_identity(client).member if found["asking"] else ""
     pauses = (f"{each['instanceId']}: {each['reason']}; to try now: claudebench resume" for each in found["pauses"])
     questions = (
         f"{each['id']} asks you: {shorten(each['question']['text'], QUESTION_CHARACTERS, placeholder=' …')}; "
         f"to answer: claudebench task answer {each['id']} TEXT --workspace {each['workspace']}"
         for each in found["asking"][:QUESTIONS_SHOWN]
+        if each.get("member", "") == own
     )
     destroyed = (
         f"{each['instanceId']} destroyed {each['what']} {format_duration(each['ageMs'])} ago; "
@@ -194,7 +213,10 @@ def read_alerts(client: TerminalClient) -> list[str]:
 def describe_halt(halt: dict[str, Any]) -> str:
     """Return one line about a halt and how to end it."""
     agents, since = halted_agents(halt["workspace"]), format_duration(halt["ageMs"])
-    return f"{agents} have been halted for {since}: {halt['reason']}; to end this: {resume_command(halt['workspace'])}"
+    end, by = resume_command(halt["workspace"]), f" by {halt['by']}" if "by" in halt else ""
+    if member := halt.get("member"):
+        agents, by, end = f"the agents of {member}", "", f"{end} --member {member}"
+    return f"{agents} have been halted{by} for {since}: {halt['reason']}; to end this: {end}"
 
 
 def halted_agents(workspace: str) -> str:

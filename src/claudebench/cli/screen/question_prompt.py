@@ -11,9 +11,11 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any
 
 from claudebench.cli.output.errors import format_error
+from claudebench.cli.screen.pages import read_identity
 from claudebench.cli.screen.terminal_keys import TextInput
 from claudebench.core.telemetry.timestamps import format_duration
 from claudebench.errors import ClaudeBenchError
+from claudebench.identity import OPERATOR
 from claudebench.settings import NOTIFY_AFTER_MS, load
 
 if TYPE_CHECKING:
@@ -42,21 +44,25 @@ class QuestionPrompt:
         self._rings = load().notify == "on"
         self._due: set[tuple[str, str]] = set()
         self._client = client
+        self.identity = OPERATOR  # until the server has replied
         self._scope = 0
         self._shown_s = inf
         self._result_s = 0.0
 
     def refresh(self) -> None:
-        """Read the open questions. New ones come last, so that the first does not change while the user reads it.
+        """Read the questions that the user may answer, their own first. The one that the user reads stays in place.
 
         Raises:
             ClaudeBenchError: the server cannot be reached.
         """
         try:
             listed = self._client.call("approval.list", allWorkspaces=True)["questions"]
+            who = self.identity = read_identity(self._client) if self.identity is OPERATOR else self.identity
         except ClaudeBenchError:
             self.questions = self.questions[:1] if self.input else []  # nobody can answer them now
             raise
+        listed = [each for each in listed if who.has_right("answer") and who.may_change(each.get("member", ""))]
+        others = {question_key(each) for each in listed if each.get("member", "") != who.member}
         found = {question_key(each): each for each in listed}
         questions = [found.pop(question_key(each), None) for each in self.questions]
         if self.input and questions:  # its text must not become the answer to the next question
@@ -65,8 +71,10 @@ class QuestionPrompt:
             self.result = ""
         if questions and not questions[0]:
             self._report(f"No longer waits for an answer: {_shorten(self.questions[0])}")
-        self._show([each for each in (*questions, *found.values()) if each])
-        due = {question_key(each) for each in listed if each["ageMs"] >= NOTIFY_AFTER_MS}
+        read = [each for each in questions[:1] if each]
+        later = [each for each in (*questions[1:], *found.values()) if each]
+        self._show(read + sorted(later, key=lambda each: question_key(each) in others))
+        due = {question_key(each) for each in listed if each["ageMs"] >= NOTIFY_AFTER_MS} - others
         self.must_ring = self._rings and bool(due - self._due)
         self._due = due
 

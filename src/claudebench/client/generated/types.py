@@ -115,6 +115,7 @@ class AskingTask(ApiType, kw_only=True):
     epoch: int
     text: str
     question: TaskQuestion
+    member: str = ""
 
 
 class AuditAcceptResult(ApiType, kw_only=True):
@@ -576,6 +577,7 @@ class FailedTask(ApiType, kw_only=True):
     age_ms: int
     dead_letter: bool
     epoch: int
+    member: str = ""
 
 
 class FinishedTask(ApiType, kw_only=True):
@@ -781,6 +783,9 @@ class Instance(ApiType, kw_only=True):
     held: int
     dead_after_ms: int
     registration: Any
+    person: str | None = None
+    """On a shared server: its member, or `owner`"""
+    machine: str | None = None
 
 
 class InstanceHealth(ApiType, kw_only=True):
@@ -1493,6 +1498,9 @@ class SessionInfo(ApiType, kw_only=True):
     task: SessionTask | None = None
     plan: str | None = None
     """Its own todo list in short, which `todo.list` returns"""
+    person: str | None = None
+    """On a shared server: its member, or `owner`"""
+    machine: str | None = None
 
 
 class SessionList(ApiType, kw_only=True):

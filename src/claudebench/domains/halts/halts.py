@@ -20,7 +20,6 @@ from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.core.store.workspaces import Workspaces
 from claudebench.errors import Conflict, LimitReached, NotFound, Unauthorized
 from claudebench.identity import OWNER
-from claudebench.machine.member_token import NAME_PATTERN
 
 NO_REASON = "the user wants to look at something first"
 UNCHANGED = ", so nothing has changed"
@@ -47,14 +46,7 @@ class ResumeAgents(EmptyRequest):
     """agent.resume."""
 
     workspace: Scope = ""
-    member: Annotated[
-        str,
-        Meta(
-            pattern=rf"^({NAME_PATTERN})?$(?!\n)",
-            description="For operators: end the halt that this member began",
-            extra={"form": "the name of a member, or empty"},
-        ),
-    ] = ""
+    member: Annotated[str, Meta(max_length=24, description="For operators: end the halt that this member began")] = ""
 
 
 class HaltInfo(msgspec.Struct, rename="camel"):

@@ -194,6 +194,7 @@ async def register(
         metadata=request.metadata,
         types=sorted(set(request.types)),
         from_members=sorted(set(request.from_members)),
+        machine=context.identity.machine,
     )
     result = context.record_change(await instances.register(origin, spec, request.boot_id))
     result.instance_id = origin.actor if members.by_name else UNSET
@@ -230,9 +231,15 @@ async def set_pause(request: model.SetPauseRequest, context: Context, instances:
 
 
 @handler("instance.list", right="read", consistency=LINEARIZABLE, changes=False, policy=COSTLY)
-async def list_(request: model.ListInstances, context: Context, instances: InstanceStore) -> model.Instances:
+async def list_(
+    request: model.ListInstances, context: Context, instances: InstanceStore, members: Members
+) -> model.Instances:
     """Return the registered instances, including those that went offline in the last 24 hours."""
-    return model.Instances(await instances.list(context.workspace, context.given_ms, request.limit))
+    found = await instances.list(context.workspace, context.given_ms, request.limit)
+    for each in found if members.by_name else ():
+        each.person = member_of(each.instance_id) or OWNER
+        each.machine = msgspec.json.decode(each.registration).get("machine", UNSET)
+    return model.Instances(found)
 
 
 COMMANDS = (register, unregister, heartbeat, set_pause, list_)

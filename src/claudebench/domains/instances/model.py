@@ -102,6 +102,7 @@ class InstanceSpec(msgspec.Struct, rename="camel", omit_defaults=True):
     metadata: dict[str, Any] = {}
     types: list[str] = []
     from_members: list[str] = []
+    machine: str = ""
 
     @property
     def script_roles(self) -> str:
@@ -169,6 +170,8 @@ class Instance(msgspec.Struct, rename="camel"):
     held: int
     dead_after_ms: int
     registration: Raw
+    person: Annotated[str, Meta(description="On a shared server: its member, or `owner`")] | UnsetType = UNSET
+    machine: str | UnsetType = UNSET
 
 
 class Instances(msgspec.Struct):

@@ -195,6 +195,7 @@ class SessionRegistration:
             parent=parent,
             kind=clues.subagent_type,
             directory=clues.cwd,
+            machine=clues.machine,
             process=process,
             started_by=self._find_starter(process, workspace) if process else "",
         )

@@ -71,6 +71,8 @@ class SessionInfo(msgspec.Struct, rename="camel"):
     parent: str | UnsetType = UNSET
     task: SessionTask | UnsetType = UNSET
     plan: Annotated[str, Meta(description="Its own todo list in short, which `todo.list` returns")] | UnsetType = UNSET
+    person: Annotated[str, Meta(description="On a shared server: its member, or `owner`")] | UnsetType = UNSET
+    machine: str | UnsetType = UNSET
 
 
 class SessionList(msgspec.Struct):

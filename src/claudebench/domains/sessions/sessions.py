@@ -10,6 +10,7 @@ import msgspec
 from msgspec import UNSET
 
 from claudebench.core.checkouts import FileLocation
+from claudebench.core.cluster.members import Members
 from claudebench.core.patterns.label import Consistency
 from claudebench.core.resilience.policy import COSTLY, UNLIMITED
 from claudebench.core.rpc.command import HOOK_TRANSPORTS, handler
@@ -20,6 +21,7 @@ from claudebench.domains.sessions import model
 from claudebench.domains.sessions.directory import SessionDirectory
 from claudebench.domains.sessions.store import SILENT_CALL_MS, SILENT_MS, SessionStore
 from claudebench.errors import NotFound
+from claudebench.identity import OWNER, member_of
 from claudebench.known_agents import KNOWN_AGENTS
 
 DENIED_WORKSPACES_MAX = 10
@@ -30,6 +32,7 @@ class _Details(msgspec.Struct):
     agent: str = ""
     kind: str = ""
     directory: str = ""
+    machine: str = ""
 
 
 class _DeniedEntry(msgspec.Struct):
@@ -51,13 +54,13 @@ _decode_memory = msgspec.json.Decoder(_MemoryEntry).decode
 
 @handler("session.list", right="read", consistency=Consistency.LINEARIZABLE, changes=False, policy=COSTLY)
 async def list_(
-    request: model.ListSessions, context: Context, store: SessionStore, workspaces: Workspaces
+    request: model.ListSessions, context: Context, store: SessionStore, workspaces: Workspaces, members: Members
 ) -> model.SessionList:
     """List agent sessions with their activity and task, including those that ended in the last ten minutes."""
     names = await workspaces.select(context.identity, context.workspace, all_workspaces=request.all_workspaces)
     replies = await asyncio.gather(*(store.read_latest(name, request.limit) for name in names))
     found = [
-        describe_session(workspace, now_ms, row)
+        describe_session(workspace, now_ms, row, members.own_machine)
         for workspace, (now_ms, *rows) in zip(names, replies, strict=True)
         for row in rows
     ]
@@ -66,10 +69,12 @@ async def list_(
 
 
 @handler("session.get", right="read", consistency=Consistency.LINEARIZABLE, changes=False)
-async def get(request: model.GetSession, context: Context, store: SessionStore) -> model.SessionDetails:
+async def get(
+    request: model.GetSession, context: Context, store: SessionStore, members: Members
+) -> model.SessionDetails:
     """Return one agent session with its subagents, and the files, denied calls and texts that it remembers."""
     now_ms, session_id, started_ms, rows, memory = await store.read_one(context.workspace, request.id)
-    session, *subagents = (describe_session(context.workspace, now_ms, row) for row in rows)
+    session, *subagents = (describe_session(context.workspace, now_ms, row, members.own_machine) for row in rows)
     return model.SessionDetails(
         session=session,
         session_id=session_id.decode(),
@@ -133,8 +138,8 @@ def _memory_item(now_ms: int, entry: _MemoryEntry) -> model.MemoryItem:
     return model.MemoryItem(entry.kind, text, _age_ms(now_ms, entry.at))
 
 
-def describe_session(workspace: str, now_ms: int, row: list[Any]) -> model.SessionInfo:
-    """Return a session from a row of the scripts `list` and `get`."""
+def describe_session(workspace: str, now_ms: int, row: list[Any], own_machine: str = "") -> model.SessionInfo:
+    """Return a session from a row of the scripts `list` and `get`. Only a shared server has an `own_machine`."""
     instance, details_json, process, state, activity, since_ms, seen_ms, calling, ended_ms, *work = row
     plan, awaited, n, text, deadlock = work
     details, name = _decode_details(details_json or b"{}"), instance.decode()
@@ -158,6 +163,8 @@ def describe_session(workspace: str, now_ms: int, row: list[Any]) -> model.Sessi
         parent=name.rpartition(".")[0] or UNSET,
         plan=plan.decode(errors="ignore") or UNSET,
         task=model.SessionTask(f"t-{n}", model.read_text_start(text)) if n else UNSET,
+        person=(member_of(name) or OWNER) if own_machine else UNSET,
+        machine=(own_machine and (details.machine or (process and own_machine))) or UNSET,
     )
 
 

@@ -66,6 +66,7 @@ class SessionSpec(NamedTuple):
     directory: str = ""
     process: Process | None = None
     started_by: str = ""
+    machine: str = ""
 
 
 class Presence(NamedTuple):
@@ -125,6 +126,8 @@ class SessionStore:
         }
         doc = {"roles": [], "capacity": 10, "metadata": {name: value for name, value in metadata.items() if value}}
         details = {"agent": spec.agent, "kind": spec.kind, "directory": spec.directory}
+        if spec.machine:
+            doc["machine"] = details["machine"] = spec.machine
         member = member_of(spec.session_id)  # see `CallerAccess`
         name = (f"{member}/" if member else "") + spec.agent.removesuffix("-code")
         # The command line sends USER@HOST.

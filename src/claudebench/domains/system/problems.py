@@ -36,7 +36,7 @@ class ListProblems(msgspec.Struct, rename="camel", forbid_unknown_fields=True):
     limit: Annotated[int, Meta(ge=1, le=100, description="Maximum number of tasks of each kind and workspace")] = 20
 
 
-class FailedTask(msgspec.Struct, rename="camel"):
+class FailedTask(msgspec.Struct, rename="camel", omit_defaults=True):
     """A task that failed in the last 24 hours. Long texts and errors are cut off.
 
     `instanceId` had it last. Only the operator can retry a dead letter.
@@ -52,9 +52,10 @@ class FailedTask(msgspec.Struct, rename="camel"):
     age_ms: int
     dead_letter: bool
     epoch: int
+    member: str = ""
 
 
-class AskingTask(msgspec.Struct):
+class AskingTask(msgspec.Struct, omit_defaults=True):
     """A task that waits for `task.answer`."""
 
     workspace: str
@@ -62,6 +63,7 @@ class AskingTask(msgspec.Struct):
     epoch: int
     text: str
     question: TaskQuestion
+    member: str = ""
 
 
 class OpenCircuit(msgspec.Struct, rename="camel"):
@@ -131,8 +133,8 @@ class ProblemStore:
             [FailedDeliveries(workspace, group.decode(), count) for group, count in groups],
             [WorkerPause(workspace, name.decode(), reason.decode()) for name, reason in sorted(pauses)],
             [
-                AskingTask(workspace, f"t-{n}", epoch, read_text_start(text), read_question(question))
-                for n, epoch, text, question in asking
+                AskingTask(workspace, f"t-{n}", epoch, read_text_start(text), read_question(asked), member.decode())
+                for n, epoch, member, text, asked in asking
             ],
             "",
             [DestroyedWork(workspace, age_ms, *msgspec.json.decode(loss)) for age_ms, loss in lost],
@@ -140,7 +142,7 @@ class ProblemStore:
 
 
 def _failed_task(workspace: str, n: int, text: bytes, owner: bytes, error: bytes, *rest: Any) -> FailedTask:
-    attempts, max_attempts, age_ms, is_dead, epoch = rest
+    attempts, max_attempts, age_ms, is_dead, epoch, member = rest
     return FailedTask(
         workspace=workspace,
         id=f"t-{n}",
@@ -152,6 +154,7 @@ def _failed_task(workspace: str, n: int, text: bytes, owner: bytes, error: bytes
         age_ms=age_ms,
         dead_letter=bool(is_dead),
         epoch=epoch,
+        member=member.decode(),
     )
 
 

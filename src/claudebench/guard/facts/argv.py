@@ -47,7 +47,7 @@ patronictl,repmgr,pg_autoctl,stolonctl,srvctl,orchestrator-client,mysqlrpladmin 
 crm,crsctl,sentinelctl,tiup                                                             -c -f -h -D -d
 claudebench          --url --workspace --token-file --data-dir --redis-url --database-url --idempotency-key --agent
 claudebench          --server --cwd --since --file --key --out --format --count --reason --group --id --for --burst
-claudebench          --epoch --only --role --public-url --ca-file
+claudebench          --epoch --only --role --public-url --ca-file --member
 claudebench          --events --description --retries --keep-seconds --timeout-ms --lines -n
 claude               --model --permission-mode --add-dir --debug-file --mcp-config -s --scope
 perl,ruby            -I -M -r

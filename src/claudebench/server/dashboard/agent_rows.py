@@ -51,6 +51,11 @@ class AgentRow:
         return self.session.kind or self.session.instance_id
 
     @property
+    def whose(self) -> str:
+        """The person and the machine on a shared server, else ''."""
+        return " on ".join(each for each in (self.session.person, self.session.machine) if each)
+
+    @property
     def program(self) -> str:
         return "Person" if self.is_person else PROGRAMS.get(self.session.agent, self.session.agent)
 

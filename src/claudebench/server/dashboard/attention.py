@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 import msgspec
 
 from claudebench.errors import join_names
+from claudebench.identity import member_of
 from claudebench.machine.workspace import without_hash
 from claudebench.server.dashboard.agent_rows import read_agents_and_questions
 
@@ -36,12 +37,17 @@ class AttentionItem(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Attention:
-    """What needs a person in the workspaces of a page, and their agents."""
+    """What needs a person in the workspaces of a page, and their agents.
+
+    `member` is that person, and `other_questions` wait for somebody else.
+    """
 
     halts: list[HaltInfo]
     questions: list[Question]
     problems: Problems
     agents: list[AgentRow]
+    member: str = ""
+    other_questions: list[Question] = field(default_factory=list)
 
     @property
     def count(self) -> int:
@@ -53,18 +59,22 @@ class Attention:
         return str(self.count) if self.count < FAILED_MAX else f"{FAILED_MAX - 1}+"
 
     @property
+    def own_agents(self) -> list[AgentRow]:
+        return [each for each in self.agents if member_of(each.session.instance_id) == self.member]
+
+    @property
     def silent_agents(self) -> list[AgentRow]:
         """The sessions that send nothing any more. A silent subagent keeps no task, and its session may go on."""
-        return [each for each in self.agents if each.is_silent and not each.session.parent]
+        return [each for each in self.own_agents if each.is_silent and not each.session.parent]
 
     @property
     def asking_agents(self) -> list[AgentRow]:
-        return [each for each in self.agents if each.asks]
+        return [each for each in self.own_agents if each.asks]
 
     @property
     def deadlocked(self) -> list[tuple[SessionInfo, str]]:
         """For each circle of agents that wait for each other's files: the one that has to give way, and all names."""
-        sessions = (agent.session for agent in self.agents)
+        sessions = (agent.session for agent in self.own_agents)
         return [(each, join_names(sorted(file.holder for file in each.deadlock))) for each in sessions if each.deadlock]
 
     def task_of(self, question: Question) -> SessionTask | None:
@@ -86,7 +96,8 @@ class Attention:
             text = f"{work.instance_id} destroyed {work.what}. To undo it: claudebench undo {work.call}"
             yield AttentionItem(work.workspace, f"destroyed-{work.workspace}-{work.call}", text)
         for halt in self.halts:
-            yield AttentionItem(halt.workspace, f"halt-{halt.workspace}", f"{halted_agents(halt)} are halted")
+            id_ = f"halt-{halt.workspace}{halt.member or ''}"
+            yield AttentionItem(halt.workspace, id_, f"{halted_agents(halt)} are halted")
         for question in self.questions:
             text = f"{question.instance_id or 'A program'} asks to run {question.call}"
             yield AttentionItem(question.workspace, f"question-{question.workspace}-{question.id}", text)
@@ -124,8 +135,18 @@ async def read_attention(page: PageRequest) -> Attention:
         read_agents_and_questions(page),
     )
     halts = [each for each in halted.halts if page.workspace in {"", each.workspace} or not each.workspace]
-    return Attention(halts, questions, problems, agents)
+    own = page.identity.member
+    problems.pauses = [each for each in problems.pauses if member_of(each.instance_id) == own]
+    problems.tasks = [each for each in problems.tasks if each.member == own]
+    problems.asking = [each for each in problems.asking if each.member == own]
+    if not page.identity.may_change(""):
+        problems.circuits, problems.deliveries, problems.destroyed, problems.loss = [], [], [], ""
+    others = [each for each in questions if (each.member or "") != own]
+    questions = [each for each in questions if (each.member or "") == own]
+    return Attention([each for each in halts if (each.member or own) == own], questions, problems, agents, own, others)
 
 
 def halted_agents(halt: HaltInfo) -> str:
+    if halt.member:
+        return f"The agents of {halt.member}" + (f" in {without_hash(halt.workspace)}" if halt.workspace else "")
     return f"The agents of {without_hash(halt.workspace)}" if halt.workspace else "All agents"

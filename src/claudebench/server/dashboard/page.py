@@ -67,6 +67,15 @@ class PageRequest:
         return self.identity.role
 
     @property
+    def is_signed_in(self) -> bool:
+        return self.role != "agent"
+
+    def may(self, command: str, member: str | None = None) -> bool:
+        """Return whether the reader may run a command from the page, on something that belongs to `member`."""
+        who, right = self.identity, self.app.dispatcher.registry.find(command).command.right
+        return self.is_signed_in and who.has_right(right) and (member is None or who.may_change(member or ""))
+
+    @property
     def root(self) -> str:
         """The prefix of links to pages that cover the same workspaces."""
         return f"/w/{self.workspace}" if self.workspace else ""
@@ -140,7 +149,7 @@ async def read_saved_calls(page: PageRequest, workspace: str, target: str) -> di
             return (await page.read("undo.list", workspace, target=target)).calls, page.now_ms
         return None, page.now_ms
 
-    if page.role != "operator":
+    if not page.may("undo.list"):
         return None
     lists = page.app.services[UndoEvents].lists
     reading = lists[workspace, target] = lists.get((workspace, target)) or asyncio.create_task(read())

@@ -16,6 +16,7 @@ from markupsafe import Markup, escape
 from claudebench.core.store.workspaces import Workspaces
 from claudebench.core.telemetry.timestamps import format_duration, format_latency, iso
 from claudebench.errors import ClaudeBenchError
+from claudebench.identity import member_of
 from claudebench.machine.workspace import shorten_workspaces
 from claudebench.server.dashboard.assets import asset_url
 from claudebench.server.dashboard.attention import read_attention
@@ -110,13 +111,8 @@ def _environment() -> Environment:
         lstrip_blocks=True,
     )
     environment.globals |= {"asset": asset_url, "icon": icon, "since": since, "clock": clock}
-    environment.globals |= {
-        "bars": bars,
-        "lane": lane,
-        "legend": legend,
-        "sparkline": sparkline,
-        "split_diff": split_diff,
-    }
+    environment.globals |= {"bars": bars, "lane": lane, "legend": legend, "sparkline": sparkline}
+    environment.globals |= {"split_diff": split_diff, "member_of": member_of}
     environment.filters |= {"duration": format_duration, "latency": format_latency, "sentence": begin_sentence}
     environment.filters |= {"command": format_command, "repository": lambda name: _short_names.get().get(name, name)}
     return environment

@@ -72,7 +72,7 @@ class CallerAccess(msgspec.Struct, frozen=True):
 
     async def find_session(self, clues: SessionClues, *, is_late: bool = False) -> Session:
         """Return the session of the caller; see `SessionDirectory.find`."""
-        if self.identity.address or "/" in clues.session_id or "/" in clues.tool_use_id:
+        if self.identity.address or self.identity.machine or "/" in clues.session_id or "/" in clues.tool_use_id:
             clues = self._restrict(clues)
         return await self.session_directory.find(clues, self.workspace, is_local=self.is_local, is_late=is_late)
 
@@ -91,6 +91,7 @@ class CallerAccess(msgspec.Struct, frozen=True):
             session_id=clues.session_id and prefix + clues.session_id.replace("/", "%2F"),
             tool_use_id=call and prefix + call.replace("/", "%2F"),
             workspace=clues.workspace if self.identity.may_use(clues.workspace) else "",
+            machine=self.identity.machine,
         )
 
 

@@ -7,14 +7,6 @@
 -- covers. `salt` is random, for a workspace that has none. Returns {position, id, state, reason, age in ms}; the
 -- position is '' if nothing was added. A question that nobody has answered for OPEN_MS is closed by a later one.
 local OPEN_MAX, MEMBER_MAX, OPEN_MS, ASKED_KEPT_MS = 1000, 100, 86400000, 604800000
-local function count_questions(member)
-  local count = 0
-  for _, open in ipairs(redis.call('ZRANGE', k_questions, 0, OPEN_MAX - 1)) do
-    if redis.call('HGET', k_question(open), 'member') == member then count = count + 1 end
-  end
-  return count
-end
-
 redis.call('HSETNX', k_meta, 'answerSalt', salt)
 salt = redis.call('HGET', k_meta, 'answerSalt')
 call_hash, session_hash, always_hash =
@@ -43,9 +35,11 @@ end
 for _, old in ipairs(redis.call('ZRANGEBYSCORE', k_questions, '-inf', now_ms - OPEN_MS, 'LIMIT', 0, 2)) do
   close_question(old, redis.call('HGET', k_question(old), 'actor'), 'nobody has answered for a day')
 end
-local member = calling_member()
-local limit = redis.call('ZCARD', k_questions) >= OPEN_MAX and OPEN_MAX
-  or member ~= '' and count_questions(member) >= MEMBER_MAX and MEMBER_MAX
+local member, own = calling_member(), 0
+for _, open in ipairs(member ~= '' and redis.call('ZRANGE', k_questions, 0, OPEN_MAX - 1) or {}) do
+  if redis.call('HGET', k_question(open), 'member') == member then own = own + 1 end
+end
+local limit = redis.call('ZCARD', k_questions) >= OPEN_MAX and OPEN_MAX or own >= MEMBER_MAX and MEMBER_MAX
 if limit then
   return refuse(LIMIT, limit .. ' calls wait for an approval; answer some with: claudebench approval list',
     'reason', 'questions', 'limit', limit)

@@ -5,10 +5,10 @@
 -- KEYS  task ls circuits groups letters alive inst asking destroyed
 -- ARGV  given_ms limit
 -- Returns {tasks, circuits, groups, pauses, questions, losses}. A task is {n, text, agent, error, attempts,
--- max_attempts, ms since it failed, dead, epoch}; its text and its error are JSON that is cut off. A circuit is {name,
--- state, ms until half-open, reason}, a group {name, dead letters}, a pause {instance, reason}, a loss {its age in ms,
--- JSON}. Tasks and losses that are older than FAILED_MS are left out. A question is {n, epoch, text, question (JSON)};
--- those of the oldest tasks come first.
+-- max_attempts, ms since it failed, dead, epoch, member}; its text and its error are JSON that is cut off. A circuit is
+-- {name, state, ms until half-open, reason}, a group {name, dead letters}, a pause {instance, reason}, a loss {its age
+-- in ms, JSON}. Tasks and losses that are older than FAILED_MS are left out. A question is {n, epoch, member, text,
+-- question (JSON)}; those of the oldest tasks come first.
 local FAILED_MS, SCANNED_MAX, TEXT_BYTES, INSTANCES_MAX = 86400000, 200, 1000, 1000
 local tasks, circuits, groups = {}, {}, {}
 local function read_task(n, field)
@@ -24,7 +24,7 @@ for _, n in ipairs(newest) do
   if now_ms - t.finished_ms < FAILED_MS then
     local text, err = read_task(n, 'error')
     tasks[#tasks + 1] = {t.n, text, t.owner, string.sub(err, 1, TEXT_BYTES), t.attempts, t.max_attempts,
-      math.max(now_ms - t.finished_ms, 0), t.dead and 1 or 0, t.epoch}
+      math.max(now_ms - t.finished_ms, 0), t.dead and 1 or 0, t.epoch, member_in(t.sig)}
   end
 end
 
@@ -45,7 +45,10 @@ for _, i in ipairs(redis.call('ZRANGEBYSCORE', k_alive, '(' .. now_ms, '+inf', '
 end
 
 local questions = redis.call('ZRANGE', k_asking, 0, limit - 1)
-for at, n in ipairs(questions) do questions[at] = {tonumber(n), load_task(n).epoch, read_task(n, 'result')} end
+for at, n in ipairs(questions) do
+  local t = load_task(n)
+  questions[at] = {tonumber(n), t.epoch, member_in(t.sig), read_task(n, 'result')}
+end
 
 local losses = {}
 for _, entry in ipairs(redis.call('ZREVRANGE', k_destroyed, 0, limit - 1)) do

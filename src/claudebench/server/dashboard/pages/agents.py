@@ -59,7 +59,7 @@ class AgentGroup(NamedTuple):
 
 async def read_agents(page: PageRequest) -> PageContent:
     """Return the page `/agents`, or that of one agent: `/agents/WORKSPACE/INSTANCE`."""
-    _, _, workspace, instance = f"{page.path}//".split("/")[:4]
+    workspace, _, instance = page.path.removeprefix("/agents").strip("/").partition("/")
     workspace, text = (
         page.app.resolve_workspace(workspace, page.identity) if workspace else "",
         page.query.get("q", "").strip(),
@@ -68,11 +68,13 @@ async def read_agents(page: PageRequest) -> PageContent:
         read_agents_and_questions(page), read_workers(page), page.read("agent.list_halts"), page.read_all("lease.list")
     )
     shown = [each for each in [*rows, *workers] if _matches(each, text, leases.leases)]
+    own = [each for each in halts.halts if (each.member or page.identity.member) == page.identity.member]
     values = {
         "awaited": _find_waiting(rows),
-        "groups": _group(shown, halts.halts),
+        "groups": _group(shown, own),
         "total": len(rows) + len(workers),
-        "halt": _find_halt(halts.halts, ""),
+        "halt": _find_halt(own, ""),
+        "other_halts": [each for each in halts.halts if each not in own],
         "text": text,
         "selected": (workspace, instance),
     }
@@ -129,6 +131,8 @@ async def _read_worker(page: PageRequest, workspace: str, instance: Instance) ->
         directory="",
         silent=instance.state == "SUSPECT",
         task=SessionTask(task.id, task.text) if task else UNSET,
+        person=instance.person,
+        machine=instance.machine,
     )
     return AgentRow(session)
 
