@@ -64,6 +64,15 @@ async def test_a_phone_reads_answers_and_halts_until_it_is_lost(tmp_path: Path) 
         await eventually(is_signed_out)
 
 
+async def test_a_shared_server_has_the_url_of_its_members(tmp_path: Path) -> None:
+    """Without `advertise`, a phone gets the URL with which a member was added."""
+    async with serve(tmp_path / "data") as server, server.client(token=server.operator_token) as operator:
+        await operator.call("member.add", name="alice", url=URL)
+        result = await run_command(tmp_path, "open", "--phone", "--print", "--url", server.url)
+
+    assert result.out.startswith(f"{URL}/login#")
+
+
 async def test_a_server_on_loopback_needs_an_address(shared: Server, tmp_path: Path) -> None:
     """No QR code is shown for a URL that only this machine can open, but how to get another one."""
     result = await run_command(tmp_path, "open", "--phone", "--url", shared.url)

@@ -6,6 +6,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from claudebench.core.background import every
+from claudebench.core.cluster.members import Members
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.store.workspaces import Workspaces
@@ -26,7 +27,7 @@ if TYPE_CHECKING:
 def _dashboard_url(server: Services) -> str:
     settings = server.settings
     host = f"[{settings.host}]" if ":" in settings.host else settings.host
-    return settings.advertise or f"http://{host}:{settings.port}"
+    return settings.advertise or server[Members].public_url or f"http://{host}:{settings.port}"
 
 
 def _services(server: Services) -> Iterable[object]:

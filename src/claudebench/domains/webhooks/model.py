@@ -44,8 +44,7 @@ class WebhookAddRequest(WebhookRequest):
         Meta(max_length=EVENTS_MAX, description="Event types to send, such as task.completed, task.* or *"),
     ] = []
     format: Annotated[
-        NoticeFormat | None,
-        Meta(description="Instead of events, send a notice when a question has waited for 20 s in any workspace"),
+        NoticeFormat | None, Meta(description="Send notices about the questions of all workspaces, instead of events")
     ] = None
     member: Annotated[
         str, Meta(max_length=64, description="Only notices about the agents of this member, or owner")

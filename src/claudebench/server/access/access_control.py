@@ -186,7 +186,7 @@ class AccessControl:
         return sign_in_pages.login_page(cookie_name(headers), session, is_https=is_https)
 
     def _public_url(self) -> str:
-        return (self._app.settings.advertise or "").rstrip("/")
+        return (self._app.settings.advertise or self._app.services[Members].public_url).rstrip("/")
 
     def log_out(self, headers: dict[bytes, bytes]) -> HttpResponse:
         """Delete the cookie of the browser."""
