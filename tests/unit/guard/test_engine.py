@@ -228,7 +228,8 @@ def test_the_cache_distinguishes_every_field_that_a_decision_reads(field: str) -
 
     is_cached = guard.decide(msgspec.structs.replace(call, **{field: other})) is first
 
-    assert is_cached == (field in {"agent", "session_id", "instance_id"})
+    # A decision that reads `own_workspace` or `own_instance` is not cached (rules/test_own_names.py).
+    assert is_cached == (field in {"agent", "session_id", "instance_id", "own_workspace", "own_instance"})
 
 
 def test_decisions_are_cached(guard: Guard, monkeypatch: pytest.MonkeyPatch) -> None:
