@@ -152,7 +152,7 @@ async def test_a_member_cannot_end_the_halt_of_an_operator(team: Team) -> None:
 async def test_files_and_messages_stay_with_the_person(team: Team) -> None:
     """Another member neither releases the file of an agent nor writes to it."""
     ada, bob = await team.add("ada"), await team.add("bob")
-    await ada.agents.call("system.register", instanceId="claude-1", roles=[])
+    await AgentSession(ada.agents).join()
     await ada.agents.call("lease.take", SESSION, files=[f"/srv/{team.workspace}/a.py"])
     path = (await ada.person.call("lease.list"))["leases"][0]["path"]
 
