@@ -107,7 +107,7 @@ class BalancedFleet:
 
     async def hook(self, name: str, fields: dict[str, Any], wait_s: int = 0) -> RawResponse:
         """Send an event as an http hook of Claude Code does."""
-        headers = _bearer((self.servers[0].data_dir / "hook-token").read_text())
+        headers = _bearer(TOKEN)
         headers |= {"claudebench-wait": str(wait_s), "claudebench-entrypoint": "cli"}
         event = {"hook_event_name": name, "session_id": self.workspace, **fields}
         return await self.request(f"/w/{self.workspace}/hooks/claude-code", event, headers)
@@ -145,7 +145,7 @@ class BalancedFleet:
 
     def agent_options(self, agent: str) -> list[str | Path]:
         """Return the options that `init` gives to the programs of an agent."""
-        token_file = self.servers[0].data_dir / "hook-token"
+        token_file = self.folder / "fleet.token"
         return ["--agent", agent, "--url", self.url, "--token-file", token_file, "--data-dir", self.folder / "none"]
 
 
@@ -157,6 +157,7 @@ def _bearer(token: str) -> dict[str, str]:
 async def running(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[BalancedFleet]:
     """The fleet of the page. All clients trust its certificate."""
     folder = tmp_path_factory.mktemp("lb")
+    (folder / "fleet.token").write_text(TOKEN)  # from another machine, the hook token reaches only one workspace
     certify = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost"
     files = "-addext subjectAltName=DNS:localhost -keyout certificate.key -out certificate.pem"
     await asyncio.to_thread(subprocess.run, f"{certify} {files}".split(), cwd=folder, check=True, capture_output=True)
