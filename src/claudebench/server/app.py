@@ -50,7 +50,7 @@ from claudebench.domains.tasks.lost_tasks import OpenLosses
 from claudebench.domains.tasks.schedulers import Schedulers
 from claudebench.domains.tasks.stalled_queues import StalledQueues
 from claudebench.domains.tasks.store import TaskStore
-from claudebench.errors import InvalidParams, SettingsError
+from claudebench.errors import InvalidParams, SettingsError, Unauthorized
 from claudebench.guard.secrets.copies import mask_copy
 from claudebench.machine.build import PACKAGE, running_build
 from claudebench.machine.workspace import EXACT, expand_workspace, is_workspace
@@ -186,7 +186,14 @@ class App:
                 f"the workspace {name[:60]!r} is not valid; use up to 40 lowercase letters, digits and hyphens"
             )
         if identity.workspaces:
-            identity.check_workspace(found := expand_workspace(name, identity.workspaces) if bare == name else bare)
+            found = expand_workspace(name, identity.workspaces) if bare == name else bare
+            try:
+                identity.check_workspace(found)
+            except Unauthorized as error:
+                if self.security_events:
+                    caller = Caller(found, identity, transport="http", address=identity.address)
+                    self.security_events.record_denied_command("", caller, error)
+                raise
             return found
         return self.services[Workspaces].expand(name) if bare == name and self.ready else bare
 
@@ -302,6 +309,7 @@ class App:
         server.add(self.subscriber_service)
         metrics.registry = self.api.registry = HandlerRegistry((*COMMANDS, *apps.commands), server.by_type)
         security_events = self.security_events = SecurityEventRecorder(server[Spool], self.settings.workspace)
+        security_events.is_shared = lambda: server[Members].by_name
         closing.push_async_callback(security_events.stop)
         self.dispatcher = Dispatcher(metrics.registry, server[EventLog], self._given_ms, security_events, mask_copy)
         server.add(self.dispatcher)

@@ -21,11 +21,14 @@ from claudebench.core.store.origin import Origin
 from claudebench.domains.sessions import liveness
 from claudebench.domains.sessions.directory import SessionDirectory
 from claudebench.domains.sessions.store import SCRIPTS, SessionStore
+from claudebench.identity import Identity
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
     from pathlib import Path
+
+REMOTE = Identity(address="10.0.0.9")
 
 
 @asynccontextmanager
@@ -52,7 +55,7 @@ async def test_two_servers_find_the_same_session(store_socket: str) -> None:
     """Servers of one store find the same instance by session, by tool call and by process."""
     id_ = uuid4().hex
     async with directory(store_socket) as first, directory(store_socket) as second, agent_process() as process:
-        session = await first.find(clues(id_, process.pid), "shop", is_local=True)
+        session = await first.find(clues(id_, process.pid), "shop")
         subagent = await first.find(clues(id_, subagent_id="a-1"), "shop")
         assert await first.find_caller(clues(id_, subagent_id="a-1", tool_use_id=f"call-{id_}"), "shop") == subagent
 
@@ -63,7 +66,7 @@ async def test_two_servers_find_the_same_session(store_socket: str) -> None:
         await first.find_caller(clues(id_, tool_use_id=f"call-{id_}"), "shop")  # a model can use an id again
         async with directory(store_socket) as third:
             assert await third.find(clues(tool_use_id=f"call-{id_}"), "elsewhere") == session
-        assert await second.find(clues("", os.getpid(), process.pid), "elsewhere", is_local=True) == session
+        assert await second.find(clues("", os.getpid(), process.pid), "elsewhere") == session
 
 
 async def test_first_requests_at_once_register_one_instance(store_socket: str) -> None:
@@ -84,25 +87,25 @@ async def test_a_session_keeps_its_workspace(store_socket: str, tmp_path: Path) 
         (tmp_path / name / ".git" / "config").write_text("")
     id_ = uuid4().hex
     async with directory(store_socket) as first, directory(store_socket) as second:
-        session = await first.find(clues(id_, cwd=str(tmp_path / "one")), "default", is_local=True)
+        session = await first.find(clues(id_, cwd=str(tmp_path / "one")), "default")
 
         assert session.workspace.startswith("one")
-        assert await second.find(clues(id_, cwd=str(tmp_path / "two")), "default", is_local=True) == session
-        remote = await first.find(clues(uuid4().hex, cwd=str(tmp_path / "two")), "default")
-        named = await first.find(clues(uuid4().hex, cwd=str(tmp_path / "two"), workspace="team"), "default")
+        assert await second.find(clues(id_, cwd=str(tmp_path / "two")), "default") == session
+        remote = await first.find(clues(uuid4().hex, cwd=str(tmp_path / "two")), "default", REMOTE)
+        named = await first.find(clues(uuid4().hex, cwd=str(tmp_path / "two"), workspace="team"), "default", REMOTE)
         assert (remote.workspace, named.workspace) == ("default", "team")
 
 
 async def test_a_session_without_hooks_is_known_by_its_process(store_socket: str) -> None:
     """A session that sends no id gets an instance by its process. It keeps it when its id becomes known."""
     async with directory(store_socket) as sessions, agent_process() as process:
-        unnamed = await sessions.find(clues("", process.pid), "mcp", is_local=True)
+        unnamed = await sessions.find(clues("", process.pid), "mcp")
         assert unnamed.instance_id
-        assert await sessions.find(clues("", process.pid), "mcp", is_local=True) == unnamed
+        assert await sessions.find(clues("", process.pid), "mcp") == unnamed
 
-        named = await sessions.find(clues(uuid4().hex, process.pid), "mcp", is_local=True)
+        named = await sessions.find(clues(uuid4().hex, process.pid), "mcp")
         assert named.instance_id == unnamed.instance_id
-        assert await sessions.find(clues("", process.pid), "mcp", is_local=True) == named
+        assert await sessions.find(clues("", process.pid), "mcp") == named
 
 
 async def test_tools_and_hooks_that_connect_at_once_are_one_session(store_socket: str) -> None:
@@ -112,7 +115,7 @@ async def test_tools_and_hooks_that_connect_at_once_are_one_session(store_socket
             async with agent_process() as process:
                 requests = [clues(uuid4().hex, process.pid), clues("", process.pid)]
                 requests.sort(key=lambda each: bool(each.session_id) != is_hook_first)
-                found = await asyncio.gather(*(sessions.find(each, "both", is_local=True) for each in requests))
+                found = await asyncio.gather(*(sessions.find(each, "both") for each in requests))
                 assert found[0].instance_id
                 assert found[0].instance_id == found[1].instance_id
 
@@ -120,8 +123,8 @@ async def test_tools_and_hooks_that_connect_at_once_are_one_session(store_socket
 async def test_process_ids_of_other_machines_are_ignored(store_socket: str) -> None:
     """The process ids of a client on another machine neither identify a session nor end one."""
     async with directory(store_socket) as sessions, agent_process() as process:
-        session = await sessions.find(clues(uuid4().hex, process.pid), "far", is_local=True)
-        assert (await sessions.find(clues("", process.pid), "far")).instance_id == ""
+        session = await sessions.find(clues(uuid4().hex, process.pid), "far")
+        assert (await sessions.find(clues("", process.pid), "far", REMOTE)).instance_id == ""
         assert session.instance_id
 
 
@@ -146,11 +149,11 @@ async def test_the_end_of_a_former_process_reaches_a_new_server(store_socket: st
     """A server that has just started does not end a session when its former process reports the end."""
     id_ = uuid4().hex
     async with directory(store_socket) as first, agent_process() as former, agent_process() as current:
-        session = await first.find(clues(id_, former.pid), "moved", is_local=True)
-        await first.find(clues(id_, current.pid), "moved", is_local=True)
+        session = await first.find(clues(id_, former.pid), "moved")
+        await first.find(clues(id_, current.pid), "moved")
         async with directory(store_socket) as started:
             # This is its first request, before it has read the processes of the sessions.
-            found = await started.find(clues(id_, former.pid), "moved", is_local=True, is_late=True)
+            found = await started.find(clues(id_, former.pid), "moved", is_late=True)
             if found.instance_id:
                 await started.end(Origin("moved"), found.instance_id, "other")
         assert (await first.end(Origin("moved"), session.instance_id, "logout")).position
@@ -159,13 +162,13 @@ async def test_the_end_of_a_former_process_reaches_a_new_server(store_socket: st
 async def test_a_replaced_session_is_replaced_on_all_servers(store_socket: str) -> None:
     """After one server has replaced the session of a process, another one finds the new session by the process."""
     async with directory(store_socket) as first, directory(store_socket) as second, agent_process() as process:
-        former = await first.find(clues(uuid4().hex, process.pid), "clear", is_local=True)
-        assert await second.find(clues("", process.pid), "clear", is_local=True) == former
+        former = await first.find(clues(uuid4().hex, process.pid), "clear")
+        assert await second.find(clues("", process.pid), "clear") == former
         begun = clues(uuid4().hex, process.pid, replaces_former=True)
-        current = await first.find(begun, "clear", is_local=True)
+        current = await first.find(begun, "clear")
 
         assert current != former
-        assert await second.find(clues("", process.pid), "clear", is_local=True) == current
+        assert await second.find(clues("", process.pid), "clear") == current
 
 
 async def test_an_idle_session_stays_alive_with_its_process(store_socket: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -176,7 +179,7 @@ async def test_an_idle_session_stays_alive_with_its_process(store_socket: str, m
     connection = Connection(StoreAddress(socket=store_socket))
     await connection.open()
     async with directory(store_socket) as sessions, agent_process() as process:
-        session = await sessions.find(clues(uuid4().hex, process.pid), "idle", is_local=True)
+        session = await sessions.find(clues(uuid4().hex, process.pid), "idle")
         key = f"{prefix('idle')}{KEYS['alive'].tail}"
         first = float(await connection.command("ZSCORE", key, session.instance_id))
 

@@ -24,16 +24,16 @@ async def test_a_call_that_a_killed_agent_left_behind_has_no_session(store_socke
     async with directory(store_socket) as sessions, agent_process() as killed, agent_process() as terminal:
         killed.kill()
         await killed.wait()
-        found = await sessions.find(clues("", killed.pid, terminal.pid), "late", is_local=True)
+        found = await sessions.find(clues("", killed.pid, terminal.pid), "late")
     assert found.instance_id == ""
 
 
 async def test_an_agent_that_another_one_starts_has_its_own_instance(store_socket: str) -> None:
     """An agent without hooks that runs in the shell of another agent is not taken for it."""
     async with directory(store_socket) as sessions, agent_process() as outer, agent_process() as inner:
-        session = await sessions.find(clues(uuid4().hex, outer.pid), "nested", is_local=True)
+        session = await sessions.find(clues(uuid4().hex, outer.pid), "nested")
         called = SessionClues(agent="gemini", pids=(inner.pid, outer.pid))
-        nested = await sessions.find(called, "nested", is_local=True)
+        nested = await sessions.find(called, "nested")
     assert (session.instance_id, nested.instance_id) == ("claude-1", "gemini-1")
 
 
@@ -47,10 +47,10 @@ async def test_tools_at_one_server_and_hooks_at_another_are_one_session(store_so
         agent_process() as new,
     ):
         found = [
-            await first.find(clues("", old.pid), "two", is_local=True),
-            await second.find(clues(id_, old.pid), "two", is_local=True),
-            await first.find(clues(id_, new.pid), "two", is_local=True),
-            await second.find(clues("", new.pid), "two", is_local=True),
+            await first.find(clues("", old.pid), "two"),
+            await second.find(clues(id_, old.pid), "two"),
+            await first.find(clues(id_, new.pid), "two"),
+            await second.find(clues("", new.pid), "two"),
         ]
     (name,) = {each.instance_id for each in found}
     assert name.startswith("claude-")

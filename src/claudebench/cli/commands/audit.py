@@ -18,6 +18,7 @@ from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.options import PATH, example, json_option, server_options, with_client
 from claudebench.cli.parsing.request_options import RequestCommand, add_commands
 from claudebench.errors import SettingsError
+from claudebench.machine.caller_name import describe_caller
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -143,8 +144,8 @@ def _wait_for_rows(client: TerminalClient, after: int) -> dict[str, Any]:
 
 
 def _row_cells(row: dict[str, Any]) -> tuple[Any, ...]:
-    cells = (row[name] for name in ("at", "action", "subject", "actor", "role", "outcome", "detail"))
-    return (row["seq"], *cells)
+    by = describe_caller(row)
+    return row["seq"], row["at"], row["action"], row["subject"], by, row["role"], row["outcome"], row["detail"]
 
 
 @app.command(epilog=example("claudebench audit export --out audit.jsonl"))

@@ -12,6 +12,7 @@ from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.options import example, with_creating_client
 from claudebench.cli.parsing.request_options import Pagination, RequestCommand, add_commands
 from claudebench.errors import TimedOut, Unavailable
+from claudebench.machine.caller_name import describe_caller
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -101,7 +102,7 @@ def _lag_row(group: dict[str, Any], each: dict[str, Any]) -> tuple[Any, ...]:
 
 
 def event_row(event: dict[str, Any]) -> tuple[Any, ...]:
-    return event["id"], event["time"], event["type"], event["subject"], event.get("actor"), event["payload"]
+    return event["id"], event["time"], event["type"], event["subject"], describe_caller(event), event["payload"]
 
 
 app = create_group("event", "claudebench event tail")

@@ -15,6 +15,7 @@ from claudebench.cli.parsing.options import example, with_client, with_creating_
 from claudebench.cli.parsing.request_options import Pagination, RequestCommand, add_commands
 from claudebench.errors import count_noun
 from claudebench.identity import OWNER
+from claudebench.machine.caller_name import describe_caller
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -204,7 +205,8 @@ def print_explanation(answer: dict[str, Any]) -> None:
 
 
 def print_history(answer: dict[str, Any]) -> None:
-    rows = ((each["time"], each["type"], each.get("actor"), each["payload"].get("reason")) for each in answer["events"])
+    events = answer["events"]
+    rows = ((each["time"], each["type"], describe_caller(each), each["payload"].get("reason")) for each in events)
     output.print_table(("time", "event", "by", "reason"), rows)
 
 

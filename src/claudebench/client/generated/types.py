@@ -171,7 +171,8 @@ class AuditPage(ApiType, kw_only=True):
 class AuditRow(ApiType, kw_only=True):
     """An event in the audit. `detail` is its payload as JSON, shortened and with masked secrets.
 
-    `id` is the position of the event, `key` the id of the key that signed the row, and `mac` the signature.
+    `id` is the position of the event, `key` the id of the key that signed the row, and `mac` the signature. `member`
+    and `machine` are those of the event. `address` is that of the client, unless it is the owner on this machine.
     """
 
     seq: int
@@ -185,6 +186,9 @@ class AuditRow(ApiType, kw_only=True):
     detail: str
     key: str
     mac: str
+    member: str = ""
+    machine: str = ""
+    address: str = ""
 
 
 class AuditVerifyResult(ApiType, kw_only=True):
@@ -488,7 +492,7 @@ class Event(ApiType, kw_only=True):
 
     `id` is its position in the log, `actor` the instance that made the change. Events with the same `partition_key` are
     delivered in order; without a key, events with the same `subject` are. On a shared server, `machine` is where the
-    request came from, and `member` whose it was, or '' for the owner.
+    request came from, and `member` whose it was: a member, or `owner`.
     """
 
     id: str

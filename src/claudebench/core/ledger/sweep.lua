@@ -98,6 +98,8 @@ local function declare_dead(i, budget)
   return #held
 end
 
+local caller_actor, caller_meta = actor, meta
+actor, meta = '', '' -- the events of a sweep are not the caller's
 local postponed_ms = gap_ms > SWEEP_GAP_MS and tonumber(redis.call('HGET', k_meta, 'postponed')) or 0
 local was_postponed = now_ms <= postponed_ms
 -- A heartbeat does not sweep, so it can have added an earlier deadline, and an outage can have followed.
@@ -134,3 +136,4 @@ end
 end_delays()
 local freeing = redis.call('SRANDMEMBER', k_freeing)
 if freeing then settle(freeing) end
+actor, meta = caller_actor, caller_meta

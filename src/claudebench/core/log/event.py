@@ -9,9 +9,12 @@ import msgspec
 from msgspec import Meta
 
 from claudebench.errors import InvalidParams, nearest
+from claudebench.identity import OWNER
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
+
+    from claudebench.identity import Identity
 
 APP_PREFIX = "x."
 Position = Annotated[
@@ -28,7 +31,7 @@ class Event(msgspec.Struct, rename="camel", omit_defaults=True, kw_only=True):
 
     `id` is its position in the log, `actor` the instance that made the change. Events with the same `partition_key` are
     delivered in order; without a key, events with the same `subject` are. On a shared server, `machine` is where
-    the request came from, and `member` whose it was, or '' for the owner.
+    the request came from, and `member` whose it was: a member, or `owner`.
     """
 
     id: str
@@ -60,7 +63,7 @@ class Event(msgspec.Struct, rename="camel", omit_defaults=True, kw_only=True):
 class TraceContext(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
     """The trace context of the request that caused an event. `role` is `operator`, `member` or ''.
 
-    `member`, `machine` and `address` are those of its `Identity`.
+    `member`, `machine` and `address` are those of its `Identity`. Only the audit shows the address.
     """
 
     member: str = ""  # must stay first: Lua scripts read it at the start of the JSON
@@ -71,6 +74,16 @@ class TraceContext(msgspec.Struct, rename="camel", omit_defaults=True, frozen=Tr
     role: str = ""
     machine: str = ""
     address: str = ""
+
+    @classmethod
+    def of(cls, who: Identity) -> TraceContext:
+        """Return the context of a change that a caller causes outside of a command."""
+        return cls(who.member, role="" if who.role == "agent" else who.role, machine=who.machine, address=who.address)
+
+    @property
+    def person(self) -> str:
+        """The member, `owner`, or '' on a server without members and for changes of the server itself."""
+        return self.member or (self.machine and OWNER)
 
     def encode(self) -> bytes:
         """Return the field `meta` of an event: JSON, or nothing for an empty context."""

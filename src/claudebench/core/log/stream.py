@@ -222,6 +222,6 @@ def decode_event(position: str, fields: list[bytes]) -> Event:
         session_id=trace.session_id,
         partition_key=values.get(b"partitionKey", b"").decode(),
         role=trace.role,
-        member=trace.member,
+        member=trace.machine and trace.person,
         machine=trace.machine,
     )

@@ -54,5 +54,6 @@ AUDIT = Table(
     Column("detail", Text, nullable=False, comment="JSON, masked and bounded"),
     Column("key", Text, nullable=False, comment="the id of the key under mac"),
     Column("mac", Text, nullable=False),
+    *(Column(name, Text, nullable=False, server_default="") for name in ("member", "machine", "address")),
     sqlite_with_rowid=False,
 )

@@ -1,7 +1,7 @@
-"""Events about denied requests and about commands that were run with the operator token.
+"""Events about denied requests and about commands that only people can run.
 
-Denied requests cannot flood the log. The first one of an address is recorded at once. Further ones are counted, and
-recorded as one event after 1 s, then after 2 s, 4 s and so on up to 60 s. Sixteen addresses are counted separately; all
+Denied requests cannot flood the log. The first one of a caller is recorded at once. Further ones are counted, and
+recorded as one event after 1 s, then after 2 s, 4 s and so on up to 60 s. Sixteen callers are counted separately; all
 others share one counter. Events are sent through the spool, so they do not delay the reply. While the spool is half
 full, denied requests are only counted.
 """
@@ -10,12 +10,12 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from claudebench.core.log.event import EventPayload, EventType, TraceContext
+from claudebench.core.log.event import NO_CONTEXT, EventPayload, EventType, TraceContext
 from claudebench.core.log.spool import SPOOL_SIZE
 from claudebench.core.store.origin import Origin
 from claudebench.errors import Blocked, ClaudeBenchError, Unauthorized
@@ -28,7 +28,10 @@ if TYPE_CHECKING:
 
 
 class SecurityEventPayload(EventPayload, kw_only=True):
-    """Requests of one caller. `kinds` counts them by cause, such as `token` or `host`. Empty fields are omitted."""
+    """Requests of one caller. `kinds` counts them by cause, such as `token` or `host`. Empty fields are omitted.
+
+    `caller` is an address. On a shared server it is the person, or `unknown`, and only the audit has the address.
+    """
 
     caller: str
     outcome: str = ""
@@ -46,23 +49,23 @@ EVENTS = (
         "requests were denied, because of their Host, Origin, token or role, or by a hook",
         SecurityEventPayload,
     ),
-    EventType("operator.command_run", "commands that need the operator token were run", SecurityEventPayload),
+    EventType("operator.command_run", "a person ran commands that agents cannot run", SecurityEventPayload),
 )
 DENIED_KINDS = ("host", "origin", "token", "role", "hook")
 DENIED_CODES = frozenset({Unauthorized.code, Blocked.code})
 CALLERS_MAX = 16
 OTHERS = "others"
+UNKNOWN = "unknown"
 FIRST_INTERVAL_S = 1.0
 MAX_INTERVAL_S = 60.0
 TEXT_MAX = 200
 STOP_WITHIN_S = 1.0
-_OPERATOR = TraceContext(role="operator").encode()
 _encode = msgspec.json.Encoder().encode
 
 
 @dataclass(frozen=True, slots=True)
 class SecurityEvent:
-    """One denied request, or one command that was run with the operator token."""
+    """One denied request, or one command that only people can run. `caller` is an address."""
 
     type: str
     workspace: str
@@ -74,6 +77,7 @@ class SecurityEvent:
     command: str = ""
     instance: str = ""
     outcome: str = "refused"
+    trace: TraceContext = NO_CONTEXT
 
 
 @dataclass(slots=True)
@@ -95,13 +99,13 @@ class SecurityEventRecorder:
         self._workspace = workspace
         self._call_later = call_later or asyncio.get_running_loop().call_later
         self.denied = Counter(dict.fromkeys(DENIED_KINDS, 0))  # requests by cause
+        self.is_shared: Callable[[], object] = bool  # whether the server has members
         self._callers: dict[tuple[str, str, str], _CallerThrottle] = {}
 
     def record_denied_request(self, error: ClaudeBenchError, kind: str, address: str, path: str) -> None:
         # Not the workspace of the path: the caller has no access to it.
-        self.record(
-            SecurityEvent("security.access_denied", self._workspace, address, kind, error.code, error.message, path)
-        )
+        event = SecurityEvent("security.access_denied", self._workspace, address, kind, error.code, error.message, path)
+        self.record(replace(event, trace=TraceContext(address=address)))
 
     def record_denied_command(self, command: str, caller: Caller, error: ClaudeBenchError) -> None:
         """Record the error of a command if access was denied; ignore other errors."""
@@ -124,7 +128,7 @@ class SecurityEventRecorder:
     def record(self, event: SecurityEvent) -> None:
         if event.outcome == "refused":
             self.denied[event.kind] += 1
-        key = (event.type, event.workspace, event.caller)
+        key = (event.type, event.workspace, event.trace.person + event.caller)
         if key not in self._callers and len(self._callers) >= CALLERS_MAX:
             key = (event.type, self._workspace, OTHERS)
         throttle = self._callers.get(key)
@@ -166,14 +170,20 @@ class SecurityEventRecorder:
             self._send(last, kinds, key[2])
 
     def _send(self, event: SecurityEvent, kinds: Counter[str], caller: str = "") -> asyncio.Future[bool]:
-        origin = Origin(event.workspace, event.instance, b"" if event.outcome == "refused" else _OPERATOR)
-        payload = _encode(_payload(event, kinds, caller or event.caller))
+        trace, name = event.trace, (event.trace.person or UNKNOWN) if self.is_shared() else event.caller
+        if caller == OTHERS:  # the last of them does not stand for all
+            trace, name = TraceContext(role=trace.role), OTHERS
+        origin, payload = Origin(event.workspace, event.instance, trace.encode()), _encode(_payload(event, kinds, name))
         return self._spool.send(origin, event.type, event.command or event.kind, payload)
 
 
 def _command_event(type_: str, command: str, caller: Caller, kind: str, **more: Any) -> SecurityEvent:
-    instance = caller.metadata.instance_id
-    return SecurityEvent(type_, caller.workspace, caller.address, kind, command=command, instance=instance, **more)
+    who, instance = caller.identity, caller.metadata.instance_id
+    workspace = caller.workspace if who.may_use(caller.workspace) else who.workspaces[0]  # it writes nothing to others
+    trace = TraceContext.of(who)
+    return SecurityEvent(
+        type_, workspace, caller.address, kind, command=command, instance=instance, trace=trace, **more
+    )
 
 
 def _payload(event: SecurityEvent, kinds: Counter[str], caller: str) -> dict[str, Any]:

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 ExportFormat = Literal["jsonl", "csv"]
 FORMAT = 1
 COLUMNS = ("workspace", *AuditRow.__struct_fields__)
+CALLER_COLUMNS = frozenset({"member", "machine", "address"})  # older exports do not have them
 CSV_FIELD_MAX = 1_048_576
 ROWS_PER_REPORT = 1_000
 
@@ -109,7 +110,7 @@ def _read_csv(file: TextIO) -> tuple[ExportHeader, Iterator[AuditRow]]:
 
     def rows() -> Iterator[AuditRow]:
         for number, line in enumerate(csv.DictReader(file), 2):
-            if set(line) != set(COLUMNS) or None in line.values() or not line["seq"].isdigit():
+            if {*line, *CALLER_COLUMNS} != set(COLUMNS) or None in line.values() or not line["seq"].isdigit():
                 raise _invalid_line(file, number, "it does not have the columns of an export")
             if line.pop("workspace") != workspace:
                 raise _invalid_line(file, number, "it belongs to another workspace than the first row")

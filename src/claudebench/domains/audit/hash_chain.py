@@ -14,6 +14,7 @@ replaced by a signature of both. The chain is verified from there.
 from __future__ import annotations
 
 import hmac
+import re
 from functools import lru_cache
 from hashlib import sha256
 from typing import TYPE_CHECKING, Any
@@ -42,13 +43,15 @@ DONE = "done"
 CHECKPOINT = "checkpoint"  # as an action, it is no type of an event: those contain a dot
 _encode = msgspec.json.Encoder().encode
 _decode = msgspec.json.Decoder().decode
+_names_caller = re.compile(rb'"(?:role|machine|address)"').search
 _iso = lru_cache(maxsize=1)(iso)  # under load, consecutive events have the same time
 
 
-class AuditRow(msgspec.Struct, frozen=True):
+class AuditRow(msgspec.Struct, frozen=True, omit_defaults=True):
     """An event in the audit. `detail` is its payload as JSON, shortened and with masked secrets.
 
-    `id` is the position of the event, `key` the id of the key that signed the row, and `mac` the signature.
+    `id` is the position of the event, `key` the id of the key that signed the row, and `mac` the signature. `member`
+    and `machine` are those of the event. `address` is that of the client, unless it is the owner on this machine.
     """
 
     seq: int
@@ -62,6 +65,9 @@ class AuditRow(msgspec.Struct, frozen=True):
     detail: str
     key: str
     mac: str
+    member: str = ""
+    machine: str = ""
+    address: str = ""
 
 
 class AuditHead(msgspec.Struct, frozen=True):
@@ -126,24 +132,27 @@ def build_rows(
     for event in events:
         seq += 1
         key_id, secret = keys.get(key_at(chain.key_ranges, seq)) if seq <= seen else current
+        role, caller = _read_caller(event.meta)
         fields = (
             event.id,
             _iso(event.at_ms),
             event.actor,
-            _role(event.meta),
+            role,
             event.type,
             event.subject,
             _outcome(event.payload),
             encode_detail(event.payload, event.type),
             key_id,
         )
-        mac = _compute_mac(secret, workspace, mac, seq, fields)
-        yield AuditRow(seq, *fields, mac)
+        mac = _compute_mac(secret, workspace, mac, seq, fields + caller)
+        yield AuditRow(seq, *fields, mac, *caller)
 
 
 def compute_mac(secret: bytes, workspace: str, previous_mac: str, row: AuditRow, seq: int | None = None) -> str:
     """Return the mac that a row must have after `previous_mac`; `seq` replaces the number of the row."""
-    own_seq, *fields, _ = msgspec.structs.astuple(row)
+    own_seq, *fields, _, member, machine, address = msgspec.structs.astuple(row)
+    if member or machine or address:  # other rows are signed as they were before these columns existed
+        fields += member, machine, address
     return _compute_mac(secret, workspace, previous_mac, own_seq if seq is None else seq, fields)
 
 
@@ -166,13 +175,16 @@ def _keyed_hmac(secret: bytes) -> hmac.HMAC:
     return hmac.new(secret, digestmod="sha256")
 
 
-def _role(meta: bytes) -> str:
-    if meta.find(b'"role"') < 0:  # `in` takes three times as long
-        return ""
+def _read_caller(meta: bytes) -> tuple[str, tuple[str, ...]]:
+    """Return the role, and member, machine and address if the event has any of them."""
+    if not _names_caller(meta):
+        return "", ()
     try:
-        return TraceContext.decode(meta).role
+        trace = TraceContext.decode(meta)
     except (msgspec.DecodeError, RecursionError):
-        return ""
+        return "", ()
+    caller = trace.person, trace.machine, trace.address
+    return trace.role, caller if any(caller) else ()
 
 
 def _outcome(payload: bytes) -> str:

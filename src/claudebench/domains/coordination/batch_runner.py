@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from claudebench.core.log.event import TraceContext
 from claudebench.core.rpc.context import BatchTurn, Caller, Change
 from claudebench.core.rpc.envelope import Metadata
 from claudebench.core.store.origin import Origin
@@ -264,7 +265,7 @@ class BatchRunner:
         while True:
             try:
                 batch = await self.store.show(workspace, batch_id)
-                origin = Origin(workspace, processor, given_ms=self.given_ms())
+                origin = Origin(workspace, processor, TraceContext.of(batch.caller.identity).encode(), self.given_ms())
                 while claim := await self.store.take(origin, batch_id, token, failures):
                     token, failures = "", []
                     if claim.items:

@@ -176,7 +176,8 @@ def search_record(connection: Connection, workspace: str, search: EventSearch, l
         newest = newest or oldest
         if types.match(row.type) and search.subject in {"", row.subject} and search.actor in {"", row.actor}:
             payload = row.payload.replace("\\/", "/")  # cjson escapes slashes
-            text = f"{row.type} {row.subject} {row.actor} {payload} {row.meta}".lower()
+            meta = row.meta.partition('"address":')[0]  # it is the last field, and only for the audit
+            text = f"{row.type} {row.subject} {row.actor} {payload} {meta}".lower()
             if all(word in text for word in words):
                 events.append(_event(oldest, row))
         reads, size = reads + 1, size + len(row.payload)
@@ -214,7 +215,7 @@ def _event(position: str, row: Any) -> Event:
         traceparent=trace.traceparent,
         session_id=trace.session_id,
         role=trace.role,
-        member=trace.member,
+        member=trace.person,
         machine=trace.machine,
     )
 

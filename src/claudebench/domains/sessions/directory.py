@@ -15,13 +15,14 @@ from weakref import WeakValueDictionary
 
 import msgspec
 
+from claudebench.core.log.event import TraceContext
 from claudebench.core.store.origin import Origin
 from claudebench.domains.sessions.activity import ActivityWriter, ObservedHook
 from claudebench.domains.sessions.liveness import KnownSessions, SessionLiveness
 from claudebench.domains.sessions.processes import Process, find_agent, find_parents, is_running, read_ancestors
 from claudebench.domains.sessions.store import Session, SessionSpec, SessionStore
 from claudebench.errors import ClaudeBenchError, TimedOut
-from claudebench.identity import IN_WORKSPACE
+from claudebench.identity import IN_WORKSPACE, OWN_AGENT, Identity
 from claudebench.machine.workspace import find_workspace, is_workspace
 
 if TYPE_CHECKING:
@@ -47,11 +48,17 @@ class SessionRequest(NamedTuple):
     workspace: str
     is_local: bool
     is_late: bool = False
+    who: Identity = OWN_AGENT
 
     @property
     def pids(self) -> tuple[int, ...]:
         """The process that sent the request and its parents, if they run on this machine."""
         return self.clues.pids if self.is_local else ()
+
+    @property
+    def meta(self) -> bytes:
+        """The context of the events that the registration causes."""
+        return TraceContext.of(self.who).encode()
 
     def with_clues(self, **clues: str) -> SessionRequest:
         return self._replace(clues=msgspec.structs.replace(self.clues, **clues))
@@ -159,7 +166,7 @@ class SessionRegistration:
         if former and former.session_id.startswith(UNNAMED):
             return await self._name_session(request, process, former)
         if former and former.session_id != session_id and request.clues.replaces_former:
-            await self.end(Origin(former.workspace), former.instance_id, "replaced")
+            await self.end(Origin(former.workspace, meta=request.meta), former.instance_id, "replaced")
         workspace = await self._assign_workspace(request, await self.choose_workspace(request))
         return await self._store_session(request, workspace, process=process)
 
@@ -170,7 +177,7 @@ class SessionRegistration:
         if session.instance_id:
             await self._store.delete_process(unnamed, process)
             if session.instance_id != unnamed.instance_id:  # the session was known, and its tools were not yet
-                await self.end(Origin(unnamed.workspace), unnamed.instance_id, "replaced")
+                await self.end(Origin(unnamed.workspace, meta=request.meta), unnamed.instance_id, "replaced")
         return session
 
     async def _assign_workspace(self, request: SessionRequest, workspace: str) -> str:
@@ -199,7 +206,7 @@ class SessionRegistration:
             process=process,
             started_by=self._find_starter(process, workspace) if process else "",
         )
-        instance = await self._store.open(spec, former_id=former_id, is_late=request.is_late)
+        instance = await self._store.open(spec, request.meta, former_id=former_id, is_late=request.is_late)
         session = Session(workspace, instance, clues.session_id, clues.agent, clues.subagent_id)
         if instance and not request.is_late:
             if process:
@@ -241,17 +248,17 @@ class SessionDirectory:
         await self._liveness.run()
 
     async def find(
-        self, clues: SessionClues, default_workspace: str, *, is_local: bool = False, is_late: bool = False
+        self, clues: SessionClues, default_workspace: str, who: Identity = OWN_AGENT, *, is_late: bool = False
     ) -> Session:
         """Return the session that sent a request. It has no instance if the store does not reply in time.
 
         Args:
             clues: what the request reveals about the session.
             default_workspace: the workspace of the request.
-            is_local: whether the client runs on this machine, so that its process ids and directory are valid here.
+            who: the caller. Its process ids and its directory are valid on this machine unless it has an address.
             is_late: whether the request may arrive after the end of its session, and must not register it again.
         """
-        request = SessionRequest(clues, default_workspace, is_local, is_late)
+        request = SessionRequest(clues, default_workspace, not who.address, is_late, who)
         # Without the processes in the store, a late request of a former process could end its session.
         is_unknown = is_late and request.pids and not self._known.get(clues.session_id, "")
         if is_unknown and not await self._load_processes():
@@ -263,13 +270,15 @@ class SessionDirectory:
             if known.process and known.process.pid in request.pids:
                 self._known.set_latest(known, known.process)
             return known.session
+        if not who.has_right("work"):  # a viewer or a phone registers nothing
+            return await self._describe_unknown(request)
         try:
             async with self._store.connection.timeout_when_away(FIND_WITHIN_S):
                 return await (self._registration.register(request) if clues.session_id else self._find_unnamed(request))
         except (TimeoutError, ClaudeBenchError):
             return known.session if known else await self._describe_unknown(request)
 
-    async def find_caller(self, clues: SessionClues, default_workspace: str, *, is_local: bool = False) -> Session:
+    async def find_caller(self, clues: SessionClues, default_workspace: str, who: Identity = OWN_AGENT) -> Session:
         """Return the session that is about to call a tool of ours, and remember the call, so that any server finds it.
 
         If another server has ended the session in the meantime, it is registered again.
@@ -278,12 +287,12 @@ class SessionDirectory:
             ClaudeBenchError: the call was not stored. It must not run: another server could not distinguish a subagent
                 from its session, and would give it the task of the session.
         """
-        session = await self.find(clues, default_workspace, is_local=is_local)
+        session = await self.find(clues, default_workspace, who)
         try:
             async with self._store.connection.timeout_when_away(FIND_WITHIN_S):
                 if session.instance_id and not await self._store.observe(session):
                     self._known.set_ended(session)
-                    session = await self.find(clues, default_workspace, is_local=is_local)
+                    session = await self.find(clues, default_workspace, who)
                 if clues.tool_use_id:
                     self._known.add_call(clues.tool_use_id, session)
                     await self._store.remember_call(clues.tool_use_id, session)

@@ -110,11 +110,12 @@ class SessionStore:
     connection: Connection
     given_ms: Callable[[], str]
 
-    async def open(self, spec: SessionSpec, *, former_id: str = "", is_late: bool = False) -> str:
+    async def open(self, spec: SessionSpec, meta: bytes = b"", *, former_id: str = "", is_late: bool = False) -> str:
         """Return the instance of a session, which is registered if necessary, or '' if a late request has none.
 
         Args:
             spec: the session.
+            meta: the context of the event.
             former_id: the id that the session had until now.
             is_late: whether the request can come after the end of the session, so it must not register it.
         """
@@ -136,7 +137,7 @@ class SessionStore:
             self.connection,
             f"agent {name}",
             OPEN,
-            Origin(spec.workspace, given_ms=self.given_ms()),
+            Origin(spec.workspace, meta=meta, given_ms=self.given_ms()),
             spec.subagent_id or spec.session_id,
             former_id,
             spec.parent,

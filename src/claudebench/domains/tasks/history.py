@@ -198,7 +198,9 @@ def read_events(connection: Connection, workspace: str, n: int, limit: int) -> l
             actor=actor,
             time=iso(at_ms),
             payload=Raw(payload.encode()),
-            role=TraceContext.decode(meta).role,
+            role=(trace := TraceContext.decode(meta)).role,
+            member=trace.person,
+            machine=trace.machine,
         )
         for ms, seq, type_, subject, actor, at_ms, payload, meta in reversed(connection.execute(query).all())
     ]

@@ -74,11 +74,12 @@ class CallerAccess(msgspec.Struct, frozen=True):
         """Return the session of the caller; see `SessionDirectory.find`."""
         if self.identity.address or self.identity.machine or "/" in clues.session_id or "/" in clues.tool_use_id:
             clues = self._restrict(clues)
-        return await self.session_directory.find(clues, self.workspace, is_local=self.is_local, is_late=is_late)
+        return await self.session_directory.find(clues, self.workspace, self.identity, is_late=is_late)
 
     async def find_caller(self, clues: SessionClues) -> Session:
         """Return the session that is about to call a tool of ours; see `SessionDirectory.find_caller`."""
-        return await self.session_directory.find_caller(self._restrict(clues), self.workspace, is_local=self.is_local)
+        self.identity.check_right("hook.pre_tool", "work")
+        return await self.session_directory.find_caller(self._restrict(clues), self.workspace, self.identity)
 
     def _restrict(self, clues: SessionClues) -> SessionClues:
         """Return clues that lead only to the sessions and workspaces of the caller."""
@@ -151,9 +152,8 @@ class AccessPolicy:
             Unauthorized: the token is wrong, or missing although the server needs one.
         """
         reason = _why_untrusted(headers, peer_user, self._user)
-        own = (
-            Identity(address=address) if reason else Identity(machine=self.members.own_machine if self.members else "")
-        )
+        machine = self.members.own_machine if self.members else ""
+        own = Identity(machine=machine and "unnamed", address=address) if reason else Identity(machine=machine)
         if header := headers.get(b"authorization", b"").decode("latin-1"):
             return self._check_token(header, path, own, address)
         if reason := "this server needs a token" if self._token else reason:

@@ -12,7 +12,8 @@ local is_wanted = type_filter(FIRST_TYPE, last_type)
 
 local function has_words(fields)
   if not ARGV[last_type + 1] then return true end
-  local text = string.lower(table.concat({fields[2], fields[4], fields[6], fields[10], fields[12]}, ' '))
+  local context = string.gsub(fields[12], '"address":.*', '') -- only the audit shows it
+  local text = string.lower(table.concat({fields[2], fields[4], fields[6], fields[10], context}, ' '))
   if string.find(text, '\\/', 1, true) then text = string.gsub(text, '\\/', '/') end -- cjson escapes slashes
   for at = last_type + 1, #ARGV do
     if not string.find(text, ARGV[at], 1, true) then return false end

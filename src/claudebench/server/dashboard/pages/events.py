@@ -14,6 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
+from msgspec.structs import asdict
 
 from claudebench.core.log.event import APP_PREFIX
 from claudebench.core.log.kinds import DENIED_TEXT, KINDS
@@ -24,6 +25,7 @@ from claudebench.core.telemetry.timestamps import unix_ms
 from claudebench.domains.hooks.hooks import HookDecided
 from claudebench.domains.traces.summary import trace_id_of
 from claudebench.errors import InvalidParams, NotFound, count_noun
+from claudebench.machine.caller_name import describe_caller
 from claudebench.machine.workspace import is_workspace
 from claudebench.server.dashboard.formats import begin_sentence, describe_input, describe_value
 from claudebench.server.dashboard.page import PageContent
@@ -227,8 +229,8 @@ class EventRow(NamedTuple):
 
     @property
     def by(self) -> str:
-        """The agent, or `operator`; '' if the caller gave no name."""
-        return self.event.actor or self.event.role
+        """The agent, with its person and machine on a shared server; else `operator`, or ''."""
+        return describe_caller(asdict(self.event)) or self.event.role
 
     @property
     def type_class(self) -> str:

@@ -166,7 +166,7 @@ def describe_events(events: Sequence[Event]) -> Iterator[HistoryLine]:
 
 
 def _actor(event: Event) -> str:
-    return event.actor or ("The operator" if event.role == "operator" else "Somebody")
+    return event.actor or event.member or ("The operator" if event.role == "operator" else "Somebody")
 
 
 def _describe_end(event: Event, data: dict[str, Any]) -> tuple[str, str, str]:
