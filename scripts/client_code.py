@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from claudebench.core.rpc.openrpc import ApiDescription
+from claudebench.identity import ROLES
 from claudebench.server.app import COMMANDS
 
 if TYPE_CHECKING:
@@ -215,6 +216,16 @@ def _method(method: Json, prefix: str) -> Iterator[str]:
     yield from _wrap(f"return {'await ' * bool(prefix)}self._run(", members, ")", "        ")
 
 
+def _describe_group(group: str, methods: list[Json]) -> str:
+    """Return the docstring of a group, with the rights of the methods that an agent cannot call."""
+    names: dict[str, list[str]] = {}
+    for method in methods:
+        if "agent" not in ROLES[right := method["x-claudebench"]["right"]]:
+            names.setdefault(right, []).append("_".join(method["name"].split(".")[1:]))
+    rights = (f" Right `{right}`: {', '.join(each)}." for right, each in names.items())
+    return f"The commands `{group}.*`.{''.join(rights)}"
+
+
 def _group_name(group: str, client: str) -> str:
     return f"{client.removesuffix('Client')}{group.title()}Commands"
 
@@ -236,7 +247,12 @@ def commands_module(client: str) -> str:
         "    from claudebench.client.command_group import CallOptions",
     ]  # fmt: skip
     for group, methods in groups.items():
-        lines += ["", "", f"class {_group_name(group, client)}({base}):", f'    """The commands `{group}.*`."""']
+        lines += [
+            "",
+            "",
+            f"class {_group_name(group, client)}({base}):",
+            *_docstring(_describe_group(group, methods), "    "),
+        ]
         lines += [line for method in methods for line in _method(method, prefix)]
     lines += ["", "", f"class {client}Commands:", f'    """The groups of commands of `{client}`."""']
     for group in groups:

@@ -41,6 +41,7 @@ from claudebench.guard.rules.exceptions import RuleException
 from claudebench.guard.rules.rule import Rule
 from claudebench.guard.rules.rule_file import FileSettings, HookSwitch, Override, read_shipped_rules
 from claudebench.guard.rules.rule_layers import pack_description, pack_names, shipped_examples
+from claudebench.identity import ROLES, Identity
 from claudebench.server.app import CATALOGUE, COMMANDS, SCRIPTS
 from claudebench.server.health.derived_views import RECORD_VIEWS, VIEWS
 from claudebench.server.metrics.alerts import ALERTS, rule_file
@@ -103,6 +104,22 @@ SHARED_RULES = (
     "They apply only while another agent works in the same checkout. `shared-stash` and `shared-refs` also apply while "
     "it works in another worktree of the repository."
 )
+CALLERS = {
+    "no token": ("another user, or a client on another machine or behind a proxy", None),
+    "hook token": ("an agent of the owner with the file `hook-token`; only through hooks and MCP", Identity()),
+    "task token": ("the program of a worker, for its own task; only by JSON-RPC and HTTP", Identity(task="t-1")),
+    "viewer": ("a member with the role `viewer`, and their agents", Identity("viewer", "ada")),
+    "agent": ("an agent or worker of a member, or any process of the owner without a token", Identity("agent", "ada")),
+    "phone": ("a browser that has signed in with `claudebench open --phone`", Identity("operator", is_phone=True)),
+    "member": ("a person with the role `member`", Identity("member", "ada")),
+    "operator": ("the owner with the operator token, or a person with the role `operator`", Identity("operator")),
+}
+"""The kinds of callers. `tests/integration/members/test_rights_table.py` needs a client for each."""
+OTHER_REQUESTS = (
+    "Events, their streams, the pages of the dashboard and `/metrics` need the right `read`. A caller that is limited "
+    "to workspaces cannot read `/metrics`. A browser has the rights of the token with which it signed in; a request "
+    "with its cookie but without its session key has at most those of an agent."
+)
 SHARED_BY = 10  # commands that must have an option before it is listed once for all of them
 _LUA_EMIT = re.compile(r"\bemit(?:_paths)?\(([^,]*),")
 _LUA_TEXT = re.compile(r"'([^']+)'")
@@ -152,7 +169,7 @@ def _commands_page() -> str:
     introduction = (
         f"The server has {len(ordered)} commands. Call them as methods of `POST /rpc` (JSON-RPC 2.0). A "
         f"request has at most 1 MiB and {VALUES_MAX:,} values, and a batch {BATCH_MAX:,} calls. The command "
-        "`command.list` returns this list with JSON Schemas. The *right* states who may call a command."
+        "`command.list` returns this list with JSON Schemas. The [right](rights.md) states who may call a command."
     )
     labels = table(
         "command,pattern,consistency,changes state,right,description",
@@ -206,7 +223,7 @@ def _claimed_share(label: str) -> str:
 
 
 def _command(command: CommandSpec) -> list[str]:
-    lines = [f"## {command.name}", "", command.summary]
+    lines = [f"## {command.name}", "", command.summary, "", f"Right: `{command.right}`."]
     if command.pattern_reason:
         lines += ["", f"Pattern: {command.pattern}, because {command.pattern_reason}."]
     if command.batch_max < BATCH_MAX:
@@ -291,6 +308,36 @@ def _bounds(field: dict[str, Any]) -> str:
     return f" ({', '.join(bounds)})" if bounds else ""
 
 
+# -- rights
+
+
+def _rights_page() -> str:
+    introduction = (
+        "Each command declares a right. The server checks it before the parameters, on every transport and for each "
+        "item of a batch. A caller that may run a command can still be refused for what belongs to another person, or "
+        "in a workspace outside of its limit. See [Share a server](../how-to/access.md)."
+    )
+    callers = table("caller,who that is", ((name, text) for name, (text, _) in CALLERS.items()))
+    rights = table("right,roles", ((_code(right), ", ".join(sorted(roles))) for right, roles in ROLES.items()))
+    rows = (
+        (_code(each.name), each.right, *(_yes(_may_run(name, each)) for name in CALLERS))
+        for each in sorted(COMMANDS, key=lambda command: command.name)
+    )
+    commands = table(",".join(("command", "right", *CALLERS)), rows)
+    return _page("Rights", introduction, callers, rights, [OTHER_REQUESTS], ["## Commands"], commands)
+
+
+def _may_run(caller: str, command: CommandSpec) -> bool:
+    _, identity = CALLERS[caller]
+    if identity is None or (caller == "hook token" and command.transports.isdisjoint({"hooks", "mcp"})):
+        return False
+    try:
+        identity.check_right(command.name, command.right)
+    except errors.Unauthorized:
+        return False
+    return True
+
+
 # -- agents
 
 
@@ -361,7 +408,9 @@ def _events_page() -> str:
         "Each change writes its event in the same atomic step. An event has `id` (its position in the log of the "
         "workspace), `type`, `subject`, `actor`, `payload` and `time`, an optional `partitionKey`, and the trace "
         "context of the request. Types that begin with `x.` are custom events: clients write them with `event.emit`, "
-        "and apps use `x.<app>.`."
+        "and apps use `x.<app>.`. Every caller with the [right](rights.md) `read` receives all events of its "
+        "workspaces. On a shared server, an event that a caller caused also has `member`, which is `owner` for the "
+        "owner, and `machine`."
     )
     paths = writers()
     types = [type_ for _, type_ in sorted(CATALOGUE.types.items())]
@@ -835,6 +884,7 @@ PAGES = {
     "rules": _rules_page,
     "cli": _cli_page,
     "commands": _commands_page,
+    "rights": _rights_page,
     "events": _events_page,
     "frames": _frames_page,
     "errors": _errors_page,

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 
 class AsyncAgentCommands(AsyncCommandGroup):
-    """The commands `agent.*`."""
+    """The commands `agent.*`. Right `answer`: halt. Right `person`: resume."""
 
     async def get_report(self, task_id: str, within_ms: int, **options: Unpack[CallOptions]) -> RunReport:
         """Return what happened while a worker ran a program for a task. The worker calls this after each run."""
@@ -70,7 +70,7 @@ class AsyncAgentCommands(AsyncCommandGroup):
 
 
 class AsyncApprovalCommands(AsyncCommandGroup):
-    """The commands `approval.*`."""
+    """The commands `approval.*`. Right `answer`: answer. Right `person`: revoke."""
 
     async def answer(
         self, id: str, decision: Literal["allow", "deny"], *,
@@ -123,7 +123,7 @@ class AsyncApprovalCommands(AsyncCommandGroup):
 
 
 class AsyncAuditCommands(AsyncCommandGroup):
-    """The commands `audit.*`."""
+    """The commands `audit.*`. Right `operator`: accept, tail, verify."""
 
     async def accept(self, reason: str, **options: Unpack[CallOptions]) -> AuditAcceptResult:
         """Accept the audit as it is, despite any findings, and clear the alarm. Its newest row becomes the head."""
@@ -166,7 +166,7 @@ class AsyncBatchCommands(AsyncCommandGroup):
 
 
 class AsyncCircuitCommands(AsyncCommandGroup):
-    """The commands `circuit.*`."""
+    """The commands `circuit.*`. Right `operator`: reset, trip."""
 
     async def list(self, **options: Unpack[CallOptions]) -> CircuitPage:
         """Return the circuits that are not closed or have failures, and the state of the connection to the store."""
@@ -190,7 +190,7 @@ class AsyncCommandCommands(AsyncCommandGroup):
 
 
 class AsyncDeliveryCommands(AsyncCommandGroup):
-    """The commands `delivery.*`."""
+    """The commands `delivery.*`. Right `operator`: pause, resume."""
 
     async def pause(self, **options: Unpack[CallOptions]) -> PauseResult:
         """Pause webhooks, subscribers and schedules of all servers of the store. Events wait in the log."""
@@ -204,7 +204,7 @@ class AsyncDeliveryCommands(AsyncCommandGroup):
 
 
 class AsyncEventCommands(AsyncCommandGroup):
-    """The commands `event.*`."""
+    """The commands `event.*`. Right `operator`: dead_drop, dead_retry, group_drop, group_resolve_gaps."""
 
     async def activity(self, *, all_workspaces: bool | None = None, **options: Unpack[CallOptions]) -> RecentActivity:
         """Count the events, tasks and tool calls of the last hour in intervals of two minutes."""
@@ -493,7 +493,7 @@ class AsyncInstanceCommands(AsyncCommandGroup):
 
 
 class AsyncLeaseCommands(AsyncCommandGroup):
-    """The commands `lease.*`."""
+    """The commands `lease.*`. Right `person`: release."""
 
     async def hand_over(self, path: str, **options: Unpack[CallOptions]) -> ReleasedLeases:
         """Let other sessions change one file of the calling session. Agents use `hand_over` of `session.comment_task`.
@@ -533,7 +533,7 @@ class AsyncLeaseCommands(AsyncCommandGroup):
 
 
 class AsyncLimitCommands(AsyncCommandGroup):
-    """The commands `limit.*`."""
+    """The commands `limit.*`. Right `operator`: set."""
 
     async def list(self, *, command: str | None = None, **options: Unpack[CallOptions]) -> LimitPage:
         """Return the rate limits of the commands in the workspace, and the callers that this server refused most."""
@@ -574,7 +574,7 @@ class AsyncLockCommands(AsyncCommandGroup):
 
 
 class AsyncLossCommands(AsyncCommandGroup):
-    """The commands `loss.*`."""
+    """The commands `loss.*`. Right `operator`: review."""
 
     async def review(
         self, *, recreate: bool | None = None, accept: str | None = None, **options: Unpack[CallOptions],
@@ -584,7 +584,7 @@ class AsyncLossCommands(AsyncCommandGroup):
 
 
 class AsyncMemberCommands(AsyncCommandGroup):
-    """The commands `member.*`."""
+    """The commands `member.*`. Right `operator`: add, remove, rotate."""
 
     async def add(
         self, name: str, *, role: Literal["member", "operator", "viewer"] | None = None,
@@ -614,7 +614,7 @@ class AsyncMemberCommands(AsyncCommandGroup):
 
 
 class AsyncPatternCommands(AsyncCommandGroup):
-    """The commands `pattern.*`."""
+    """The commands `pattern.*`. Right `operator`: switch."""
 
     async def get(self, *, component: str | None = None, **options: Unpack[CallOptions]) -> ComponentStatuses:
         """Return the strategy of each component, the progress of its switchover, and the state of each server process.
@@ -653,7 +653,7 @@ class AsyncProblemCommands(AsyncCommandGroup):
 
 
 class AsyncRecordCommands(AsyncCommandGroup):
-    """The commands `record.*`."""
+    """The commands `record.*`. Right `operator`: list_workspaces, rebuild, verify."""
 
     async def list_workspaces(self, **options: Unpack[CallOptions]) -> WorkspaceNames:
         """Return every workspace that the store or the SQL record has, those that changed last at the end."""
@@ -896,7 +896,7 @@ class AsyncSystemCommands(AsyncCommandGroup):
 
 
 class AsyncTaskCommands(AsyncCommandGroup):
-    """The commands `task.*`."""
+    """The commands `task.*`. Right `answer`: answer."""
 
     async def answer(
         self, id: str, *, text: str | None = None, accept: bool | None = None, epoch: int | None = None,
@@ -1131,7 +1131,7 @@ class AsyncTraceCommands(AsyncCommandGroup):
 
 
 class AsyncUndoCommands(AsyncCommandGroup):
-    """The commands `undo.*`."""
+    """The commands `undo.*`. Right `operator`: apply, diff, dismiss, forget, list, preview, status."""
 
     async def apply(
         self, fingerprint: str, target: str, *, only: Sequence[str] | None = None, **options: Unpack[CallOptions],
@@ -1186,7 +1186,7 @@ class AsyncVoteCommands(AsyncCommandGroup):
 
 
 class AsyncWebhookCommands(AsyncCommandGroup):
-    """The commands `webhook.*`."""
+    """The commands `webhook.*`. Right `operator`: add, remove, rotate, test."""
 
     async def add(
         self, url: str, *, events: Sequence[str] | None = None, format: Literal["ntfy", "slack"] | None = None,

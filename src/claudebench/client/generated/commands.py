@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 
 class AgentCommands(CommandGroup):
-    """The commands `agent.*`."""
+    """The commands `agent.*`. Right `answer`: halt. Right `person`: resume."""
 
     def get_report(self, task_id: str, within_ms: int, **options: Unpack[CallOptions]) -> RunReport:
         """Return what happened while a worker ran a program for a task. The worker calls this after each run."""
@@ -70,7 +70,7 @@ class AgentCommands(CommandGroup):
 
 
 class ApprovalCommands(CommandGroup):
-    """The commands `approval.*`."""
+    """The commands `approval.*`. Right `answer`: answer. Right `person`: revoke."""
 
     def answer(
         self, id: str, decision: Literal["allow", "deny"], *,
@@ -119,7 +119,7 @@ class ApprovalCommands(CommandGroup):
 
 
 class AuditCommands(CommandGroup):
-    """The commands `audit.*`."""
+    """The commands `audit.*`. Right `operator`: accept, tail, verify."""
 
     def accept(self, reason: str, **options: Unpack[CallOptions]) -> AuditAcceptResult:
         """Accept the audit as it is, despite any findings, and clear the alarm. Its newest row becomes the head."""
@@ -162,7 +162,7 @@ class BatchCommands(CommandGroup):
 
 
 class CircuitCommands(CommandGroup):
-    """The commands `circuit.*`."""
+    """The commands `circuit.*`. Right `operator`: reset, trip."""
 
     def list(self, **options: Unpack[CallOptions]) -> CircuitPage:
         """Return the circuits that are not closed or have failures, and the state of the connection to the store."""
@@ -186,7 +186,7 @@ class CommandCommands(CommandGroup):
 
 
 class DeliveryCommands(CommandGroup):
-    """The commands `delivery.*`."""
+    """The commands `delivery.*`. Right `operator`: pause, resume."""
 
     def pause(self, **options: Unpack[CallOptions]) -> PauseResult:
         """Pause webhooks, subscribers and schedules of all servers of the store. Events wait in the log."""
@@ -200,7 +200,7 @@ class DeliveryCommands(CommandGroup):
 
 
 class EventCommands(CommandGroup):
-    """The commands `event.*`."""
+    """The commands `event.*`. Right `operator`: dead_drop, dead_retry, group_drop, group_resolve_gaps."""
 
     def activity(self, *, all_workspaces: bool | None = None, **options: Unpack[CallOptions]) -> RecentActivity:
         """Count the events, tasks and tool calls of the last hour in intervals of two minutes."""
@@ -483,7 +483,7 @@ class InstanceCommands(CommandGroup):
 
 
 class LeaseCommands(CommandGroup):
-    """The commands `lease.*`."""
+    """The commands `lease.*`. Right `person`: release."""
 
     def hand_over(self, path: str, **options: Unpack[CallOptions]) -> ReleasedLeases:
         """Let other sessions change one file of the calling session. Agents use `hand_over` of `session.comment_task`.
@@ -523,7 +523,7 @@ class LeaseCommands(CommandGroup):
 
 
 class LimitCommands(CommandGroup):
-    """The commands `limit.*`."""
+    """The commands `limit.*`. Right `operator`: set."""
 
     def list(self, *, command: str | None = None, **options: Unpack[CallOptions]) -> LimitPage:
         """Return the rate limits of the commands in the workspace, and the callers that this server refused most."""
@@ -562,7 +562,7 @@ class LockCommands(CommandGroup):
 
 
 class LossCommands(CommandGroup):
-    """The commands `loss.*`."""
+    """The commands `loss.*`. Right `operator`: review."""
 
     def review(
         self, *, recreate: bool | None = None, accept: str | None = None, **options: Unpack[CallOptions],
@@ -572,7 +572,7 @@ class LossCommands(CommandGroup):
 
 
 class MemberCommands(CommandGroup):
-    """The commands `member.*`."""
+    """The commands `member.*`. Right `operator`: add, remove, rotate."""
 
     def add(
         self, name: str, *, role: Literal["member", "operator", "viewer"] | None = None,
@@ -600,7 +600,7 @@ class MemberCommands(CommandGroup):
 
 
 class PatternCommands(CommandGroup):
-    """The commands `pattern.*`."""
+    """The commands `pattern.*`. Right `operator`: switch."""
 
     def get(self, *, component: str | None = None, **options: Unpack[CallOptions]) -> ComponentStatuses:
         """Return the strategy of each component, the progress of its switchover, and the state of each server process.
@@ -637,7 +637,7 @@ class ProblemCommands(CommandGroup):
 
 
 class RecordCommands(CommandGroup):
-    """The commands `record.*`."""
+    """The commands `record.*`. Right `operator`: list_workspaces, rebuild, verify."""
 
     def list_workspaces(self, **options: Unpack[CallOptions]) -> WorkspaceNames:
         """Return every workspace that the store or the SQL record has, those that changed last at the end."""
@@ -874,7 +874,7 @@ class SystemCommands(CommandGroup):
 
 
 class TaskCommands(CommandGroup):
-    """The commands `task.*`."""
+    """The commands `task.*`. Right `answer`: answer."""
 
     def answer(
         self, id: str, *, text: str | None = None, accept: bool | None = None, epoch: int | None = None,
@@ -1103,7 +1103,7 @@ class TraceCommands(CommandGroup):
 
 
 class UndoCommands(CommandGroup):
-    """The commands `undo.*`."""
+    """The commands `undo.*`. Right `operator`: apply, diff, dismiss, forget, list, preview, status."""
 
     def apply(
         self, fingerprint: str, target: str, *, only: Sequence[str] | None = None, **options: Unpack[CallOptions],
@@ -1152,7 +1152,7 @@ class VoteCommands(CommandGroup):
 
 
 class WebhookCommands(CommandGroup):
-    """The commands `webhook.*`."""
+    """The commands `webhook.*`. Right `operator`: add, remove, rotate, test."""
 
     def add(
         self, url: str, *, events: Sequence[str] | None = None, format: Literal["ntfy", "slack"] | None = None,

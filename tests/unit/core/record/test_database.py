@@ -110,6 +110,20 @@ async def test_a_record_of_another_version(database: Database, revision: str, ad
         await database.prepare()
 
 
+async def test_the_oldest_revision_keeps_its_audit(database: Database) -> None:
+    """Rows of the revision 0006 get an empty member, machine and address."""
+
+    def migrate_row(connection: Connection) -> object:
+        for name in ("member", "machine", "address"):
+            connection.execute(text(f"ALTER TABLE audit DROP COLUMN {name}"))
+        connection.execute(text(f"UPDATE {VERSION_TABLE} SET version_num = '0006'"))
+        connection.execute(text("INSERT INTO audit VALUES ('w', 1, '', '', '', '', '', '', '', '', 'k', 'm')"))
+        migrate(connection)
+        return tuple(connection.execute(text("SELECT mac, member, machine, address FROM audit")).one())
+
+    assert await database.write(migrate_row) == ("m", "", "", "")
+
+
 async def test_a_failed_transaction_is_rolled_back(database: Database) -> None:
     """A failed transaction is rolled back, and the connection stays usable."""
 

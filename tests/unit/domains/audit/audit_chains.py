@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 WORKSPACE = "default"
 TYPES = ("task.created", "task.claimed", "hook.decided", "security.access_denied", "x.notes.added")
 Tampering = Callable[[random.Random, list[AuditRow]], tuple[list[AuditRow], set[str]]]
+OF_MEMBER = b'{"member":"ada","machine":"laptop","address":"10.0.0.9"}'
 COLUMNS = AuditRow.__struct_fields__
 
 
@@ -43,7 +44,7 @@ def event(n: int) -> LogEntry:
         actor=f"worker-{n % 4}",
         at_ms=1_772_355_600_000 + n,
         payload=msgspec.json.encode(payload),
-        meta=b'{"role":"operator"}' if n % 7 == 0 else b"",
+        meta=b'{"role":"operator"}' if n % 7 == 0 else OF_MEMBER if n % 5 == 4 else b"",
     )
 
 

@@ -56,6 +56,14 @@ def test_rows_depend_only_on_events() -> None:
     assert len({row.mac for row in pieces}) == 50
 
 
+def test_rows_without_a_caller_keep_their_signature() -> None:
+    """A chain from before rows had a member, a machine and an address is still valid."""
+    *_, former, of_member = build_chain(5)
+
+    assert former.mac == "5da195a0f459e50feb2093d86b4b758e6b3ceabbbf6743cacf408492b8c48aad"
+    assert (of_member.member, of_member.machine, of_member.address) == ("ada", "laptop", "10.0.0.9")
+
+
 def test_chain_of_another_workspace_is_rejected() -> None:
     """The chain of one workspace is not valid in another."""
     verifier = AuditChainVerifier(KEYS, "other")
