@@ -407,6 +407,9 @@ async def release(
 ) -> model.ReleasedLeases:
     """Let other sessions change a file, although its holder has not finished. A member releases only their own."""
     found = await leases.find(request.path, model.LISTED_MAX, context)
+    if not found:  # the path can be one of another machine
+        listed = await leases.find(None, model.LISTED_MAX, context)
+        found = [each for each in listed if each.held.location.path == request.path]
     allowed = [each for each in found if context.identity.may_change(member_of(each.held.holder))]
     if found and not allowed:
         raise Unauthorized(f"{found[0].held.holder} is the agent of another person; ask them or an operator")
