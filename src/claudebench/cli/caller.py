@@ -9,7 +9,6 @@ from functools import cache
 
 from claudebench.cli.output import format_cell, print_note
 from claudebench.client.address import find_current_workspace
-from claudebench.identity import RESERVED_NAMES
 
 
 @cache
@@ -32,5 +31,7 @@ def default_workspace() -> str:
 
 def person_name() -> str:
     """Return the name of the user, in a form that an instance can have."""
+    from claudebench.identity import RESERVED_NAMES
+
     name = re.sub(r"[^a-z0-9]+", "-", getpass.getuser().lower()).strip("-")[:32]
     return name if name and name not in RESERVED_NAMES else "person"

@@ -38,6 +38,8 @@ hook_command.TIMEOUT_S = light_http.PING_WITHIN_S = 240
 server_start.START_WITHIN_S = float(sys.argv[1])
 sys.exit(hook_command.main(sys.argv[2:]))
 """
+# Without it, the tests would count as the agent, and the commands of the user as those of its shell.
+AGENT = (sys.executable, "-I", "-S", "-c", "import subprocess, sys; sys.exit(subprocess.call(sys.argv[1:]))")
 
 
 class Machine:
@@ -80,7 +82,7 @@ class Machine:
     async def hook(self, event: dict[str, Any], agent: str = "claude-code", **variables: str) -> str:
         """Return all that the hook program prints."""
         command = self.link.hook_command(agent)
-        program = (sys.executable, "-I", "-S", "-c", HOOK_WITH_LIMITS, str(self.start_within_s))
+        program = (*AGENT, sys.executable, "-I", "-S", "-c", HOOK_WITH_LIMITS, str(self.start_within_s))
         process = await asyncio.create_subprocess_exec(
             *program,
             *command[command.index("--agent") :],

@@ -14,7 +14,6 @@ from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.options import example, with_client, with_creating_client
 from claudebench.cli.parsing.request_options import Pagination, RequestCommand, add_commands
 from claudebench.errors import count_noun
-from claudebench.identity import OWNER
 from claudebench.machine.caller_name import describe_caller
 
 if TYPE_CHECKING:
@@ -99,6 +98,8 @@ def import_list(client: TerminalClient, file: IO[str], as_json: bool) -> None:
 
 
 def print_tasks(answer: dict[str, Any]) -> None:
+    from claudebench.identity import OWNER
+
     first = [name for name in ("workspace", "member") if any(name in task for task in answer["tasks"])]
     rows = ((*(task.get(name, OWNER) for name in first), *_task_row(task)) for task in answer["tasks"])
     output.print_table((*first, "id", "status", "priority", "assigned to", "attempts", "text"), rows)
