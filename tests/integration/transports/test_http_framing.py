@@ -89,7 +89,7 @@ async def our_server(wait_s: float = 20) -> AsyncIterator[EchoServer]:
 
     async def answer(request: HttpRequest) -> HttpResponse:
         request.headers = dict(request.header_list)
-        peer = request.protocol.transport.get_extra_info("peername")  # type: ignore[attr-defined]
+        peer = request.protocol.transport.get_extra_info("peername")
         try:
             body = await bodies.read(request)
         except ClaudeBenchError as error:
