@@ -25,8 +25,8 @@ async def test_a_question_outlasts_its_worker_and_the_lease(ledger: Ledger) -> N
 
     assert await ledger.claim("other") == []
     await invariants.check(ledger.connection, ledger.workspace)
-    await ledger.tasks.answer(ledger.origin(), TaskAnswerRequest(id="t-1", text="This one"))
-    await ledger.tasks.answer(ledger.origin(), TaskAnswerRequest(id="t-2", accept=True))
+    await ledger.tasks.answer(ledger.origin(), TaskAnswerRequest(id="t-1", text="This one"), "operator")
+    await ledger.tasks.answer(ledger.origin(), TaskAnswerRequest(id="t-2", accept=True), "operator")
     await ledger.tasks.cancel(ledger.origin(), 3, "no")
     await ledger.tasks.delete(ledger.origin(), 4)
 
