@@ -29,6 +29,11 @@ def default_workspace() -> str:
     return load().workspace
 
 
+def author_name() -> str:
+    """Return who writes a text outside an agent session. The program of a worker must not pass for the person."""
+    return "worker" if os.environ.get("CLAUDEBENCH_TASK") else person_name()
+
+
 def person_name() -> str:
     """Return the name of the user, in a form that an instance can have."""
     from claudebench.identity import RESERVED_NAMES

@@ -38,6 +38,7 @@ from claudebench.errors import (
     UnknownCommand,
     from_wire,
 )
+from claudebench.machine.member_token import prove_token
 from claudebench.machine.membership import find_membership
 from claudebench.machine.peer_user import find_peer_user
 from claudebench.machine.workspace import as_exact, expand_workspace, read_names, without_hash
@@ -47,7 +48,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 SESSION_VARIABLE = "CLAUDE_CODE_SESSION_ID"
-DATA_DIR_HEADER = b"claudebench-data-dir"
+DATA_DIR_HEADER, PROOF_HEADER = b"claudebench-data-dir", b"claudebench-token-proof"
 PIDS_MAX = 8
 AGENTS_MAX = 500
 RECONNECT_S, QUIET_S = 0.5, 60.0
@@ -112,12 +113,7 @@ def find_person_token(client: TerminalClient) -> str:
     token = client.options()["token"]
     if (joined := find_membership(client.url)) and token in {"", read_token_file(joined.agent_token_file)}:
         return read_token_file(joined.token_file)
-    if token or not (folder := client.find_data_dir()):
-        return ""
-    try:
-        return (Path(folder) / "token").read_text(encoding="utf-8").strip()
-    except OSError:
-        return ""
+    return "" if token else client.find_operator_token()
 
 
 def _print_age(age_s: int) -> None:
@@ -143,13 +139,22 @@ class TerminalClient(client.Client):
             self._person = None
             person.close()
 
-    def find_data_dir(self) -> str:
-        """Return the data directory of the server, or '' unless it runs on this machine as the same user."""
+    def find_operator_token(self) -> str:
+        """Return the token in the data directory of the server, or '' unless it runs here as the same user.
+
+        The server must prove that it has the token, because a tunnel or a program of an agent can name any directory.
+        """
         until_s = monotonic() + self.timeout_s
         connection = self._connect(until_s)
         try:
-            folder = connection.exchange(self._live_line, b"", until_s).headers.get(DATA_DIR_HEADER, b"")
-            return unquote(folder.decode("latin-1")) if find_peer_user(connection.socket) == os.geteuid() else ""
+            headers = connection.exchange(self._live_line, b"", until_s).headers
+            if DATA_DIR_HEADER not in headers or find_peer_user(connection.socket) != os.geteuid():
+                return ""
+            token = read_token_file(Path(unquote(headers[DATA_DIR_HEADER].decode("latin-1")), "token"))
+            proof = prove_token(token, connection.socket.getsockname()[1], connection.socket.getpeername()[1])
+            return token if headers.get(PROOF_HEADER) == proof else ""
+        except SettingsError:  # the file cannot be read
+            return ""
         except OSError as error:
             raise self._no_reply(error) from None
         finally:
@@ -193,14 +198,15 @@ class TerminalClient(client.Client):
         """Return the client that repeats a refused call, or None.
 
         The guard denies agents the commands that need a person. Agents may run the others, such as `task delete`, so
-        an operator must confirm those on a terminal.
+        the person must confirm those on a terminal.
         """
         if self.acts_as_person == "never" or not (person := self._find_person()):
             return None
         if self.acts_as_person == "always" or refusal.data.get("reason") in {"right", "token"}:
             return person
-        can_confirm = os.isatty(0) and os.isatty(2) and person.call("member.get_own")["role"] == "operator"
-        question = f"{format_cell(refusal.message)}\nDo it as the operator?"
+        role = person.call("member.get_own")["role"] if os.isatty(0) and os.isatty(2) else ""
+        can_confirm = role == "operator" or (role == "member" and refusal.data.get("reason") == "person")
+        question = f"{format_cell(refusal.message)}\nDo it as the {role}?"
         return person if can_confirm and click.confirm(question, err=True) else None
 
     def _find_person(self) -> TerminalClient | None:

@@ -53,3 +53,8 @@ def parse_token(text: str) -> MemberToken | None:
 def name_machine(hostname: str) -> str:
     """Return the name of a machine as a token can contain it."""
     return re.sub(r"[^a-z0-9]+", "-", hostname.partition(".")[0].lower())[:40] or "unnamed"
+
+
+def prove_token(token: str, client_port: int, server_port: int) -> bytes:
+    """Return how a server shows that it has a token. It is of no use on another connection."""
+    return hmac.digest(token.encode(), f"proof {client_port} {server_port}".encode(), "sha256").hex().encode()

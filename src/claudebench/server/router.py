@@ -259,8 +259,9 @@ class RequestRouter:
         """Return the status. The user of the server also gets its data directory, in which clients find the token."""
         if not self._access_control.is_own_user(request):
             return ALIVE
-        folder = quote(str(self._app.data_dir.path)).encode()
-        return HttpResponse(ALIVE.status, ALIVE.body, (*ALIVE.headers, (http.DATA_DIR_HEADER, folder)))
+        folder = http.DATA_DIR_HEADER, quote(str(self._app.data_dir.path)).encode()
+        proof = http.PROOF_HEADER, self._access_control.prove_operator_token(request)
+        return HttpResponse(ALIVE.status, ALIVE.body, (*ALIVE.headers, folder, proof))
 
     async def _answer_health(self, app: App, request: HttpRequest) -> HttpResponse:
         """Return the health of the services. A caller without access gets the status only, for load balancers."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import sys
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing, suppress
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -150,3 +150,26 @@ async def test_the_settings_of_agents_get_no_token_of_a_person(team: Team, tmp_p
 
     assert "has the token of a person" in refused.err
     assert not (tmp_path / ".claude").exists()
+
+
+async def test_a_server_that_only_names_the_data_directory_gets_no_token(team: Team, tmp_path: Path) -> None:
+    """A tunnel or a program of the same user is not believed, also if it passes on the replies of the real server."""
+    received = bytearray()
+
+    async def forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer), suppress(ConnectionError):
+            while data := await reader.read(65_536):
+                received.extend(data)
+                writer.write(data)
+
+    async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        replies, requests = await asyncio.open_connection("127.0.0.1", team.server.port)
+        await asyncio.gather(forward(reader, requests), forward(replies, writer))
+
+    async with await asyncio.start_server(relay, "127.0.0.1", 0) as tunnel:
+        url = f"http://127.0.0.1:{tunnel.sockets[0].getsockname()[1]}"
+        refused = await run_command(tmp_path, "audit", "tail", "--url", url)
+
+    assert b"claudebench-data-dir" in received
+    assert team.server.operator_token.encode() not in received
+    assert "--token-file" in refused.err

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import json
+import sys
 from typing import TYPE_CHECKING
 from uuid import uuid4
 
 import pytest
 from tests.support.colleague import Colleague
 from tests.support.team import open_team
+from tests.support.terminal import run_on_terminal
 
 from claudebench.testing import eventually, serve
 
@@ -69,6 +71,24 @@ async def test_a_viewer_sets_up_no_agents_and_keeps_the_token_from_other_servers
     own = ("command", "call", "member.get_own")
     assert (await alice.read(*own))["member"] == name
     assert (await alice.read(*own, "--url", f"http://localhost:{shared.port}"))["member"] == ""
+
+
+async def test_an_agent_of_a_worker_lists_tasks_and_its_member_retries_one(shared: Server, tmp_path: Path) -> None:
+    """The shell of an agent may do what its tools can. A dead letter needs a confirmation of the member."""
+    owner, alice, name = _create_people(tmp_path, shared)
+    await alice.join((await owner.read("member", "add", name, "--public-url", shared.url))["command"])
+    await alice.read("task", "create", "Fix the login", "--max-attempts", "1")
+    (agent := tmp_path / "claude").write_text(f"#!/bin/sh\n{sys.executable} -m claudebench task list > seen; exit 1")
+    agent.chmod(0o700)
+
+    await alice.run("worker", "--until-empty", "--", agent)
+    line = ("task", "retry", "t-1", "--workspace", (await alice.run("workspace")).out.strip())
+    async with run_on_terminal(*line, HOME=str(alice.home), CLAUDEBENCH_DATA_DIR=str(alice.data_dir)) as terminal:
+        await terminal.shows("Do it as the member?")
+        terminal.type("y\r")
+        assert await terminal.process.wait() == 0
+
+    assert "Fix the login" in (alice.clone / "seen").read_text()
 
 
 async def test_the_public_url_applies_at_once_and_events_have_the_address(shared: Server) -> None:

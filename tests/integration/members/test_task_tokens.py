@@ -97,4 +97,5 @@ async def test_a_worker_keeps_its_own_token(team: Team, tmp_path: Path) -> None:
     seen = (tmp_path / "seen").read_text()
     assert ada.agents.token not in seen
     assert "CLAUDEBENCH_TOKEN_FILE" not in seen
-    assert [each["text"] for each in (await ada.person.call("task.get", id="t-1"))["comments"]] == ["hello"]
+    (comment,) = (await ada.person.call("task.get", id="t-1"))["comments"]
+    assert (comment["text"], comment["by"]) == ("hello", f"{ada.name}/worker")

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from claudebench.cli import output
-from claudebench.cli.caller import person_name
+from claudebench.cli.caller import author_name, person_name
 from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.options import example, json_option, token_file_option, url_option, with_global_client
 from claudebench.cli.parsing.request_options import RequestCommand, add_commands
@@ -73,7 +73,7 @@ add_commands(
         show=lambda answer: output.print_note(answer["hint"]),
         in_session=True,
         names_agent="to",
-        defaults=lambda: {"instanceId": person_name()},
+        defaults=lambda: {"instanceId": author_name()},
     ),
 )
 

@@ -9,7 +9,7 @@ from typing import IO, TYPE_CHECKING, Any
 import click
 
 from claudebench.cli import output
-from claudebench.cli.caller import person_name
+from claudebench.cli.caller import author_name
 from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.options import example, with_client, with_creating_client
 from claudebench.cli.parsing.request_options import Pagination, RequestCommand, add_commands
@@ -321,7 +321,7 @@ add_commands(
         joins_words=True,
         hidden=("instanceId", "by"),
         in_session=True,
-        defaults=lambda: {"instanceId": person_name()},
+        defaults=lambda: {"instanceId": author_name()},
     ),
     RequestCommand(
         name="answer",

@@ -22,6 +22,7 @@ from claudebench.domains.members.task_tokens import TaskTokens
 from claudebench.domains.sessions.directory import SessionDirectory
 from claudebench.errors import Unauthorized, Unavailable
 from claudebench.identity import ROLES
+from claudebench.machine.member_token import prove_token
 from claudebench.server.access import sign_in_pages
 from claudebench.server.access.agent_barrier import UNKNOWN_SESSION, find_calling_session
 from claudebench.server.access.browser_sessions import BrowserSessions, cookie_name
@@ -159,6 +160,12 @@ class AccessControl:
     def is_own_user(self, request: HttpRequest) -> bool:
         """Return whether the user of the server sent a request, directly and on loopback."""
         return self._policy.is_own_user(request.headers, request.peer_user)
+
+    def prove_operator_token(self, request: HttpRequest) -> bytes:
+        """Return the proof without which the command line does not send the token; it is empty during the start."""
+        client, server = map(request.protocol.transport.get_extra_info, ("peername", "sockname"))
+        tokens = self._read_tokens()
+        return prove_token(tokens.operator, client[1], server[1]) if tokens and client and server else b""
 
     async def create_login_code(self, request: HttpRequest) -> HttpResponse:
         """Return a code for `/login`. A session cannot create one, because it could then extend itself without end."""

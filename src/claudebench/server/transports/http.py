@@ -28,6 +28,7 @@ POSITION_HEADER = b"claudebench-position"
 TRACE_HEADER = b"claudebench-trace"
 DEGRADED_HEADER = b"claudebench-degraded"
 DATA_DIR_HEADER = b"claudebench-data-dir"
+PROOF_HEADER = b"claudebench-token-proof"
 encode_json = msgspec.json.Encoder().encode
 
 BODY_BYTES_MAX = 1_048_576

@@ -77,6 +77,8 @@ class Unguarded(Exception):
 class Program:
     """A command of the user, with fields as in `fill_arguments`. It can read the task from stdin, as JSON."""
 
+    agent = ""
+    """The coding agent that it is, if any."""
     has_hooks = False
     """Whether the server must receive hooks from each of its runs."""
 

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from claudebench import trace_context
 from claudebench.client.address import TOKEN_FILE_VARIABLE, TOKEN_VARIABLE
 from claudebench.errors import Conflict, LimitReached, NotFound, RateLimited, Stale, TimedOut, Unavailable
+from claudebench.machine.membership import find_membership
 from claudebench.retry import doubled_s
 from claudebench.worker.job import OUTPUT_MAX, AskPerson, FailTask, Job, ReleaseTask, SplitTask, to_utf8
 from claudebench.worker.outcome import log
@@ -164,10 +165,8 @@ class ProgramRunner:
             return text
 
         output, is_running = ProgramOutput(job, self.on_line, read), True
-        env = {**environment, **self.variables, **variables, **_task_variables(job)}
-        if self.client.options()["token"]:  # without one, the program is the same user for the server anyway
-            env.pop(TOKEN_FILE_VARIABLE, None)
-            env[TOKEN_VARIABLE] = (await self.call("task.create_token", id=job.id, epoch=job.epoch))["token"]
+        env = await self._replace_token(job, program, {**environment, **self.variables, **variables})
+        env |= _task_variables(job)
         try:
             async with limit:
                 ending.code = await run_program(
@@ -189,6 +188,15 @@ class ProgramRunner:
         if ending.report["halted"]:
             raise TaskInterrupted("the agents are halted")
         return ending
+
+    async def _replace_token(self, job: Job, program: Program, env: dict[str, str]) -> dict[str, str]:
+        """Return the environment with a token for this task instead of that of the worker."""
+        if self.client.options()["token"]:  # without one, the program is the same user for the server anyway
+            env = {name: value for name, value in env.items() if name not in {TOKEN_VARIABLE, TOKEN_FILE_VARIABLE}}
+            # After `join`, an agent has a token in its settings, and its shell may do what its tools can.
+            if not (program.agent and find_membership(self.client.url)):
+                env[TOKEN_VARIABLE] = (await self.call("task.create_token", id=job.id, epoch=job.epoch))["token"]
+        return env
 
     async def require_success(self, job: Job, program: Program, ending: Ending) -> None:
         """Return if the program has done or split the task. What it has reported counts before its exit code.

@@ -36,7 +36,11 @@ LINES = {
         "claudebench vote cast release yes",
         "claudebench vote cast release yes --instance-id second",
         "claudebench command call instance.unregister instanceId=claude-1",
+        "claudebench command call instance.unregister instanceId=claude-2",
+        f"curl -d @own.json {SERVER}/instance/unregister",
+        "claudebench hook --agent codex < end.json",
     ],
+    "operator-command": ["CLAUDEBENCH_TOKEN_FILE=$file python3 answer.py", "export CLAUDEBENCH_TOKEN_FILE=t"],
     "": [
         "claudebench task list --workspace shop-1a2b3c",
         "claudebench task list --workspace shop",

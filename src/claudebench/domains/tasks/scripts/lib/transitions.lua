@@ -60,7 +60,7 @@ end
 local function refuse_reopen(t, is_person)
   if not t.dead or is_person then return refuse_kind(t.sig) end
   local token = calling_member() == '' and 'the operator token' or "the member's own token, not that of their agents"
-  return refuse(UNAUTHORIZED, 'retrying a dead letter needs ' .. token)
+  return refuse(UNAUTHORIZED, 'retrying a dead letter needs ' .. token, 'reason', 'person')
 end
 
 local function reopen(t, ...)
