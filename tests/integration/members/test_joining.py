@@ -91,7 +91,7 @@ async def test_an_agent_of_a_worker_lists_tasks_and_its_member_retries_one(share
     assert "Fix the login" in (alice.clone / "seen").read_text()
 
 
-async def test_the_public_url_applies_at_once_and_events_have_the_address(shared: Server) -> None:
+async def test_the_public_url_applies_at_once_and_the_audit_has_the_address(shared: Server) -> None:
     """A proxy on loopback needs no setting and no restart, and its clients need a token whatever host they name."""
     host = f"{uuid4().hex}.example"
     proxied = {"Host": host, "X-Forwarded-For": "203.0.113.7"}
@@ -105,7 +105,7 @@ async def test_the_public_url_applies_at_once_and_events_have_the_address(shared
         default = team.client(shared.operator_token, "")
 
         async def has_address() -> bool:
-            return "203.0.113.7" in str(await default.call("event.list", types=["security.*"]))
+            return "203.0.113.7" in str(await default.call("audit.tail"))
 
         await eventually(has_address)
         await team.operator.call("member.remove", name=added["member"]["name"])
