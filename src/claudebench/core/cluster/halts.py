@@ -115,7 +115,7 @@ class Halts:
     _unwritten: list[bytes] = field(default_factory=list)  # events that the logs may lack
     _next_change: asyncio.Future[None] = field(default_factory=lambda: asyncio.get_running_loop().create_future())
     _denials: Counter[str] = field(default_factory=Counter)
-    _stopped: set[tuple[str, int]] = field(default_factory=set)  # tasks whose agent was denied its last call
+    _stopped: set[tuple[str, str, int]] = field(default_factory=set)  # tasks whose agent was denied its last call
     _file: Path | None = None
     _stored: dict[str, str] = field(default_factory=dict)
     _saved: dict[str, str] | None = None
@@ -162,19 +162,20 @@ class Halts:
             self._denials[instance] += 1
         return self._denials[instance]
 
-    async def note_call(self, workspace: str, task: int, *, is_denied: bool) -> None:
+    async def note_call(self, workspace: str, member: str, task: int, *, is_denied: bool) -> None:
         """Store whether a halt stops the agent that `claudebench worker` runs for a task, or let its last call run."""
-        if not is_denied and (workspace, task) not in self._stopped:
+        run, step = (workspace, member, task), "denied" if is_denied else "allowed"
+        if not is_denied and run not in self._stopped:
             return
-        await self.connection.run(HALTED_TASK, workspace, self.given_ms(), "denied" if is_denied else "allowed", task)
+        await self.connection.run(HALTED_TASK, workspace, self.given_ms(), step, task, member)
         if not is_denied:
-            self._stopped.discard((workspace, task))
+            self._stopped.discard(run)
         elif len(self._stopped) < SESSIONS_MAX:
-            self._stopped.add((workspace, task))
+            self._stopped.add(run)
 
-    async def was_denied(self, workspace: str, task: int, within_ms: int) -> bool:
+    async def was_denied(self, workspace: str, member: str, task: int, within_ms: int) -> bool:
         """Return whether a halt denied the last tool call of the agent of a task, not longer than `within_ms` ago."""
-        now_ms, denied_ms = await self.connection.run(HALTED_TASK, workspace, self.given_ms(), "read", task)
+        now_ms, denied_ms = await self.connection.run(HALTED_TASK, workspace, self.given_ms(), "read", task, member)
         return bool(now_ms - denied_ms <= within_ms)
 
     async def start(self, file: Path | None = None) -> None:

@@ -220,8 +220,9 @@ class Context:
 
     def origin(self, actor: str = "") -> Origin:
         """Return the origin of the next change, for a store method; `actor` defaults to the caller's instance id."""
-        idempotency = (self._next_key(), self.fingerprint) if self.fingerprint else None
         metadata, who = self.metadata, self.identity
+        keys = who.member and f"{who.member}/"  # else one person could use up a key of another
+        idempotency = (keys + self._next_key(), self.fingerprint) if self.fingerprint else None
         span_id, traceparent = span.trace.next_span() if (span := current_span()) else (0, metadata.traceparent)
         trace = TraceContext(
             who.member, metadata.correlation_id, metadata.causation_id, traceparent, metadata.session_id,

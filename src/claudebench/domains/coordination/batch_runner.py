@@ -67,7 +67,7 @@ class BatchCaller(msgspec.Struct, rename="camel", omit_defaults=True):
 
     def for_item(self, workspace: str, batch_id: str, idempotency_key: str) -> Caller:
         """Return the caller of an item, the instance `batch:ID`: the id of the caller itself would be a heartbeat."""
-        instance_id = f"batch:{batch_id}"
+        instance_id = f"batch:{batch_id.replace('/', ':')}"  # a slash would name a member
         metadata = msgspec.structs.replace(self.metadata, instance_id=instance_id, idempotency_key=idempotency_key)
         creator = Caller(workspace, self.identity, self.metadata, "jsonrpc", self.address)
         return replace(creator, metadata=metadata, batch_creator=creator.limit_key)

@@ -452,7 +452,8 @@ async def deny_halted(request: requests.CallRequest, context: Context, halts: Ha
     halt = halts.find(context.workspace, context.identity.member)
     if request.worker_task:
         with suppress(ClaudeBenchError):
-            await halts.note_call(context.workspace, task_number(request.worker_task), is_denied=bool(halt))
+            task = task_number(request.worker_task)
+            await halts.note_call(context.workspace, context.identity.member, task, is_denied=bool(halt))
     if not halt:
         return None
     count = halts.count_denial(context.metadata.instance_id)

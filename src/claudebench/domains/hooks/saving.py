@@ -33,7 +33,10 @@ SERIAL_AGENTS = ("claude-code",)  # one call that changes files at a time, so a 
 
 def name_author(request: HookRequest, context: Context) -> str:
     """Return the name under which the calls of a session are saved."""
-    return request.instance_id or context.metadata.instance_id or request.session_id or request.agent or "agent"
+    if instance := request.instance_id or context.metadata.instance_id:
+        return instance
+    name, member = request.session_id or request.agent or "agent", context.identity.member
+    return f"{member}/{name}" if member else name  # a client chooses these, so they can be the name of any agent
 
 
 def name_call(request: PreTool | PostTool) -> str:

@@ -40,7 +40,7 @@ class ScheduleRequest(msgspec.Struct, rename="camel", forbid_unknown_fields=True
 class ScheduleCreateRequest(ScheduleRequest, kw_only=True):
     name: Name
     cron: Annotated[
-        Annotated[str, Meta(max_length=100)] | None,
+        Annotated[str, Meta(min_length=1, max_length=100)] | None,
         Meta(description='Cron expression, such as "0 9 * * 1-5" for weekdays at 9:00'),
     ] = None
     every: Annotated[

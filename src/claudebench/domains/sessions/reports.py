@@ -106,7 +106,8 @@ async def set_report(request: SetReport, context: Context, reports: RunReports) 
 async def get_report(request: GetReport, context: Context, reports: RunReports, halts: Halts) -> RunReport:
     """Return what happened while a worker ran a program for a task. The worker calls this after each run."""
     n, within_ms = task_number(request.task_id), request.within_ms
-    return await reports.get(context, n, within_ms, halted=await halts.was_denied(context.workspace, n, within_ms))
+    halted = await halts.was_denied(context.workspace, context.identity.member, n, within_ms)
+    return await reports.get(context, n, within_ms, halted=halted)
 
 
 COMMANDS = (set_report, get_report)

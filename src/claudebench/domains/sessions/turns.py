@@ -72,7 +72,7 @@ async def session_start(
     text = describe_work(instance, work) if is_continued else join_lines(describe_tasks(instance, work))
     if halt := halts.find(context.workspace, context.identity.member):
         if worker_task:  # the agent makes no call that could be denied
-            await halts.note_call(context.workspace, worker_task, is_denied=True)
+            await halts.note_call(context.workspace, context.identity.member, worker_task, is_denied=True)
         text = f"Every tool call is denied now: {halt.notice}. Tell the user, and call no tool.\n{text}".rstrip()
     if request.worker_task:
         text = f"{await _describe_worker_task(request.worker_task, context)}\n{text}".rstrip()

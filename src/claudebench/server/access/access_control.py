@@ -58,7 +58,7 @@ class AccessControl:
         self._sessions = BrowserSessions(self._session_secret)
         self._proxies = read_networks(app.settings.trusted_proxies)
         self._tokens_read_s = monotonic()
-        self._admitted: dict[asyncio.Future[None], tuple[HttpRequest, str]] = {}  # the last request of a connection
+        self._admitted: dict[asyncio.Future[None], tuple[HttpRequest, str, Identity]] = {}  # of the last request
         # The Authorization header of a connection, and the agent session that may not use it as a person, or ''.
         self._senders: WeakKeyDictionary[asyncio.Future[None], tuple[bytes, str]] = WeakKeyDictionary()
 
@@ -129,7 +129,7 @@ class AccessControl:
         if has_credential:
             if not self._admitted:
                 asyncio.get_running_loop().call_later(CHECK_EVERY_S, self._close_revoked)
-            self._admitted[request.connection.closed] = request, path
+            self._admitted[request.connection.closed] = request, path, identity
         return identity
 
     def _find_session(self, request: HttpRequest) -> Identity | None:
@@ -141,12 +141,12 @@ class AccessControl:
     def _close_revoked(self) -> None:
         """Check the last request of each connection again, which also starts the next round."""
         admitted, self._admitted = self._admitted, {}
-        for closed, (request, path) in admitted.items():
-            try:
-                if not closed.done():
-                    self.find_identity(request, path)
-            except Unauthorized:
-                request.protocol.abort()
+        for closed, (request, path, former) in admitted.items():
+            with suppress(Unauthorized):  # a second cookie can still be valid, but it has other rights
+                now = former if closed.done() else self.find_identity(request, path)
+                if (now.member, now.role, now.is_phone) == (former.member, former.role, former.is_phone):
+                    continue
+            request.protocol.abort()
 
     def _read_tokens(self) -> ServerTokens | None:
         """Return the tokens in the data directory, where the user can replace them at any time."""

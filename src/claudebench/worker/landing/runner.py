@@ -253,9 +253,8 @@ class LandingRunner:
                 found = await self.programs.call("task.get", id=id_)
                 result = found.get("result") if member_of(found.get("assignedTo", "")) in trusted else None
                 summary = str(result.get("summary", "")) if isinstance(result, dict) else ""
-                task["dependencies"].append(
-                    {"id": id_, "text": found["text"], "summary": fit(summary, SHORT_BYTES_MAX)}
-                )
+                text = found["text"] if found.get("member", "") in trusted else "(a task of another person)"
+                task["dependencies"].append({"id": id_, "text": text, "summary": fit(summary, SHORT_BYTES_MAX)})
         if task.get("parentId"):
             with suppress(TaskInterrupted):
                 found = await self.programs.call("task.get", id=task["parentId"])

@@ -16,6 +16,7 @@ local session = session_of(actor)
 local remembered = session ~= '' and redis.call('HGET', k_answers(session), session_hash)
   or redis.call('HGET', k_answers(''), always_hash)
 local task = running_task(started_for(session)) -- its worker must know of calls that never ran
+if task and member_of(task.owner) ~= calling_member() then task = nil end -- a hook can name any task
 if remembered then
   if task then set_fact(task, call_hash, nil) end
   local answer = cjson.decode(redis.call('HGET', k_remembered, remembered))
