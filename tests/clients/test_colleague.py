@@ -28,7 +28,6 @@ async def test_the_agent_of_a_colleague_is_guarded_and_takes_a_task(agent: str, 
         token = (await team.operator.call("member.add", name="alice", url=nginx.url))["token"]
         join = (sys.executable, "-m", "claudebench", "join", nginx.url, "--no-check", "--ca-file", nginx.certificate)
         await asyncio.to_thread(subprocess.check_output, join, input=token.encode(), env={"HOME": str(alice.home)})
-        alice.variables = {"NODE_EXTRA_CA_CERTS": str(nginx.certificate)} if agent == "claude-code" else {}
         await team.client(token, alice.workspace).call("task.create", text="Fix the login")
 
         api = await alice.run(agent, shell(agent, DANGEROUS), tool(agent, "next_task"))

@@ -88,10 +88,9 @@ class Colleague:
                 hook["url"],
                 *headers,
             ]
-            words += [part for file in self.data_dir.glob("*/ca.pem") for part in ("--cacert", str(file))]
-        text = json.dumps(event | fields)
+        text, variables = json.dumps(event | fields), self._variables | {"CLAUDE_CODE_ENTRYPOINT": "cli"}
         return await asyncio.to_thread(
-            subprocess.check_output, words, input=text, text=True, cwd=self.clone, env=self._variables
+            subprocess.check_output, words, input=text, text=True, cwd=self.clone, env=variables
         )
 
     async def judge(self, command: str) -> str:

@@ -155,13 +155,13 @@ def test_a_mounted_file_is_overwritten(tmp_path: Path) -> None:
 
 
 async def test_a_token_is_readable_only_by_its_owner(shell: Shell, tmp_path: Path) -> None:
-    """For a server elsewhere, the hooks carry the token, the settings become private, and `uninstall` undoes both."""
+    """For a tunnel, the hooks carry the token, the settings become private, and `uninstall` undoes both."""
     token, settings = tmp_path / "token", tmp_path / ".claude" / "settings.json"
     token.write_text(TOKEN)
     settings.parent.mkdir()
     settings.write_text("{}")
     settings.chmod(0o644)
-    remote = ("--server", "https://bench.example", "--token-file", token)
+    remote = ("--server", "http://127.0.0.1:9", "--token-file", token)
 
     shown = await shell(*INIT, *remote, "--dry-run")
     assert TOKEN not in shown.out

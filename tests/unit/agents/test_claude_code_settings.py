@@ -106,3 +106,17 @@ def test_the_sandbox_has_entries_for_the_present_server_only(tmp_path: Path) -> 
     assert add_guard(text, local) == text
     assert moved == own | {"network": {"allowedDomains": ["pypi.org", "bench.example:443"]}}
     assert json.loads(remove_all(text)) == {"sandbox": own}
+
+
+@pytest.mark.parametrize("url", ["https://bench.example", "http://10.0.0.5:7420", "http://[fd00::5]:7420"])
+def test_a_server_on_another_machine_has_command_hooks(tmp_path: Path, url: str) -> None:
+    """Claude Code refuses http hooks to private addresses. The commands count as the guard, and contain no token."""
+    file = tmp_path / "settings.json"
+    file.write_text(text := add_guard("", ServerLink(url, "made-up-token", tmp_path / "agent-token")))
+
+    assert '"http"' not in text
+    assert "made-up-token" not in text
+    assert find_problem([str(file)], url.partition("//")[2]) is None
+    assert find_problem([str(file)], SERVER)
+    assert json.loads(text)["sandbox"]["filesystem"] == {"denyRead": [f"{tmp_path}/./token"]}
+    assert json.loads(remove_all(text)) == {}

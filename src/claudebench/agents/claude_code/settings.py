@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 from claudebench.agents.claude_code.mods import run_claude
 from claudebench.agents.claude_code.settings_check import CURL, MANAGED_SETTINGS
+from claudebench.agents.programs.light_http import is_local
 from claudebench.agents.programs.wake_hook import WAKE
 from claudebench.agents.setup.json_settings import add_entry, add_hooks, read_object, remove_all, remove_server
 from claudebench.agents.setup.json_text import update
@@ -87,7 +88,8 @@ def managed_files(link: ServerLink) -> list[SettingsFile]:
 
 def _hooks_file(path: Path, link: ServerLink) -> SettingsFile:
     add = partial(add_guard, link=link)
-    return SettingsFile(path, add, remove_all, is_secret=bool(link.token), encodings=(UTF8, UTF8_BOM, UTF16))
+    is_secret = bool(link.token) and (is_local(link.url) or link.scope != "user")
+    return SettingsFile(path, add, remove_all, is_secret=is_secret, encodings=(UTF8, UTF8_BOM, UTF16))
 
 
 def _servers_file(path: Path, link: ServerLink) -> SettingsFile:
@@ -117,32 +119,42 @@ def _hidden_from_copilot(hook: Json) -> Json:
 
 def hooks(link: ServerLink) -> HookGroups:
     """Return the hooks of all events, in groups."""
-    http: Json = {
-        "type": "http",
-        "url": link.hook_url(AGENT),
-        "timeout": TIMEOUT_S,
-        "headers": {header: f"${variable}" for header, variable in VARIABLES.items()},
-        "allowedEnvVars": [*VARIABLES.values()],
-    }
-    if link.token:
-        http["headers"]["Authorization"] = f"Bearer {link.token}"
-    blocking = {**http, "onFailure": "block"} if link.is_required else http
+    report = _hook(link)
+    blocking = {"onFailure": "block"} if link.is_required else {}
     guard: HookGroups = {
         "PreToolUse": [
-            {"matcher": READING, "hooks": [http]},
-            {"matcher": OTHER_TOOLS, "hooks": [_held(blocking, CALL_WAIT_S)]},
+            {"matcher": READING, "hooks": [report]},
+            {"matcher": OTHER_TOOLS, "hooks": [_hook(link, CALL_WAIT_S) | blocking]},
         ],
-        **{event: [{"hooks": [blocking]}] for event in BLOCKING_EVENTS},
+        **{event: [{"hooks": [report | blocking]}] for event in BLOCKING_EVENTS},
     }
     if link.scope == "managed":  # the user's settings report the other events
         return guard
     start = {"type": "command", "command": link.hook_line(AGENT), "timeout": START_TIMEOUT_S}
     return {
         **guard,
-        "PermissionRequest": [{"hooks": [_held(http, DIALOG_WAIT_S)]}],  # a failure leaves the dialog open
-        **{event: [{"hooks": [http]}] for event in REPORTED_EVENTS},
+        "PermissionRequest": [{"hooks": [_hook(link, DIALOG_WAIT_S)]}],  # a failure leaves the dialog open
+        **{event: [{"hooks": [report]}] for event in REPORTED_EVENTS},
         **{event: [{"hooks": [start]}] for event in COMMAND_EVENTS},
-        "Stop": [{"hooks": [http]}, *([{"hooks": [_wake_hook(link)]}] if link.scope == "user" else [])],
+        "Stop": [{"hooks": [report]}, *([{"hooks": [_wake_hook(link)]}] if link.scope == "user" else [])],
+    }
+
+
+def _hook(link: ServerLink, wait_s: int = 0) -> Json:
+    """Return a hook that sends an event. Its reply can take `wait_s` longer, until a person has approved the call."""
+    if link.scope != "project" and not is_local(link.url):  # Claude Code sends no http hook to a private address
+        return {"type": "command", "command": link.hook_line(AGENT, wait_s), "timeout": wait_s + START_TIMEOUT_S}
+    headers = {header: f"${variable}" for header, variable in VARIABLES.items()}
+    if link.token:
+        headers["Authorization"] = f"Bearer {link.token}"
+    if wait_s:
+        headers["claudebench-wait"] = str(wait_s)
+    return {
+        "type": "http",
+        "url": link.hook_url(AGENT),
+        "timeout": wait_s + TIMEOUT_S,
+        "headers": headers,
+        "allowedEnvVars": [*VARIABLES.values()],
     }
 
 
@@ -157,11 +169,6 @@ def _wake_hook(link: ServerLink) -> Json:
         "rewakeSummary": "ClaudeBench: a file or task that this session has waited for is free",
         "rewakeMessage": "ClaudeBench:",
     }
-
-
-def _held(hook: Json, wait_s: int) -> Json:
-    """Return a hook whose reply can wait until a person has approved the call."""
-    return {**hook, "timeout": wait_s + TIMEOUT_S, "headers": {**hook["headers"], "claudebench-wait": str(wait_s)}}
 
 
 def add_server(text: str, link: ServerLink) -> str:

@@ -18,6 +18,7 @@ from urllib.parse import parse_qsl, urlsplit
 import msgspec
 from msgspec import Meta
 
+from claudebench.agents.setup.json_settings import find_remote_url
 from claudebench.agents.setup.settings_files import UTF16, decode, encoding_of
 from claudebench.guard.paths.globs import globs_of
 from claudebench.settings import LOOPBACK
@@ -209,9 +210,11 @@ def _urls_of(groups: list[_HookGroup]) -> Iterator[tuple[str, str]]:
                 continue
             if isinstance(hook, _HttpHook):
                 url = hook.url
+            elif hook.args or hook.is_async:
+                continue
             else:
                 found = _CURL_HOOK.fullmatch(hook.command)
-                url = found[1] if found and not hook.args and not hook.is_async else ""
+                url = found[1] if found else find_remote_url(hook.command)
             if url and hook.timeout >= TIMEOUT_MIN_S:
                 yield group.matcher, url
 

@@ -3,9 +3,9 @@
     python -I -S .../agents/programs/hook_command.py --agent gemini [--url URL] [--token-file FILE] [--wait SECONDS]
         [--data-dir DIR]
 
-It is for agents without http hooks, and for the events at which Claude Code starts the server of `--data-dir`. If that
-stays away, `outage.py` decides. With `--wait`, the server can hold the reply for so long, because a person may have to
-approve the call. The program imports little, because it starts once for each event.
+It is for agents without http hooks, for a server on another machine, and for the events at which Claude Code starts the
+server of `--data-dir`. If that stays away, `outage.py` decides. With `--wait`, the server can hold the reply for so
+long, because a person may have to approve the call. The program imports little, because it starts once for each event.
 """
 
 from __future__ import annotations

@@ -237,6 +237,8 @@ def is_local(url: str) -> bool:
 def session_headers(agent: str) -> dict[str, str]:
     """Return the headers that identify the session which has started this process."""
     headers = {"claudebench-agent": agent, "claudebench-pids": " ".join(map(str, _ancestors()))}
+    if agent == "claude-code":  # whether the session has a terminal
+        headers["claudebench-entrypoint"] = quote(os.environ.get("CLAUDE_CODE_ENTRYPOINT", ""))
     if task := os.environ.get("CLAUDEBENCH_TASK"):  # set by `claudebench worker`
         headers["claudebench-task"] = quote(task)
     if traceparent := os.environ.get("TRACEPARENT"):  # set by `claudebench worker` and by programs with OpenTelemetry

@@ -11,6 +11,7 @@ import re
 from typing import Any
 from urllib.parse import urlsplit
 
+from claudebench.agents.programs.light_http import is_local
 from claudebench.agents.setup.json_text import to_strict, update
 
 Json = dict[str, Any]
@@ -21,6 +22,7 @@ _DEFAULT_PORTS = {"http": ":80", "https": ":443"}  # a host alone would allow al
 _OUR_TOKEN = "/./token"  # noqa: S105 - the end of a path, in which the dot marks an entry as ours
 _OUR_URL = re.compile(r"/hooks/[a-z-]+\?by=")
 _OUR_COMMAND = re.compile(r"claudebench[./]agents[./]programs[./](hook_command|wake_hook)\b|(^|\|\| )claudebench hook ")
+_CLAUDE_COMMAND = re.compile(r"[./]programs[./]hook_command\b.* --agent claude-code --url '?(https?://[^\s']+)")
 
 
 def read_object(text: str, *, comments: bool = False, commas: bool = False) -> Json:
@@ -136,9 +138,16 @@ def our_entries(settings: Json, *switches: str) -> Json:
 
 
 def find_hook_url(settings: Json) -> str:
-    """Return the URL of the first http hook of claudebench, or ''."""
+    """Return the URL of the first hook of claudebench that replaces or is an http hook, or ''."""
     hooks = (hook for groups in _our_groups(settings).values() for group in groups for hook in group["hooks"])
-    return next((str(hook["url"]) for hook in hooks if "url" in hook), "")
+    urls = (hook.get("url") or find_remote_url(str(hook.get("command"))) for hook in hooks)
+    return next((str(url) for url in urls if url), "")
+
+
+def find_remote_url(command: str) -> str:
+    """Return the URL to which a command hook of Claude Code sends events, if that is on another machine, or ''."""
+    found = _CLAUDE_COMMAND.search(command)
+    return f"{found[1]}/hooks/claude-code" if found and not is_local(found[1]) else ""
 
 
 def _our_groups(settings: Json) -> HookGroups:

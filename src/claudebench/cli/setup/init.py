@@ -184,10 +184,7 @@ def _set_up(options: InitOptions, agents: list[Agent], home: Path, data_dir: Pat
     elif server and load().undo == "on":
         notes.append(f"for `claudebench undo`, your checkouts are copied to {data_dir}/undo, unencrypted and with .env")
         notes.append(f'to switch this off, write undo = "off" into {user_file()}, and type: claudebench restart')
-    if (joined := find_membership(link.url)) and joined.ca_file:
-        variable = f"NODE_EXTRA_CA_CERTS={shlex.quote(str(joined.ca_file))}"
-        notes.append(f"Claude Code needs this line in the profile of your shell: export {variable}")
-    if options.server and options.scope == "user" and not joined:
+    if options.server and options.scope == "user" and not find_membership(link.url):
         notes.append(f"for your own commands, add to the profile of your shell: {_shell_variables(link)}")
     if options.service and "service" not in failures:
         problem = user_service.enable()
