@@ -31,6 +31,7 @@ from claudebench.errors import (
     RateLimited,
     Stale,
     TimedOut,
+    Unauthorized,
     Unavailable,
     UnknownCommand,
 )
@@ -136,6 +137,7 @@ class TaskLoop:
         self._backoff = ExponentialBackoff(0.1, 5.0)
         self._problem = ""  # why the last claim failed
         self._stopping = asyncio.Event()
+        self._revocation: Unauthorized | None = None
 
     @property
     def instance_id(self) -> str:
@@ -187,7 +189,7 @@ class TaskLoop:
         first waits for the tasks that `expects_task` describes.
 
         Raises:
-            ClaudeBenchError: the server refused the registration.
+            ClaudeBenchError: the server refused the registration, or no longer accepts the token.
         """
         await self._register()
         if self.is_stopping:
@@ -208,6 +210,8 @@ class TaskLoop:
             self._cancel_all()
             with suppress(ClaudeBenchError):
                 await self._client.call("instance.unregister", timeout_s=HEARTBEAT_TIMEOUT_S, **self._instance)
+        if self._revocation:
+            raise self._revocation
 
     async def _is_empty(self) -> bool:
         if self._jobs_max and not (self._is_drained and self.is_patient):
@@ -330,6 +334,9 @@ class TaskLoop:
 
     async def _handle(self, error: ClaudeBenchError) -> None:
         """Register again if the server does not know this instance. After other errors wait for a moment."""
+        if self._revocation:
+            self._lose_all()
+            return
         if isinstance(error, NotFound):
             log.warning("the server no longer knows this worker; registering again")
             self._lose_all()
@@ -450,6 +457,11 @@ class TaskLoop:
             try:
                 reply = await self._client.call("system.heartbeat", timeout_s=HEARTBEAT_TIMEOUT_S, **self._instance)
                 await self._compare({(task["id"], task["epoch"]) for task in reply["held"]}, known)
+            except Unauthorized as error:  # another worker gets the tasks, so their programs must end here
+                self._revocation = error
+                self._lose_all()
+                self.stop(0)
+                return
             except ClaudeBenchError as error:
                 log.debug("heartbeat: %s", error)
             await asyncio.sleep(HEARTBEAT_S)

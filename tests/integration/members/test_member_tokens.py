@@ -10,8 +10,10 @@ from tests.integration.agent_sessions import AgentSession
 from tests.integration.stream_clients import open_sse, open_websocket
 from websockets.exceptions import ConnectionClosed
 
+from claudebench import AsyncClient
 from claudebench.errors import Conflict, InvalidParams, NotFound, Unauthorized
 from claudebench.testing.conditions import eventually
+from claudebench.worker.task_loop import TaskLoop
 
 if TYPE_CHECKING:
     from tests.support.team import Team
@@ -150,3 +152,21 @@ async def test_mistakes_change_nothing(team: Team) -> None:
             await team.operator.call(method, **params)
 
     assert (await ada.agents.call("member.get_own"))["role"] == "agent"
+
+
+async def test_the_worker_of_a_removed_member_ends(team: Team) -> None:
+    """It cancels its running task, which others get, and raises the reason instead of trying again."""
+    ada, has_begun = await team.add("ada"), asyncio.Event()
+    await ada.agents.call("task.create", text="a")
+
+    async def execute(_: object) -> None:
+        has_begun.set()
+        await asyncio.Event().wait()
+
+    async with AsyncClient(team.server.url, workspace=team.workspace, token=ada.agents.token) as client:
+        running = asyncio.create_task(TaskLoop(client, "w1", execute).run())
+        await has_begun.wait()
+        await team.operator.call("member.remove", name=ada.name)
+
+        with pytest.raises(Unauthorized, match="revoked"):
+            await running

@@ -61,10 +61,10 @@ def check_halts(installation: Installation) -> Finding:
     if not halts:
         return ok("none")
     workspace, reason = halts[0]["workspace"], halts[0]["reason"]
-    return warning(
-        f"a person has halted {halted_agents(workspace)}: {reason}",
-        installation.client_command(resume_command(workspace)),
-    )
+    message, command = f"a person has halted {halted_agents(workspace)}", resume_command(workspace)
+    if member := halts[0].get("member"):
+        message, command = f"{member} has halted their own agents", f"{command} --member {member}"
+    return warning(f"{message}: {reason}", installation.client_command(command))
 
 
 def check_tasks(installation: Installation) -> Finding:
