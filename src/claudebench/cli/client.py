@@ -3,8 +3,8 @@
 It reports each failure at once, since a person can repeat the command. Only for a used-up rate limit it waits: some
 commands make many calls, and a script may not look at the exit status.
 
-A command runs with the rights of an agent. Only after a refusal is it repeated with the token of the person, and only
-here: see `TerminalClient._repeats_as_person`.
+A command runs with the rights of an agent. It gets the token of the person only if it needs that, and only here:
+see `TerminalClient.call` and `_repeats_as_person`.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from __future__ import annotations
 import getpass
 import json
 import os
+from contextlib import suppress
 from math import inf
 from pathlib import Path
 from time import monotonic, sleep
@@ -27,6 +28,7 @@ from claudebench.client.address import read_token_file
 from claudebench.client.base_client import TIMEOUT_S, encode_headers
 from claudebench.client.calls import Attempts
 from claudebench.client.events import EventStream
+from claudebench.client.generated.kinds import FOR_PERSONS
 from claudebench.errors import (
     InvalidParams,
     NotFound,
@@ -44,7 +46,7 @@ from claudebench.machine.peer_user import find_peer_user
 from claudebench.machine.workspace import as_exact, expand_workspace, read_names, without_hash
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator, Mapping
 
 T = TypeVar("T")
 SESSION_VARIABLE = "CLAUDE_CODE_SESSION_ID"
@@ -131,6 +133,15 @@ class TerminalClient(client.Client):
 
     def __init__(self, url: str, **options: Any) -> None:
         super().__init__(url, **{"workspace": "", "retries": False, "on_degraded": _print_age, **options})
+
+    def call(self, method: str, metadata: Mapping[str, Any] | None = None, /, **params: Any) -> Any:
+        """Run a command. One for persons gets that token at once, or the audit would show a refused agent first."""
+        if method in FOR_PERSONS and self.acts_as_person != "never":
+            with suppress(Unavailable, TimedOut):  # the call reports this, or waits for the server
+                self._find_person()
+            if self._person:
+                return self._person.call(method, metadata, **params)
+        return super().call(method, metadata, **params)
 
     def close(self) -> None:
         """Close the idle connections, also those that carry the token of the person."""

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from claudebench.client.generated.repeatable import REPEATABLE
+from claudebench.client.generated.kinds import REPEATABLE
 from claudebench.errors import ClaudeBenchError, RateLimited, TimedOut, Unavailable, from_wire
 from claudebench.retry import ExponentialBackoff
 from claudebench.trace_context import TRACEPARENT, current_traceparent

@@ -25,8 +25,9 @@ SHADOWING = ("__future__", "typing", "msgspec", "tomllib", "structlog", "click",
 
 
 @pytest.fixture
-def repository(tmp_path: Path) -> Path:
+def repository(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """A directory whose files record that they ran, and whose settings load one of them."""
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))  # in which no other test has a shop
     folder = tmp_path / "repository"
     folder.mkdir()
     for name in SHADOWING:

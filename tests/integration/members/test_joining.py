@@ -57,6 +57,20 @@ async def test_two_clones_have_one_list_until_the_member_is_removed(shared: Serv
     assert (alice.settings.exists(), list(alice.data_dir.glob("*membership"))) == (False, [])
 
 
+async def test_the_command_of_a_person_is_not_recorded_as_refused(server: Server, tmp_path: Path) -> None:
+    """A refusal in the log means that an agent has tried something."""
+    owner, *_ = _create_people(tmp_path, server)
+    workspace = (await owner.run("workspace")).out.strip()
+    await owner.read("halt")
+
+    async def read_types() -> set[str]:
+        async with server.client() as first, server.client(workspace=workspace) as second:
+            types = {each["type"] for client in (first, second) for each in (await client.call("event.list"))["events"]}
+        return types if "operator.command_run" in types else set()
+
+    assert "security.access_denied" not in await eventually(read_types)
+
+
 async def test_a_viewer_sets_up_no_agents_and_keeps_the_token_from_other_servers(
     shared: Server, tmp_path: Path
 ) -> None:

@@ -229,9 +229,11 @@ async def test_archive_is_ordered_filtered_and_paged(asking: RawClient) -> None:
         assert page["totalCount"] == len(expected["tasks"])
 
 
-async def test_an_archived_search_finds_a_slash_that_is_escaped(asking: RawClient) -> None:
+async def test_an_archived_search_finds_a_slash_that_is_escaped(shared: Server, asking: RawClient) -> None:
     """A search of the record finds a name with a slash also if the payload escapes it, as cjson does."""
-    await asking.call("lock.acquire", name="deploy", instanceId="team/ada", leaseMs=1_000)
+    async with shared.client(token=shared.operator_token) as operator:  # who can name the instance of a member
+        operator.path = asking.path
+        await operator.call("lock.acquire", name="deploy", instanceId="team/ada", leaseMs=1_000)
     await asking.call("lock.acquire", name="deploy", instanceId="bo", timeoutMs=20_000)
     await asking.call("task.list", archived=True, after=asking.position)
 

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from claudebench.testing import RawClient, Server
 
 AFFECTS_ALL_WORKSPACES = {"delivery.pause", "delivery.resume", "agent.halt", "agent.resume", "agent.list_halts"}
+AFFECTS_ALL_WORKSPACES |= {"member.add", "member.rotate", "member.remove"}
 SWITCHES = {"pattern.switch", "pattern.get"}
 
 

@@ -18,9 +18,6 @@ from claudebench.cli import output
 from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.options import example, json_option, with_creating_client, with_global_client
 from claudebench.errors import SettingsError
-from claudebench.machine.lock_file import read_server_url
-from claudebench.machine.peer_user import find_peer_user
-from claudebench.settings import FILE, LOOPBACK, load
 
 if TYPE_CHECKING:
     from claudebench.cli.client import TerminalClient
@@ -60,6 +57,8 @@ def open_page(client: TerminalClient, print_only: bool, phone: bool, json: bool)
 
 
 def _url_for_phone(used: str, public: str) -> str:
+    from claudebench.settings import FILE, LOOPBACK
+
     url = public if public and not used.startswith("https:") else used
     if urlsplit(url).hostname in LOOPBACK:
         raise SettingsError(
@@ -82,6 +81,10 @@ def _open_browser(url: str) -> bool:
 
     Else the browser gets an address that redirects only this user. A browser in a snap could not read a private file.
     """
+    from claudebench.machine.lock_file import read_server_url
+    from claudebench.machine.peer_user import find_peer_user
+    from claudebench.settings import LOOPBACK, load
+
     own = urlsplit(read_server_url(load().data_dir) or "")
     if own.hostname in LOOPBACK and own.netloc == urlsplit(url).netloc:
         return webbrowser.open(url)

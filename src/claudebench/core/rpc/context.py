@@ -122,7 +122,8 @@ class Caller(msgspec.Struct, frozen=True):
         """
         if self.batch_creator is not None:
             return f"batches of {self.batch_creator}"
-        return self.metadata.instance_id or self.identity.member + self.metadata.session_id or self.address
+        member, session = self.identity.member, self.metadata.session_id
+        return self.metadata.instance_id or (f"{member}/{session}" if member else session or self.address)
 
 
 class CommandRunner(Protocol):

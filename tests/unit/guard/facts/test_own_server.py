@@ -134,7 +134,8 @@ def test_operator_commands_are_denied(data_dir: Path, command: CommandSpec) -> N
     typed = TYPED.get(command.name) or command.name.removeprefix("system.").replace(".", " ").replace("_", "-")
     called = decide(data_dir, "Bash", command=f"claudebench command call {command.name}")
 
-    assert called == ("deny" if command.needs_person else "allow")
+    ends_session = command.name in {"instance.unregister", "hook.session_end"}  # its processes would count as a person
+    assert called == ("deny" if command.needs_person else "ask" if ends_session else "allow")
     if command.needs_person:
         assert decide(data_dir, "Bash", command=f"claudebench {typed} x") == "deny"
         assert decide(data_dir, "Bash", command=f"python3 -m claudebench {typed} x") == "deny"

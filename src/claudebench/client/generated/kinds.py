@@ -1,4 +1,4 @@
-"""Commands that can run twice without harm.
+"""Commands that can run twice without harm, and those for persons.
 
 Generated from the commands by `python scripts/reference.py`. Do not edit.
 """
@@ -19,4 +19,12 @@ REPEATABLE = frozenset({
     "task.history", "task.list", "task.output", "task.renew", "task.wait", "task.why", "todo.list", "trace.get",
     "trace.list", "undo.diff", "undo.forget", "undo.list", "undo.preview", "undo.status", "vote.get", "vote.list",
     "webhook.get", "webhook.list", "webhook.test", "workspace.get", "workspace.list",
+})
+FOR_PERSONS = frozenset({
+    "agent.halt", "agent.resume", "approval.answer", "approval.revoke", "audit.accept", "audit.tail", "audit.verify",
+    "circuit.reset", "circuit.trip", "delivery.pause", "delivery.resume", "event.dead.drop", "event.dead.retry",
+    "event.group.drop", "event.group.resolve_gaps", "lease.release", "limit.set", "loss.review", "member.add",
+    "member.remove", "member.rotate", "pattern.switch", "record.list_workspaces", "record.rebuild", "record.verify",
+    "task.answer", "undo.apply", "undo.diff", "undo.dismiss", "undo.forget", "undo.list", "undo.preview",
+    "undo.status", "webhook.add", "webhook.remove", "webhook.rotate", "webhook.test",
 })
