@@ -13,6 +13,7 @@ from claudebench.domains.leases.leases import PathLeases, RepositoryWorkspaces
 from claudebench.domains.leases.model import NOT_CHECKED, TakeLeases
 from claudebench.domains.leases.store import TakenLeases
 from claudebench.errors import Unavailable
+from claudebench.identity import OWN_AGENT
 
 if TYPE_CHECKING:
     import pytest
@@ -49,7 +50,8 @@ async def test_the_last_answer_counts_for_ten_minutes(monkeypatch: pytest.Monkey
     context: Any = SimpleNamespace(
         workspace="shop",
         metadata=SimpleNamespace(instance_id="claude-1"),
-        caller=SimpleNamespace(address="203.0.113.5"),
+        caller=SimpleNamespace(host="203.0.113.5"),
+        identity=OWN_AGENT,
         origin=lambda: None,
     )
     request = TakeLeases(files=["/shop/a.py"], cwd="/shop")
