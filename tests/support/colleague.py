@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import re
 import shutil
 import subprocess
@@ -113,5 +114,6 @@ class DocumentedProxy(LocalProcess):
         (text,) = re.findall(r"```nginx\n(.*?)```", PAGE.read_text(), flags=re.DOTALL)
         text = text.replace("listen 443", f"listen 127.0.0.1:{self.port}").replace(":7420", f":{self._server.port}")
         (self._folder / "claudebench.conf").write_text(re.sub(r"/etc/ssl/\w+", str(self._folder), text))
-        (self._folder / "nginx.conf").write_text(NGINX)
+        user = "user root;\n" if os.geteuid() == 0 else ""  # the namespace of the real clients has no other user
+        (self._folder / "nginx.conf").write_text(user + NGINX)
         return [shutil.which("nginx") or "/usr/sbin/nginx", "-p", self._folder, "-c", "nginx.conf", "-e", "stderr"]
