@@ -72,7 +72,7 @@ async def write_everywhere(server: Server, workspace: str) -> None:
     """Send markup in each text of each command that an agent may run. The examples of the commands have the others."""
     async with server.client(workspace=workspace) as client:
         commands = (await client.call("command.list"))["commands"]
-    names = [each["name"] for each in commands if each["changes"] and not each["operator"]]
+    names = [each["name"] for each in commands if each["changes"] and each["right"] in {"read", "work"}]
     await asyncio.gather(*(write_to(server, workspace, name) for name in names))
 
 
