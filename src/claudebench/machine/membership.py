@@ -34,5 +34,8 @@ def find_membership(url: str = "") -> Membership | None:
         return None
     if url and url.rstrip("/") != joined:
         return None
+    # A variable can name a folder of a repository, which has its own URL, and links to the real tokens.
+    if (folder / PERSON_FILE).is_symlink() or (folder / AGENTS_FILE).is_symlink():
+        return None
     ca_file = folder / CA_FILE
     return Membership(joined, folder / PERSON_FILE, folder / AGENTS_FILE, ca_file if ca_file.exists() else None)

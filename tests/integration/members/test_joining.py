@@ -87,6 +87,19 @@ async def test_a_viewer_sets_up_no_agents_and_keeps_the_token_from_other_servers
     assert (await alice.read(*own, "--url", f"http://localhost:{shared.port}"))["member"] == ""
 
 
+async def test_a_folder_with_links_to_tokens_is_no_membership(shared: Server, tmp_path: Path) -> None:
+    """A repository can contain such a folder with a URL of its choice, and ask an agent to name it in a variable."""
+    owner, *_ = _create_people(tmp_path, shared)
+    (folder := owner.clone / "claudebench-membership").mkdir()
+    (folder / "url").write_text(shared.url)
+    (folder / "agent-token").symlink_to(shared.data_dir / "token")
+
+    line = ("command", "call", "member.get_own", "--url", shared.url, "--json")
+    done = await owner.run(*line, CLAUDEBENCH_DATA_DIR=str(owner.clone))
+
+    assert json.loads(done.out)["role"] == "agent"
+
+
 async def test_an_agent_of_a_worker_lists_tasks_and_its_member_retries_one(shared: Server, tmp_path: Path) -> None:
     """The shell of an agent may do what its tools can. A dead letter needs a confirmation of the member."""
     owner, alice, name = _create_people(tmp_path, shared)

@@ -195,6 +195,9 @@ def test_an_agent_cannot_change_how_the_guard_decides(data_dir: Path, program: s
         ("--url http://127.0.0.1:7420 worker -- rm -rf ~", "deny"),
         ("worker -- sh -c {text}", "ask"),
         ("worker -- env -S '{description}'", "ask"),
+        ("worker --from all sh -c {text}", "ask"),
+        ("work ./fix.sh --help", "deny"),
+        ("work --setup --help", "deny"),
         ("worker -- sh", "ask"),  # would run the task on its standard input
     ],
 )
