@@ -84,7 +84,8 @@ class Dispatcher:
                 call = PolicyCall(caller.workspace, caller.limit_key, who.role, arguments, is_limited=is_limited)
                 function = partial(bound.call, request, context)
                 result = await bound.enforcer.run(call, partial(turn.run, function) if turn else function)
-                if command.right == "read" and caller.transport and self._mask and not _needs_real(name, result, who):
+                is_masked = command.right == "read" or who.is_phone  # the reply to an answer contains its task
+                if is_masked and caller.transport and self._mask and not _needs_real(name, result, who):
                     result = await self._mask(result, name)
                 return CommandResult(result, context.position)
             except ClaudeBenchError as error:

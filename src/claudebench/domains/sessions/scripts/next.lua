@@ -44,6 +44,7 @@ end
 
 local former, description = unpack(redis.call('HMGET', k_task(t.n), 'former', 'description'))
 local worker, began_ms, ended_ms = unpack(former and former ~= '' and cmsgpack.unpack(former) or {'', 0, 0})
+if member_of(worker) ~= member_of(actor) then worker = '' end -- another person chooses the text of their calls
 local reply = {position or last_position(), t.n, unpack(stored(t.n))}
 for _, value in ipairs({
   comments_for(t.n, actor),
