@@ -312,7 +312,8 @@ def fail_to_exchange(*_arguments: object) -> str:
 
 def damaged_keys(parts: dict[str, bytes]) -> dict[str, bytes]:
     """Return the parts with the last key of the store damaged."""
-    return with_part(parts, "store.keys", parts["store.keys"][:-1] + b"x")
+    keys = parts["store.keys"]
+    return with_part(parts, "store.keys", keys[:-1] + bytes([keys[-1] ^ 0xFF]))  # a fixed byte could be the right one
 
 
 def with_part(parts: dict[str, bytes], name: str, content: bytes) -> dict[str, bytes]:
