@@ -6,7 +6,8 @@ import asyncio
 import json
 import os
 import signal
-from contextlib import asynccontextmanager
+import sqlite3
+from contextlib import asynccontextmanager, closing
 from typing import TYPE_CHECKING, Any, cast
 
 import pytest
@@ -392,6 +393,8 @@ async def test_a_damaged_record_is_set_aside_and_rebuilt(
         await client.call("task.create", text=f"task {number}")
     await eventually(lambda: is_caught_up(server))
     await server.stop()
+    with closing(sqlite3.connect(server.data_dir / "record.db")) as connection:
+        connection.execute("PRAGMA wal_checkpoint")  # a write-ahead log would still have the damaged pages
     damage(server.data_dir / "record.db")
     content = (server.data_dir / "record.db").read_bytes()
     await server.start()

@@ -228,10 +228,14 @@ class Database:
             self.is_migrated = True
 
     async def close(self) -> None:
-        """Close the connections after the queued work, or leave them open if the database hangs."""
+        """Close the connections after the queued work, or leave them open if the database hangs.
+
+        They are closed in turn. SQLite moves its write-ahead log into the file only if no other connection is open.
+        """
         with suppress(ClaudeBenchError, TimeoutError):
             async with asyncio.timeout(CLOSE_TIMEOUT_S):
-                await asyncio.gather(self._writer.close(), self._reader.close())
+                await self._reader.close()
+                await self._writer.close()
 
 
 class _Backend(Protocol):

@@ -153,6 +153,16 @@ async def test_file_permissions(tmp_path: Path) -> None:
     assert set(modes.values()) == {0o600}
 
 
+async def test_a_closed_database_is_one_file(tmp_path: Path) -> None:
+    """After `close`, the file has all data, and no write-ahead log is left beside it."""
+    for _ in range(100):  # connections that were closed at the same time left the log once in 17 times
+        database = Database(DatabaseAddress(file=tmp_path / "record.db"))
+        await database.write(lambda connection: connection.execute(text("CREATE TABLE IF NOT EXISTS t (x)")).close())
+        await database.read(lambda connection: connection.execute(text("SELECT * FROM t")).all())
+        await database.close()
+        assert [path.name for path in tmp_path.iterdir()] == ["record.db"]
+
+
 async def test_an_unreachable_database() -> None:
     """The error for an unreachable database does not contain the password."""
     database = Database(DatabaseAddress(url="postgresql://u:secret@127.0.0.1:1/db"))
