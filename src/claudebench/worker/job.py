@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import traceback
 from collections import deque
+from contextvars import ContextVar
 from typing import Any, Literal
 
 import msgspec
@@ -17,6 +18,7 @@ MESSAGE_MAX = 500
 RESULT_MAX = 65_536  # bytes of JSON
 RELEASE_DELAY_MAX_S = 31_622_400  # 366 days
 
+current_job: ContextVar[Job | None] = ContextVar("current_job", default=None)
 _encode = msgspec.json.Encoder().encode
 
 

@@ -210,7 +210,7 @@ def _run_job(job: Job, module: str, name: str) -> tuple[Any, ...]:
     try:
         function = reduce(getattr, name.split("."), importlib.import_module(module))
         with continue_trace(job.traceparent):
-            return "complete", encode_result(function.run(job))
+            return "complete", encode_result(function.run_in_process(job))
     except ReleaseTask as release:
         return "release", release.delay_s
     except FailTask as error:

@@ -195,8 +195,12 @@ class TaskFunction:
         if self._needs_process:
             return await self._worker.processes.run(self._function, job)
         if self._is_async:
-            return await run_in_event_loop(partial(self.run, job))
-        return await run_in_thread(partial(self.run, job))
+            return await run_in_event_loop(partial(self._worker.around.run_async, self.run, job))
+        return await run_in_thread(partial(self._worker.around.run, self.run, job))
+
+    def run_in_process(self, job: Job) -> Any:
+        """Run a job in the process that was started for it."""
+        return self._worker.around.run(self.run, job)
 
     def run(self, job: Job) -> Any:
         """Call the function with the arguments of a task.

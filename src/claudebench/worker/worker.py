@@ -10,11 +10,12 @@ import sys
 from contextlib import suppress
 from functools import cached_property
 from threading import Timer, current_thread, main_thread
-from typing import TYPE_CHECKING, Any, Unpack
+from typing import TYPE_CHECKING, Any, TypeVar, Unpack
 
 from claudebench.client.async_client import AsyncClient
 from claudebench.client.client import Client
 from claudebench.trace_context import continue_trace
+from claudebench.worker.around import AroundTasks
 from claudebench.worker.outcome import log, show_log
 from claudebench.worker.stop_signals import stopped_by_signals
 from claudebench.worker.task_function import TaskFunction, TaskOptions
@@ -26,6 +27,8 @@ if TYPE_CHECKING:
 
     from claudebench.worker.job import Job
     from claudebench.worker.processes import ProcessPool
+
+Around = TypeVar("Around", bound="Callable[[Job], object]")
 
 EXIT_WITHIN_S = 5.0
 NAME = re.compile(r'[^\s"\\,{}|\x00-\x20\x7f]{1,100}')
@@ -73,6 +76,7 @@ class Worker:
         self.concurrency = concurrency
         self._connection: dict[str, Any] = {"url": url, "workspace": workspace, "token_file": token_file}
         self._functions: dict[str, TaskFunction] = {}
+        self.around = AroundTasks()
 
     @cached_property
     def client(self) -> Client:
@@ -115,6 +119,15 @@ class Worker:
             return declared
 
         return declare
+
+    def around_task(self, function: Around) -> Around:
+        """Declare a generator function that gets each job and yields once, where the function of the task runs.
+
+        It runs in the same thread, process or asyncio task. `yield` raises the exception of the task, which it can
+        replace but not suppress. A function that returns a context manager works too. The first one is the outermost.
+        """
+        self.around.add(function)
+        return function
 
     def run(self, *, stop_within_s: float = 30.0) -> None:
         """Run tasks until the process receives SIGINT or SIGTERM.

@@ -160,7 +160,7 @@ async def test_a_closed_database_is_one_file(tmp_path: Path) -> None:
         await database.write(lambda connection: connection.execute(text("CREATE TABLE IF NOT EXISTS t (x)")).close())
         await database.read(lambda connection: connection.execute(text("SELECT * FROM t")).all())
         await database.close()
-        assert [path.name for path in tmp_path.iterdir()] == ["record.db"]
+        assert [path.name for path in tmp_path.iterdir()] == ["record.db"]  # noqa: ASYNC240
 
 
 async def test_an_unreachable_database() -> None:
