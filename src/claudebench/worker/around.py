@@ -1,8 +1,4 @@
-"""What happens around each task, in the thread, process or asyncio task that runs its function.
-
-From the outside in: log records go to the output of the task, Django's connections are closed, and the functions of
-`Worker.around_task` run.
-"""
+"""What happens around each task, in the thread, process or asyncio task that runs its function."""
 
 from __future__ import annotations
 
@@ -10,9 +6,9 @@ import inspect
 import logging
 import os
 import sys
-from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
+from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
 from copy import copy
-from functools import cache
+from functools import cache, partial
 from importlib import import_module
 from threading import current_thread, main_thread
 from typing import TYPE_CHECKING, Any
@@ -20,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 from claudebench.worker.job import current_job
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+    from collections.abc import Awaitable, Callable
 
     from claudebench.worker.job import Job
 
@@ -28,7 +24,7 @@ _formatter = logging.Formatter("%(levelname)s %(name)s: %(message)s")
 
 
 class AroundTasks:
-    """The functions that a worker declared with `around_task`."""
+    """Forwards log records, closes the connections of Django, and runs the functions of `Worker.around_task`."""
 
     def __init__(self) -> None:
         self._managers: list[Callable[[Job], Any]] = []
@@ -46,46 +42,40 @@ class AroundTasks:
 
     def run(self, function: Callable[[Job], Any], job: Job) -> Any:
         """Call a blocking function."""
-        token = current_job.set(job)
-        try:
-            if not self._managers and not _uses_django():
-                return function(job)
-            with _closing_connections(), self._entered(job):
-                return function(job)
-        finally:
-            current_job.reset(token)
+        with ExitStack() as stack:
+            stack.callback(current_job.reset, current_job.set(job))
+            if db := _find_django_db():
+                db.close_old_connections()
+                is_kept = current_thread() is main_thread()  # any other thread ends with its task
+                stack.callback(db.close_old_connections if is_kept else db.connections.close_all)
+            self._enter(stack, job)
+            return function(job)
 
     async def run_async(self, function: Callable[[Job], Awaitable[Any]], job: Job) -> Any:
         """Await an async function, in an asyncio task that ends with it."""
         current_job.set(job)
-        if not self._managers and not _uses_django():
+        db = _find_django_db()
+        if not db and not self._managers:
             return await function(job)
-        async with _closing_connections_async():
-            with self._entered(job):
-                return await function(job)
+        async with AsyncExitStack() as stack:
+            if db:  # the queries get a thread of their own, so that no connection of another task is closed
+                sync = import_module("asgiref.sync")
+                await stack.enter_async_context(sync.ThreadSensitiveContext())
+                stack.push_async_callback(sync.sync_to_async(db.connections.close_all))
+            self._enter(stack, job)
+            return await function(job)
 
-    @contextmanager
-    def _entered(self, job: Job) -> Iterator[None]:
-        with ExitStack() as stack:
-            for create in self._managers:
-                stack.enter_context(_passing_errors_on(create(job)))
-            yield
+    def _enter(self, stack: ExitStack | AsyncExitStack, job: Job) -> None:
+        for create in self._managers:
+            manager = create(job)
+            if not hasattr(manager, "__enter__"):
+                raise TypeError("a function of around_task is no context manager; add `yield` where the task runs")
+            manager.__enter__()
+            stack.push(partial(_exit, manager))
 
 
-@contextmanager
-def _passing_errors_on(manager: Any) -> Iterator[None]:
-    """Keep a manager from suppressing an exception: a missing `raise` would complete the tasks that fail."""
-    if not hasattr(manager, "__enter__"):
-        raise TypeError("a function of around_task returned no context manager; add `yield` where the task runs")
-    failure = None
-    with manager:
-        try:
-            yield
-        except BaseException as error:
-            failure = error
-            raise
-    if failure:
-        raise failure
+def _exit(manager: Any, *error: Any) -> None:
+    manager.__exit__(*error)  # its result is ignored: a missing `raise` would complete the tasks that fail
 
 
 @cache
@@ -104,34 +94,6 @@ def _forward_log_records() -> None:
     os.register_at_fork(after_in_child=lambda: current_job.set(None))  # two processes must not share a job's pipe
 
 
-def _uses_django() -> bool:
-    return "django.db" in sys.modules and import_module("django.conf").settings.configured
-
-
-@contextmanager
-def _closing_connections() -> Iterator[None]:
-    """Do what Django does around a request. A connection belongs to a thread, and only the main one is kept."""
-    if not _uses_django():
-        yield
-        return
-    db = import_module("django.db")
-    db.close_old_connections()
-    try:
-        yield
-    finally:
-        (db.close_old_connections if current_thread() is main_thread() else db.connections.close_all)()
-
-
-@asynccontextmanager
-async def _closing_connections_async() -> AsyncIterator[None]:
-    """Give the queries of a task a thread of their own, so that its end closes no connection of another task."""
-    if not _uses_django():
-        yield
-        return
-    from asgiref.sync import ThreadSensitiveContext, sync_to_async  # noqa: PLC0415 - comes with Django
-
-    async with ThreadSensitiveContext():  # type: ignore[no-untyped-call]
-        try:
-            yield
-        finally:
-            await sync_to_async(import_module("django.db").connections.close_all)()
+def _find_django_db() -> Any:
+    is_used = "django.db" in sys.modules and import_module("django.conf").settings.configured
+    return import_module("django.db") if is_used else None
