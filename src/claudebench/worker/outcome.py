@@ -59,8 +59,11 @@ class Outcome(NamedTuple):
         return len(self.params.get("result", b"")) + len(self.params.get("error", ""))
 
 
-def find_outcome(job: Job, execution: asyncio.Future[Any]) -> Outcome | None:
-    """Return how a job ended, or None if the task is no longer held."""
+def find_outcome(job: Job, execution: asyncio.Future[Any], *, is_stopping: bool) -> Outcome | None:
+    """Return how a job ended, or None if the task is no longer held.
+
+    While the worker stops, a failed attempt is a release: the same signal may have ended a program of the job.
+    """
     error = asyncio.CancelledError() if execution.cancelled() else execution.exception()
     if job.cancel_reason == "lost":
         return None
@@ -71,10 +74,16 @@ def find_outcome(job: Job, execution: asyncio.Future[Any]) -> Outcome | None:
     try:
         return _outcome(job, "task.complete", {"result": encode_result(execution.result())})
     except FailTask as failure:
-        return failed(job, str(failure), retryable=failure.retryable)
+        outcome = failed(job, str(failure), retryable=failure.retryable)
     except BaseException as failure:  # noqa: BLE001 - stored with the task
         log_exception(job, failure)
-        return failed(job, last_line(failure), retryable=True)
+        outcome = failed(job, last_line(failure), retryable=True)
+    if is_stopping and outcome.params["retryable"]:
+        log.warning(
+            "%s failed while the worker stops, and is released: %s", job.id, _printable(outcome.params["error"])
+        )
+        return _released(job, ReleaseTask())
+    return outcome
 
 
 def _released(job: Job, error: BaseException) -> Outcome | None:

@@ -2,27 +2,35 @@
 
 A process imports the program of the worker again, as `multiprocessing` does with `spawn`, and is kept for later jobs.
 Tasks, output and results are JSON on a pipe.
+
+SIGTERM does not cancel a job, because a service manager sends it to all processes of a worker that is to stop.
 """
 
 from __future__ import annotations
 
 import importlib
-import multiprocessing
+import inspect
 import os
 import signal
+import socket
+import subprocess
+import sys
 import time
 import traceback
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial, reduce
-from multiprocessing.connection import wait
-from threading import Lock, Thread
-from time import monotonic
+from math import inf
+from multiprocessing import Pipe
+from pathlib import Path
+from threading import Event, Lock, Thread
 from typing import TYPE_CHECKING, Any, NoReturn
 
 import msgspec
 
+from claudebench.retry import doubled_s
 from claudebench.trace_context import continue_trace
 from claudebench.worker.job import FailTask, Job, ReleaseTask, encode_result, last_line, to_utf8
+from claudebench.worker.outcome import log
 from claudebench.worker.threads import JobCancelled, run_in_thread
 
 if TYPE_CHECKING:
@@ -30,124 +38,169 @@ if TYPE_CHECKING:
     from multiprocessing.connection import Connection
 
 KILL_AFTER_S = 10.0
-EXIT_WITHIN_S = 2.0
+EXIT_WITHIN_S = 5.0
+WORKER_CHECK_S = 0.25
+START_AGAIN_S = 1.0, 60.0  # the first and the longest delay of a task whose process did not start
+CANCEL = signal.SIGUSR1
+MAIN = Path(__file__).with_name("process_main.py")
 
 _encode = msgspec.json.Encoder().encode
 _decode = msgspec.json.Decoder().decode
-_spawn = multiprocessing.get_context("spawn")
+
+
+class ProcessEnded(Exception):
+    """The process ended before it began the job."""
 
 
 class ProcessPool:
     """Starts a process whenever all others have a job."""
 
-    def __init__(self) -> None:
-        """Create a pool without processes."""
+    def __init__(self, directory: Path, max_tasks: int | None, max_memory_mb: float | None) -> None:
+        """Create a pool without processes. They start in `directory`, and are replaced when they reach a limit."""
+        self._directory, self._max_tasks, self._max_memory_mb = directory, max_tasks, max_memory_mb
         self._idle: list[FunctionProcess] = []
-        self._busy: set[FunctionProcess] = set()
+        self._all: list[FunctionProcess] = []
 
     async def run(self, function: Callable[..., Any], job: Job) -> Any:
         """Run a job. `function` is the function that a worker declared at the top level of a module.
 
-        When this is cancelled, the process gets SIGTERM, which raises `JobCancelled` in the function, and SIGKILL after
-        10 seconds.
+        When this is cancelled, `JobCancelled` is raised in the function, and the process gets SIGKILL after 10 seconds.
 
         Raises:
             FailTask: the function failed, or the process ended without a result.
-            ReleaseTask: the function raised it.
+            ReleaseTask: the function raised it, or no process could be started.
         """
-        process = self._idle.pop() if self._idle else FunctionProcess()
-        self._busy.add(process)
+        while self._idle:
+            with suppress(ProcessEnded):
+                return await self._run_in(self._idle.pop(), function, job)
         try:
-            return await run_in_thread(partial(process.run, function, job), process.stop)
+            process = FunctionProcess(self._directory)
+            self._all = [process, *(each for each in self._all if not each.has_ended.is_set())]
+            return await self._run_in(process, function, job)
+        except (OSError, ProcessEnded) as error:
+            log.warning("%s is released, because its process did not start: %s", job.id, error)
+            raise ReleaseTask(doubled_s(*START_AGAIN_S, job.task.get("releases", 0) + 1)) from None
+
+    async def _run_in(self, process: FunctionProcess, function: Callable[..., Any], job: Job) -> Any:
+        try:
+            return await run_in_thread(partial(process.run, function, job), process.cancel)
         finally:
-            self._busy.discard(process)
-            if process.is_idle:
+            if process.is_idle and self._is_spent(process):
+                process.close()
+            elif process.is_idle:
                 self._idle.append(process)
 
+    def _is_spent(self, process: FunctionProcess) -> bool:
+        if self._max_memory_mb and (memory_mb := process.memory_mb()) > self._max_memory_mb:
+            log.info("process %d uses %d MB and is replaced", process.pid, memory_mb)
+            return True
+        return process.tasks >= (self._max_tasks or inf)
+
     def close(self) -> None:
-        """End the idle processes and kill the others."""
-        for process in self._busy:
-            process.stop(signal.SIGKILL)
+        """End the idle processes, kill those that have a job, and wait for all."""
         while self._idle:
             self._idle.pop().close()
+        for process in self._all:
+            if not process.is_idle:
+                process.kill()
+            process.has_ended.wait(KILL_AFTER_S)
 
 
 class FunctionProcess:
     """A process that runs one job at a time. It leads a session, so that a signal reaches the programs it starts."""
 
-    def __init__(self) -> None:
-        """Create the process without starting it."""
-        self.is_idle = False
-        self._pipe, self._other_end = _spawn.Pipe()
-        self._stop_requests, self._stop_sender = _spawn.Pipe(duplex=False)
-        self._process = _spawn.Process(target=_run_jobs, args=(self._other_end,))
+    def __init__(self, directory: Path) -> None:
+        """Start the process."""
+        self.tasks = 0
+        self.has_ended = Event()
+        self._has_job = self._is_cancelled = False
+        self._pipe, other_end = Pipe()
+        flags = subprocess._args_from_interpreter_flags()  # type: ignore[attr-defined]  # noqa: SLF001 - such as -O
+        self._process = subprocess.Popen(  # noqa: S603 - this interpreter
+            (sys.executable, *flags, "-P", MAIN, str(other_end.fileno())),
+            stdin=subprocess.DEVNULL,
+            pass_fds=(other_end.fileno(),),
+            cwd=directory,
+            start_new_session=True,
+        )
+        self.pid = self._process.pid
+        Thread(target=self._watch, args=(other_end,), daemon=True).start()
 
-    def stop(self, number: signal.Signals = signal.SIGTERM) -> None:
-        """End the job and the process with a signal, and with SIGKILL after 10 seconds."""
-        with suppress(OSError):  # it has ended
-            self._stop_sender.send_bytes(number.name.encode())
+    @property
+    def is_idle(self) -> bool:
+        """Whether its last job has ended without being cancelled."""
+        return not (self._has_job or self._is_cancelled)
+
+    def memory_mb(self) -> float:
+        """Return its resident memory, without that of the programs that it started."""
+        import psutil  # noqa: PLC0415 - slow to import in each process
+
+        try:
+            return int(psutil.Process(self.pid).memory_info().rss) / 1e6
+        except psutil.Error:  # it has ended
+            return 0
+
+    def cancel(self) -> None:
+        """End the job and the process. The programs that it started get SIGTERM."""
+        self._is_cancelled = True
+        self._process.send_signal(CANCEL)
+        self._signal_all(signal.SIGTERM)
+        Thread(target=self.kill, args=(KILL_AFTER_S,), daemon=True).start()
 
     def close(self) -> None:
-        """End a process that has no job."""
-        self._pipe.close()
-        if not wait([self._process.sentinel], EXIT_WITHIN_S):
-            self._signal(signal.SIGKILL)
-        self._process.join()
-        self._stop_requests.close()
-        self._stop_sender.close()
+        """Let a process that has no job end, without waiting for it."""
+        with suppress(OSError):  # it has ended
+            self._pipe.send_bytes(b"")
+        Thread(target=self.kill, args=(EXIT_WITHIN_S,), daemon=True).start()
+
+    def kill(self, after_s: float = 0) -> None:
+        """Kill the process and those that it started, unless it ends within this time."""
+        self.has_ended.wait(after_s)
+        self._signal_all(signal.SIGKILL)
 
     def run(self, function: Callable[..., Any], job: Job) -> Any:
-        """Run a job and return its result. The process is idle afterwards, unless it was stopped or has ended."""
-        self.is_idle = False
-        if not self._process.pid:
-            # The process inherits the mask: before it leads a session, Ctrl+C in a terminal must not end it.
-            signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
-            self._process.start()
-            self._other_end.close()
+        """Run a job and return its result. If it is cancelled, this returns when the process has ended."""
+        self._has_job, has_begun = True, False
+        self.tasks += 1
         try:
+            if self.tasks == 1:
+                self._pipe.send((os.getpid(), _describe_program()))
             self._pipe.send_bytes(_encode((function.__module__, function.__qualname__, job.task)))
-            outcome = self._read_outcome(job)
+            self._pipe.recv_bytes()
+            has_begun = True
+            while (message := _decode(self._pipe.recv_bytes()))[0] in {"progress", "log"}:
+                getattr(job, message[0])(*message[1:])
         except (EOFError, OSError):
-            wait([self._process.sentinel], KILL_AFTER_S)
-            self._kill()
-            message = f"the process of the function ended with exit code {self._process.exitcode}"
-            raise FailTask(message, retryable=True) from None
-        if self._stop_requests.poll():
-            self._kill()
-        self.is_idle = self._process.is_alive()
-        return outcome()
+            self.kill(KILL_AFTER_S)
+            error = f"the process of the function ended with exit code {self._process.wait()}"
+            raise FailTask(error, retryable=True) if has_begun else ProcessEnded(error) from None
+        if self._is_cancelled:
+            self.close()
+            self.has_ended.wait()
+        self._has_job = False
+        return _finish(*message)
 
-    def _read_outcome(self, job: Job) -> Callable[[], Any]:
-        """Pass on what the function reports, until it ends. Return a function that returns its result or raises."""
-        kill_at = None
-        while True:
-            ready = wait([self._pipe, self._stop_requests], kill_at and max(0.0, kill_at - monotonic()))
-            if self._stop_requests in ready:
-                self._signal(signal.Signals[self._stop_requests.recv_bytes().decode()])
-                kill_at = monotonic() + KILL_AFTER_S
-            elif not ready:
-                self._signal(signal.SIGKILL)
-                raise EOFError
-            else:
-                kind, *values = _decode(self._pipe.recv_bytes())
-                if kind in {"progress", "log"}:
-                    getattr(job, kind)(*values)
-                else:
-                    return partial(_finish, kind, *values)
+    def _watch(self, other_end: Connection) -> None:
+        """Wait for the end of the process. Its pipe does not show that, because its children can keep it open."""
+        self._process.wait()
+        self.kill()
+        self.has_ended.set()
+        with other_end, socket.socket(fileno=os.dup(other_end.fileno())) as shared, suppress(OSError):
+            shared.shutdown(socket.SHUT_RDWR)  # also for children that have left the session
 
-    def _kill(self) -> None:
-        """Kill the process and those that it started."""
-        self._signal(signal.SIGKILL)
-        self.close()
+    def _signal_all(self, number: signal.Signals) -> None:
+        if not self.has_ended.is_set():  # otherwise the pid can belong to another process
+            with suppress(ProcessLookupError, PermissionError):
+                os.killpg(self.pid, number)
 
-    def _signal(self, number: signal.Signals) -> None:
-        """Send a signal to the session of the process. Its pid is not reused before `join`."""
-        pid = self._process.pid or 0
-        try:
-            os.killpg(pid, number)
-        except ProcessLookupError:  # it is still importing and has no session yet
-            with suppress(ProcessLookupError):
-                os.kill(pid, number)
+
+def _describe_program() -> dict[str, Any]:
+    """Return what `multiprocessing.spawn.prepare` needs to import the program of this process."""
+    main = sys.modules["__main__"]
+    program: dict[str, Any] = {"sys_path": sys.path, "sys_argv": sys.argv}
+    if spec := getattr(main, "__spec__", None):
+        return program | {"init_main_from_name": spec.name}
+    return program | ({"init_main_from_path": main.__file__} if hasattr(main, "__file__") else {})
 
 
 def _finish(kind: str, *values: Any) -> Any:
@@ -185,22 +238,36 @@ class ProcessJob(Job):
             self._pipe.send_bytes(data)
 
 
-def _run_jobs(pipe: Connection) -> None:
-    """Run jobs in the new process until the worker closes the pipe or cancels one."""
-    os.setsid()
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGINT})
-    Thread(target=_end_with_worker, daemon=True).start()
-    with suppress(EOFError, JobCancelled):
-        while True:
-            module, name, task = _decode(pipe.recv_bytes())
+def run_jobs(pipe: Connection, worker_pid: int) -> None:
+    """Run jobs in the new process until the worker closes it or cancels one."""
+    Thread(target=_end_with_worker, args=(worker_pid,), daemon=True).start()
+    signal.signal(signal.SIGTERM, lambda *_: None)  # programs would inherit SIG_IGN
+    os.register_at_fork(after_in_child=partial(signal.signal, signal.SIGTERM, signal.SIG_DFL))
+    is_first = True
+    with ExitStack() as stack, suppress(EOFError, JobCancelled):
+        while message := pipe.recv_bytes():
+            module, name, task = _decode(message)
             job = ProcessJob(task, pipe)
-            signal.signal(signal.SIGTERM, partial(_cancel, job))
+            signal.signal(CANCEL, partial(_cancel, job))
+            if is_first:
+                _enter_process(_find_function(module, name), stack)
+            is_first = False
+            pipe.send_bytes(b"")  # from now on, the end of this process uses an attempt of the task
             job.send(*_run_job(job, module, name))
-            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+
+
+def _enter_process(function: Any, stack: ExitStack) -> None:
+    for around in function._worker._around_process:  # noqa: SLF001 - of this package
+        if inspect.isgenerator(steps := around()):
+            next(steps)
+            stack.callback(next, steps, None)
+
+
+def _find_function(module: str, name: str) -> Any:
+    return reduce(getattr, name.split("."), importlib.import_module(module))
 
 
 def _cancel(job: Job, *_: object) -> NoReturn:
-    signal.signal(signal.SIGTERM, signal.SIG_IGN)
     job.cancel_reason = "stopped"
     raise JobCancelled
 
@@ -208,7 +275,7 @@ def _cancel(job: Job, *_: object) -> NoReturn:
 def _run_job(job: Job, module: str, name: str) -> tuple[Any, ...]:
     """Run a job and return its outcome for `_finish`."""
     try:
-        function = reduce(getattr, name.split("."), importlib.import_module(module))
+        function = _find_function(module, name)
         with continue_trace(job.traceparent):
             return "complete", encode_result(function.run_in_process(job))
     except ReleaseTask as release:
@@ -220,10 +287,11 @@ def _run_job(job: Job, module: str, name: str) -> tuple[Any, ...]:
         return "fail", to_utf8(last_line(error)), True
 
 
-def _end_with_worker() -> None:
+def _end_with_worker(worker_pid: int) -> None:
     """End this process and those that it started if the worker was killed, because another one gets the task."""
-    if worker := multiprocessing.parent_process():
-        wait([worker.sentinel])
-        os.killpg(0, signal.SIGTERM)
-        time.sleep(KILL_AFTER_S)
-        os.killpg(0, signal.SIGKILL)
+    while os.getppid() == worker_pid:
+        time.sleep(WORKER_CHECK_S)
+    os.kill(os.getpid(), CANCEL)
+    os.killpg(0, signal.SIGTERM)
+    time.sleep(KILL_AFTER_S)
+    os.killpg(0, signal.SIGKILL)

@@ -390,7 +390,7 @@ class TaskLoop:
         job = running.job
         if running.timer:
             running.timer.cancel()
-        outcome = find_outcome(job, execution)
+        outcome = find_outcome(job, execution, is_stopping=self.is_stopping)
         if self._jobs.pop(job.id, None) and outcome:
             self._outcomes[job.id, job.epoch] = outcome
         self._log.add(job, outcome, monotonic() - running.begin)

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import os
 import re
 import secrets
 import sys
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from functools import cached_property
+from pathlib import Path
 from threading import Timer, current_thread, main_thread
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack
 
@@ -28,7 +30,7 @@ if TYPE_CHECKING:
     from claudebench.worker.job import Job
     from claudebench.worker.processes import ProcessPool
 
-Around = TypeVar("Around", bound="Callable[[Job], object]")
+Around = TypeVar("Around", bound="Callable[..., object]")
 
 EXIT_WITHIN_S = 5.0
 NAME = re.compile(r'[^\s"\\,{}|\x00-\x20\x7f]{1,100}')
@@ -49,6 +51,8 @@ class Worker:
         roles: Sequence[str] = (),
         from_members: Sequence[str] = (),
         concurrency: int = 1,
+        max_tasks_per_process: int | None = None,
+        max_memory_per_process_mb: float | None = None,
         url: str = "",
         workspace: str | None = None,
         token_file: str | None = None,
@@ -60,23 +64,30 @@ class Worker:
             roles: the roles that tasks can require.
             from_members: other persons whose tasks it runs, like `--from`: members, `owner`, or `all`.
             concurrency: how many tasks a process runs at once, 1 to 1000.
+            max_tasks_per_process: replace a process of the functions with `process=True` after this many tasks.
+            max_memory_per_process_mb: replace such a process if it has more resident memory after a task.
             url: the server. Default: as for `AsyncClient`.
             workspace: the workspace of its tasks. Default: as for `AsyncClient`.
             token_file: a file that contains the token of the server.
 
         Raises:
-            ValueError: the name or the concurrency is not valid.
+            ValueError: the name, the concurrency or a limit is not valid.
         """
         if not NAME.fullmatch(name):
             raise ValueError(f"{name!r} cannot be the name of a worker; use 1 to 100 letters, digits, dots and hyphens")
         if not 1 <= concurrency <= 1000:  # noqa: PLR2004 - the capacity of an instance
             raise ValueError(f"concurrency is {concurrency}; use 1 to 1000")
+        self._process_limits = max_tasks_per_process, max_memory_per_process_mb
+        if any(limit is not None and limit < 1 for limit in self._process_limits):
+            raise ValueError("max_tasks_per_process and max_memory_per_process_mb must be at least 1, or None")
         self.name = name
+        self.directory = Path.cwd()
         self.roles, self.from_members = tuple(roles), tuple(from_members)
         self.concurrency = concurrency
         self._connection: dict[str, Any] = {"url": url, "workspace": workspace, "token_file": token_file}
         self._functions: dict[str, TaskFunction] = {}
         self.around = AroundTasks()
+        self._around_process: list[Callable[[], Any]] = []
 
     @cached_property
     def client(self) -> Client:
@@ -93,7 +104,7 @@ class Worker:
         """The processes for functions with `process=True`."""
         from claudebench.worker.processes import ProcessPool  # noqa: PLC0415 - slow to import
 
-        return ProcessPool()
+        return ProcessPool(self.directory, *self._process_limits)
 
     def task(
         self, type_: str = "", *, process: bool = False, **options: Unpack[TaskOptions]
@@ -129,6 +140,16 @@ class Worker:
         self.around.add(function)
         return function
 
+    def around_process(self, function: Around) -> Around:
+        """Declare a generator function that yields once: before the first task of a process, and until after its last.
+
+        It runs in the worker and in each process for `process=True`, an `async def` only in the worker's event loop.
+        """
+        if not (inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function)):
+            raise TypeError("around_process needs a generator function; add `yield` where the tasks run")
+        self._around_process.append(function)
+        return function
+
     def run(self, *, stop_within_s: float = 30.0) -> None:
         """Run tasks until the process receives SIGINT or SIGTERM.
 
@@ -161,7 +182,14 @@ class Worker:
         """
         if not self._functions:
             raise ValueError("the worker has no functions; declare them with @worker.task")
-        async with AsyncClient(**self._connection) as client:
+        async with AsyncClient(**self._connection) as client, AsyncExitStack() as stack:
+            for around in self._around_process:
+                if inspect.isasyncgen(steps := around()):
+                    await anext(steps)
+                    stack.push_async_callback(anext, steps, None)
+                else:
+                    next(steps)
+                    stack.callback(next, steps, None)
             loop = TaskLoop(
                 client,
                 f"{self.name}-{secrets.token_hex(4)}",
