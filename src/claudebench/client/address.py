@@ -86,15 +86,15 @@ def on_loopback(url: str) -> str:
     return url.replace("//0.0.0.0:", "//127.0.0.1:").replace("//[::]:", "//[::1]:")
 
 
-def find_current_workspace() -> tuple[str, tuple[str, ...]]:
-    """Return the workspace of the repository in the working directory, '' outside one, and notes about it.
+def find_current_workspace(directory: Path | None = None) -> tuple[str, tuple[str, ...]]:
+    """Return the workspace of the repository in this or the working directory, '' outside one, and notes about it.
 
     The notes contain text of the repository, which can hold control characters.
     """
     from claudebench.machine.workspace import find_workspace_and_notes  # noqa: PLC0415 - not needed with a workspace
 
     try:
-        return find_workspace_and_notes(Path.cwd())
+        return find_workspace_and_notes(directory or Path.cwd())
     except FileNotFoundError:  # the working directory was deleted
         return "", ()
 

@@ -81,7 +81,7 @@ class BaseClient:
         self._headers = encode_headers(self._header_fields)
         self._base = self._address.path.encode("latin-1")
         self._live_line = b"GET %b/health?live" % self._base
-        self._select_workspace(_find_workspace() if workspace is None else workspace)
+        self._select_workspace(find_default_workspace() if workspace is None else workspace)
         self._was_reached = False
 
     @property
@@ -189,12 +189,13 @@ def encode_headers(headers: Mapping[str, str]) -> bytes:
     return "".join(f"{name}: {value}\r\n" for name, value in headers.items()).encode("latin-1")
 
 
-def _find_workspace() -> str:
+def find_default_workspace(directory: Path | None = None) -> str:
+    """Return the workspace of the environment, else that of a directory, by default the working directory."""
     if name := os.environ.get(address.WORKSPACE_VARIABLE):
         return name
     from claudebench.machine.workspace import as_exact  # noqa: PLC0415 - not needed with a workspace
 
-    name, notes = address.find_current_workspace()
+    name, notes = address.find_current_workspace(directory)
     for note in notes:
         logger.warning("%s", "".join(char if char.isprintable() else "?" for char in note))
     return as_exact(name)

@@ -6,6 +6,9 @@ import json
 import traceback
 from collections import deque
 from contextvars import ContextVar
+from functools import cache
+from importlib import import_module
+from pathlib import PurePath
 from typing import Any, Literal
 
 import msgspec
@@ -19,7 +22,23 @@ RESULT_MAX = 65_536  # bytes of JSON
 RELEASE_DELAY_MAX_S = 31_622_400  # 366 days
 
 current_job: ContextVar[Job | None] = ContextVar("current_job", default=None)
-_encode = msgspec.json.Encoder().encode
+
+
+@cache
+def find_pydantic_adapter(type_: Any) -> Any:
+    """Return the `TypeAdapter` of a type of pydantic, and None for other types."""
+    return import_module("pydantic").TypeAdapter(type_) if hasattr(type_, "__get_pydantic_core_schema__") else None
+
+
+def _encode_other(value: Any) -> Any:
+    if adapter := find_pydantic_adapter(value.__class__):
+        return adapter.dump_python(value, mode="json", by_alias=True, round_trip=True)
+    if isinstance(value, PurePath):
+        return str(value)
+    raise TypeError(f"objects of type {type(value).__name__} cannot be encoded")
+
+
+_encode = msgspec.json.Encoder(enc_hook=_encode_other).encode
 
 
 class FailTask(Exception):
@@ -173,7 +192,7 @@ def encode_json(value: Any) -> msgspec.Raw:
     try:
         encoded = _encode(value)
         if b"null" in encoded and value is not None:  # msgspec replaces NaN by null
-            json.dumps(msgspec.to_builtins(value), allow_nan=False)
+            json.dumps(msgspec.to_builtins(value, enc_hook=_encode_other), allow_nan=False)
     except (TypeError, ValueError, OverflowError, RecursionError) as error:
         raise TypeError(str(error)) from None
     return msgspec.Raw(encoded)

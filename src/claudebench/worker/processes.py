@@ -8,7 +8,6 @@ SIGTERM does not cancel a job, because a service manager sends it to all process
 
 from __future__ import annotations
 
-import importlib
 import inspect
 import os
 import signal
@@ -18,7 +17,7 @@ import sys
 import time
 import traceback
 from contextlib import ExitStack, suppress
-from functools import partial, reduce
+from functools import partial
 from math import inf
 from multiprocessing import Pipe
 from pathlib import Path
@@ -31,10 +30,10 @@ from claudebench.retry import doubled_s
 from claudebench.trace_context import continue_trace
 from claudebench.worker.job import FailTask, Job, ReleaseTask, encode_result, last_line, to_utf8
 from claudebench.worker.outcome import log
+from claudebench.worker.task_function import TaskFunction, find_function
 from claudebench.worker.threads import JobCancelled, run_in_thread
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
     from multiprocessing.connection import Connection
 
 KILL_AFTER_S = 10.0
@@ -61,8 +60,8 @@ class ProcessPool:
         self._idle: list[FunctionProcess] = []
         self._all: list[FunctionProcess] = []
 
-    async def run(self, function: Callable[..., Any], job: Job) -> Any:
-        """Run a job. `function` is the function that a worker declared at the top level of a module.
+    async def run(self, function: TaskFunction[..., Any, Any], job: Job) -> Any:
+        """Run a job.
 
         When this is cancelled, `JobCancelled` is raised in the function, and the process gets SIGKILL after 10 seconds.
 
@@ -81,7 +80,7 @@ class ProcessPool:
             log.warning("%s is released, because its process did not start: %s", job.id, error)
             raise ReleaseTask(doubled_s(*START_AGAIN_S, job.task.get("releases", 0) + 1)) from None
 
-    async def _run_in(self, process: FunctionProcess, function: Callable[..., Any], job: Job) -> Any:
+    async def _run_in(self, process: FunctionProcess, function: TaskFunction[..., Any, Any], job: Job) -> Any:
         try:
             return await run_in_thread(partial(process.run, function, job), process.cancel)
         finally:
@@ -158,14 +157,14 @@ class FunctionProcess:
         self.has_ended.wait(after_s)
         self._signal_all(signal.SIGKILL)
 
-    def run(self, function: Callable[..., Any], job: Job) -> Any:
+    def run(self, function: TaskFunction[..., Any, Any], job: Job) -> Any:
         """Run a job and return its result. If it is cancelled, this returns when the process has ended."""
         self._has_job, has_begun = True, False
         self.tasks += 1
         try:
             if self.tasks == 1:
                 self._pipe.send((os.getpid(), _describe_program()))
-            self._pipe.send_bytes(_encode((function.__module__, function.__qualname__, job.task)))
+            self._pipe.send_bytes(_encode((function.address, job.task)))
             self._pipe.recv_bytes()
             has_begun = True
             while (message := _decode(self._pipe.recv_bytes()))[0] in {"progress", "log"}:
@@ -246,14 +245,14 @@ def run_jobs(pipe: Connection, worker_pid: int) -> None:
     is_first = True
     with ExitStack() as stack, suppress(EOFError, JobCancelled):
         while message := pipe.recv_bytes():
-            module, name, task = _decode(message)
+            address, task = _decode(message)
             job = ProcessJob(task, pipe)
             signal.signal(CANCEL, partial(_cancel, job))
             if is_first:
-                _enter_process(_find_function(module, name), stack)
+                _enter_process(find_function(*address), stack)
             is_first = False
             pipe.send_bytes(b"")  # from now on, the end of this process uses an attempt of the task
-            job.send(*_run_job(job, module, name))
+            job.send(*_run_job(job, address))
 
 
 def _enter_process(function: Any, stack: ExitStack) -> None:
@@ -263,19 +262,15 @@ def _enter_process(function: Any, stack: ExitStack) -> None:
             stack.callback(next, steps, None)
 
 
-def _find_function(module: str, name: str) -> Any:
-    return reduce(getattr, name.split("."), importlib.import_module(module))
-
-
 def _cancel(job: Job, *_: object) -> NoReturn:
     job.cancel_reason = "stopped"
     raise JobCancelled
 
 
-def _run_job(job: Job, module: str, name: str) -> tuple[Any, ...]:
+def _run_job(job: Job, address: list[str]) -> tuple[Any, ...]:
     """Run a job and return its outcome for `_finish`."""
     try:
-        function = _find_function(module, name)
+        function = find_function(*address)
         with continue_trace(job.traceparent):
             return "complete", encode_result(function.run_in_process(job))
     except ReleaseTask as release:

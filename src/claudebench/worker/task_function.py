@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import re
+import sys
 from copy import copy
 from functools import partial, update_wrapper
+from importlib import import_module
 from inspect import Parameter
 from math import inf
 from time import monotonic
-from typing import TYPE_CHECKING, Any, Self, TypedDict, Unpack
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Self, TypedDict, TypeVar, Unpack
 
 from claudebench.core.telemetry.secret_names import MASK, names_secret
-from claudebench.worker.job import FailTask, encode_json
+from claudebench.worker.job import FailTask, ReleaseTask
 from claudebench.worker.outcome import log
 from claudebench.worker.threads import is_importing, run_in_event_loop, run_in_thread
+from claudebench.worker.values import ValueType
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -32,25 +36,33 @@ UNSERVED = frozenset({"no_worker", "type", "roles", "halted"})
 
 BATCH_MAX = 100  # tasks in a request
 TEXT_MAX = 200
-NAMED = (Parameter.POSITIONAL_OR_KEYWORD, Parameter.KEYWORD_ONLY, Parameter.VAR_KEYWORD)
+NAMED = {Parameter.POSITIONAL_OR_KEYWORD, Parameter.KEYWORD_ONLY, Parameter.VAR_KEYWORD}
+DEPLOY_RELEASES_MAX, DEPLOY_DELAY_MAX_S = 19, 60  # 14 minutes in all; the next release would make a dead letter
+KEEP_UNDEFINED_NAMES: dict[str, Any] = {"annotation_format": 3} if sys.version_info >= (3, 14) else {}  # FORWARDREF
+
+Arguments = ParamSpec("Arguments")
+Returned = TypeVar("Returned")  # by a direct call, so a coroutine for an async function
+Result = TypeVar("Result")
+_process_functions: dict[tuple[str, str, str], TaskFunction[..., Any, Any]] = {}
 
 
 class TaskFailed(Exception):
     """The task failed for good or was cancelled."""
 
 
-class EnqueuedTask:
+class EnqueuedTask(Generic[Result]):
     """A task that was created. `id` is such as `t-7`."""
 
-    def __init__(self, id_: str, worker: Worker) -> None:
+    def __init__(self, id_: str, worker: Worker, convert: Callable[[Any], Result] = lambda json: json) -> None:
         """Refer to a task, also to one that another process created."""
         self.id = id_
+        self._convert = convert
         self._worker = worker
 
     def __repr__(self) -> str:
         return f"EnqueuedTask({self.id!r})"
 
-    def result(self, timeout_s: float | None = None) -> Any:
+    def result(self, timeout_s: float | None = None) -> Result:
         """Wait for the end of the task and return the result of its function.
 
         After 5 seconds it logs a warning if no worker can do the task.
@@ -58,6 +70,7 @@ class EnqueuedTask:
         Raises:
             TaskFailed: the task failed for good or was cancelled.
             TimeoutError: it has not ended within this time. It continues. None waits without limit.
+            TypeError: the result does not match the return annotation of the function.
             ClaudeBenchError: the task was deleted, or the server cannot be reached.
         """
         deadline = inf if timeout_s is None else monotonic() + timeout_s
@@ -65,12 +78,12 @@ class EnqueuedTask:
         while True:
             task = self._worker.client.call("task.wait", **self._wait_request(deadline, wait_max_s))
             if _has_ended(task, deadline):
-                return task.get("result")
+                return self._convert(task.get("result"))
             if wait_max_s == EXPLAIN_AFTER_S:
                 self._warn_if_unserved()
                 wait_max_s = WAIT_MAX_S
 
-    async def result_async(self, timeout_s: float | None = None) -> Any:
+    async def result_async(self, timeout_s: float | None = None) -> Result:
         """Do the same as `result` without blocking the event loop.
 
         Any number of results can be awaited at once. If they are more than 100, they take turns.
@@ -82,7 +95,7 @@ class EnqueuedTask:
             while True:
                 task = await client.call("task.wait", **self._wait_request(deadline, wait_max_s))
                 if _has_ended(task, deadline):
-                    return task.get("result")
+                    return self._convert(task.get("result"))
                 wait_max_s = SHARED_WAIT_MAX_S if client.is_crowded else WAIT_MAX_S
 
     def _warn_if_unserved(self) -> None:
@@ -158,60 +171,81 @@ FIELDS: dict[str, tuple[str, Callable[[Any], Any]]] = {
 """The field of `task.create` for each option, and the function that converts its value."""
 
 
-class TaskFunction:
+class TaskFunction(Generic[Arguments, Returned, Result]):
     """A function that does the tasks of one type. Calling it runs it directly, as in a unit test."""
 
-    def __init__(
-        self, function: Callable[..., Any], type_: str, worker: Worker, options: TaskOptions, *, process: bool
-    ) -> None:
+    def __init__(self, function: Callable[..., Any], type_: str, worker: Worker, *, process: bool) -> None:
         """Create it with `Worker.task`.
 
         Raises:
-            TypeError: the function has parameters that a task cannot fill.
+            TypeError: the function cannot do tasks.
         """
+        update_wrapper(self, function)  # first, because it copies the attributes of the function
         self.type = type_
         self._function = function
         self._worker = worker
-        self._options = options
+        self._options: TaskOptions = {}
         self._needs_process = process
-        self._is_async = inspect.iscoroutinefunction(function)
-        self._signature = inspect.signature(function)
-        parameters = list(self._signature.parameters.values())[1:]
-        self._names = {parameter.name for parameter in parameters}
-        if not self._signature.parameters or any(parameter.kind not in NAMED for parameter in parameters):
-            raise TypeError(
-                f"{type_}: declare the function as `def name(job, width, ...)`, with a name for each argument"
-            )
-        if process and "<locals>" in function.__qualname__:
-            raise TypeError(f"{type_}: a function with process=True must be at the top level of its module")
-        update_wrapper(self, function)
+        self._signature = inspect.signature(function, **KEEP_UNDEFINED_NAMES)
+        self._has_warned = False
+        original = find_original(function)
+        if problem := _find_problem(original, list(self._signature.parameters.values()), process=process):
+            raise TypeError(f"{type_}: {problem}")
+        self._is_async = inspect.iscoroutinefunction(original) or inspect.iscoroutinefunction(function)
+        self._async_call = self._call if inspect.iscoroutinefunction(function) else self._call_wrapper
+        namespace = getattr(original, "__globals__", {})
+        self._result_type = ValueType(f"the result of {type_}", self._signature.return_annotation, namespace)
+        self._types: dict[str, ValueType] = {}
+        self._other_type: Any = None  # of `**arguments`
+        for name, parameter in list(self._signature.parameters.items())[1:]:
+            label, is_optional = f"the argument {name} of {type_}", parameter.default is None
+            self._types[name] = ValueType(label, parameter.annotation, namespace, is_optional=is_optional)
+            if parameter.kind is Parameter.VAR_KEYWORD:
+                self._other_type = self._types.pop(name)
+        if process:
+            self.address = (original.__module__.replace("__mp_main__", "__main__"), original.__qualname__, type_)
+            _process_functions[self.address] = self
 
-    def __call__(self, job: Job, /, *args: Any, **arguments: Any) -> Any:
+    def __call__(self, job: Job | None, /, *args: Arguments.args, **arguments: Arguments.kwargs) -> Returned:
         """Call the function."""
-        return self._function(job, *args, **arguments)
+        return self._function(job, *args, **arguments)  # type: ignore[no-any-return]
 
     async def execute(self, job: Job) -> Any:
         """Run a job where this function belongs: in the event loop, in a thread, or in a process of its own."""
         if self._needs_process:
-            return await self._worker.processes.run(self._function, job)
+            return await self._worker.processes.run(self, job)
         if self._is_async:
-            return await run_in_event_loop(partial(self._worker.around.run_async, self.run, job))
-        return await run_in_thread(partial(self._worker.around.run, self.run, job))
+            return await run_in_event_loop(partial(self._worker.around.run_async, self._async_call, job))
+        return await run_in_thread(partial(self._worker.around.run, self._call_to_end, job))
 
     def run_in_process(self, job: Job) -> Any:
         """Run a job in the process that was started for it."""
-        return self._worker.around.run(self.run, job)
+        return self._worker.around.run(self._call_to_end, job)
 
-    def run(self, job: Job) -> Any:
-        """Call the function with the arguments of a task.
+    def _call_to_end(self, job: Job) -> Any:
+        result = self._call(job)
+        return asyncio.run(result) if inspect.iscoroutine(result) else result
 
-        Raises:
-            FailTask: the arguments do not match its parameters.
-        """
+    async def _call_wrapper(self, job: Job) -> Any:
+        """Call a plain wrapper of an async function. It either returns the coroutine, or blocks until that ends."""
+        result = await run_in_thread(partial(self._call, job))
+        return await result if inspect.isawaitable(result) else result
+
+    def _call(self, job: Job) -> Any:
+        arguments = {}
+        for name, value in job.arguments.items():
+            if not (type_ := self._types.get(name, self._other_type)):
+                self._check({name: None for name in job.arguments if name in self._types})
+                raise self._leave_to_newer_worker(job, f"{self.type}{self._signature} has no parameter {name[:100]!r}")
+            try:
+                arguments[name] = type_.decode(value)
+            except TypeError as error:
+                is_new = "Invalid enum value" in str(error)
+                raise self._leave_to_newer_worker(job, str(error)) if is_new else FailTask(str(error)) from None
         try:
-            return self._function(job, **job.arguments)
+            return self._function(job, **arguments)
         except TypeError:
-            self._check(job.arguments)
+            self._check(arguments)
             raise
 
     def _check(self, arguments: dict[str, Any]) -> None:
@@ -219,6 +253,16 @@ class TaskFunction:
             self._signature.bind(None, **arguments)
         except TypeError as error:
             raise FailTask(f"the arguments do not match {self.type}{self._signature}: {error}") from None
+
+    def _leave_to_newer_worker(self, job: Job, problem: str) -> Exception:
+        releases = job.task.get("releases", 0)
+        if releases >= DEPLOY_RELEASES_MAX:
+            return FailTask(f"{problem}, and no newer worker took the task; correct the call or update the workers")
+        if not self._has_warned:
+            self._has_warned = True
+            log.warning("%s: %s; such tasks wait for a newer worker, for about 14 minutes", job.id, problem)
+        job.log(f"{problem}; waiting for a newer worker")
+        return ReleaseTask(min(2**releases, DEPLOY_DELAY_MAX_S))
 
     def options(self, **options: Unpack[TaskOptions]) -> Self:
         """Return this function with other options for the tasks that it enqueues.
@@ -232,27 +276,27 @@ class TaskFunction:
         changed._options = {**self._options, **options}  # noqa: SLF001 - of the same class
         return changed
 
-    def enqueue(self, /, *args: Any, **arguments: Any) -> EnqueuedTask:
+    def enqueue(self, /, *args: Arguments.args, **arguments: Arguments.kwargs) -> EnqueuedTask[Result]:
         """Create a task that calls this function with these arguments.
 
-        A keyword that is no parameter of the function can be one of `TaskOptions`: `resize.enqueue(width=640,
-        delay_s=60)`. If the function has a parameter of the same name, use `resize.options(delay_s=60).enqueue(...)`.
+        Set options with `resize.options(delay_s=60).enqueue(width=640)`. A keyword that is no parameter of the function
+        can be an option too, but type checkers report it.
 
         Raises:
-            TypeError: the arguments do not match the parameters, or are not JSON.
+            TypeError: the arguments do not match the parameters, or would not arrive unchanged.
             ClaudeBenchError: the server refused the task or cannot be reached.
         """
         return self._enqueued(self._worker.client.call("task.create", **self.request(*args, **arguments)))
 
-    async def enqueue_async(self, /, *args: Any, **arguments: Any) -> EnqueuedTask:
+    async def enqueue_async(self, /, *args: Arguments.args, **arguments: Arguments.kwargs) -> EnqueuedTask[Result]:
         """Do the same as `enqueue` without blocking the event loop."""
         return self._enqueued(await self._worker.async_client.call("task.create", **self.request(*args, **arguments)))
 
-    def enqueue_many(self, calls: Iterable[Mapping[str, Any]]) -> list[EnqueuedTask]:
+    def enqueue_many(self, calls: Iterable[Mapping[str, Any]]) -> list[EnqueuedTask[Result]]:
         """Create a task for each mapping of arguments and options, with one request for up to 100 tasks.
 
         Raises:
-            TypeError: some arguments do not match, or are not JSON. No task was created.
+            TypeError: some arguments do not match, or would not arrive unchanged. No task was created.
             ClaudeBenchError: the server refused a task or cannot be reached. Others may exist.
         """
         requests = [("task.create", self.request(**call)) for call in calls]
@@ -271,24 +315,48 @@ class TaskFunction:
                 "this process only imports the function of a task; enqueue below `if __name__ == '__main__':`"
             )
         options: dict[str, Any] = {"retry_delay_s": 1.0, **self._options}
-        for name in FIELDS.keys() & arguments.keys() - self._names:
+        for name in FIELDS.keys() & arguments.keys() - self._types.keys():
             options[name] = arguments.pop(name)
-        bound = dict(list(self._signature.bind(None, *args, **arguments).arguments.items())[1:])
-        for parameter in self._signature.parameters.values():
-            if parameter.kind is Parameter.VAR_KEYWORD:
-                bound |= bound.pop(parameter.name, {})
+        self._signature.bind(None, *args, **arguments)
+        bound = dict(zip(self._types, args, strict=False)) | arguments
         shown = (f"{name}={MASK if names_secret(name) else repr(value)}" for name, value in bound.items())
         call = f"{self.type}({', '.join(shown)})"
-        try:
-            encoded = encode_json(bound)
-        except TypeError as error:
-            raise TypeError(f"the arguments of {self.type} are not JSON: {error}") from None
         return {
             "text": call if len(call) <= TEXT_MAX else call[: TEXT_MAX - 3] + "...",
             "type": self.type,
-            "arguments": encoded,
+            "arguments": {name: self._types.get(name, self._other_type).encode(value) for name, value in bound.items()},
             **{FIELDS[name][0]: FIELDS[name][1](value) for name, value in options.items()},
         }
 
-    def _enqueued(self, task: dict[str, Any]) -> EnqueuedTask:
-        return EnqueuedTask(task["id"], self._worker)
+    def _enqueued(self, task: dict[str, Any]) -> EnqueuedTask[Result]:
+        return EnqueuedTask(task["id"], self._worker, self._result_type.decode)
+
+
+def find_original(function: Any) -> Any:
+    """Return the function behind wrappers, `partial` and callable objects."""
+    function = inspect.unwrap(function)
+    if isinstance(function, partial):
+        return find_original(function.func)
+    return function if inspect.isroutine(function) or inspect.isclass(function) else find_original(function.__call__)
+
+
+def _find_problem(original: Any, found: list[Parameter], *, process: bool) -> str:
+    if inspect.isclass(original) or inspect.isgeneratorfunction(original) or inspect.isasyncgenfunction(original):
+        return "a class or a generator cannot do tasks; declare a function that returns its result"
+    if not found or found[0].kind >= Parameter.VAR_POSITIONAL or {each.kind for each in found[1:]} - NAMED:
+        return "declare it as `def name(job, width, ...)`, with a name for each argument; wrappers need functools.wraps"
+    if found[0].name in {"self", "cls"}:
+        return "a method needs its object; declare it with `worker.task(mailer.send)`, or name the first parameter job"
+    if found[0].annotation is not Parameter.empty and not re.search(r"(?i)job\b|Any\b|object", str(found[0])):
+        return f"the first parameter receives the job; add `job` before `{found[0]}`"
+    if process and "<locals>" in original.__qualname__:
+        return "a function with process=True must be at the top level of its module"
+    return ""
+
+
+def find_function(module: str, name: str, type_: str) -> TaskFunction[..., Any, Any]:
+    """Return the function that has this `address` in the process of the worker, or raise `FailTask`."""
+    import_module(module)
+    if function := _process_functions.get((module, name, type_)):
+        return function
+    raise FailTask(f"importing {module} does not declare {type_}; with process=True, declare it at its top level")

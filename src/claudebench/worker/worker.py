@@ -9,26 +9,42 @@ import re
 import secrets
 import sys
 from contextlib import AsyncExitStack, suppress
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from threading import Timer, current_thread, main_thread
-from typing import TYPE_CHECKING, Any, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, Concatenate, Protocol, TypeVar, Unpack, overload
 
+from claudebench.client.address import TOKEN_FILE_VARIABLE
 from claudebench.client.async_client import AsyncClient
+from claudebench.client.base_client import find_default_workspace
 from claudebench.client.client import Client
 from claudebench.trace_context import continue_trace
 from claudebench.worker.around import AroundTasks
 from claudebench.worker.outcome import log, show_log
 from claudebench.worker.stop_signals import stopped_by_signals
-from claudebench.worker.task_function import TaskFunction, TaskOptions
+from claudebench.worker.task_function import Arguments, Result, TaskFunction, TaskOptions
 from claudebench.worker.task_loop import TaskLoop
 from claudebench.worker.threads import is_importing
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Coroutine, Sequence
 
     from claudebench.worker.job import Job
     from claudebench.worker.processes import ProcessPool
+
+    PlainFunction = Callable[Concatenate[Job, Arguments], Result]
+    AsyncFunction = PlainFunction[Arguments, Coroutine[Any, Any, Result]]
+    PlainTask = TaskFunction[Arguments, Result, Result]
+    AsyncTask = TaskFunction[Arguments, Coroutine[Any, Any, Result], Result]
+
+    class TaskDecorator(Protocol):
+        """What `Worker.task` returns if it is called without a function."""
+
+        @overload
+        def __call__(self, function: AsyncFunction[Arguments, Result], /) -> AsyncTask[Arguments, Result]: ...
+        @overload
+        def __call__(self, function: PlainFunction[Arguments, Result], /) -> PlainTask[Arguments, Result]: ...
+
 
 Around = TypeVar("Around", bound="Callable[..., object]")
 
@@ -67,7 +83,7 @@ class Worker:
             max_tasks_per_process: replace a process of the functions with `process=True` after this many tasks.
             max_memory_per_process_mb: replace such a process if it has more resident memory after a task.
             url: the server. Default: as for `AsyncClient`.
-            workspace: the workspace of its tasks. Default: as for `AsyncClient`.
+            workspace: the workspace of its tasks. Default: as for `AsyncClient` in the present working directory.
             token_file: a file that contains the token of the server.
 
         Raises:
@@ -81,13 +97,23 @@ class Worker:
         if any(limit is not None and limit < 1 for limit in self._process_limits):
             raise ValueError("max_tasks_per_process and max_memory_per_process_mb must be at least 1, or None")
         self.name = name
-        self.directory = Path.cwd()
         self.roles, self.from_members = tuple(roles), tuple(from_members)
         self.concurrency = concurrency
-        self._connection: dict[str, Any] = {"url": url, "workspace": workspace, "token_file": token_file}
-        self._functions: dict[str, TaskFunction] = {}
+        self._url, self._workspace, self._token_file = url, workspace, token_file
         self.around = AroundTasks()
         self._around_process: list[Callable[[], Any]] = []
+        self._functions: dict[str, TaskFunction[..., Any, Any]] = {}
+        self.directory = Path("/")
+        with suppress(FileNotFoundError):  # the working directory was deleted
+            self.directory = Path.cwd()
+
+    @cached_property
+    def _connection(self) -> dict[str, Any]:
+        """The options of all clients. They must not depend on the working directory, which functions can change."""
+        workspace = find_default_workspace(self.directory) if self._workspace is None else self._workspace
+        file = self._token_file or os.environ.get(TOKEN_FILE_VARIABLE)
+        path = file and self.directory / Path(file).expanduser()
+        return {"url": self._url, "workspace": workspace, "token_file": path}
 
     @cached_property
     def client(self) -> Client:
@@ -106,10 +132,14 @@ class Worker:
 
         return ProcessPool(self.directory, *self._process_limits)
 
-    def task(
-        self, type_: str = "", *, process: bool = False, **options: Unpack[TaskOptions]
-    ) -> Callable[[Callable[..., Any]], TaskFunction]:
-        """Declare the function that does the tasks of a type.
+    @overload
+    def task(self, type_: str = "", *, process: bool = False, **options: Unpack[TaskOptions]) -> TaskDecorator: ...
+    @overload
+    def task(self, function: AsyncFunction[Arguments, Result], /) -> AsyncTask[Arguments, Result]: ...
+    @overload
+    def task(self, function: PlainFunction[Arguments, Result], /) -> PlainTask[Arguments, Result]: ...
+    def task(self, type_: Any = "", *, process: bool = False, **options: Unpack[TaskOptions]) -> Any:
+        """Declare the function that does the tasks of a type, as `@worker.task` or `@worker.task(...)`.
 
         An `async def` runs in the event loop and must not block it. A `def` runs in a thread.
 
@@ -119,17 +149,18 @@ class Worker:
             options: defaults for the tasks that the function enqueues.
         """
 
-        def declare(function: Callable[..., Any]) -> TaskFunction:
-            name = type_ or function.__name__
+        def declare(name: str, function: Callable[..., Any]) -> TaskFunction[..., Any, Any]:
+            if not (name := name or getattr(function, "__name__", "")):
+                raise TypeError(f"{function!r} has no name; state its type, as in `worker.task('mail.send')(mailer)`")
             if not TYPE.fullmatch(name):
                 raise ValueError(f"{name!r} cannot be a type; use 1 to 64 letters, digits, dots, hyphens and _")
             if name in self._functions:
                 raise ValueError(f"the worker has two functions for {name}; give one of them another type")
-            declared = TaskFunction(function, name, self, {}, process=process).options(**options)
+            declared = TaskFunction[..., Any, Any](function, name, self, process=process).options(**options)
             self._functions[name] = declared
             return declared
 
-        return declare
+        return partial(declare, type_) if isinstance(type_, str) else declare("", type_)
 
     def around_task(self, function: Around) -> Around:
         """Declare a generator function that gets each job and yields once, where the function of the task runs.

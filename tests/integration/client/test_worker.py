@@ -198,7 +198,7 @@ async def test_reports_after_the_end_delay_no_result(worker: Worker) -> None:
         reporters.append(asyncio.create_task(report(job)))
 
     async with running(worker):
-        assert await (await begin.enqueue_async()).result_async(timeout_s=60) is None
+        assert await (await begin.enqueue_async()).result_async(timeout_s=60) is None  # type: ignore[func-returns-value]
         reporters[0].cancel()
 
 
@@ -210,7 +210,7 @@ async def test_arguments_that_are_not_json_are_refused(worker: Worker) -> None:
         """Do nothing."""
 
     for width in (float("nan"), object()):
-        with pytest.raises(TypeError, match="the arguments of resize are not JSON"):
+        with pytest.raises(TypeError, match="the argument width of resize is not JSON"):
             await asyncio.to_thread(resize.enqueue_many, [*[{"width": 1}] * 100, {"width": width}])
     assert (await worker.async_client.task.count()).pending == 0
 

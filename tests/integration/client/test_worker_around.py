@@ -79,4 +79,4 @@ def test_a_function_that_cannot_surround_a_task_is_refused() -> None:
     with pytest.raises(TypeError, match="use `def` instead"):
         Worker().around_task(asynchronous)
     with pytest.raises(TypeError, match="passes the job"):
-        Worker().around_task(lambda: None)  # type: ignore[type-var]
+        Worker().around_task(lambda: None)

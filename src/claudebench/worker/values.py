@@ -1,0 +1,98 @@
+"""Converts the arguments and results of functions from JSON to the types in their annotations."""
+
+from __future__ import annotations
+
+import marshal
+from collections import abc
+from contextlib import suppress
+from datetime import datetime
+from functools import cached_property
+from inspect import Parameter, formatannotation
+from pathlib import PurePath
+from types import SimpleNamespace, UnionType
+from typing import Any, Union, get_args, get_origin, get_type_hints
+
+import msgspec
+
+from claudebench.worker.job import encode_json, find_pydantic_adapter
+from claudebench.worker.outcome import log
+
+
+class ValueType:
+    """The annotation of a parameter or a result. It is evaluated at its first use, so it can name later classes."""
+
+    def __init__(self, label: str, annotation: Any, namespace: dict[str, Any], *, is_optional: bool = False) -> None:
+        """`label` names the value in errors. `namespace` has the globals of the function."""
+        self._label, self._namespace, self._is_optional = label, namespace, is_optional
+        self._annotation = Any if annotation is Parameter.empty else annotation
+        self._unconverted: tuple[type, ...] = ()
+        self._advice = "pass a value of the annotated type, or annotate the parameter with the type of the value"
+
+    @cached_property
+    def _decoders(self) -> list[msgspec.json.Decoder[Any]]:
+        holder = SimpleNamespace(__annotations__={"value": self._annotation})
+        try:
+            names = vars(abc) | self._namespace  # `Sequence` is often imported under TYPE_CHECKING
+            hint = get_type_hints(holder, names, include_extras=True)["value"]
+            self._unconverted = tuple(each for each in (str, int, float, bool, list, dict) if hint in (each, Any))
+            return _make_decoders(hint | None if self._is_optional else hint)
+        except (AttributeError, NameError, SyntaxError, TypeError) as error:
+            fix = "import it outside `if TYPE_CHECKING:`" if isinstance(error, NameError) else "use a simpler one"
+            self._advice = f"the annotation {formatannotation(self._annotation)} cannot be used ({error}); {fix}"
+            log.warning("%s stays plain JSON: %s", self._label, self._advice)
+            return _make_decoders(Any)
+
+    def decode(self, value: Any) -> Any:
+        """Convert decoded JSON to the first member of the annotation that matches, or raise `TypeError`."""
+        return value if type(value) in self._unconverted else self._decode(msgspec.json.encode(value))
+
+    def _decode(self, encoded: bytes | msgspec.Raw) -> Any:
+        problems = []
+        for decoder in self._decoders:
+            try:
+                return decoder.decode(encoded)
+            except msgspec.ValidationError as error:
+                problems.append(str(error))
+        raise TypeError(f"{self._label} does not match its annotation: {'; '.join(problems)}")
+
+    def encode(self, value: Any) -> msgspec.Raw:
+        """Return a value as JSON, or raise `TypeError` if `decode` would not return the same value."""
+        try:
+            encoded = encode_json(value)
+        except TypeError as error:
+            raise TypeError(f"{self._label} is not JSON: {error}; pass an id, a dataclass or plain values") from None
+        if change := _find_change(value, self._decode(encoded)):
+            raise TypeError(f"{self._label} would not arrive unchanged ({change}); {self._advice}")
+        return encoded
+
+
+def _make_decoders(hint: Any) -> list[msgspec.json.Decoder[Any]]:
+    try:
+        return [msgspec.json.Decoder(hint, dec_hook=_decode_other)]
+    except TypeError:  # msgspec refuses unions whose members look alike in JSON
+        if get_origin(hint) not in {Union, UnionType}:
+            raise
+        return [decoder for member in get_args(hint) for decoder in _make_decoders(member)]
+
+
+def _decode_other(type_: Any, value: Any) -> Any:
+    if adapter := find_pydantic_adapter(type_):
+        return adapter.validate_json(msgspec.json.encode(value))
+    return type_(value) if isinstance(type_, type) and issubclass(type_, PurePath) else value
+
+
+def _find_change(sent: Any, arrived: Any) -> str:
+    """Return the first difference, or ''. Equality is not enough: the member of a `StrEnum` equals its text."""
+    with suppress(ValueError):  # compares built-in types and their content without a loop in Python
+        if marshal.dumps(sent, 2) == marshal.dumps(arrived, 2):
+            return ""
+    if isinstance(sent, dict) and isinstance(arrived, dict):
+        sent, arrived = [*sent, *sent.values()], [*arrived, *arrived.values()]
+    elif type(sent) is not type(arrived) and (type(sent), type(arrived)) != (int, float):
+        return f"{type(sent).__name__} becomes {type(arrived).__name__}"
+    elif fields := getattr(sent, "__struct_fields__", None) or getattr(sent, "__dataclass_fields__", None):
+        sent, arrived = ([getattr(each, name, None) for name in fields] for each in (sent, arrived))
+    if isinstance(sent, list | tuple) and len(sent) == len(arrived):
+        return next(filter(None, map(_find_change, sent, arrived)), "")
+    # In the hour that a change of the clocks repeats, a time is not equal to itself with a fixed offset.
+    return "" if isinstance(sent, datetime) or sent == arrived else f"the {type(sent).__name__} gets another value"
