@@ -63,9 +63,9 @@ async def test_a_reply_that_is_too_long_is_not_stored(ledger: Ledger) -> None:
     for number in range(3):
         await create(ledger, keyed(ledger, f"c{number}"), "x" * 3_000)
     claim = replace(keyed(ledger, "k"), actor="w")
-    await ledger.connection.change(CLAIM, claim, 3, "", "")
+    await ledger.connection.change(CLAIM, claim, 3, "", "", "")
     with pytest.raises(Conflict) as error:
-        await ledger.connection.change(CLAIM, claim, 3, "", "")
+        await ledger.connection.change(CLAIM, claim, 3, "", "", "")
 
     assert error.value.outcome == "done"
 

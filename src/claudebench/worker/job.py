@@ -9,9 +9,12 @@ from contextvars import ContextVar
 from functools import cache
 from importlib import import_module
 from pathlib import PurePath
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal
 
 import msgspec
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 CancelReason = Literal["lost", "timeout", "stopped"]
 OUTPUT_MAX = 1_048_576  # bytes of a task
@@ -97,11 +100,13 @@ class Job:
     worker, `timeout` after its time limit, and `stopped` when this worker ends.
     """
 
-    __slots__ = ("_output", "_output_left", "_progress", "cancel_reason", "task")
+    __slots__ = ("_on_wait", "_output", "_output_left", "_progress", "awaited", "cancel_reason", "task")
 
-    def __init__(self, task: dict[str, Any]) -> None:
-        """Create a job from the reply of `task.claim`."""
+    def __init__(self, task: dict[str, Any], on_wait: Callable[[], object] = lambda: None) -> None:
+        """Create a job from the reply of `task.claim`. `on_wait` is called in any thread when `awaited` has changed."""
         self.task = task
+        self.awaited: list[str] = []
+        self._on_wait = on_wait
         self.cancel_reason: CancelReason | None = None
         self._progress: tuple[float, str] | None = None
         self._output: deque[str] = deque()
@@ -155,6 +160,11 @@ class Job:
             if self._output_left < 0:
                 break
             self._output.append(chunk)
+
+    def set_waiting(self, id_: str, is_waiting: bool) -> None:  # noqa: FBT001 - a process sends it by position
+        """Report that the function begins or ceases to wait for the result of a task."""
+        (self.awaited.append if is_waiting else self.awaited.remove)(id_)
+        self._on_wait()
 
     def take_report(self) -> dict[str, Any]:
         """Return what was reported since the last call, as parameters of `task.report`; empty if there is nothing."""

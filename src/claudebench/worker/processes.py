@@ -167,7 +167,7 @@ class FunctionProcess:
             self._pipe.send_bytes(_encode((function.address, job.task)))
             self._pipe.recv_bytes()
             has_begun = True
-            while (message := _decode(self._pipe.recv_bytes()))[0] in {"progress", "log"}:
+            while (message := _decode(self._pipe.recv_bytes()))[0] in {"progress", "log", "set_waiting"}:
                 getattr(job, message[0])(*message[1:])
         except (EOFError, OSError):
             self.kill(KILL_AFTER_S)
@@ -229,6 +229,10 @@ class ProcessJob(Job):
     def log(self, text: str) -> None:
         """Send a line of output to the worker."""
         self.send("log", to_utf8(text))
+
+    def set_waiting(self, id_: str, is_waiting: bool) -> None:  # noqa: FBT001 - as in Job
+        """Send the worker the task for which the function waits."""
+        self.send("set_waiting", id_, is_waiting)
 
     def send(self, *message: Any) -> None:
         """Send a message to the worker."""

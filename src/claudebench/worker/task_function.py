@@ -6,6 +6,7 @@ import asyncio
 import inspect
 import re
 import sys
+from contextlib import contextmanager
 from copy import copy
 from functools import partial, update_wrapper
 from importlib import import_module
@@ -15,23 +16,21 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Self, TypedDict, TypeVar, Unpack
 
 from claudebench.core.telemetry.secret_names import MASK, names_secret
-from claudebench.worker.job import FailTask, ReleaseTask
+from claudebench.worker.job import FailTask, Job, ReleaseTask, current_job
 from claudebench.worker.outcome import log
 from claudebench.worker.threads import is_importing, run_in_event_loop, run_in_thread
 from claudebench.worker.values import ValueType
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
     from datetime import datetime
 
-    from claudebench.worker.job import Job
     from claudebench.worker.worker import Worker
 
-WAIT_MAX_S = 60.0  # of one call
 SHARED_WAIT_MAX_S = 1.0  # of one call that takes turns with others
 REPLY_WITHIN_S = 5.0  # after the time that the server was asked to wait
-EXPLAIN_AFTER_S = 5.0  # a worker that was started at the same time is registered by then
-UNSERVED = frozenset({"no_worker", "type", "roles", "halted"})
+EXPLAIN_AFTER_S = 5.0  # and the longest call, since a thread cannot be interrupted in it
+UNSERVED = frozenset({"no_worker", "type", "roles", "member", "halted"})
 """The reasons of `task.why` for which a task can wait forever."""
 
 BATCH_MAX = 100  # tasks in a request
@@ -47,7 +46,7 @@ _process_functions: dict[tuple[str, str, str], TaskFunction[..., Any, Any]] = {}
 
 
 class TaskFailed(Exception):
-    """The task failed for good or was cancelled."""
+    """The task failed for good, was cancelled, or cannot start because of its dependencies."""
 
 
 class EnqueuedTask(Generic[Result]):
@@ -58,6 +57,7 @@ class EnqueuedTask(Generic[Result]):
         self.id = id_
         self._convert = convert
         self._worker = worker
+        self._has_warned = False
 
     def __repr__(self) -> str:
         return f"EnqueuedTask({self.id!r})"
@@ -65,23 +65,23 @@ class EnqueuedTask(Generic[Result]):
     def result(self, timeout_s: float | None = None) -> Result:
         """Wait for the end of the task and return the result of its function.
 
-        After 5 seconds it logs a warning if no worker can do the task.
+        After 5 seconds it logs a warning if no worker can do the task. In the function of another task, it lends the
+        slot of that function to this task.
 
         Raises:
-            TaskFailed: the task failed for good or was cancelled.
+            TaskFailed: the task or one of its dependencies failed for good or was cancelled.
             TimeoutError: it has not ended within this time. It continues. None waits without limit.
             TypeError: the result does not match the return annotation of the function.
             ClaudeBenchError: the task was deleted, or the server cannot be reached.
         """
         deadline = inf if timeout_s is None else monotonic() + timeout_s
-        wait_max_s = EXPLAIN_AFTER_S
-        while True:
-            task = self._worker.client.call("task.wait", **self._wait_request(deadline, wait_max_s))
-            if _has_ended(task, deadline):
-                return self._convert(task.get("result"))
-            if wait_max_s == EXPLAIN_AFTER_S:
-                self._warn_if_unserved()
-                wait_max_s = WAIT_MAX_S
+        with _waiting_for(self.id):
+            while True:
+                task = self._worker.client.call("task.wait", **self._wait_request(deadline, EXPLAIN_AFTER_S))
+                if _has_ended(task, deadline):
+                    return self._convert(task.get("result"))
+                if task["status"] == "pending":
+                    self._check_reason(task, self._worker.client.call("task.why", id=self.id))
 
     async def result_async(self, timeout_s: float | None = None) -> Result:
         """Do the same as `result` without blocking the event loop.
@@ -91,22 +91,41 @@ class EnqueuedTask(Generic[Result]):
         client = self._worker.async_client
         deadline = inf if timeout_s is None else monotonic() + timeout_s
         wait_max_s = SHARED_WAIT_MAX_S  # at first, since others may begin to wait now
-        async with asyncio.timeout(None if timeout_s is None else timeout_s + REPLY_WITHIN_S):
-            while True:
-                task = await client.call("task.wait", **self._wait_request(deadline, wait_max_s))
-                if _has_ended(task, deadline):
-                    return self._convert(task.get("result"))
-                wait_max_s = SHARED_WAIT_MAX_S if client.is_crowded else WAIT_MAX_S
+        explain_at = monotonic() + EXPLAIN_AFTER_S
+        with _waiting_for(self.id):
+            async with asyncio.timeout(None if timeout_s is None else timeout_s + REPLY_WITHIN_S):
+                while True:
+                    task = await client.call("task.wait", **self._wait_request(deadline, wait_max_s))
+                    if _has_ended(task, deadline):
+                        return self._convert(task.get("result"))
+                    if task["status"] == "pending" and monotonic() >= explain_at:
+                        self._check_reason(task, await client.call("task.why", id=self.id))
+                    wait_max_s = SHARED_WAIT_MAX_S if client.is_crowded else EXPLAIN_AFTER_S
 
-    def _warn_if_unserved(self) -> None:
-        found = self._worker.client.call("task.why", id=self.id)
-        if found["reason"] in UNSERVED:
+    def _check_reason(self, task: dict[str, Any], found: dict[str, Any]) -> None:
+        job = current_job.get()
+        if found["reason"] == "blocked":
+            raise TaskFailed(f"{self.id} cannot start. {found['explanation']} (see: claudebench task why {self.id})")
+        if job and job.id in task.get("openDependencies", ()):
+            raise TaskFailed(f"{self.id} cannot start, because it depends on {job.id}, which waits for its result")
+        if (job or found["reason"] in UNSERVED) and not self._has_warned:
             log.warning("%s waits: %s", self.id, found["explanation"])
+            self._has_warned = True
 
     def _wait_request(self, deadline: float, wait_max_s: float) -> dict[str, Any]:
         left_s = max(deadline - monotonic(), 0.0)
         limit = {} if left_s == inf else {"timeout_s": left_s + REPLY_WITHIN_S}
         return {"id": self.id, "timeoutMs": round(1000 * min(left_s, wait_max_s)), **limit}
+
+
+@contextmanager
+def _waiting_for(id_: str) -> Iterator[None]:
+    job = current_job.get() or Job({})  # outside of a task, nobody is notified
+    job.set_waiting(id_, is_waiting=True)
+    try:
+        yield
+    finally:
+        job.set_waiting(id_, is_waiting=False)
 
 
 def _has_ended(task: dict[str, Any], deadline: float) -> bool:

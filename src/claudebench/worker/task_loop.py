@@ -37,9 +37,10 @@ from claudebench.errors import (
 )
 from claudebench.retry import ExponentialBackoff
 from claudebench.worker.heartbeat_thread import HeartbeatThread
-from claudebench.worker.job import Job
+from claudebench.worker.job import Job, ReleaseTask
 from claudebench.worker.open_tasks import can_do, expects_task, find_other_persons, read_open_tasks
 from claudebench.worker.outcome import OutcomeLog, failed, find_outcome, log
+from claudebench.worker.threads import format_stack
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable, Sequence
@@ -53,7 +54,8 @@ HEARTBEAT_S = 1.0
 HEARTBEAT_TIMEOUT_S = 1.5
 REPORT_S = 1.0
 DEAD_AFTER_MS = 5_000
-ABANDON_S = 12.0  # a process gets SIGKILL after 10
+ABANDON_S = 12.0  # after 10, a process gets SIGKILL, and the server takes back a task that exceeded its time limit
+STUCK_DELAY_S = 15.0  # of a task whose former attempt still runs here
 REQUEST_TIMEOUT_S = 10.0
 WAIT_MS, WAIT_UNTIL_EMPTY_MS = 25_000, 1_000  # of a claim
 PAUSED_CHECK_S = 10.0  # how often a paused worker looks whether a task is left
@@ -72,12 +74,13 @@ TaskKey = tuple[str, int]
 
 @dataclass(slots=True, eq=False)
 class RunningJob:
-    """A job with its asyncio task and the timer of its time limit."""
+    """A job with its asyncio task and the timer of its next deadline, and the task that it last lent its slot to."""
 
     job: Job
     execution: asyncio.Future[Any]
     begin: float
     timer: asyncio.TimerHandle | None = None
+    borrower: str = ""
 
 
 class TaskLoop:
@@ -110,6 +113,7 @@ class TaskLoop:
         self._is_awaited = True
         self._next_check_s = 0.0
         self.is_patient = False
+        self.stop_within_s = 30.0  # if it stops by itself
         self._registration: dict[str, Any] = {
             "roles": list(roles),
             "capacity": concurrency,
@@ -124,6 +128,9 @@ class TaskLoop:
         self._heartbeat_thread = HeartbeatThread(client, instance_id)
         self._jobs: dict[str, RunningJob] = {}
         self._next_attempts: dict[str, dict[str, Any]] = {}  # claimed while the former attempt had not ended here
+        self._stuck: dict[str, RunningJob] = {}  # abandoned, and still running
+        self._waits_changed = asyncio.Event()
+        self._on_wait: Callable[[], object] = self._waits_changed.set
         self._outcomes: dict[TaskKey, Outcome] = {}
         self._outcomes_max = OUTCOMES_MAX
         self._log = OutcomeLog()
@@ -138,6 +145,7 @@ class TaskLoop:
         self._problem = ""  # why the last claim failed
         self._stopping = asyncio.Event()
         self._revocation: Unauthorized | None = None
+        self._failure: RuntimeError | None = None
 
     @property
     def instance_id(self) -> str:
@@ -190,11 +198,13 @@ class TaskLoop:
 
         Raises:
             ClaudeBenchError: the server refused the registration, or no longer accepts the token.
+            RuntimeError: too many functions could not be interrupted.
         """
         await self._register()
         if self.is_stopping:
             return
-        background = [asyncio.create_task(each) for each in (self._send_heartbeats(), self._send_progress())]
+        self._on_wait = partial(asyncio.get_running_loop().call_soon_threadsafe, self._waits_changed.set)
+        background = [*map(asyncio.create_task, (self._send_heartbeats(), self._send_progress(), self._lend_slots()))]
         self._heartbeat_thread.start()
         try:
             if self._is_shared:
@@ -210,8 +220,8 @@ class TaskLoop:
             self._cancel_all()
             with suppress(ClaudeBenchError):
                 await self._client.call("instance.unregister", timeout_s=HEARTBEAT_TIMEOUT_S, **self._instance)
-        if self._revocation:
-            raise self._revocation
+        if error := self._revocation or self._failure:
+            raise error
 
     async def _is_empty(self) -> bool:
         if self._jobs_max and not (self._is_drained and self.is_patient):
@@ -244,14 +254,40 @@ class TaskLoop:
 
     def _cancel_all(self) -> None:
         for running in self._jobs.values():
-            _cancel(running, "stopped")
+            self._cancel(running, "stopped")
 
     def _abandon_all(self) -> None:
         """Stop waiting for functions that cannot be interrupted, and for the server. Unregistering frees the tasks."""
-        for id_ in [*self._jobs, *(id_ for id_, _ in self._outcomes)]:
+        self._next_attempts.clear()
+        for running in list(self._jobs.values()):
+            self._abandon(running)
+        for id_, _ in self._outcomes:
             log.warning("%s did not end in time; its task is released", id_)
-        self._jobs.clear()
         self._outcomes.clear()
+        self._changed.set()
+
+    def _cancel(self, running: RunningJob, reason: CancelReason) -> None:
+        if not running.job.cancel_reason:
+            running.job.cancel_reason = reason
+            running.execution.cancel()
+            if running.timer:
+                running.timer.cancel()
+            running.timer = asyncio.get_running_loop().call_later(ABANDON_S, self._abandon, running)
+
+    def _abandon(self, running: RunningJob) -> None:
+        """Free the slot of a cancelled function that continues. Only the end of the process frees what it holds."""
+        id_ = running.job.id
+        if self._jobs.get(id_) is not running:
+            return
+        log.warning("%s cannot be interrupted and loses its slot; it is at:\n%s", id_, format_stack(running.execution))
+        self._stuck[id_] = self._jobs.pop(id_)
+        if len(self._stuck) > self._registration["capacity"] and not self.is_stopping:
+            cause = f"{len(self._stuck)} functions cannot be interrupted; the worker ends so that it can be restarted"
+            self._failure = RuntimeError(f"{cause}. Give their calls a timeout, or use process=True")
+            log.error("%s", self._failure)
+            self.stop(self.stop_within_s)
+        if task := self._next_attempts.pop(id_, None):
+            self._start(task)
         self._changed.set()
 
     async def _register(self) -> None:
@@ -354,7 +390,7 @@ class TaskLoop:
         self._outcomes.clear()
         self._recovered.clear()
         for running in self._jobs.values():
-            _cancel(running, "lost")
+            self._cancel(running, "lost")
 
     def _claim(self, free: int) -> dict[str, Any]:
         return {"maxTasks": min(free, CLAIMS_MAX), **self._instance}
@@ -375,14 +411,15 @@ class TaskLoop:
                 self._start(task)
 
     def _start(self, task: dict[str, Any]) -> None:
-        job = Job(task)
+        job = Job(task, self._on_wait)
         self._not_running.discard((job.id, job.epoch))
         if job.id in self._jobs:
             self._next_attempts[job.id] = task
             return
-        running = RunningJob(job, asyncio.ensure_future(self._execute(job)), monotonic())
+        execute = _release_stuck if job.id in self._stuck else self._execute
+        running = RunningJob(job, asyncio.ensure_future(execute(job)), monotonic())
         if timeout_ms := task.get("timeoutMs"):
-            running.timer = asyncio.get_running_loop().call_later(timeout_ms / 1000, _cancel, running, "timeout")
+            running.timer = asyncio.get_running_loop().call_later(timeout_ms / 1000, self._cancel, running, "timeout")
         self._jobs[job.id] = running
         running.execution.add_done_callback(partial(self._end, running))
 
@@ -391,9 +428,13 @@ class TaskLoop:
         if running.timer:
             running.timer.cancel()
         outcome = find_outcome(job, execution, is_stopping=self.is_stopping)
-        if self._jobs.pop(job.id, None) and outcome:
-            self._outcomes[job.id, job.epoch] = outcome
         self._log.add(job, outcome, monotonic() - running.begin)
+        if self._jobs.get(job.id) is not running:
+            self._stuck.pop(job.id, None)
+            return
+        del self._jobs[job.id]
+        if outcome:
+            self._outcomes[job.id, job.epoch] = outcome
         if task := self._next_attempts.pop(job.id, None):
             self._start(task)
         self._changed.set()
@@ -473,6 +514,23 @@ class TaskLoop:
             with suppress(ClaudeBenchError):  # they are sent later
                 await self._send_reports([running.job for running in self._jobs.values()])
 
+    async def _lend_slots(self) -> None:
+        """If no slot is free, run a task that a function waits for in the slot of that function."""
+        while True:
+            with suppress(TimeoutError):  # a task can also become ready later
+                async with asyncio.timeout(HEARTBEAT_S):
+                    await self._waits_changed.wait()
+            self._waits_changed.clear()
+            for running in [each for each in self._jobs.values() if each.job.awaited and not each.job.cancelled]:
+                is_full = len(self._jobs) >= self._concurrency or self.is_stopping
+                if is_full and running.borrower not in self._jobs and (awaited := running.job.awaited[:CLAIMS_MAX]):
+                    with suppress(ClaudeBenchError):
+                        reply = await self._client.call("task.claim", awaited=awaited, **self._claim(1))
+                        for task in reply["tasks"]:
+                            running.borrower = task["id"]
+                            if (task["id"], task["epoch"]) not in self._recovered:
+                                self._start(task)
+
     def _known_tasks(self) -> set[TaskKey]:
         running = {(running.job.id, running.job.epoch) for running in self._jobs.values()}
         return running | self._outcomes.keys() | {(id_, task["epoch"]) for id_, task in self._next_attempts.items()}
@@ -485,7 +543,7 @@ class TaskLoop:
         for running in list(self._jobs.values()):
             key = running.job.id, running.job.epoch
             if key in known and key not in held:
-                _cancel(running, "lost")
+                self._cancel(running, "lost")
         not_running = held - known - self._known_tasks()
         for key in not_running & self._not_running:  # twice, because the reply of a claim may be on its way
             await self._recover(key)
@@ -497,7 +555,8 @@ class TaskLoop:
         is_held = task["status"] == "in_progress" and task["epoch"] == key[1]
 
         def may_start() -> bool:
-            return is_held and key in self._not_running and len(self._jobs) < self._concurrency and not self.is_stopping
+            working = sum(not each.job.awaited for each in self._jobs.values())
+            return is_held and key in self._not_running and working < self._concurrency and not self.is_stopping
 
         if may_start():  # only a change waits for the replicas, without which a failover could take the claim back
             report: dict[str, Any] = {"id": key[0], "epoch": key[1], "progress": 0, **self._instance}
@@ -509,7 +568,6 @@ class TaskLoop:
             self._start(task)
 
 
-def _cancel(running: RunningJob, reason: CancelReason) -> None:
-    if not running.job.cancel_reason:
-        running.job.cancel_reason = reason
-        running.execution.cancel()
+async def _release_stuck(job: Job) -> None:
+    log.warning("%s is left to other workers, because its former attempt still runs here", job.id)
+    raise ReleaseTask(STUCK_DELAY_S)

@@ -9,13 +9,20 @@ from __future__ import annotations
 import asyncio
 import ctypes
 import sys
+import traceback
 from contextlib import suppress
 from contextvars import copy_context
+from itertools import dropwhile
 from threading import Lock, Thread
 from typing import TYPE_CHECKING, Any
+from weakref import WeakKeyDictionary
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
+
+CALLERS = ("threading", "claudebench.worker")
+_interrupted: WeakKeyDictionary[Any, int] = WeakKeyDictionary()
+"""The id of the thread for whose end a cancelled asyncio task waits."""
 
 
 def is_importing() -> bool:
@@ -48,6 +55,7 @@ async def run_in_thread(function: Callable[[], Any], interrupt: Callable[[], Non
         await asyncio.shield(thread.has_ended)
     except asyncio.CancelledError:
         (interrupt or thread.interrupt)()
+        _interrupted[asyncio.current_task()] = thread.ident or 0
         await thread.has_ended
         raise
     if isinstance(thread.error, SystemExit | KeyboardInterrupt):
@@ -55,6 +63,18 @@ async def run_in_thread(function: Callable[[], Any], interrupt: Callable[[], Non
     if thread.error:
         raise thread.error
     return thread.result
+
+
+def format_stack(execution: asyncio.Future[Any]) -> str:
+    """Return where the function of a cancelled asyncio task is, in the form of a traceback."""
+    frame = sys._current_frames().get(_interrupted.get(execution, 0))  # noqa: SLF001 - documented for this
+    frames = [*traceback.walk_stack(frame)][::-1] if frame else []
+    coroutine = execution.get_coro() if isinstance(execution, asyncio.Task) and not frame else None
+    while frame := getattr(coroutine, "cr_frame", None):  # `get_stack` has only the outermost coroutine
+        frames.append((frame, frame.f_lineno))
+        coroutine = getattr(coroutine, "cr_await", None)
+    shown = dropwhile(lambda each: each[0].f_globals.get("__name__", "").startswith(CALLERS), frames)
+    return "".join(traceback.StackSummary.extract(shown).format()).rstrip()
 
 
 def _exited(error: SystemExit | KeyboardInterrupt) -> RuntimeError:

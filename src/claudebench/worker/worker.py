@@ -230,6 +230,7 @@ class Worker:
                 from_members=self.from_members,
                 types=sorted(self._functions),
             )
+            loop.stop_within_s = stop_within_s
             types = ", ".join(sorted(self._functions))
             url, number = client.workspace_url, self.concurrency
             log.info("%s waits for tasks at %s: %s (concurrency %d)", self.name, url, types, number)

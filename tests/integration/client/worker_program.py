@@ -40,6 +40,12 @@ def hold_in_process(job: Job, folder: str) -> int:
     return wait_for_file(job, folder)
 
 
+@worker.task(process=True)
+def delegate_in_process(_job: Job, folder: str) -> object:
+    """Wait for another task."""
+    return hold.enqueue(folder).result()
+
+
 @worker.task()
 async def block(job: Job, folder: str) -> int:
     """Block the event loop."""

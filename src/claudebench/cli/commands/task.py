@@ -425,6 +425,7 @@ add_commands(
         help="Claim the most urgent task for a registered worker. Exits with 0 if there is none.",
         example="claudebench task claim worker-1 --lease 10m",
         arguments=("instanceId",),
+        hidden=("awaited",),
         show=print_claimed,
     ),
     RequestCommand(

@@ -906,12 +906,12 @@ class TaskCommands(CommandGroup):
 
     def claim(
         self, instance_id: str, *, max_tasks: int | None = None, wait_ms: int | None = None,
-        lease_ms: int | None = None, **options: Unpack[CallOptions],
+        lease_ms: int | None = None, awaited: Sequence[str] | None = None, **options: Unpack[CallOptions],
     ) -> TaskClaimResult:
         """Claim the most urgent tasks whose required roles the instance has. No other instance can claim them."""
         return self._run(
             "task.claim", TaskClaimResult, options, instanceId=instance_id, maxTasks=max_tasks, waitMs=wait_ms,
-            leaseMs=lease_ms,
+            leaseMs=lease_ms, awaited=awaited,
         )
 
     def comment(

@@ -75,9 +75,9 @@ local function first_reserved(i)
 end
 
 -- Starts a task, for an instance that can claim it or without an owner.
--- Defines may_begin(t, i, is_named) -> error or nil, and begin(t, i, lease_ms). Without an owner (i is ''), a lease is
--- required. A task that `is_named` by a session can be that of any person.
-local function may_begin(t, i, is_named)
+-- Defines may_begin(t, i, is_named, capacity) -> error or nil, and begin(t, i, lease_ms). Without an owner (i is ''), a
+-- lease is required. A task that `is_named` by a session can be that of any person. `capacity` replaces that of i.
+local function may_begin(t, i, is_named, capacity)
   local limits = i ~= '' and capabilities(i)
   if t.status ~= 'pending' then return refuse(CONFLICT, 'the task is ' .. t.status, 'status', t.status) end
   if t.options.is_asking then return refuse_asking(t) end
@@ -87,6 +87,7 @@ local function may_begin(t, i, is_named)
   if i == '' then return nil end
   if not limits then return refuse(NOT_FOUND, 'the instance does not exist', 'instanceId', i) end
   if limits.offline then return refuse(CONFLICT, 'the instance is offline', 'instanceId', i) end
+  limits.capacity = capacity or limits.capacity
   if is_named then limits.has['~all'] = true end
   local refusal = not_covered(limits, t.sig)
   if refusal then return refusal end

@@ -298,6 +298,7 @@ class TaskClaimRequest(TaskRequest):
     lease_ms: Annotated[
         LeaseMs | None, Meta(description="Time until the task is released unless it is renewed, in milliseconds")
     ] = None
+    awaited: Annotated[list[TaskId], Meta(max_length=100, description="Claim only these, also beyond capacity")] = []
 
 
 class HeldTaskRequest(TaskRequest):

@@ -156,14 +156,15 @@ class TaskStore:
         return Change(position.decode(), created)
 
     async def claim(
-        self, origin: Origin, claims_max: int, lease_ms: int | None, halted: str = ""
+        self, origin: Origin, claims_max: int, lease_ms: int | None, halted: str = "", awaited: Sequence[str] = ()
     ) -> Change[model.TaskClaimResult]:
         """Claim up to `claims_max` tasks for the actor of `origin`.
 
         Raises:
             Conflict: agents are halted, for the reason `halted`.
         """
-        reply = await self.connection.change(CLAIM, origin, claims_max, "" if lease_ms is None else lease_ms, halted)
+        numbers = " ".join([str(model.task_number(each)) for each in awaited]) if awaited else ""
+        reply = await self.connection.change(CLAIM, origin, claims_max, lease_ms or "", halted, numbers)
         rows = (reply[start : start + 7] for start in range(2, len(reply), 7))
         tasks = [
             read_task(n, StoredTask(doc, row, None, None, text, metadata, *details))

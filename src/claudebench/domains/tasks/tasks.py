@@ -130,17 +130,19 @@ async def claim(
     """Claim the most urgent tasks whose required roles the instance has. No other instance can claim them.
 
     With `waitMs`, the reply comes as soon as there is a task. An instance has one waiting claim: if it
-    sends another, the first one fails.
+    sends another, the first one fails. `awaited` is for an instance whose tasks wait for the results of others: the
+    call claims only those and their dependencies, also beyond the capacity of the instance, and never waits.
     """
     origin = context.origin(request.instance_id)
 
     def attempt() -> Awaitable[Change[model.TaskClaimResult]]:
         halt = halts.find(context.workspace, context.identity.member)
         halted = halt.notice if halt else ""
-        return tasks.claim(replace(origin, given_ms=context.given_ms), request.max_tasks, request.lease_ms, halted)
+        now = replace(origin, given_ms=context.given_ms)
+        return tasks.claim(now, request.max_tasks, request.lease_ms, halted, request.awaited)
 
     change = await attempt()
-    if request.wait_ms and not change.result.claimed:
+    if request.wait_ms and not change.result.claimed and not request.awaited:
         with context.begin_wait("a task"):
             change = await waiting.claim(attempt, context, request.instance_id, request.wait_ms / 1000)
     return context.record_change(change)

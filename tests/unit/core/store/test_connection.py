@@ -433,7 +433,7 @@ async def test_errors_of_a_script() -> None:
 async def test_an_unknown_script_is_sent_and_runs_once() -> None:
     """After NOSCRIPT the text of the script is sent, and the caller receives the reply."""
     async with fake(CLAIM, GET) as (store, connection):
-        claim = connection.run(CLAIM, "w", "", "me", "", 1, "", "")
+        claim = connection.run(CLAIM, "w", "", "me", "", 1, "", "", "")
         get = connection.run(GET, "w", 1)
         after = connection.command("GET", "x")
         assert (await store.receive())[:3] == [b"EVALSHA", CLAIM.sha.encode(), b"1"]
@@ -444,7 +444,7 @@ async def test_an_unknown_script_is_sent_and_runs_once() -> None:
         assert await get == [b"got"]
         assert await after == b"x"
         sent = await store.receive()
-        assert sent == [b"EVAL", CLAIM.text.encode(), b"1", b"cb:{w}:", b"", b"me", b"", b"1", b"", b""]
+        assert sent == [b"EVAL", CLAIM.text.encode(), b"1", b"cb:{w}:", b"", b"me", b"", b"1", b"", b"", b""]
         store.send(b"*1\r\n+\r\n")
         assert await claim == [b""]
         assert [words[0] for words in store.received] == [b"EVALSHA", b"EVAL", b"GET", b"EVAL"]
@@ -470,7 +470,7 @@ async def test_only_the_first_call_sends_the_text() -> None:
 async def test_a_cut_after_noscript_is_unknown() -> None:
     """The second call may have run."""
     async with fake(CLAIM) as (store, connection):
-        claim = connection.run(CLAIM, "w", "", "me", "", 1, "", "")
+        claim = connection.run(CLAIM, "w", "", "me", "", 1, "", "", "")
         await store.receive()
         store.send(b"-NOSCRIPT No matching script.\r\n")
         await store.receive()

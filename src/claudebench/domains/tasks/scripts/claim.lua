@@ -2,19 +2,26 @@
 -- If a leader spreads the tasks, a worker gets those that are reserved for it, and with the hybrid scheduler one other.
 --
 -- flags  allow-oom
--- uses  presence sweep claiming queue refuse
+-- uses  presence sweep claiming queue wait_reasons refuse
 -- KEYS  task session sigs placed wake inst
--- ARGV  given_ms actor meta claims_max lease_ms halted
+-- ARGV  given_ms actor meta claims_max lease_ms halted awaited
 -- Returns {position, deadline_ms, n, row, doc, text, metadata, description, arguments, n, ...}; the position is '' if
 -- there was no task. It claims no further task when the reply has BYTES_MAX bytes. If agents are halted, `halted` is
--- the reason.
-local BYTES_MAX = 1048576
+-- the reason. With the task numbers `awaited`, it claims only these and their dependencies, also beyond the capacity.
+local BYTES_MAX, HELD_MAX = 1048576, 1000
 local limits = capabilities(actor)
 if not limits then
   return refuse(NOT_FOUND, 'the instance is not registered; call system.register first', 'instanceId', actor)
 end
 if halted ~= '' then
   return refuse(CONFLICT, halted .. '; no task can be claimed until `claudebench resume`', 'reason', 'halted')
+end
+
+local function first_awaited()
+  for _, n in ipairs(with_dependencies(awaited)) do
+    local t = load_task(n)
+    if t and not may_begin(t, actor, false, HELD_MAX) then return t end
+  end
 end
 
 local deadline_ms = now_ms + limits.dead_after_ms -- as `presence` has just set it
@@ -24,6 +31,7 @@ local is_assigned = strategy ~= 'distributed' and redis.call('EXISTS', k_session
 if is_assigned then redis.call('HDEL', k_inst(actor), 'slow') end
 for count = 1, tonumber(claims_max) do
   local find = is_assigned and (count > 1 or strategy == 'centralized') and first_reserved or pick
+  if awaited ~= '' then find = first_awaited end
   local t = bytes < BYTES_MAX and find(actor, limits)
   if not t and is_assigned and redis.call('EXISTS', k_sigs, k_placed) > 0 then
     redis.pcall('PUBLISH', k_wake, 'idle ' .. actor)

@@ -23,12 +23,12 @@ end
 
 local function describe_dependencies()
   local open, reason = {}, 'dependencies'
-  for each in string.gmatch(waits_for(n, redis.call('HGET', k_task(n), 'row'), redis.call('HGET', k_task(n), 'deps')),
-      '%d+') do
+  for at, each in ipairs(with_dependencies(waits_for(n, unpack(redis.call('HMGET', k_task(n), 'row', 'deps'))))) do
     local dependency = load_task(each)
     local status = dependency and dependency.status or 'deleted'
-    if blocks(status) or status == 'deleted' then reason = 'blocked' end
-    open[#open + 1] = {each, status}
+    local is_blocking = blocks(status) or status == 'deleted'
+    if is_blocking then reason = 'blocked' end
+    if is_blocking or at <= t.waiting then open[#open + 1] = {each, status} end -- of indirect ones only the causes
   end
   return {reason = reason, dependencies = open}
 end

@@ -1,6 +1,6 @@
 -- wait_reasons: why a task has not started.
 -- uses  queue task
--- KEYS  waits stuck alive ready sigs session role inst
+-- KEYS  task waits stuck alive ready sigs session role inst
 
 -- The dependencies that a task still waits for.
 -- Defines waits_for(n, row, dependencies) -> their numbers, separated by spaces, or false. `row` is packed,
@@ -15,6 +15,20 @@ local function waits_for(n, row, dependencies)
     end
   end
   return table.concat(found, ' ')
+end
+
+-- Defines with_dependencies(text) -> the task numbers in `text`, then all for which they wait; at most FOLLOWED_MAX.
+local FOLLOWED_MAX = 200
+local function with_dependencies(text)
+  local found, seen = {}, {}
+  local function add(numbers)
+    for n in string.gmatch(numbers or '', '%d+') do
+      if not seen[n] and #found < FOLLOWED_MAX then seen[n], found[#found + 1] = true, n end
+    end
+  end
+  add(text)
+  for _, n in ipairs(found) do add(waits_for(n, unpack(redis.call('HMGET', k_task(n), 'row', 'deps')))) end
+  return found
 end
 
 -- Why no instance has claimed a ready task.
