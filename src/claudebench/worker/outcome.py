@@ -62,7 +62,7 @@ class Outcome(NamedTuple):
 def find_outcome(job: Job, execution: asyncio.Future[Any], *, is_stopping: bool) -> Outcome | None:
     """Return how a job ended, or None if the task is no longer held.
 
-    While the worker stops, a failed attempt is a release: the same signal may have ended a program of the job.
+    While the worker stops, a failure is a release: the same signal may have ended a program of the job.
     """
     error = asyncio.CancelledError() if execution.cancelled() else execution.exception()
     if job.cancel_reason == "lost":
@@ -78,7 +78,7 @@ def find_outcome(job: Job, execution: asyncio.Future[Any], *, is_stopping: bool)
     except BaseException as failure:  # noqa: BLE001 - stored with the task
         log_exception(job, failure)
         outcome = failed(job, last_line(failure), retryable=True)
-    if is_stopping and outcome.params["retryable"]:
+    if is_stopping:
         log.warning(
             "%s failed while the worker stops, and is released: %s", job.id, _printable(outcome.params["error"])
         )

@@ -11,7 +11,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
 
-from claudebench import Job, Worker
+from claudebench import FailTask, Job, Worker
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator
@@ -62,8 +62,9 @@ def hold(_job: Job) -> int:
 
 @worker.task(process=True)
 def run_program(_job: Job) -> None:
-    """Fail when a program ends with a signal."""
-    subprocess.run(("/bin/sh", "-c", ": > begun-$$; exec sleep 99"), check=True)
+    """Fail for good when a program ends with a signal."""
+    if subprocess.run(("/bin/sh", "-c", ": > begun-$$; exec sleep 99"), check=False).returncode:
+        raise FailTask
 
 
 @worker.task(process=True)
