@@ -1,26 +1,18 @@
 """What happens around each task, in the thread, process or asyncio task that runs its function."""
 
-from __future__ import annotations
-
 import inspect
 import logging
 import os
 import sys
+from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
 from copy import copy
-from functools import cache, partial
+from functools import cache
 from importlib import import_module
 from threading import current_thread, main_thread
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from claudebench.worker.job import current_job
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
-    from claudebench.worker.job import Job
-
-_formatter = logging.Formatter("%(levelname)s %(name)s: %(message)s")
+from claudebench.worker.job import Job, current_job
 
 
 class AroundTasks:
@@ -34,10 +26,8 @@ class AroundTasks:
         """Add a generator function, or a function that returns a context manager."""
         if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(inspect.unwrap(function)):
             raise TypeError("around_task also runs in threads and processes; use `def` instead of `async def`")
-        try:
-            inspect.signature(function).bind(None)
-        except TypeError:
-            raise TypeError("around_task passes the job; declare the function as `def name(job)`") from None
+        if not inspect.signature(function).parameters:
+            raise TypeError("around_task passes the job; declare the function as `def name(job)`")
         self._managers.append(contextmanager(function) if inspect.isgeneratorfunction(function) else function)
 
     def run(self, function: Callable[[Job], Any], job: Job) -> Any:
@@ -54,14 +44,13 @@ class AroundTasks:
     async def run_async(self, function: Callable[[Job], Awaitable[Any]], job: Job) -> Any:
         """Await an async function, in an asyncio task that ends with it."""
         current_job.set(job)
-        db = _find_django_db()
-        if not db and not self._managers:
+        if not (db := _find_django_db()) and not self._managers:
             return await function(job)
         async with AsyncExitStack() as stack:
             if db:  # the queries get a thread of their own, so that no connection of another task is closed
                 sync = import_module("asgiref.sync")
-                await stack.enter_async_context(sync.ThreadSensitiveContext())
-                stack.push_async_callback(sync.sync_to_async(db.connections.close_all))
+                context = await stack.enter_async_context(sync.ThreadSensitiveContext())
+                stack.push_async_callback(_close_connections, db, sync, context)
             self._enter(stack, job)
             return await function(job)
 
@@ -71,23 +60,26 @@ class AroundTasks:
             if not hasattr(manager, "__enter__"):
                 raise TypeError("a function of around_task is no context manager; add `yield` where the task runs")
             manager.__enter__()
-            stack.push(partial(_exit, manager))
+            # It must not suppress the exception: a missing `raise` would complete the tasks that fail.
+            stack.push(lambda *error, leave=manager.__exit__: leave(*error) and False)
 
 
-def _exit(manager: Any, *error: Any) -> None:
-    manager.__exit__(*error)  # its result is ignored: a missing `raise` would complete the tasks that fail
+async def _close_connections(db: Any, sync: Any, context: Any) -> None:
+    if context in sync.SyncToAsync.context_to_thread_executor:  # otherwise this would start the thread
+        await sync.sync_to_async(db.connections.close_all)()
 
 
 @cache
 def _forward_log_records() -> None:
     """Copy records when they are created. A handler would switch off `basicConfig` and the handler of last resort."""
     create_record = logging.getLogRecordFactory()
+    formatter = logging.Formatter("%(levelname)s %(name)s: %(message)s")
 
     def create_and_forward(*args: Any, **keywords: Any) -> logging.LogRecord:
         record = create_record(*args, **keywords)
         if (job := current_job.get()) and record.name:  # `makeLogRecord` begins with an empty record
             with suppress(Exception):  # the handlers of the program report a faulty message
-                job.log(_formatter.format(copy(record)))  # a formatter leaves its text in the record
+                job.log(formatter.format(copy(record)))  # a formatter leaves its text in the record
         return record
 
     logging.setLogRecordFactory(create_and_forward)

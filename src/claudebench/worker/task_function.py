@@ -239,6 +239,8 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
 
     def run_in_process(self, job: Job) -> Any:
         """Run a job in the process that was started for it."""
+        if self._is_async:
+            return asyncio.run(self._worker.around.run_async(self._async_call, job))
         return self._worker.around.run(self._call_to_end, job)
 
     def _call_to_end(self, job: Job) -> Any:

@@ -19,7 +19,6 @@ from claudebench.client.async_client import AsyncClient
 from claudebench.client.base_client import find_default_workspace
 from claudebench.client.client import Client
 from claudebench.trace_context import continue_trace
-from claudebench.worker.around import AroundTasks
 from claudebench.worker.outcome import log, show_log
 from claudebench.worker.stop_signals import stopped_by_signals
 from claudebench.worker.task_function import Arguments, Result, TaskFunction, TaskOptions
@@ -29,6 +28,7 @@ from claudebench.worker.threads import is_importing
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Sequence
 
+    from claudebench.worker.around import AroundTasks
     from claudebench.worker.job import Job
     from claudebench.worker.processes import ProcessPool
 
@@ -100,7 +100,6 @@ class Worker:
         self.roles, self.from_members = tuple(roles), tuple(from_members)
         self.concurrency = concurrency
         self._url, self._workspace, self._token_file = url, workspace, token_file
-        self.around = AroundTasks()
         self._around_process: list[Callable[[], Any]] = []
         self._functions: dict[str, TaskFunction[..., Any, Any]] = {}
         self.directory = Path("/")
@@ -124,6 +123,13 @@ class Worker:
     def async_client(self) -> AsyncClient:
         """The asyncio client of this worker."""
         return AsyncClient(**self._connection)
+
+    @cached_property
+    def around(self) -> AroundTasks:
+        """Runs the function of each task, with what belongs around it."""
+        from claudebench.worker.around import AroundTasks  # noqa: PLC0415 - not needed to enqueue
+
+        return AroundTasks()
 
     @cached_property
     def processes(self) -> ProcessPool:

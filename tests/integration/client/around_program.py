@@ -66,5 +66,10 @@ def in_process(_job: Job, action: str) -> Any:
     return act(action)
 
 
+@worker.task(process=True)
+async def in_loop_of_process(_job: Job, action: str) -> Any:
+    return await sync_to_async(act)(action)
+
+
 if __name__ == "__main__":
     worker.run()

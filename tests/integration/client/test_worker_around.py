@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from claudebench.testing import RawClient, Server
 
 PROGRAM = Path(__file__).with_name("around_program.py")
-EACH_KIND = pytest.mark.parametrize("type_", ["in_thread", "in_loop", "in_process"])
+EACH_KIND = pytest.mark.parametrize("type_", ["in_thread", "in_loop", "in_process", "in_loop_of_process"])
 
 
 @pytest_asyncio.fixture(loop_scope="session", scope="module")
