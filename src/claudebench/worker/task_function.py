@@ -207,7 +207,7 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
         self._needs_process = process
         self._signature = inspect.signature(function, **KEEP_UNDEFINED_NAMES)
         self._has_warned = False
-        original = find_original(function)
+        original = _find_original(function)
         if problem := _find_problem(original, list(self._signature.parameters.values()), process=process):
             raise TypeError(f"{type_}: {problem}")
         self._is_async = inspect.iscoroutinefunction(original) or inspect.iscoroutinefunction(function)
@@ -339,13 +339,15 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
         for name in FIELDS.keys() & arguments.keys() - self._types.keys():
             options[name] = arguments.pop(name)
         self._signature.bind(None, *args, **arguments)
-        bound = dict(zip(self._types, args, strict=False)) | arguments
-        shown = (f"{name}={MASK if names_secret(name) else repr(value)}" for name, value in bound.items())
+        shown, encoded = [], {}
+        for name, value in (dict(zip(self._types, args, strict=False)) | arguments).items():
+            shown.append(f"{name}={MASK if names_secret(name) else repr(value)}")
+            encoded[name] = self._types.get(name, self._other_type).encode(value)
         call = f"{self.type}({', '.join(shown)})"
         return {
             "text": call if len(call) <= TEXT_MAX else call[: TEXT_MAX - 3] + "...",
             "type": self.type,
-            "arguments": {name: self._types.get(name, self._other_type).encode(value) for name, value in bound.items()},
+            "arguments": encoded,
             **{FIELDS[name][0]: FIELDS[name][1](value) for name, value in options.items()},
         }
 
@@ -353,12 +355,11 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
         return EnqueuedTask(task["id"], self._worker, self._result_type.decode)
 
 
-def find_original(function: Any) -> Any:
+def _find_original(function: Any) -> Any:
     """Return the function behind wrappers, `partial` and callable objects."""
-    function = inspect.unwrap(function)
-    if isinstance(function, partial):
-        return find_original(function.func)
-    return function if inspect.isroutine(function) or inspect.isclass(function) else find_original(function.__call__)
+    if isinstance(function := inspect.unwrap(function), partial):
+        return _find_original(function.func)
+    return function if inspect.isroutine(function) or inspect.isclass(function) else _find_original(function.__call__)
 
 
 def _find_problem(original: Any, found: list[Parameter], *, process: bool) -> str:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import marshal
 from collections import abc
-from contextlib import suppress
 from datetime import datetime
 from functools import cached_property
 from inspect import Parameter, formatannotation
@@ -22,19 +21,18 @@ class ValueType:
     """The annotation of a parameter or a result. It is evaluated at its first use, so it can name later classes."""
 
     def __init__(self, label: str, annotation: Any, namespace: dict[str, Any], *, is_optional: bool = False) -> None:
-        """`label` names the value in errors. `namespace` has the globals of the function."""
+        """`label` names the value in errors. Names are looked up in `namespace`, then in `collections.abc`."""
         self._label, self._namespace, self._is_optional = label, namespace, is_optional
         self._annotation = Any if annotation is Parameter.empty else annotation
         self._unconverted: tuple[type, ...] = ()
-        self._advice = "pass a value of the annotated type, or annotate the parameter with the type of the value"
+        self._advice = "convert it yourself, or annotate the parameter with its exact type"
 
     @cached_property
     def _decoders(self) -> list[msgspec.json.Decoder[Any]]:
-        holder = SimpleNamespace(__annotations__={"value": self._annotation})
         try:
-            names = vars(abc) | self._namespace  # `Sequence` is often imported under TYPE_CHECKING
-            hint = get_type_hints(holder, names, include_extras=True)["value"]
-            self._unconverted = tuple(each for each in (str, int, float, bool, list, dict) if hint in (each, Any))
+            holder = SimpleNamespace(__annotations__={"value": self._annotation})
+            hint = get_type_hints(holder, vars(abc) | self._namespace, include_extras=True)["value"]
+            self._unconverted = _find_plain_types(hint)
             return _make_decoders(hint | None if self._is_optional else hint)
         except (AttributeError, NameError, SyntaxError, TypeError) as error:
             fix = "import it outside `if TYPE_CHECKING:`" if isinstance(error, NameError) else "use a simpler one"
@@ -66,6 +64,13 @@ class ValueType:
         return encoded
 
 
+def _find_plain_types(hint: Any) -> tuple[Any, ...]:
+    origin, members = get_origin(hint), get_args(hint)
+    if (origin is list or (origin is dict and members[:1] == (str,))) and all(map(_find_plain_types, members)):
+        return (origin,)
+    return tuple(each for each in (str, int, float, bool, list, dict) if hint in (each, Any))
+
+
 def _make_decoders(hint: Any) -> list[msgspec.json.Decoder[Any]]:
     try:
         return [msgspec.json.Decoder(hint, dec_hook=_decode_other)]
@@ -83,16 +88,18 @@ def _decode_other(type_: Any, value: Any) -> Any:
 
 def _find_change(sent: Any, arrived: Any) -> str:
     """Return the first difference, or ''. Equality is not enough: the member of a `StrEnum` equals its text."""
-    with suppress(ValueError):  # compares built-in types and their content without a loop in Python
+    try:  # compares built-in types and their content without a loop in Python
         if marshal.dumps(sent, 2) == marshal.dumps(arrived, 2):
             return ""
+    except ValueError:
+        pass
     if isinstance(sent, dict) and isinstance(arrived, dict):
         sent, arrived = [*sent, *sent.values()], [*arrived, *arrived.values()]
     elif type(sent) is not type(arrived) and (type(sent), type(arrived)) != (int, float):
         return f"{type(sent).__name__} becomes {type(arrived).__name__}"
     elif fields := getattr(sent, "__struct_fields__", None) or getattr(sent, "__dataclass_fields__", None):
-        sent, arrived = ([getattr(each, name, None) for name in fields] for each in (sent, arrived))
+        sent, arrived = ([getattr(each, field, None) for field in fields] for each in (sent, arrived))
     if isinstance(sent, list | tuple) and len(sent) == len(arrived):
         return next(filter(None, map(_find_change, sent, arrived)), "")
     # In the hour that a change of the clocks repeats, a time is not equal to itself with a fixed offset.
-    return "" if isinstance(sent, datetime) or sent == arrived else f"the {type(sent).__name__} gets another value"
+    return "" if isinstance(sent, datetime) or sent == arrived else "its content changes"

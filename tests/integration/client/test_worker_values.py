@@ -137,7 +137,7 @@ async def test_values_arrive_as_they_were_sent(worker: Worker) -> None:
         (str | Decimal, Decimal(1), "Decimal becomes str"),
         (int, "1", "Expected `int`, got `str`"),
         (Annotated[int, msgspec.Meta(gt=0)], 0, ">= 1"),
-        (Login, Login(password=pydantic.SecretStr("a")), "the Login gets another value"),
+        (Login, Login(password=pydantic.SecretStr("a")), "its content changes"),
         (Worker, Worker(), "is not JSON: objects of type Worker"),
         ("Fraction | Decimal", Decimal(1), "'Fraction' is not defined.*outside `if TYPE_CHECKING:`"),
     ],
