@@ -70,6 +70,22 @@ async def test_a_stuck_thread_loses_its_slot(worker: Worker, end: Event, caplog:
     assert len(jobs) == 2
 
 
+@pytest.mark.fleet
+async def test_a_thread_that_outlives_its_time_limit_fails(shared: Server, end: Event) -> None:
+    """With the usual times, its task fails and the only slot goes to the next task."""
+    worker = Worker("tester", url=shared.url, workspace=uuid4().hex)
+
+    @worker.task(timeout_s=1, retries=0)
+    def fetch(_job: Job, *, hangs: bool) -> bool:
+        return hangs and end.wait()
+
+    stuck, quick = await fetch.enqueue_async(hangs=True), await fetch.options(timeout_s=60).enqueue_async(hangs=False)
+    async with running(worker):
+        with pytest.raises(TaskFailed, match="time limit"):
+            await stuck.result_async(timeout_s=60)
+        assert await quick.result_async(timeout_s=60) is False
+
+
 async def test_too_many_stuck_functions_end_the_worker(
     worker: Worker, end: Event, caplog: pytest.LogCaptureFixture
 ) -> None:
