@@ -122,7 +122,7 @@ class Demo:
         await self._wait_for("journal", id="t-6")
         self._worker.kill()
         await self._worker.wait()
-        self._show_event("t-6", "waits", "until the server misses the heartbeats of its worker, for 5 seconds")
+        self._show_event("t-6", "waits", "for the next worker")
         await self._start_worker()
         await self._finish("t-6", "landed")
         _require(await self._worker.wait() == 0, "the worker reports that not all tasks have landed")

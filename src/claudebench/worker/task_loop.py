@@ -36,11 +36,11 @@ from claudebench.errors import (
     UnknownCommand,
 )
 from claudebench.retry import ExponentialBackoff
-from claudebench.worker.heartbeat_thread import HeartbeatThread
 from claudebench.worker.job import Job, ReleaseTask
 from claudebench.worker.open_tasks import can_do, expects_task, find_other_persons, read_open_tasks
 from claudebench.worker.outcome import OutcomeLog, failed, find_outcome, log
 from claudebench.worker.threads import format_stack
+from claudebench.worker.watchdog import Watchdog
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable, Sequence
@@ -125,7 +125,7 @@ class TaskLoop:
         }
         self._is_shared = False  # the server has members
         self._reported_persons: set[str] = set()
-        self._heartbeat_thread = HeartbeatThread(client, instance_id)
+        self.watchdog = Watchdog(client, instance_id)
         self._jobs: dict[str, RunningJob] = {}
         self._next_attempts: dict[str, dict[str, Any]] = {}  # claimed while the former attempt had not ended here
         self._stuck: dict[str, RunningJob] = {}  # abandoned, and still running
@@ -204,15 +204,14 @@ class TaskLoop:
         if self.is_stopping:
             return
         self._on_wait = partial(asyncio.get_running_loop().call_soon_threadsafe, self._waits_changed.set)
-        background = [*map(asyncio.create_task, (self._send_heartbeats(), self._send_progress(), self._lend_slots()))]
-        self._heartbeat_thread.start()
+        loops = self._send_heartbeats(), self._send_progress(), self._lend_slots(), self.watchdog.run()
+        background = [*map(asyncio.create_task, loops)]
         try:
             if self._is_shared:
                 await self._report_other_persons()
             while self._jobs or self._outcomes or not (self.is_stopping or (until_empty and await self._is_empty())):
                 await self._exchange(WAIT_UNTIL_EMPTY_MS if until_empty else WAIT_MS)
         finally:
-            self._heartbeat_thread.stop()
             self._log.summarise()
             for task in background:
                 task.cancel()
@@ -493,7 +492,6 @@ class TaskLoop:
 
     async def _send_heartbeats(self) -> None:
         while True:
-            self._heartbeat_thread.postpone()
             known = self._known_tasks()
             try:
                 reply = await self._client.call("system.heartbeat", timeout_s=HEARTBEAT_TIMEOUT_S, **self._instance)

@@ -19,6 +19,7 @@ from claudebench.client.async_client import AsyncClient
 from claudebench.client.base_client import find_default_workspace
 from claudebench.client.client import Client
 from claudebench.trace_context import continue_trace
+from claudebench.worker.orphans import collect_orphans
 from claudebench.worker.outcome import log, show_log
 from claudebench.worker.stop_signals import stopped_by_signals
 from claudebench.worker.task_function import Arguments, Result, TaskFunction, TaskOptions
@@ -97,6 +98,7 @@ class Worker:
         if any(limit is not None and limit < 1 for limit in self._process_limits):
             raise ValueError("max_tasks_per_process and max_memory_per_process_mb must be at least 1, or None")
         self.name = name
+        self._owns_process = False
         self.roles, self.from_members = tuple(roles), tuple(from_members)
         self.concurrency = concurrency
         self._url, self._workspace, self._token_file = url, workspace, token_file
@@ -200,6 +202,7 @@ class Worker:
             raise RuntimeError("an event loop runs here already, as in Jupyter; use `await worker.run_async()`")
         import uvloop  # noqa: PLC0415 - a process that only enqueues does not need it
 
+        self._owns_process = current_thread() is main_thread()  # otherwise it belongs to another program
         exit_timer = Timer(EXIT_WITHIN_S, _exit)
         exit_timer.daemon = True
         try:
@@ -207,7 +210,7 @@ class Worker:
                 try:
                     runner.run(self.run_async(stop_within_s=stop_within_s))
                 finally:
-                    if current_thread() is main_thread():  # otherwise the process belongs to another program
+                    if self._owns_process:
                         exit_timer.start()
         finally:
             exit_timer.cancel()
@@ -230,13 +233,15 @@ class Worker:
             loop = TaskLoop(
                 client,
                 f"{self.name}-{secrets.token_hex(4)}",
-                self._execute,
+                collect_orphans(self._execute) if self._owns_process and os.getpid() == 1 else self._execute,
                 concurrency=self.concurrency,
                 roles=self.roles,
                 from_members=self.from_members,
                 types=sorted(self._functions),
             )
             loop.stop_within_s = stop_within_s
+            if self._owns_process:
+                loop.watchdog.allow_to_end_process()
             types = ", ".join(sorted(self._functions))
             url, number = client.workspace_url, self.concurrency
             log.info("%s waits for tasks at %s: %s (concurrency %d)", self.name, url, types, number)

@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import ctypes
 import os
+import subprocess
 import time
 from contextlib import suppress
 from pathlib import Path
 
 from claudebench import Job, Worker
-from claudebench.worker import heartbeat_thread, task_loop
+from claudebench.worker import task_loop, watchdog
 from claudebench.worker import worker as worker_module
 
 task_loop.HEARTBEAT_S = 0.1
-if "USUAL_LIMIT" not in os.environ:
-    task_loop.DEAD_AFTER_MS = 1000
-heartbeat_thread.CHECK_S, heartbeat_thread.BLOCKED_S = 0.1, 0.3
+task_loop.DEAD_AFTER_MS = int(os.environ.get("DEAD_AFTER_MS", task_loop.DEAD_AFTER_MS))
+watchdog.END_AFTER_S = 0.5
 worker_module.EXIT_WITHIN_S = 0.1
 worker = Worker("tester", concurrency=2)
 
@@ -50,6 +51,38 @@ def delegate_in_process(_job: Job, folder: str) -> object:
 async def block(job: Job, folder: str) -> int:
     """Block the event loop."""
     return wait_for_file(job, folder)
+
+
+@worker.task()
+def hold_lock(job: Job, folder: str) -> int:
+    """Hold the interpreter lock until the file `end` exists."""
+    script = f"cd '{folder}'; touch begun-$PPID; while [ ! -e end ] && kill -0 $PPID; do sleep 0.1; done"
+    ctypes.PyDLL(None).system(script.replace("$PPID", str(os.getpid())).encode())
+    return os.getpid()
+
+
+@worker.task()
+def hold_with_fork(job: Job, folder: str) -> int:
+    """Hold the task in a thread and in a forked process, which has all files of the worker."""
+    if os.fork() == 0:
+        wait_for_file(job, folder)
+        os._exit(0)
+    return wait_for_file(job, folder)
+
+
+@worker.task()
+def leave_orphan(job: Job, folder: str) -> int:
+    """Leave an orphan that has ended, and return its pid."""
+    pid = int(subprocess.check_output("sleep 60 >&- & echo $!", shell=True))
+    os.kill(pid, 9)
+    os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT)
+    return pid
+
+
+@worker.task()
+def list_processes(job: Job, folder: str) -> list[int]:
+    """Return the ids of all processes."""
+    return [int(each.name) for each in Path("/proc").glob("[0-9]*")]
 
 
 @worker.task()

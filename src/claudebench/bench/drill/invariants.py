@@ -180,7 +180,7 @@ def no_false_alarm(log: DrillLog) -> Cases:
     """No worker is declared dead within 5 seconds after the fleet has heard of it."""
     heard_s: dict[str, float] = {}
     for event in log.events:
-        if event.type == "instance.offline":
+        if event.type == "instance.offline" and event.actor != event.subject:  # not reported by its own watchdog
             last_s = heard_s.get(event.subject, 0.0)
             if event.subject == LISTENER:
                 last_s = max(

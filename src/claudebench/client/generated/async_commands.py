@@ -484,11 +484,12 @@ class AsyncInstanceCommands(AsyncCommandGroup):
         )
 
     async def unregister(
-        self, instance_id: str, *, metadata: Mapping[str, Any] | None = None, **options: Unpack[CallOptions],
+        self, instance_id: str, *, died: bool | None = None, metadata: Mapping[str, Any] | None = None,
+        **options: Unpack[CallOptions],
     ) -> UnregisterResult:
         """Unregister an instance and release its tasks."""
         return await self._run(
-            "instance.unregister", UnregisterResult, options, instanceId=instance_id, metadata=metadata,
+            "instance.unregister", UnregisterResult, options, instanceId=instance_id, died=died, metadata=metadata,
         )
 
 

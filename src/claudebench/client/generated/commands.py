@@ -476,10 +476,13 @@ class InstanceCommands(CommandGroup):
         )
 
     def unregister(
-        self, instance_id: str, *, metadata: Mapping[str, Any] | None = None, **options: Unpack[CallOptions],
+        self, instance_id: str, *, died: bool | None = None, metadata: Mapping[str, Any] | None = None,
+        **options: Unpack[CallOptions],
     ) -> UnregisterResult:
         """Unregister an instance and release its tasks."""
-        return self._run("instance.unregister", UnregisterResult, options, instanceId=instance_id, metadata=metadata)
+        return self._run(
+            "instance.unregister", UnregisterResult, options, instanceId=instance_id, died=died, metadata=metadata,
+        )
 
 
 class LeaseCommands(CommandGroup):

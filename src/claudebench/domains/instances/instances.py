@@ -79,7 +79,9 @@ EVENTS = (
     EventType("instance.registered", "an instance was registered", InstanceRegistered),
     EventType("instance.online", "an offline instance sent a request and is active again", InstanceOnline),
     EventType(
-        "instance.offline", "an instance sent no heartbeat for its deadAfterMs; its tasks are released", InstanceOffline
+        "instance.offline",
+        "an instance died, or was silent for its deadAfterMs; its tasks are released",
+        InstanceOffline,
     ),
     EventType("instance.unregistered", "an instance was unregistered; its tasks are released", InstanceUnregistered),
     EventType("instance.paused", "a worker, or one of its programs, takes no tasks for a while", InstancePause),
@@ -123,8 +125,8 @@ class InstanceStore:
         )
         return Change(position.decode(), result)
 
-    async def unregister(self, origin: Origin, instance: str) -> Change[model.UnregisterResult]:
-        position, *released = await self.connection.change(UNREGISTER, origin, instance)
+    async def unregister(self, origin: Origin, instance: str, *, died: bool = False) -> Change[model.UnregisterResult]:
+        position, *released = await self.connection.change(UNREGISTER, origin, instance, int(died))
         return Change(position.decode(), model.UnregisterResult(unregistered=True, released=_task_ids(released)))
 
     async def heartbeat(self, origin: Origin) -> model.HeartbeatResult:
@@ -203,10 +205,11 @@ async def register(
 
 @handler("instance.unregister", right="work", consistency=LINEARIZABLE)
 async def unregister(
-    request: model.InstanceIdRequest, context: Context, instances: InstanceStore
+    request: model.UnregisterRequest, context: Context, instances: InstanceStore
 ) -> model.UnregisterResult:
     """Unregister an instance and release its tasks."""
-    return context.record_change(await instances.unregister(context.origin(request.instance_id), request.instance_id))
+    change = await instances.unregister(context.origin(request.instance_id), request.instance_id, died=request.died)
+    return context.record_change(change)
 
 
 @handler("system.heartbeat", right="work", consistency=LINEARIZABLE, changes=False, policy=UNLIMITED)

@@ -83,6 +83,10 @@ class InstanceIdRequest(SystemRequest):
     instance_id: Annotated[InstanceId, Meta(description="Id of the instance")]
 
 
+class UnregisterRequest(InstanceIdRequest):
+    died: Annotated[bool, Meta(description="Its process has died: its tasks count a lost worker")] = False
+
+
 class SetPauseRequest(InstanceIdRequest):
     reason: Annotated[str, Meta(max_length=PAUSE_MAX, description="Why it is paused; empty to end the pause")] = ""
     claims: Annotated[bool, Meta(description="Whether it still claims tasks, as only a part of it is paused")] = False
