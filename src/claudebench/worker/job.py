@@ -38,6 +38,8 @@ def _encode_other(value: Any) -> Any:
         return adapter.dump_python(value, mode="json", by_alias=True, round_trip=True)
     if isinstance(value, PurePath):
         return str(value)
+    if isinstance(value, str | float):  # subclasses, such as a rendered template of Django and numpy's float64
+        return str.__str__(value) if isinstance(value, str) else float(value)
     raise TypeError(f"objects of type {type(value).__name__} cannot be encoded")
 
 

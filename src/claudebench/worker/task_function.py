@@ -19,7 +19,7 @@ from claudebench.core.telemetry.secret_names import MASK, names_secret
 from claudebench.worker.job import FailTask, Job, ReleaseTask, current_job
 from claudebench.worker.outcome import log
 from claudebench.worker.threads import is_importing, run_in_event_loop, run_in_thread
-from claudebench.worker.values import ValueType
+from claudebench.worker.values import ValueType, find_dropped_field
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -37,6 +37,8 @@ BATCH_MAX = 100  # tasks in a request
 TEXT_MAX = 200
 NAMED = {Parameter.POSITIONAL_OR_KEYWORD, Parameter.KEYWORD_ONLY, Parameter.VAR_KEYWORD}
 DEPLOY_RELEASES_MAX, DEPLOY_DELAY_MAX_S = 19, 60  # 14 minutes in all; the next release would make a dead letter
+NEW_VALUE = re.compile(r"Invalid enum value|unknown field|\[type=(enum|literal_error|extra_forbidden)]")  # in errors
+JSON_KEY = re.compile(r'"([\w-]{1,200})":')
 KEEP_UNDEFINED_NAMES: dict[str, Any] = {"annotation_format": 3} if sys.version_info >= (3, 14) else {}  # FORWARDREF
 
 Arguments = ParamSpec("Arguments")
@@ -261,8 +263,10 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
             try:
                 arguments[name] = type_.decode(value)
             except TypeError as error:
-                is_new = "Invalid enum value" in str(error)
+                is_new = NEW_VALUE.search(str(error))
                 raise self._leave_to_newer_worker(job, str(error)) if is_new else FailTask(str(error)) from None
+            if arguments[name] is not value and (field := find_dropped_field(value, arguments[name])):
+                raise self._leave_to_newer_worker(job, f"{name} of {self.type} has no field {field[:100]!r}")
         try:
             return self._function(job, **arguments)
         except TypeError:
@@ -341,8 +345,9 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
         self._signature.bind(None, *args, **arguments)
         shown, encoded = [], {}
         for name, value in (dict(zip(self._types, args, strict=False)) | arguments).items():
-            shown.append(f"{name}={MASK if names_secret(name) else repr(value)}")
             encoded[name] = self._types.get(name, self._other_type).encode(value)
+            names = {name, *JSON_KEY.findall(str(encoded[name], "utf-8"))}
+            shown.append(f"{name}={MASK if any(map(names_secret, names)) else repr(value)}")
         call = f"{self.type}({', '.join(shown)})"
         return {
             "text": call if len(call) <= TEXT_MAX else call[: TEXT_MAX - 3] + "...",

@@ -410,31 +410,31 @@ class TaskLoop:
                 self._start(task)
 
     def _start(self, task: dict[str, Any]) -> None:
-        job = Job(task, self._on_wait)
-        self._not_running.discard((job.id, job.epoch))
-        if job.id in self._jobs:
-            self._next_attempts[job.id] = task
+        job, id_ = Job(task, self._on_wait), task["id"]
+        self._not_running.discard((id_, job.epoch))
+        if id_ in self._jobs:
+            self._next_attempts[id_] = task
             return
-        execute = _release_stuck if job.id in self._stuck else self._execute
+        execute = _release_stuck if id_ in self._stuck else self._execute
         running = RunningJob(job, asyncio.ensure_future(execute(job)), monotonic())
         if timeout_ms := task.get("timeoutMs"):
             running.timer = asyncio.get_running_loop().call_later(timeout_ms / 1000, self._cancel, running, "timeout")
-        self._jobs[job.id] = running
+        self._jobs[id_] = running
         running.execution.add_done_callback(partial(self._end, running))
 
     def _end(self, running: RunningJob, execution: asyncio.Future[Any]) -> None:
-        job = running.job
+        job, id_ = running.job, running.job.id
         if running.timer:
             running.timer.cancel()
         outcome = find_outcome(job, execution, is_stopping=self.is_stopping)
         self._log.add(job, outcome, monotonic() - running.begin)
-        if self._jobs.get(job.id) is not running:
-            self._stuck.pop(job.id, None)
+        if self._jobs.get(id_) is not running:
+            self._stuck.pop(id_, None)
             return
-        del self._jobs[job.id]
+        del self._jobs[id_]
         if outcome:
-            self._outcomes[job.id, job.epoch] = outcome
-        if task := self._next_attempts.pop(job.id, None):
+            self._outcomes[id_, job.epoch] = outcome
+        if task := self._next_attempts.pop(id_, None):
             self._start(task)
         self._changed.set()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import marshal
+import re
 from collections import abc
 from datetime import datetime
 from functools import cached_property
@@ -16,6 +17,8 @@ import msgspec
 from claudebench.worker.job import encode_json, find_pydantic_adapter
 from claudebench.worker.outcome import log
 
+SCALARS = (str, int, float)
+
 
 class ValueType:
     """The annotation of a parameter or a result. It is evaluated at its first use, so it can name later classes."""
@@ -25,6 +28,7 @@ class ValueType:
         self._label, self._namespace, self._is_optional = label, namespace, is_optional
         self._annotation = Any if annotation is Parameter.empty else annotation
         self._unconverted: tuple[type, ...] = ()
+        self._members: tuple[Any, ...] = ()
         self._advice = "convert it yourself, or annotate the parameter with its exact type"
 
     @cached_property
@@ -33,6 +37,7 @@ class ValueType:
             holder = SimpleNamespace(__annotations__={"value": self._annotation})
             hint = get_type_hints(holder, vars(abc) | self._namespace, include_extras=True)["value"]
             self._unconverted = _find_plain_types(hint)
+            self._members = get_args(hint) if get_origin(hint) in {Union, UnionType} else (hint,)
             return _make_decoders(hint | None if self._is_optional else hint)
         except (AttributeError, NameError, SyntaxError, TypeError) as error:
             fix = "import it outside `if TYPE_CHECKING:`" if isinstance(error, NameError) else "use a simpler one"
@@ -59,9 +64,29 @@ class ValueType:
             encoded = encode_json(value)
         except TypeError as error:
             raise TypeError(f"{self._label} is not JSON: {error}; pass an id, a dataclass or plain values") from None
-        if change := _find_change(value, self._decode(encoded)):
+        arrived = self._decode(encoded)
+        if type(arrived) in SCALARS and type(arrived) in self._members and value == arrived:
+            return encoded  # such as a member of Django's `TextChoices` for a `str`
+        if change := _find_change(value, arrived):
             raise TypeError(f"{self._label} would not arrive unchanged ({change}); {self._advice}")
         return encoded
+
+
+def find_dropped_field(sent: Any, converted: Any) -> str:
+    """Return the name of a field in decoded JSON that its conversion has lost, or ''."""
+    try:
+        return _find_missing_key(sent, msgspec.json.decode(encode_json(converted)))
+    except TypeError:  # a validator has returned something that is not JSON
+        return ""
+
+
+def _find_missing_key(sent: Any, kept: Any) -> str:
+    if isinstance(sent, dict) and isinstance(kept, dict):
+        if len(sent) > len(kept):  # names alone prove nothing, because a field can have several
+            return str(min(sent.keys() - kept.keys()))
+        sent, kept = [*sent.values()], [*map(kept.get, sent)]
+    is_different = isinstance(sent, list) and isinstance(kept, list) and sent != kept
+    return next(filter(None, map(_find_missing_key, sent, kept)), "") if is_different else ""
 
 
 def _find_plain_types(hint: Any) -> tuple[Any, ...]:
@@ -82,7 +107,10 @@ def _make_decoders(hint: Any) -> list[msgspec.json.Decoder[Any]]:
 
 def _decode_other(type_: Any, value: Any) -> Any:
     if adapter := find_pydantic_adapter(type_):
-        return adapter.validate_json(msgspec.json.encode(value))
+        try:
+            return adapter.validate_json(msgspec.json.encode(value))
+        except ValueError as error:  # its text repeats the input, which can be a secret
+            raise ValueError(re.sub(r", input_value=.*", "]", str(error))) from None
     return type_(value) if isinstance(type_, type) and issubclass(type_, PurePath) else value
 
 

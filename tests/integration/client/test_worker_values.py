@@ -20,11 +20,12 @@ from zoneinfo import ZoneInfo
 import msgspec
 import pydantic
 import pytest
+from django.utils.safestring import SafeString
 from tests.integration.client import values_program
 from tests.integration.client.test_worker import running
 from tests.support.tables import for_each_row
 
-from claudebench import Job, TaskFailed, Worker
+from claudebench import FailTask, Job, ReleaseTask, TaskFailed, Worker
 from claudebench.machine.workspace import find_workspace
 from claudebench.testing import eventually
 from claudebench.worker import task_function
@@ -161,6 +162,21 @@ def test_equal_values_are_accepted() -> None:
     assert msgspec.json.decode(msgspec.json.encode(arguments)) == expected
 
 
+def test_a_subclass_arrives_as_the_annotated_type() -> None:
+    """The choices and the rendered templates of Django are accepted for a `str`."""
+    echo = declare_echo(Worker(), str | None, [])
+    sent = [bytes(echo.request(value)["arguments"]["value"]) for value in (Colour.RED, SafeString("<b>"))]
+    assert sent == [b'"red"', b'"<b>"']
+
+
+def test_a_secret_in_a_field_is_not_shown() -> None:
+    """Neither the text of a task nor the error of a model repeats it."""
+    assert declare_echo(Worker(), Any, []).request([{"password": "hunter2"}])["text"] == "echo0(value=***)"
+    with pytest.raises(FailTask, match="Field required") as failure:
+        declare_echo(Worker(), Login, []).run_in_process(Job({"arguments": {"value": {"token": "hunter2"}}}))
+    assert "hunter2" not in str(failure.value)
+
+
 @in_event_loop
 async def test_plain_json_of_other_programs_is_converted(worker: Worker) -> None:
     """Arguments of `task.create` are converted too, and one that does not match fails the task at once."""
@@ -293,6 +309,29 @@ async def test_a_new_argument_waits_for_a_newer_worker(worker: Worker, caplog: p
     async with running(newer):
         assert [await task.result_async(timeout_s=60) for task in tasks] == ["ada de 1", "eve en 1"]
     assert caplog.text.count("wait for a newer worker") == 1
+
+
+class Paint(pydantic.BaseModel, extra="forbid", populate_by_name=True):
+    """A model that refuses unknown fields, and has two names for its own."""
+
+    colour: Colour = pydantic.Field(alias="color")
+
+
+@for_each_row(
+    ("annotation", "known", "new"),
+    [
+        (list[Point], [{"x": 1}], [{"x": 1}, {"x": 1, "y": 2}]),
+        (Parcel, {"order": {"dueOn": "2027-01-02"}}, {"order": {"dueOn": "2027-01-02", "express": True}}),
+        (Paint, {"colour": "red"}, {"color": "red", "litres": 1}),
+        (Paint, {"color": "red"}, {"color": "blue"}),
+    ],
+)
+def test_a_new_field_waits_for_a_newer_worker(annotation: Any, known: Any, new: Any) -> None:
+    """An old worker neither drops a field nor fails because of a field or its value."""
+    echo = declare_echo(Worker(), annotation, [])
+    assert echo.run_in_process(Job({"arguments": {"value": known}}))
+    with pytest.raises(ReleaseTask):
+        echo.run_in_process(Job({"id": "t-1", "arguments": {"value": new}}))
 
 
 @in_event_loop

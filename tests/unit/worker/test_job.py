@@ -10,7 +10,7 @@ from claudebench.worker.job import OUTPUT_CALL_MAX
 from claudebench.worker.processes import _finish, _run_job
 
 
-@Worker("tester", url="http://127.0.0.1:1", workspace="").task()
+@Worker("tester", url="http://127.0.0.1:1", workspace="").task(process=True)
 def delay(_job: Job) -> None:
     """Release the task for an hour."""
     raise ReleaseTask(3600)
@@ -32,7 +32,7 @@ def test_a_report_fits_into_a_request() -> None:
 def test_a_function_in_a_process_releases_its_task_with_a_delay() -> None:
     """The delay of `ReleaseTask` reaches the worker."""
     with pytest.raises(ReleaseTask) as release:
-        _finish(*_run_job(Job({"id": "t-1", "epoch": 1}), __name__, "delay"))
+        _finish(*_run_job(Job({"id": "t-1", "epoch": 1}), list(delay.address)))
 
     assert release.value.delay_s == 3600
 
