@@ -120,6 +120,11 @@ class Job:
         return self.task["id"]  # type: ignore[no-any-return]
 
     @property
+    def type(self) -> str:
+        """The type of the task, which selects its function; '' if it has none."""
+        return self.task.get("type", "")  # type: ignore[no-any-return]
+
+    @property
     def epoch(self) -> int:
         """The epoch of the task, which fences its result. Pass it on to systems that can refuse a late writer."""
         return self.task["epoch"]  # type: ignore[no-any-return]

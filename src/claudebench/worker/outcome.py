@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from datetime import timedelta
+from traceback import format_exception
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from claudebench.worker.job import (
@@ -143,11 +144,12 @@ class OutcomeLog:
 
 
 def log_exception(job: Job, error: BaseException) -> None:
-    """Log an exception, without the frames of this package that called the function."""
+    """Add an exception to the log and the task's output, without the frames of this package that led to it."""
     position = error.__traceback__
     while position and str(position.tb_frame.f_globals.get("__name__")).startswith(str(__package__)):
         position = position.tb_next
     log.warning("%s: attempt %d raised an exception", job.id, job.attempt, exc_info=(type(error), error, position))
+    job.log("".join(format_exception(type(error), error, position)).rstrip())
 
 
 def _duration(seconds: float) -> str:

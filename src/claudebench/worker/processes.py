@@ -15,7 +15,6 @@ import socket
 import subprocess
 import sys
 import time
-import traceback
 from contextlib import ExitStack, suppress
 from functools import partial
 from math import inf
@@ -29,7 +28,7 @@ import msgspec
 from claudebench.retry import doubled_s
 from claudebench.trace_context import continue_trace
 from claudebench.worker.job import FailTask, Job, ReleaseTask, encode_result, last_line, to_utf8
-from claudebench.worker.outcome import log
+from claudebench.worker.outcome import log, log_exception
 from claudebench.worker.task_function import TaskFunction, find_function
 from claudebench.worker.threads import JobCancelled, run_in_thread
 
@@ -282,7 +281,7 @@ def _run_job(job: Job, address: list[str]) -> tuple[Any, ...]:
     except FailTask as error:
         return "fail", to_utf8(str(error)), error.retryable
     except Exception as error:  # noqa: BLE001 - the worker reports it
-        traceback.print_exc()
+        log_exception(job, error)
         return "fail", to_utf8(last_line(error)), True
 
 

@@ -8,6 +8,7 @@ import re
 import sys
 from contextlib import contextmanager
 from copy import copy
+from datetime import datetime, timedelta
 from functools import partial, update_wrapper
 from importlib import import_module
 from inspect import Parameter
@@ -23,7 +24,6 @@ from claudebench.worker.values import ValueType, find_dropped_field
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-    from datetime import datetime
 
     from claudebench.worker.worker import Worker
 
@@ -167,7 +167,16 @@ class TaskOptions(TypedDict, total=False):
     """Labels to find the task by."""
 
 
-def _milliseconds(seconds: float) -> int:
+def _strings(values: Iterable[object]) -> list[object]:
+    found = list(values)
+    if isinstance(values, str) or not all(isinstance(each, str) for each in found):
+        raise TypeError(f"{values!r} is not a list of strings; write it like labels=['nightly'], depends_on=[task.id]")
+    return found
+
+
+def _milliseconds(seconds: float | timedelta) -> int:
+    if isinstance(seconds, timedelta):
+        raise TypeError("an option that ends in _s is a number of seconds; call total_seconds() on the timedelta")
     return round(seconds * 1000)
 
 
@@ -185,9 +194,9 @@ FIELDS: dict[str, tuple[str, Callable[[Any], Any]]] = {
     "timeout_s": ("timeoutMs", _milliseconds),
     "retries": ("maxAttempts", lambda retries: retries + 1),
     "retry_delay_s": ("retryDelayMs", _milliseconds),
-    "requires": ("requires", list),
-    "depends_on": ("dependsOn", list),
-    "labels": ("labels", list),
+    "requires": ("requires", _strings),
+    "depends_on": ("dependsOn", _strings),
+    "labels": ("labels", _strings),
 }
 """The field of `task.create` for each option, and the function that converts its value."""
 
@@ -342,7 +351,10 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
         options: dict[str, Any] = {"retry_delay_s": 1.0, **self._options}
         for name in FIELDS.keys() & arguments.keys() - self._types.keys():
             options[name] = arguments.pop(name)
-        self._signature.bind(None, *args, **arguments)
+        try:
+            self._signature.bind(None, *args, **arguments)
+        except TypeError as error:
+            raise TypeError(f"{self.type}({', '.join(self._types)}): {error}") from None
         shown, encoded = [], {}
         for name, value in (dict(zip(self._types, args, strict=False)) | arguments).items():
             encoded[name] = self._types.get(name, self._other_type).encode(value)

@@ -65,8 +65,9 @@ class ValueType:
         except TypeError as error:
             raise TypeError(f"{self._label} is not JSON: {error}; pass an id, a dataclass or plain values") from None
         arrived = self._decode(encoded)
-        if type(arrived) in SCALARS and type(arrived) in self._members and value == arrived:
-            return encoded  # such as a member of Django's `TextChoices` for a `str`
+        is_exact = type(arrived) in SCALARS or type(value) in {str, int}  # only some floats equal their `Decimal`
+        if is_exact and type(arrived) in self._members and value == arrived:
+            return encoded  # a field of Django has a member of `TextChoices` or its text, a `Decimal` or a default 0
         if change := _find_change(value, arrived):
             raise TypeError(f"{self._label} would not arrive unchanged ({change}); {self._advice}")
         return encoded

@@ -28,7 +28,7 @@ used: list[Any] = []
 @worker.around_task
 def outer(job: Job) -> Iterator[None]:
     current.set(job.id)
-    job.log("before")
+    job.log(f"before {job.type}")
     try:
         yield
     except ValueError as error:

@@ -50,13 +50,15 @@ async def run_task(client: RawClient, type_: str, action: str) -> Any:
 @EACH_KIND
 @pytest.mark.asyncio(loop_scope="session")
 async def test_functions_and_log_records_surround_a_task(shared: Server, printed: Path, type_: str) -> None:
-    """A function around a task shares its context and cannot hide its error; records are also masked output."""
+    """A function around a task shares its context and cannot hide its error; output has records and traceback."""
     async with shared.client(workspace="around") as client:
         task = await run_task(client, type_, "fail")
         output = await client.call("task.output", id=task["id"])
 
     assert task["error"] == "ValueError: no stock"
-    assert output["text"] == f"before\nWARNING shop: {task['id']} uses password=***\nsaw no stock\n"
+    logged, traceback = output["text"].split("Traceback (most recent call last):\n")
+    assert logged == f"before {type_}\nWARNING shop: {task['id']} uses password=***\nsaw no stock\n"
+    assert traceback.endswith('raise ValueError("no stock")\nValueError: no stock\n')
     lines = (await asyncio.to_thread(printed.read_text)).splitlines()
     assert lines.count(f"{task['id']} uses password=hunter2") == 1
 

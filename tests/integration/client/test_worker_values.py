@@ -135,6 +135,7 @@ async def test_values_arrive_as_they_were_sent(worker: Worker) -> None:
         (dict[str, Any], {"colour": Colour.RED}, "Colour becomes str"),
         (Parcel, Parcel(ORDER, Colour.RED), "Colour becomes str"),
         (Decimal, "1.10", "str becomes Decimal"),
+        (Decimal, 0.5, "float becomes Decimal"),
         (str | Decimal, Decimal(1), "Decimal becomes str"),
         (int, "1", "Expected `int`, got `str`"),
         (Annotated[int, msgspec.Meta(gt=0)], 0, ">= 1"),
@@ -147,6 +148,27 @@ def test_a_value_that_would_change_is_refused(annotation: Any, value: Any, error
     """The error names the argument and the change."""
     with pytest.raises(TypeError, match=f"the argument value of echo0 .*{error}"):
         declare_echo(Worker(), annotation, []).request(value)
+
+
+@for_each_row(("annotation", "value", "sent"), [(Colour, "red", b'"red"'), (Decimal, 0, b"0")])
+def test_an_equal_plain_value_is_accepted(annotation: Any, value: Any, sent: bytes) -> None:
+    """A row of Django has text in a field with choices, and a new row has the default 0 in a decimal field."""
+    assert bytes(declare_echo(Worker(), annotation, []).request(value)["arguments"]["value"]) == sent
+
+
+@for_each_row(
+    ("keywords", "error"),
+    [
+        ({"requires": "gpu"}, "'gpu' is not a list of strings"),
+        ({"depends_on": [task_function.EnqueuedTask("t-1", Worker())]}, r"depends_on=\[task.id]"),
+        ({"delay_s": timedelta(seconds=1)}, "call total_seconds"),
+        ({"valeu": 1}, r"echo0\(value\): .*'valeu'"),
+    ],
+)
+def test_a_wrong_call_is_explained(keywords: dict[str, Any], error: str) -> None:
+    """The error states the correct form, and a single role is not split into its letters."""
+    with pytest.raises(TypeError, match=error):
+        declare_echo(Worker(), int, []).request(1, **keywords)
 
 
 def test_equal_values_are_accepted() -> None:
