@@ -1,0 +1,1 @@
+"""`claudebench usage` and `claudebench budget`."""
