@@ -34,7 +34,7 @@ class ScriptedApi(ScriptedModel):
     """Takes one step for each request. When none is left, it ends the turn.
 
     `results` has the text of each tool result, and `prompts` all that the agent has sent in the name of its user.
-    `request` is the latest request of the conversation.
+    `request` is the latest request of the conversation. `requests` has all, also those of subagents and for titles.
     """
 
     def __init__(self, steps: Iterable[Step], subagent_calls: Iterable[Call] = ()) -> None:
@@ -44,11 +44,13 @@ class ScriptedApi(ScriptedModel):
         self._results: dict[str, str] = {}
         self._loop = asyncio.get_running_loop()
         self.request: Json = {}
+        self.requests: list[Json] = []
         self._http.RequestHandlerClass = type("Handler", (_RefusingHandler,), {"model": self})
 
     def next_step(self, request: Json, prompts: list[str], results: dict[str, str]) -> Call | str:
         """Return the next tool call or text. `results` has the tool results of the conversation by the call's id."""
         self.prompts += "\n".join(prompts)
+        self.requests.append(request)
         if not request.get("tools"):
             return SUMMARY
         if any(SUBAGENT in prompt for prompt in prompts):

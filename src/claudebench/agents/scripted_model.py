@@ -15,6 +15,8 @@ if TYPE_CHECKING:
 Json = dict[str, Any]
 Call = tuple[str, Json]
 """The name of a tool and its arguments."""
+INPUT, CACHED, OUTPUT, REASONING = 100, 2000, 30, 7
+"""The tokens of each request. `INPUT` excludes those from the cache, and `OUTPUT` includes those for reasoning."""
 
 
 class ScriptedModel:
@@ -97,7 +99,7 @@ def _answer_messages(model: ScriptedModel, request: Json) -> list[Json]:
     else:
         block = {"type": "tool_use", "id": f"toolu_{uuid4().hex}", "name": step[0], "input": step[1]}
         start, delta = {**block, "input": {}}, {"type": "input_json_delta", "partial_json": json.dumps(step[1])}
-    usage = {"input_tokens": 1, "output_tokens": 1}
+    usage = {"input_tokens": INPUT, "cache_read_input_tokens": CACHED, "output_tokens": OUTPUT}
     message: Json = {"type": "message", "role": "assistant", "content": [], "usage": usage}
     message |= {"model": request.get("model"), "id": f"msg_{uuid4().hex}"}  # Claude Code merges those with one id
     end = {"stop_reason": "end_turn" if isinstance(step, str) else "tool_use", "stop_sequence": None}
@@ -125,11 +127,11 @@ def _answer_responses(model: ScriptedModel, request: Json) -> list[Json]:
         namespace, _, name = step[0].rpartition(".")
         item = {"type": "function_call", "call_id": uuid4().hex, "name": name, "arguments": json.dumps(step[1])}
         item |= {"namespace": namespace} if namespace else {}
-    usage = {"input_tokens": 1, "output_tokens": 1, "total_tokens": 2}
+    response = {"id": f"resp_{uuid4().hex}", "usage": _describe_usage("input_tokens", "output_tokens")}
     return [
-        {"type": "response.created", "response": {"id": "r"}},
+        {"type": "response.created", "response": {"id": response["id"]}},
         {"type": "response.output_item.done", "output_index": 0, "item": item},
-        {"type": "response.completed", "response": {"id": "r", "usage": usage}},
+        {"type": "response.completed", "response": response},
     ]
 
 
@@ -144,11 +146,12 @@ def _answer_chat(model: ScriptedModel, request: Json) -> list[Json]:
     if not is_text:
         function = {"name": step[0], "arguments": json.dumps(step[1])}
         message["tool_calls"] = [{"index": 0, "id": uuid4().hex, "type": "function", "function": function}]
-    chunk = {"id": "c", "object": "chat.completion.chunk", "created": 1, "model": "scripted"}
+    chunk = {"id": uuid4().hex, "object": "chat.completion.chunk", "created": 1, "model": "scripted"}
     end = {"index": 0, "delta": {}, "finish_reason": "stop" if is_text else "tool_calls"}
+    usage = _describe_usage("prompt_tokens", "completion_tokens")
     return [
         {**chunk, "choices": [{"index": 0, "delta": message, "finish_reason": None}]},
-        {**chunk, "choices": [{**end, "message": message}], "usage": {"prompt_tokens": 1, "completion_tokens": 1}},
+        {**chunk, "choices": [{**end, "message": message}], "usage": usage},
     ]
 
 
@@ -161,7 +164,14 @@ def _answer_gemini(model: ScriptedModel, request: Json) -> list[Json]:
     is_text = isinstance(step, str)
     part: Json = {"text": step} if is_text else {"functionCall": {"id": uuid4().hex, "name": step[0], "args": step[1]}}
     candidate = {"index": 0, "content": {"role": "model", "parts": [part]}, "finishReason": "STOP"}
-    return [{"candidates": [candidate], "usageMetadata": {"totalTokenCount": 2}}]
+    usage = {"promptTokenCount": INPUT + CACHED, "cachedContentTokenCount": CACHED, "thoughtsTokenCount": REASONING}
+    usage |= {"candidatesTokenCount": OUTPUT - REASONING, "totalTokenCount": INPUT + CACHED + OUTPUT}
+    return [{"candidates": [candidate], "usageMetadata": usage}]
+
+
+def _describe_usage(read: str, written: str) -> Json:
+    details = {f"{read}_details": {"cached_tokens": CACHED}, f"{written}_details": {"reasoning_tokens": REASONING}}
+    return {read: INPUT + CACHED, written: OUTPUT, "total_tokens": INPUT + CACHED + OUTPUT, **details}
 
 
 _PROTOCOLS = {"input": _answer_responses, "messages": _answer_chat, "contents": _answer_gemini}
