@@ -1,4 +1,4 @@
-"""The program of a process of the pool. Its argument is the file descriptor of its pipe."""
+"""The program of a process of the pool. Its arguments are its pipe, and a mark by which the watchdog finds it."""
 
 import sys
 from multiprocessing import connection, current_process, spawn

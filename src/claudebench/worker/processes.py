@@ -31,6 +31,7 @@ from claudebench.worker.job import FailTask, Job, ReleaseTask, encode_result, la
 from claudebench.worker.outcome import log, log_exception
 from claudebench.worker.task_function import TaskFunction, find_function
 from claudebench.worker.threads import JobCancelled, run_in_thread
+from claudebench.worker.watchdog import pool_mark
 
 if TYPE_CHECKING:
     from multiprocessing.connection import Connection
@@ -115,7 +116,7 @@ class FunctionProcess:
         self._pipe, other_end = Pipe()
         flags = subprocess._args_from_interpreter_flags()  # type: ignore[attr-defined]  # noqa: SLF001 - such as -O
         self._process = subprocess.Popen(  # noqa: S603 - this interpreter
-            (sys.executable, *flags, "-P", MAIN, str(other_end.fileno())),
+            (sys.executable, *flags, "-P", MAIN, str(other_end.fileno()), pool_mark()),
             stdin=subprocess.DEVNULL,
             pass_fds=(other_end.fileno(),),
             cwd=directory,
@@ -286,10 +287,7 @@ def _run_job(job: Job, address: list[str]) -> tuple[Any, ...]:
 
 
 def _end_with_worker(worker_pid: int) -> None:
-    """End this process and those that it started if the worker was killed, because another one gets the task."""
+    """Kill this process and those that it started if the worker was killed together with its watchdog."""
     while os.getppid() == worker_pid:
         time.sleep(WORKER_CHECK_S)
-    os.kill(os.getpid(), CANCEL)
-    os.killpg(0, signal.SIGTERM)
-    time.sleep(KILL_AFTER_S)
     os.killpg(0, signal.SIGKILL)

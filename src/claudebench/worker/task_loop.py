@@ -56,6 +56,7 @@ REPORT_S = 1.0
 DEAD_AFTER_MS = 5_000
 ABANDON_S = 12.0  # after 10, a process gets SIGKILL, and the server takes back a task that exceeded its time limit
 STUCK_DELAY_S = 15.0  # of a task whose former attempt still runs here
+LOG_WAIT_AFTER_S = 60.0
 REQUEST_TIMEOUT_S = 10.0
 WAIT_MS, WAIT_UNTIL_EMPTY_MS = 25_000, 1_000  # of a claim
 PAUSED_CHECK_S = 10.0  # how often a paused worker looks whether a task is left
@@ -81,6 +82,7 @@ class RunningJob:
     begin: float
     timer: asyncio.TimerHandle | None = None
     borrower: str = ""
+    is_wait_logged: bool = False
 
 
 class TaskLoop:
@@ -144,6 +146,7 @@ class TaskLoop:
         self._backoff = ExponentialBackoff(0.1, 5.0)
         self._problem = ""  # why the last claim failed
         self._stopping = asyncio.Event()
+        self._stopped_at = float("inf")
         self._revocation: Unauthorized | None = None
         self._failure: RuntimeError | None = None
 
@@ -241,6 +244,7 @@ class TaskLoop:
         A function that does not end within 12 seconds after that is abandoned.
         """
         self._stopping.set()
+        self._stopped_at = monotonic()
         self._cancel_waiting_claim()
         self._changed.set()
         event_loop = asyncio.get_running_loop()
@@ -426,7 +430,8 @@ class TaskLoop:
         job, id_ = running.job, running.job.id
         if running.timer:
             running.timer.cancel()
-        outcome = find_outcome(job, execution, is_stopping=self.is_stopping)
+        # A job that began later missed the signal. If it were released, a waiting function would start it again.
+        outcome = find_outcome(job, execution, is_stopping=self.is_stopping and running.begin <= self._stopped_at)
         self._log.add(job, outcome, monotonic() - running.begin)
         if self._jobs.get(id_) is not running:
             self._stuck.pop(id_, None)
@@ -520,6 +525,9 @@ class TaskLoop:
                     await self._waits_changed.wait()
             self._waits_changed.clear()
             for running in [each for each in self._jobs.values() if each.job.awaited and not each.job.cancelled]:
+                if not running.is_wait_logged and monotonic() > running.begin + LOG_WAIT_AFTER_S:
+                    running.is_wait_logged = True  # tasks that wait for each other can be on different workers
+                    log.info("%s still waits for the result of %s", running.job.id, ", ".join(running.job.awaited[:10]))
                 is_full = len(self._jobs) >= self._concurrency or self.is_stopping
                 if is_full and running.borrower not in self._jobs and (awaited := running.job.awaited[:CLAIMS_MAX]):
                     with suppress(ClaudeBenchError):

@@ -22,6 +22,12 @@ if TYPE_CHECKING:
 PROGRAM = Path(__file__).with_name("watchdog_program.py")
 PULSE_S = 0.5
 END_AFTER_S = 10.0  # as long as a process has before SIGKILL
+_MARK = os.urandom(8).hex()  # a worker in a container can have the same pid
+
+
+def pool_mark() -> str:
+    """Return the last argument of the processes that must end with this one."""
+    return f"--worker={os.getpid()}-{_MARK}"
 
 
 class Watchdog:
@@ -34,6 +40,7 @@ class Watchdog:
             "instance": instance_id,
             "path": [str(Path(each).absolute()) for each in (*sys.path, str(PROGRAM.parents[2]))],
             "pid": os.getpid(),
+            "pool_mark": pool_mark(),
             "end_after_s": END_AFTER_S,
             "may_end": False,
         }
@@ -58,12 +65,12 @@ class Watchdog:
         with Popen(command, bufsize=0, stdin=PIPE, stdout=DEVNULL, start_new_session=True) as process:  # noqa: ASYNC220, S603
             assert process.stdin
             try:
-                message = f"{json.dumps(self._settings)}\n".encode()
-                while process.poll() is None:
-                    with suppress(BrokenPipeError):
-                        process.stdin.write(message)
-                    message = b"."
-                    await asyncio.sleep(PULSE_S)
+                with suppress(BrokenPipeError):  # it has ended
+                    process.stdin.write(f"{json.dumps(self._settings)}\n".encode())
+                    while not process.poll():  # it exits with 0 as soon as it has forked
+                        await asyncio.sleep(PULSE_S)
+                        process.stdin.write(b".")
             finally:
-                process.kill()  # before the pipe closes, which would mean that the worker has died
+                with suppress(BrokenPipeError):
+                    process.stdin.write(b"x")  # without it, the end of the pipe means that the worker has died
         return process.returncode

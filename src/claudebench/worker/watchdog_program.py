@@ -1,10 +1,11 @@
 """The watchdog: a process that acts for a worker which cannot act itself.
 
 Standard input has a line of JSON with the settings, and then a byte twice a second while the worker's event loop runs.
+The last byte of a worker that stops is `x`.
 
 - If the worker is blocked, for example by a call that holds the interpreter lock, this process sends its heartbeats.
 - If the worker is suspended, it sends none.
-- If the worker has died, it reports that to the server and exits.
+- If the worker has died, it kills the processes of its pool, reports the death to the server and exits.
 
 Most watchdogs never make a request, so the client is imported only for the first one.
 """
@@ -23,19 +24,23 @@ if TYPE_CHECKING:
 TICK_S = 0.25  # silence is counted in ticks, because a clock would include the time in which the machine was suspended
 BLOCKED_S, WARN_S = 1.5, 3.0
 TIMEOUT_S = 1.5
+NOT_RUNNING = ("stopped", "tracing-stop", "zombie")
 
 
 def watch(settings: "dict[str, Any]") -> None:
-    """Return when the worker has died or has been given up."""
+    """Return when the worker has stopped, has died or has been given up."""
     silent_s, end_at_s, held = 0.0, float("inf"), set[str]()
-    while os.getppid() == settings["pid"]:  # a forked child of a dead worker keeps the pipe open
+    status = ""
+    while _exists(settings["pid"]) and status != "zombie":  # a forked child of a dead worker keeps the pipe open
         if select([0], [], [], TICK_S)[0]:
-            if not os.read(0, 4096):
+            if not (data := os.read(0, 4096)):
                 break
+            if b"x" in data:
+                return
             silent_s, end_at_s, held = 0.0, float("inf"), set()
             continue
         silent_s += TICK_S
-        if silent_s < BLOCKED_S or _is_suspended(settings["pid"]):
+        if silent_s < BLOCKED_S or (status := _find_status(settings["pid"])) in NOT_RUNNING:
             continue
         if silent_s == WARN_S:
             _log("a function holds the interpreter lock or blocks the event loop; declare it with process=True")
@@ -46,24 +51,50 @@ def watch(settings: "dict[str, Any]") -> None:
             if silent_s >= end_at_s:
                 _give_up(settings, ", ".join(sorted(lost)))
                 return
-    _call(settings, "instance.unregister", died=True)
+    _report_death(settings)
+
+
+def _report_death(settings: "dict[str, Any]") -> None:
+    _kill_pool(settings["pool_mark"])
+    if reply := _call(settings, "instance.unregister", died=True):
+        _log(f"{settings['instance']} has died; released tasks: {', '.join(reply['released']) or 'none'}")
 
 
 def _give_up(settings: "dict[str, Any]", lost: str) -> None:
     ending = "ends so that it can be restarted" if settings["may_end"] else "releases its tasks"
     _log(f"{lost} cannot be interrupted: a call holds the interpreter lock or the event loop; the worker {ending}")
+    if settings["may_end"]:
+        _kill_pool(settings["pool_mark"])
     _call(settings, "instance.unregister")  # this uses no attempt of the other tasks
-    if settings["may_end"] and os.getppid() == settings["pid"]:
+    if settings["may_end"] and _exists(settings["pid"]):
         os.kill(settings["pid"], signal.SIGXCPU)
 
 
-def _is_suspended(pid: int) -> bool:
+def _exists(pid: int) -> bool:
+    try:
+        os.kill(pid, 0)
+    except ProcessLookupError:
+        return False
+    return True
+
+
+def _kill_pool(mark: str) -> None:
+    """A process of the pool cannot end by itself while its function holds the interpreter lock."""
+    import psutil  # noqa: PLC0415 - slow to import
+
+    for process in psutil.process_iter():
+        with suppress(psutil.Error, OSError):
+            if process.cmdline()[-1:] == [mark]:
+                os.killpg(process.pid, signal.SIGKILL)
+
+
+def _find_status(pid: int) -> str:
     import psutil  # noqa: PLC0415 - slow to import
 
     try:
-        return psutil.Process(pid).status() in {psutil.STATUS_STOPPED, psutil.STATUS_TRACING_STOP}
+        return str(psutil.Process(pid).status())
     except psutil.Error:
-        return False
+        return ""
 
 
 def _call(settings: "dict[str, Any]", method: str, **params: "Any") -> "Any":
@@ -85,6 +116,9 @@ def _log(text: str) -> None:
 if __name__ == "__main__":
     for number in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM):  # the worker may still have tasks to finish
         signal.signal(number, signal.SIG_IGN)
-    received = json.loads(sys.stdin.buffer.readline())
+    if os.fork():  # no longer a child of the worker, it survives a program that kills the worker and its children
+        os._exit(0)
+    with open(0, "rb", buffering=0, closefd=False) as pipe:  # a buffer would swallow the bytes after the line
+        received = json.loads(pipe.readline())
     sys.path[:] = received["path"]
     watch(received)

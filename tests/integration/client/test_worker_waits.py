@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+from contextlib import closing, suppress
 from threading import Event
 from typing import TYPE_CHECKING, Any
 from uuid import uuid4
@@ -12,7 +12,7 @@ import pytest
 from tests.integration.client.test_worker import running
 from tests.integration.client.test_worker_processes import started
 
-from claudebench import Job, TaskFailed, Worker
+from claudebench import FailTask, Job, TaskFailed, Worker
 from claudebench.testing import eventually
 from claudebench.worker import task_function, task_loop
 
@@ -155,6 +155,46 @@ async def test_a_process_lends_its_slot(shared: Server, tmp_path: Path) -> None:
         workers.end()
         process = await workers.start()
         assert [(await workers.finished(task))["result"] for task in tasks] == [process.pid] * 2
+
+
+async def test_a_lent_task_that_fails_during_a_stop_has_failed(worker: Worker) -> None:
+    """A task that began after the signal is not released, which would start it again and again."""
+    jobs: list[Job] = []
+
+    @worker.task()
+    async def refuse(job: Job) -> None:
+        jobs.append(job)
+        raise FailTask("no such order")
+
+    @worker.task()
+    async def delegate(_job: Job) -> str:
+        loop.stop(60)
+        with pytest.raises(TaskFailed) as failure:
+            await (await refuse.enqueue_async()).result_async(timeout_s=60)
+        return str(failure.value)
+
+    functions: dict[str, Any] = {"refuse": refuse, "delegate": delegate}
+    task = await delegate.enqueue_async()
+    with closing(worker.async_client) as client:
+        loop = task_loop.TaskLoop(client, "w", lambda job: functions[job.task["type"]].execute(job), types=[*functions])
+        await loop.run()
+        assert (await task.result_async(timeout_s=60), len(jobs)) == ("t-2: no such order", 1)
+
+
+async def test_a_long_wait_is_logged(
+    worker: Worker, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    """A function that waits for its own result does not hang in silence."""
+    monkeypatch.setattr(task_loop, "LOG_WAIT_AFTER_S", 0)
+    caplog.set_level("INFO", "claudebench.worker")
+
+    @worker.task()
+    async def circle(job: Job) -> None:
+        await task_function.EnqueuedTask[None](job.id, worker).result_async()
+
+    async with running(worker):
+        await circle.enqueue_async()
+        await eventually(lambda: "t-1 still waits for the result of t-1" in caplog.text)
 
 
 async def test_waiting_for_a_task_that_cannot_start_raises(worker: Worker) -> None:

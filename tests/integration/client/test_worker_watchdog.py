@@ -6,6 +6,7 @@ import os
 import shutil
 import signal
 import subprocess
+from contextlib import suppress
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
@@ -22,17 +23,27 @@ pytestmark = pytest.mark.asyncio(loop_scope="session")
 HOUR_MS = "3600000"
 
 
-async def find_watchdog(pid: int, other_than: psutil.Process | None = None) -> psutil.Process:
-    """Wait until a worker has a watchdog."""
+async def find_watchdog(workers: Workers, other_than: psutil.Process | None = None) -> psutil.Process:
+    """Wait until the only worker has a watchdog that is no longer its child."""
 
     def find() -> psutil.Process | None:
-        for child in psutil.Process(pid).children():
-            if child != other_than and "watchdog_program" in str(child.cmdline()):
-                return child
+        for each in psutil.process_iter():
+            with suppress(psutil.Error, OSError):
+                is_watchdog = each != other_than and "watchdog_program" in str(each.cmdline())
+                workspace = is_watchdog and each.environ().get("CLAUDEBENCH_WORKSPACE")
+                if workspace == workers.environment["CLAUDEBENCH_WORKSPACE"] and os.getsid(each.pid) != each.pid:
+                    return each if workers.processes[0].pid not in {p.pid for p in each.parents()} else None
         return None
 
     found: psutil.Process = await eventually(find)
     return found
+
+
+def has_ended(pid: int) -> bool:
+    """Return whether a process has ended. Process 1 may not have collected it."""
+    with suppress(psutil.NoSuchProcess):
+        return bool(psutil.Process(pid).status() == psutil.STATUS_ZOMBIE)
+    return True
 
 
 async def wait_for_status(workers: Workers, id_: str, status: str) -> Any:
@@ -66,9 +77,9 @@ async def test_the_death_of_a_worker_is_reported(shared: Server, tmp_path: Path)
     async with started(shared, tmp_path) as workers:
         workers.environment["DEAD_AFTER_MS"] = HOUR_MS
         process = await workers.start()
-        first = await find_watchdog(process.pid)
+        first = await find_watchdog(workers)
         first.kill()
-        watchdog = await find_watchdog(process.pid, first)
+        watchdog = await find_watchdog(workers, first)
         task = await workers.enqueue("hold_with_fork")
         await workers.begun(2)
         process.kill()
@@ -79,7 +90,35 @@ async def test_the_death_of_a_worker_is_reported(shared: Server, tmp_path: Path)
             ("task.released", "owner died"),
             ("instance.offline", None),
         }
-        await eventually(lambda: not watchdog.is_running())
+        await eventually(lambda: has_ended(watchdog.pid))
+
+
+async def test_a_worker_that_is_killed_with_its_children_is_reported(shared: Server, tmp_path: Path) -> None:
+    """The watchdog survives, and the log names the released task."""
+    async with started(shared, tmp_path) as workers:
+        workers.environment["DEAD_AFTER_MS"] = HOUR_MS
+        process = await workers.start(stderr=subprocess.PIPE, start_new_session=True)
+        task = await workers.enqueue("hold")
+        await workers.begun()
+        await find_watchdog(workers)
+        for child in psutil.Process(process.pid).children(recursive=True):
+            child.kill()
+        os.killpg(process.pid, signal.SIGKILL)
+        assert process.stderr
+        assert f"has died; released tasks: {task}" in (await process.stderr.read()).decode()
+
+
+async def test_a_blocked_process_ends_with_its_worker(shared: Server, tmp_path: Path) -> None:
+    """A process of the pool does not outlive a killed worker, although its function holds the interpreter lock."""
+    async with started(shared, tmp_path) as workers:
+        process = await workers.start()
+        await workers.enqueue("hold_lock_in_process")
+        (pid,) = await workers.begun()
+        process.kill()
+        try:
+            await eventually(lambda: has_ended(pid))
+        finally:
+            workers.end()
 
 
 @pytest.mark.fleet
@@ -89,7 +128,7 @@ async def test_a_worker_that_stays_blocked_past_a_time_limit_ends(shared: Server
         process = await workers.start(stderr=subprocess.PIPE)
         other = await workers.enqueue("hold")
         await workers.begun()
-        watchdog = await find_watchdog(process.pid)
+        watchdog = await find_watchdog(workers)
         options = {"type": "hold_lock", "arguments": {"folder": str(tmp_path)}, "timeoutMs": 2000, "maxAttempts": 1}
         task = (await workers.client.call("task.create", text="Solve", **options))["id"]
         assert process.stderr

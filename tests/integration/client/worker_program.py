@@ -61,6 +61,12 @@ def hold_lock(job: Job, folder: str) -> int:
     return os.getpid()
 
 
+@worker.task(process=True)
+def hold_lock_in_process(job: Job, folder: str) -> int:
+    """Hold the interpreter lock of a process."""
+    return hold_lock(job, folder)
+
+
 @worker.task()
 def hold_with_fork(job: Job, folder: str) -> int:
     """Hold the task in a thread and in a forked process, which has all files of the worker."""
