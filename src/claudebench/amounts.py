@@ -2,7 +2,14 @@
 
 from __future__ import annotations
 
+import re
+from typing import NamedTuple
+
+from claudebench.errors import InvalidParams
+
 UNKNOWN = "unknown"
+_AMOUNT = re.compile(r"([0-9]{1,9}(?:\.[0-9]{1,6})?)(usd|k|m|g|(?<=[0-9]{4}))")  # `3` alone may mean dollars
+_SIZES = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9, "usd": 10**6}
 _UNITS = ((10**9, "G"), (10**6, "M"), (10**3, "k"))
 
 
@@ -30,3 +37,25 @@ def format_cost(dollars: float | None) -> str:
         return f"cost {UNKNOWN}"
     text = format_dollars(dollars)
     return text.replace("<", "under ") if text.startswith("<") else f"about {text}"
+
+
+class Amount(NamedTuple):
+    """A budget. `value` is a number of tokens, or of millionths of a dollar."""
+
+    value: int
+    is_dollars: bool
+
+    @classmethod
+    def parse(cls, text: str) -> Amount:
+        """Return the amount that a person has typed, or raise InvalidParams."""
+        found = _AMOUNT.fullmatch(text.lower())
+        if not found or not (value := round(float(found[1]) * _SIZES[found[2]])):
+            raise InvalidParams(f"{text[:40]!r} is not a budget; write dollars as 3usd, and tokens as 500k or 2M")
+        return cls(value, found[2] == "usd")
+
+    def describe(self, used: int) -> str:
+        """Return a usage in the unit of this amount."""
+        return format_cost(used / _SIZES["usd"]) if self.is_dollars else format_tokens(used)
+
+    def __str__(self) -> str:
+        return format_dollars(self.value / _SIZES["usd"]) if self.is_dollars else format_tokens(self.value)

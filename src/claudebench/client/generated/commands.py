@@ -888,7 +888,7 @@ class TaskCommands(CommandGroup):
 
     def ask(
         self, id: str, question: str, *, instance_id: str | None = None, epoch: int | None = None,
-        kind: Literal["no change", "question"] | None = None, **options: Unpack[CallOptions],
+        kind: Literal["budget", "no change", "question"] | None = None, **options: Unpack[CallOptions],
     ) -> Task:
         """Release a task until a person answers a question. This uses no attempt, and nobody can claim it meanwhile."""
         return self._run(

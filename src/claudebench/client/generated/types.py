@@ -1928,7 +1928,7 @@ class TaskQuestion(ApiType, kw_only=True):
     guest: str | None = None
     """A colleague who wrote it; only their agents get it"""
     kind: str
-    """`no change`: the agent has changed nothing, and the text is its last message"""
+    """`no change`: the text is the last message of an agent that changed nothing; `budget`: used up"""
 
 
 class TaskReportResult(ApiType, kw_only=True):

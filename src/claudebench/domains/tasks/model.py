@@ -24,8 +24,8 @@ Text = Annotated[str, Meta(min_length=1, max_length=500)]
 MESSAGE_MAX = 4_000  # characters
 Message = Annotated[str, Meta(min_length=1, max_length=MESSAGE_MAX)]
 QuestionKind = Annotated[
-    Literal["question", "no change"],
-    Meta(description="`no change`: the agent has changed nothing, and the text is its last message"),
+    Literal["question", "no change", "budget"],
+    Meta(description="`no change`: the text is the last message of an agent that changed nothing; `budget`: used up"),
 ]
 Reference = Annotated[str, Meta(pattern=r"^(t-|#)[1-9][0-9]{0,13}$(?!\n)", extra={"form": "t-7, or #1"})]
 Description = Annotated[str, Meta(max_length=65_536, description="Details of the work")]
