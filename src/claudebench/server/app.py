@@ -82,6 +82,7 @@ DOMAINS: tuple[Domain, ...] = tuple(
         "sessions",
         "hooks",
         "halts",
+        "usage",
         "members",
         "leases",
         "approvals",

@@ -20,6 +20,7 @@ from claudebench.core.rpc.event_waits import EventWaits
 from claudebench.core.store.workspaces import Workspaces
 from claudebench.domains.sessions.directory import SessionDirectory
 from claudebench.domains.tasks.waiting_claims import WaitingClaims
+from claudebench.domains.usage.counter import UsageCounter
 from claudebench.errors import ClaudeBenchError, NotFound, Unauthorized, Unavailable, UnknownCommand
 from claudebench.identity import OWN_AGENT, Identity
 from claudebench.server.access import sign_in_pages
@@ -122,8 +123,9 @@ class RequestRouter:
         if identity.address:
             connection = ClientConnection(connection.closed, connection.begin_wait, is_direct=False)
         sessions = app.services[SessionDirectory]
+        usage = app.services.by_type[UsageCounter]
         return CallerAccess(
-            app.dispatcher, sessions, workspace, identity, request.address, not identity.address, connection
+            app.dispatcher, sessions, usage, workspace, identity, request.address, not identity.address, connection
         )
 
     async def _answer_post(self, request: HttpRequest, workspace: str, path: str) -> HttpResponse:

@@ -318,7 +318,7 @@ async def test_every_changing_command_is_tested(client: RawClient) -> None:
         "lease.hand_over",
         "lease.report_turn",
     }
-    of_sessions |= {"approval.request", "approval.wait", "approval.close"}
+    of_sessions |= {"approval.request", "approval.wait", "approval.close", "usage.report"}
 
     assert declared - {method for method, _, _ in CHANGES} == {"task.renew", "agent.set_report"} | of_sessions
 

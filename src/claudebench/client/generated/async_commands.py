@@ -18,15 +18,16 @@ from claudebench.client.generated.types import (
     HaltList, HaltResult, Health, HeartbeatResult, HookDecision, HookProcessed, ImportedList, InstanceHealth,
     Instances, LeaderResult, LeaseAnswer, LeaseList, LimitPage, LockList, LockState, LossReview, MemberList, Metrics,
     NewTask, OwnIdentity, PatternShares, PauseResult, PermissionAnswer, Problems, QuestionList, RecentActivity,
-    RecordStatus, RecordStep, RecordedToolUse, RegisterResult, ReleasedLeases, ReportedView, ResolveGapsResult,
-    ResumeResult, RevokedAnswer, RunReport, SavedCalls, Schedule, ScheduleDeleteResult, ScheduleDetails, SchedulePage,
-    ScheduleTriggerResult, SessionContext, SessionDetails, SessionList, SessionTimeline, SetPauseResult, StateDeletion,
-    StateEntry, StateKeys, StateWritten, SwitchSteps, SwitchoverResult, TakenTask, Task, TaskAssignResult, TaskBacklog,
-    TaskClaimResult, TaskComment, TaskCounts, TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory,
-    TaskOffer, TaskOutput, TaskOverview, TaskPage, TaskReportResult, TaskToken, Todo, TodoChange, TodoLists, TraceList,
-    TraceTree, TurnAdvice, UndoDiff, UndoPlan, UndoStatus, UnregisterResult, UserPromptResult, Vote, VoteList,
-    VoteResult, WakeState, WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult, WebhookRotateResult,
-    WebhookTestResult, WorkspaceNames, WorkspaceState,
+    RecordStatus, RecordStep, RecordedToolUse, RegisterResult, ReleasedLeases, ReportedLimit, ReportedRequest,
+    ReportedView, ResolveGapsResult, ResumeResult, RevokedAnswer, RunReport, SavedCalls, Schedule,
+    ScheduleDeleteResult, ScheduleDetails, SchedulePage, ScheduleTriggerResult, SessionContext, SessionDetails,
+    SessionList, SessionTimeline, SetPauseResult, StateDeletion, StateEntry, StateKeys, StateWritten, SwitchSteps,
+    SwitchoverResult, TakenTask, Task, TaskAssignResult, TaskBacklog, TaskClaimResult, TaskComment, TaskCounts,
+    TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory, TaskOffer, TaskOutput, TaskOverview, TaskPage,
+    TaskReportResult, TaskToken, Todo, TodoChange, TodoLists, TraceList, TraceTree, TurnAdvice, UndoDiff, UndoPlan,
+    UndoStatus, UnregisterResult, UsageCounted, UsageList, UserPromptResult, Vote, VoteList, VoteResult, WakeState,
+    WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult, WebhookRotateResult, WebhookTestResult,
+    WorkspaceNames, WorkspaceState,
 )
 
 if TYPE_CHECKING:
@@ -1174,6 +1175,32 @@ class AsyncUndoCommands(AsyncCommandGroup):
         return await self._run("undo.status", UndoStatus, options)
 
 
+class AsyncUsageCommands(AsyncCommandGroup):
+    """The commands `usage.*`."""
+
+    async def list(
+        self, *,
+        by: Sequence[Literal["agent", "day", "member", "model", "session", "subagent", "task", "workspace"]] | None = None,  # noqa: E501
+        days: int | None = None, tasks: Sequence[str] | None = None, all_workspaces: bool | None = None,
+        **options: Unpack[CallOptions],
+    ) -> UsageList:
+        """Return the tokens and the estimated dollars of the last days, or of some tasks. They are kept for 90 days."""
+        return await self._run(
+            "usage.list", UsageList, options, by=by, days=days, tasks=tasks, allWorkspaces=all_workspaces,
+        )
+
+    async def report(
+        self, agent: str, *, requests: Sequence[ReportedRequest] | None = None,
+        limits: Sequence[ReportedLimit] | None = None, unknown: str | None = None, worker_task: str | None = None,
+        **options: Unpack[CallOptions],
+    ) -> UsageCounted:
+        """Count requests of the calling session to its models, each one once. Those older than 7 days are ignored."""
+        return await self._run(
+            "usage.report", UsageCounted, options, agent=agent, requests=requests, limits=limits, unknown=unknown,
+            workerTask=worker_task,
+        )
+
+
 class AsyncVoteCommands(AsyncCommandGroup):
     """The commands `vote.*`."""
 
@@ -1377,6 +1404,11 @@ class AsyncClientCommands:
     def undo(self) -> AsyncUndoCommands:
         """The commands `undo.*`."""
         return AsyncUndoCommands(self)
+
+    @property
+    def usage(self) -> AsyncUsageCommands:
+        """The commands `usage.*`."""
+        return AsyncUsageCommands(self)
 
     @property
     def vote(self) -> AsyncVoteCommands:

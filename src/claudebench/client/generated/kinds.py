@@ -17,8 +17,8 @@ REPEATABLE = frozenset({
     "state.list", "system.batch.process", "system.get_state", "system.health", "system.heartbeat", "system.metrics",
     "system.quorum.vote", "system.register", "task.backlog", "task.count", "task.create_token", "task.get",
     "task.history", "task.list", "task.output", "task.renew", "task.wait", "task.why", "todo.list", "trace.get",
-    "trace.list", "undo.diff", "undo.forget", "undo.list", "undo.preview", "undo.status", "vote.get", "vote.list",
-    "webhook.get", "webhook.list", "webhook.test", "workspace.get", "workspace.list",
+    "trace.list", "undo.diff", "undo.forget", "undo.list", "undo.preview", "undo.status", "usage.list", "usage.report",
+    "vote.get", "vote.list", "webhook.get", "webhook.list", "webhook.test", "workspace.get", "workspace.list",
 })
 FOR_PERSONS = frozenset({
     "agent.halt", "agent.resume", "approval.answer", "approval.revoke", "audit.accept", "audit.tail", "audit.verify",

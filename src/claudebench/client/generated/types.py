@@ -45,6 +45,16 @@ class AgentFiles(ApiType, kw_only=True):
     """Their checkout, if agents work in several ones"""
 
 
+class AgentLimit(ApiType, kw_only=True):
+    """A limit of the subscription that a member uses with an agent. `member` is '' for the owner."""
+
+    minutes: int
+    percent: float
+    resets_at_ms: int
+    agent: str
+    member: str
+
+
 class Answer(ApiType, kw_only=True):
     """The answer to a question. While nobody has answered, the state is `open`.
 
@@ -1264,6 +1274,29 @@ class RememberedAnswer(ApiType, kw_only=True):
     covers: str
 
 
+class ReportedLimit(ApiType, kw_only=True):
+    """The used share of a limit of a subscription, which lasts for `minutes`."""
+
+    minutes: int
+    percent: float
+    resets_at_ms: int
+
+
+class ReportedRequest(ApiType, kw_only=True):
+    """One request to a model. `input` excludes the cache; `cache_write_hour` is a part of `cache_write`."""
+
+    id: str
+    at_ms: int
+    model: str
+    input: int = 0
+    cache_read: int = 0
+    cache_write: int = 0
+    output: int = 0
+    cache_write_hour: int = 0
+    microdollars: int | None = None
+    subagent: str = ""
+
+
 class ReportedView(ApiType, kw_only=True):
     """The result of a command."""
 
@@ -2143,6 +2176,39 @@ class UnservedTasks(ApiType, kw_only=True):
     waiting_ms: int
     type: str | None = None
     member: str | None = None
+
+
+class UsageCounted(ApiType, kw_only=True):
+    """`counted` is the number of requests that were new or have grown."""
+
+    counted: int
+
+
+class UsageList(ApiType, kw_only=True):
+    """`rows` are sorted by their groups, and `total` is their sum. `today` is the local date of the server."""
+
+    today: str
+    total: UsageRow
+    rows: list[UsageRow]
+    limits: list[AgentLimit]
+
+
+class UsageRow(ApiType, kw_only=True):
+    """The usage of a `group`, such as {"agent": "codex"}. `total` is the sum of the four kinds of tokens.
+
+    `microdollars` is an estimate, and lacks the `unpriced` requests. `unknown` states why requests are missing.
+    """
+
+    group: dict[str, str]
+    requests: int = 0
+    input: int = 0
+    cache_read: int = 0
+    cache_write: int = 0
+    output: int = 0
+    total: int = 0
+    microdollars: int = 0
+    unpriced: int = 0
+    unknown: list[str] = []
 
 
 class UserPromptResult(ApiType, kw_only=True):

@@ -232,6 +232,20 @@ KEYS: dict[str, Key] = {
             "list",
             "under `_`: events (JSON) of halts and members that servers still have to write to the logs; at most 1,000",
         ),
+        Key(
+            "usage",
+            "usage:{scope}",
+            "hash",
+            "under `_`, of a day or of `workspace task`: group (JSON), `*` for all, or `=member` -> counts "
+            "(MessagePack); about 10,000, kept for 90 days",
+        ),
+        Key(
+            "usageseen",
+            "usage_seen:{member}:{day}",
+            "hash",
+            "under `_`: `agent id` of a request to a model -> its counts; at most 200,000, kept for 10 days",
+        ),
+        Key("usagelimits", "usage_limits", "hash", "under `_`: `member agent minutes` -> limit (JSON); at most 1,000"),
         Key("people", "people", "hash", "under `_`: member -> role, workspaces and hashes of tokens; at most 1,000"),
         Key(
             "circuits",

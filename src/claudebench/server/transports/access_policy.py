@@ -19,6 +19,7 @@ from claudebench.core.rpc.context import ClientConnection
 from claudebench.core.rpc.dispatcher import Dispatcher
 from claudebench.domains.members.task_tokens import TASK_PREFIX, TaskTokens
 from claudebench.domains.sessions.directory import SessionDirectory
+from claudebench.domains.usage.counter import UsageCounter
 from claudebench.errors import Unauthorized
 from claudebench.identity import Identity
 from claudebench.machine.member_token import parse_token
@@ -64,6 +65,7 @@ class CallerAccess(msgspec.Struct, frozen=True):
 
     dispatcher: Dispatcher
     session_directory: SessionDirectory
+    usage: UsageCounter
     workspace: str
     identity: Identity
     address: str = ""

@@ -36,6 +36,7 @@ ADAPTERS: dict[str, Adapter] = {name: import_module(f"{agent.package}.adapter") 
 BEGINNINGS = frozenset({"hook.session_start", "hook.user_prompt", "hook.pre_tool"})
 """Commands that only a running session sends. All others can arrive after its end."""
 WITH_WORKER_TASK = frozenset({"hook.session_start", "hook.pre_tool", "hook.permission_request"})
+USAGE_EVENT = "Usage"  # only carries requests to models
 _decode = msgspec.json.Decoder().decode
 
 
@@ -125,7 +126,14 @@ async def _decide(
         session = await access.find_session(clues, is_late=call.command not in BEGINNINGS)
     metadata = envelope.Metadata(instance_id=session.instance_id, session_id=session.session_id)
     caller = Caller(session.workspace, access.identity, metadata, "hooks", access.address, access.connection)
-    result, *_ = await access.dispatcher.dispatch(call.command, params, caller)
+    counted = access.usage.note(event, call, caller)
+    try:
+        if call.params.get("event") == USAGE_EVENT:
+            return {}
+        result, *_ = await access.dispatcher.dispatch(call.command, params, caller)
+    finally:
+        if counted:
+            access.usage.start(counted)
     outcome = msgspec.to_builtins(result)
     access.session_directory.observe(session, call, outcome, caller.host)
     return adapter.answer(event, outcome)

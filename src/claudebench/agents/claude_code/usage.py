@@ -1,0 +1,41 @@
+"""The requests in the transcripts of Claude Code 2.1.
+
+Each block of a reply has a line with the same `message.id`, whose output count can grow. A subagent has its own file.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from claudebench.agents.transcripts import ModelRequest, to_ms
+
+MARKERS = (b'"usage"',)
+
+
+def find_transcripts(event: dict[str, Any]) -> list[str]:
+    path, subagent = event.get("transcript_path"), event.get("agent_id")
+    if not isinstance(path, str) or not path.endswith(".jsonl"):
+        return []
+    if not subagent:
+        return [path]
+    beside = f"{path.removesuffix('.jsonl')}/subagents/agent-{subagent}.jsonl"
+    return [path, str(event.get("agent_transcript_path") or beside)]
+
+
+def parse(record: Any, _state: dict[str, Any]) -> list[ModelRequest]:
+    message = record["message"]
+    if record["type"] != "assistant" or message["model"] == "<synthetic>":  # such as the text of an error
+        return []
+    usage = message["usage"]
+    request = ModelRequest(
+        message["id"],
+        to_ms(record["timestamp"]),
+        message["model"],
+        input=usage.get("input_tokens"),
+        cache_read=usage.get("cache_read_input_tokens") or 0,
+        cache_write=usage.get("cache_creation_input_tokens") or 0,
+        output=usage.get("output_tokens"),
+        cache_write_hour=(usage.get("cache_creation") or {}).get("ephemeral_1h_input_tokens") or 0,
+        subagent=record.get("agentId") or "",
+    )
+    return [request]

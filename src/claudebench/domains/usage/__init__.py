@@ -1,0 +1,1 @@
+"""What the requests of agents to their models use: tokens and dollars."""

@@ -1,0 +1,104 @@
+"""Requests and results of the usage commands."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+import msgspec
+from msgspec import Meta
+
+from claudebench.agents.transcripts import COUNT_MAX, REQUESTS_MAX, TEXT_MAX
+from claudebench.core.rpc.empty_request import EmptyRequest
+from claudebench.domains.tasks.model import TaskId
+
+KEPT_DAYS = 90
+UsageGroup = Literal["day", "workspace", "member", "agent", "model", "session", "subagent", "task"]
+Count = Annotated[int, Meta(ge=0, le=COUNT_MAX)]
+TimeMs = Annotated[int, Meta(ge=0, le=2**53)]
+Name = Annotated[str, Meta(max_length=TEXT_MAX, pattern=r"^[^\x00-\x1f\x7f-\x9f]*$(?!\n)")]
+
+
+class ReportedRequest(msgspec.Struct, rename="camel"):
+    """One request to a model. `input` excludes the cache; `cacheWriteHour` is a part of `cacheWrite`."""
+
+    id: Name
+    at_ms: TimeMs
+    model: Name
+    input: Count = 0
+    cache_read: Count = 0
+    cache_write: Count = 0
+    output: Count = 0
+    cache_write_hour: Count = 0
+    microdollars: Count | None = None
+    subagent: Name = ""
+
+
+class ReportedLimit(msgspec.Struct, rename="camel"):
+    """The used share of a limit of a subscription, which lasts for `minutes`."""
+
+    minutes: Count
+    percent: Annotated[float, Meta(ge=0, le=COUNT_MAX)]
+    resets_at_ms: TimeMs
+
+
+class ReportUsage(EmptyRequest, kw_only=True, rename="camel"):
+    """usage.report."""
+
+    agent: Annotated[Name, Meta(description="Name of the agent program, such as claude-code")]
+    requests: Annotated[
+        tuple[ReportedRequest, ...], Meta(max_length=REQUESTS_MAX, description="Requests to models")
+    ] = ()
+    limits: Annotated[tuple[ReportedLimit, ...], Meta(max_length=10, description="Limits of the subscription")] = ()
+    unknown: Annotated[Name, Meta(description="Why requests of the session cannot be counted")] = ""
+    worker_task: Annotated[TaskId | None, Meta(description="Id of the task for which a worker runs the agent")] = None
+
+
+class UsageCounted(msgspec.Struct):
+    """`counted` is the number of requests that were new or have grown."""
+
+    counted: int
+
+
+class ListUsage(EmptyRequest, kw_only=True, rename="camel"):
+    """usage.list."""
+
+    by: Annotated[tuple[UsageGroup, ...], Meta(max_length=8, description="What has a row of its own")] = ()
+    days: Annotated[int, Meta(ge=1, le=KEPT_DAYS, description="Number of days up to today")] = 1
+    tasks: Annotated[
+        tuple[TaskId, ...], Meta(max_length=1_000, description="Only these tasks, with all their days")
+    ] = ()
+    all_workspaces: Annotated[bool, Meta(description="Include every workspace that the caller may use")] = False
+
+
+class UsageRow(msgspec.Struct, rename="camel"):
+    """The usage of a `group`, such as {"agent": "codex"}. `total` is the sum of the four kinds of tokens.
+
+    `microdollars` is an estimate, and lacks the `unpriced` requests. `unknown` states why requests are missing.
+    """
+
+    group: dict[str, str]
+    requests: int = 0
+    input: int = 0
+    cache_read: int = 0
+    cache_write: int = 0
+    output: int = 0
+    total: int = 0
+    microdollars: int = 0
+    unpriced: int = 0
+    unknown: list[str] = []
+
+
+class AgentLimit(ReportedLimit):
+    """A limit of the subscription that a member uses with an agent. `member` is '' for the owner."""
+
+    agent: str
+    member: str
+
+
+class UsageList(msgspec.Struct):
+    """`rows` are sorted by their groups, and `total` is their sum. `today` is the local date of the server."""
+
+    today: str
+    total: UsageRow
+    rows: list[UsageRow]
+    limits: list[AgentLimit]
