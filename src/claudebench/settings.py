@@ -38,6 +38,7 @@ ACCEPTED = {
     "advertise": "a URL such as http://node-1.example:7420",
     "host": "an address or a host name, such as 127.0.0.1",
     "otlp_endpoint": "a URL such as http://127.0.0.1:4318",
+    "prices": "dollars for a million tokens, such as my-model=3/15 or my-model=3/15/0.3/3.75",
     "redis_url": "the URL of a store, or leave it out to use the embedded store",
     "token": "at least 16 characters",
     "trusted_proxies": "addresses and networks such as 10.0.0.5,10.1.0.0/16",
@@ -66,6 +67,7 @@ def _user_path(find: Callable[[str], Path]) -> Path:
         return NO_HOME / "claudebench"
 
 
+RATE = r"[0-9]{1,4}(\.[0-9]+)?"
 NotEmpty = Annotated[str, Meta(min_length=1)]
 Token = Annotated[str, Meta(min_length=16)]
 
@@ -178,6 +180,10 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
             "that of Claude Code opens at once",
         ),
     ] = 20
+    prices: Annotated[
+        Annotated[str, Meta(pattern=rf"^\s*([^\s,=]+={RATE}/{RATE}(/{RATE}/{RATE})?([\s,]+|\Z))*\Z")] | None,
+        Meta(description="dollars for 1 M tokens, comma-separated: `MODEL=INPUT/OUTPUT[/CACHE_READ/CACHE_WRITE]`"),
+    ] = None
     max_memory: Annotated[str | None, Meta(description="memory limit of the embedded store, such as 512mb")] = None
     max_streams: Annotated[
         int, Meta(ge=0, le=50_000, description="maximum number of open WebSockets and event streams")

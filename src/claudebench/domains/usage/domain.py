@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 def _services(server: Services) -> Iterable[object]:
     counter = UsageCounter(lambda *call: server[Dispatcher].dispatch(*call))  # noqa: PLW0108 - it is created later
-    return store.UsageStore(server.connection, server.given_ms), counter, Prices()
+    return store.UsageStore(server.connection, server.given_ms), counter, Prices(server.settings.prices)
 
 
 DOMAIN = Domain(
