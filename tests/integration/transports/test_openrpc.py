@@ -37,6 +37,7 @@ TOKEN = "a-token-of-at-least-sixteen"
 WITHOUT_EXAMPLE = {"command.list", "rpc.discover"}  # they return the whole document
 WITHOUT_EXAMPLE |= {"undo.preview", "undo.apply", "undo.diff", "undo.status"}  # they depend on the disk of the server
 VARIES = {
+    "today",
     "createdAt", "updatedAt", "startedAt", "assignedAt", "completedAt", "leaseUntil", "runAt", "deadline", "time",
     "payload",
     "rulesVersion", "recorded", "reason", "services", "durability", "version", "memoryUsage", "commands", "scripts",
