@@ -35,7 +35,7 @@ TIMEOUT_S = 20
 WAITS_S = {"PreToolUse": APPROVAL_WAIT_S, "PermissionRequest": APPROVAL_WAIT_S}
 """How much longer the events can be held until a person has approved a call."""
 DECIDING_EVENT = "PreToolUse"
-_SESSION = ("hook_event_name", "session_id", "cwd")
+_SESSION = ("hook_event_name", "session_id", "cwd", "transcript_path")
 _CALL = ("tool_name", "tool_input", "tool_use_id")
 EVENT_FIELDS = {
     "PreToolUse": (*_SESSION, *_CALL),
@@ -44,7 +44,7 @@ EVENT_FIELDS = {
     "UserPromptSubmit": (*_SESSION, "prompt", "turn_id"),
     "SessionStart": (*_SESSION, "source"),
     "SubagentStart": (*_SESSION, "agent_id", "agent_type"),
-    "SubagentStop": (*_SESSION, "agent_id", "agent_type"),
+    "SubagentStop": (*_SESSION, "agent_id", "agent_type", "agent_transcript_path"),
     "Stop": (*_SESSION, "stop_hook_active", "turn_id"),
     "Interrupt": (*_SESSION, "turn_id"),
 }

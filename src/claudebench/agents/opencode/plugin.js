@@ -13,6 +13,7 @@ const PING_MS = 5_000
 const POLL_MS = 20
 const APPROVAL_WAIT_S = 300 // a person may have to approve a call
 const DIALOG_WAIT_S = 3600
+const REQUESTS_MAX = 400 // in one event
 const REPLY_FIELDS = ["deny", "args", "context", "answer", "message"]
 const NEED_SERVER = ["SessionStart", "UserPromptSubmit", "PreToolUse"]
 // The background service of version 2 keeps the environment of its first client, and runs the sessions of all others.
@@ -70,6 +71,7 @@ function connect(directory, closeDialog) {
   const starts = new Map() // why a session starts, until its next message; then ""
   const calls = new Map() // the tool calls that run and their notes for the model, by their id
   const waits = new Set() // requests that a person may have to answer
+  const turns = new Map() // the requests to models in the turn of each session
 
   function send(name, session, fields = {}, waitS = 0, end = new AbortController()) {
     let root = session
@@ -129,9 +131,20 @@ function connect(directory, closeDialog) {
     return [start.context, submitted.context].filter(Boolean).join("\n\n")
   }
 
+  // OpenCode has the counts of a request only after its tool calls. A cost of 0 means that it knows no price.
+  function count(session, id, model, { tokens: { input, output, reasoning, cache }, cost }) {
+    const tokens = { input, cacheRead: cache.read, cacheWrite: cache.write, output: output + reasoning }
+    const request = { id, atMs: Date.now(), model, ...tokens, microdollars: cost ? Math.round(cost * 1e6) : null }
+    if (parents.has(session)) request.subagent = session
+    turns.set(session, [...(turns.get(session) ?? []), request].slice(-REQUESTS_MAX))
+    return report("Usage", session, { claudebench_usage: { requests: [request] } })
+  }
+
   function endTurn(name, session, fields) {
     for (const wait of waits) if (wait.session === session) wait.end.abort()
-    return report(parents.has(session) ? "SubagentStop" : name, session, fields)
+    const requests = turns.get(session) ?? [] // again, because the server may have been away
+    turns.delete(session)
+    return report(parents.has(session) ? "SubagentStop" : name, session, { ...fields, claudebench_usage: { requests } })
   }
 
   // Asks for an answer elsewhere while OpenCode shows its dialog. The first answer counts.
@@ -152,7 +165,7 @@ function connect(directory, closeDialog) {
     if (starts.delete(session) && !parents.delete(session)) await report("SessionEnd", session, { reason: "other" })
   }
 
-  return { parents, starts, beforeTool, afterTool, beginTurn, endTurn, openDialog, dialogClosed, endSession }
+  return { parents, starts, beforeTool, afterTool, beginTurn, count, endTurn, openDialog, dialogClosed, endSession }
 }
 
 // OpenCode 1
@@ -191,6 +204,9 @@ async function server({ client, directory }) {
       if (type === "session.created") bench.starts.set(session, "startup")
       if (type === "session.created" && data.info.parentID) bench.parents.set(session, data.info.parentID)
       if (type === "session.compacted") bench.starts.set(session, "compact")
+      // A fork repeats the completed messages with new ids.
+      const isAnswer = type === "message.updated" && data.info.finish && !data.info.time.completed
+      if (isAnswer) await bench.count(data.info.sessionID, data.info.id, data.info.modelID, data.info)
       if (type === "session.idle") await bench.endTurn("Interrupt", session) // not Stop: nothing can continue the turn
       if (type === "session.deleted") await bench.endSession(session)
     },
@@ -254,8 +270,9 @@ async function setup(ctx) {
   await ctx.mcp.transform((servers) => servers.set("claudebench", mcp))
 
   const unloaded = new AbortController()
+  const models = new Map() // of the latest request, by the session
   async function follow() {
-    for await (const { type, data, location } of ctx.event.subscribe({ signal: unloaded.signal })) {
+    for await (const { id, type, data, location } of ctx.event.subscribe({ signal: unloaded.signal })) {
       const isUnloaded = type === "location.shutdown" && location?.directory === directory
       if (isUnloaded) for (const session of bench.starts.keys()) bench.endSession(session)
       const session = data?.sessionID
@@ -263,6 +280,9 @@ async function setup(ctx) {
       if (type === "permission.asked") bench.openDialog(session, data.id, data.source?.id, data.action, data.metadata)
       if (type === "permission.replied") bench.dialogClosed(data.requestID)
       if (type === "session.retry.scheduled") reportRetry(session, data.error?.retryAfterMs ?? data.at - Date.now())
+      if (type === "session.step.started") models.set(session, data.model.id)
+      const hasCounts = data.tokens?.cache && /^session\.(step|compaction)\./.test(type)
+      if (hasCounts) bench.count(session, id, data.model?.id ?? models.get(session) ?? "", data)
       if (type === "session.compaction.ended") bench.starts.set(session, "compact")
       if (/^session\.execution\.(interrupted|failed)$/.test(type)) bench.endTurn("Interrupt", session)
       if (type === "session.deleted" || type === "session.archived") bench.endSession(session)

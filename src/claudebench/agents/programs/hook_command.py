@@ -47,6 +47,9 @@ def main(arguments: list[str]) -> int:
     options = dict(zip(arguments[::2], arguments[1::2], strict=False))
     agent, url = options.get("--agent", ""), options.get("--url", DEFAULT_URL).rstrip("/")
     event = sys.stdin.buffer.read(STDIN_BYTES_MAX)
+    if agent == "copilot" and event.startswith(b'{"'):  # the server finds the transcript there
+        home = os.environ.get("COPILOT_HOME") or f"{os.environ.get('HOME')}/.copilot"
+        event = b'{"copilot_home":%s,%s' % (encode(home), event[1:])
     until_s = monotonic() + int(options.get("--wait", 0))
 
     def ask() -> int:

@@ -1,0 +1,37 @@
+"""The counts in a transcript of Copilot CLI, which includes those of subagents. Its `cost` is not in dollars."""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING, Any
+
+from claudebench.agents.transcripts import ModelRequest, to_ms
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+MARKERS = (b'"session.usage_record"',)
+
+
+def find_transcripts(event: dict[str, Any]) -> list[str]:
+    """Only the end of a turn names the transcript. The hook program adds `copilot_home` to each event."""
+    if isinstance(path := event.get("transcript_path"), str):
+        return [path]
+    session = event.get("parent_agent_id") or event.get("session_id")
+    path = f"{event.get('copilot_home')}/session-state/{session}/events.jsonl"
+    return [path] if os.path.exists(path) else []  # noqa: PTH110 - the parent can be another subagent
+
+
+def parse(record: Any, _state: dict[str, Any]) -> Iterator[ModelRequest]:
+    usage = record["data"]["usage"]
+    read, written = usage.get("cacheReadTokens", 0), usage.get("cacheWriteTokens", 0)
+    yield ModelRequest(
+        id=record["id"],
+        at_ms=to_ms(record["timestamp"]),
+        model=usage["model"],
+        input=usage["inputTokens"] - read - written,
+        cache_read=read,
+        cache_write=written,
+        output=usage["outputTokens"],
+        subagent=record.get("agentId", ""),
+    )

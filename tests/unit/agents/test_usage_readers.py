@@ -1,0 +1,89 @@
+"""The counts in the transcripts of Codex, Gemini and Copilot."""
+
+from __future__ import annotations
+
+import json
+from typing import TYPE_CHECKING, Any
+
+from claudebench.agents.transcripts import MISSING, Transcript, find_reader
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+TIME = {"timestamp": "2026-01-01T00:00:00.000Z"}
+COUNTS = ("input", "cacheRead", "cacheWrite", "output", "subagent")
+
+
+def write(path: Path, *records: object) -> str:
+    """Write a transcript, and return its path."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text("".join(f"{json.dumps(record)}\n" for record in records))
+    return str(path)
+
+
+def read(agent: str, **event: object) -> list[dict[str, Any]]:
+    """Return the report of each transcript of an event."""
+    reader = find_reader(agent)
+    assert reader
+    return [Transcript(path, reader).read() for path in reader.find_transcripts(event)]
+
+
+def count(agent: str, **event: object) -> list[tuple[Any, ...]]:
+    """Return the counts of each request in the transcripts of an event."""
+    return [tuple(each[name] for name in COUNTS) for report in read(agent, **event) for each in report["requests"]]
+
+
+def codex_request(thread: str, total: int) -> dict[str, Any]:
+    """Return a line for the session `main` of a provider that gives each response the same id."""
+    usage = {"input_tokens": 100, "cached_input_tokens": 60, "cache_write_input_tokens": 30, "output_tokens": 9}
+    ids = {"session_id": "main", "thread_id": thread, "turn_id": f"of-{thread}", "response_id": "r", "model": "m"}
+    payload = {**ids, "usage": usage | {"reasoning_output_tokens": 4}, "thread_token_usage": {"total_tokens": total}}
+    return {**TIME, "type": "token_usage_record", "payload": payload}
+
+
+def test_codex_counts_requests_not_totals(tmp_path: Path) -> None:
+    """The input excludes the cache, reasoning is not added again, and the end of a subagent names its transcript."""
+    main = write(tmp_path / "main", codex_request("main", 109), codex_request("main", 218))
+    own = write(tmp_path / "own", codex_request("child", 109))
+
+    counts = count("codex", transcript_path=main, agent_transcript_path=own)
+
+    assert counts == [(10, 60, 30, 9, ""), (10, 60, 30, 9, ""), (10, 60, 30, 9, "child")]
+
+
+def test_codex_without_a_transcript_is_unknown() -> None:
+    """A session that keeps no transcript does not count as one without usage."""
+    assert read("codex", hook_event_name="Stop", transcript_path=None) == [{"unknown": MISSING}]
+
+
+def test_codex_has_the_latest_limit_of_the_subscription(tmp_path: Path) -> None:
+    """The limit of a single model does not replace it."""
+
+    def limit(name: str, percent: float) -> dict[str, Any]:
+        primary = {"used_percent": percent, "window_minutes": 300, "resets_at": 7}
+        limits = {"limit_id": name, "primary": primary, "secondary": None}
+        return {"type": "event_msg", "payload": {"type": "token_count", "rate_limits": limits}}
+
+    path = write(tmp_path / "main", limit("codex", 61.0), limit("codex", 62.0), limit("codex_small", 1.0))
+
+    assert read("codex", transcript_path=path) == [{"limits": [{"minutes": 300, "percent": 62.0, "resetsAtMs": 7000}]}]
+
+
+def test_gemini_counts_a_message_once(tmp_path: Path) -> None:
+    """A repeated message is one request, thoughts are output, and the transcripts of subagents are found."""
+    message = {**TIME, "id": "a", "model": "m", "tokens": {"input": 100, "cached": 60, "output": 5, "thoughts": 4}}
+    path = write(tmp_path / "session.jsonl", message | {"tokens": None}, message, message)
+    write(tmp_path / "main" / "child.jsonl", message | {"id": "b"})
+
+    assert count("gemini", session_id="main", transcript_path=path) == [(40, 60, 0, 9, "")] * 2
+
+
+def test_copilot_is_counted_before_an_event_names_its_transcript(tmp_path: Path) -> None:
+    """The call of a subagent leads to the transcript of its parent, and the input excludes the cache."""
+    usage = {"model": "m", "inputTokens": 100, "cacheReadTokens": 60, "cacheWriteTokens": 30, "outputTokens": 9}
+    record = {**TIME, "type": "session.usage_record", "id": "a", "agentId": "child", "data": {"usage": usage}}
+    write(tmp_path / "session-state/main/events.jsonl", record)
+
+    counts = count("copilot", copilot_home=str(tmp_path), session_id="child", parent_agent_id="main")
+
+    assert counts == [(10, 60, 30, 9, "child")]
