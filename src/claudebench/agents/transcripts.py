@@ -13,6 +13,7 @@ from contextlib import suppress
 from datetime import datetime
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, cast
+from zlib import crc32
 
 from claudebench.known_agents import KNOWN_AGENTS
 
@@ -83,7 +84,7 @@ class Transcript:
 
     def __init__(self, path: str, reader: UsageReader) -> None:
         self.path, self._reader = path, reader
-        self.offset = self.inode = 0
+        self.offset = self.checksum = 0
         self.state: dict[str, Any] = {}
         self.has_more = False
 
@@ -112,8 +113,8 @@ class Transcript:
             status = os.fstat(file.fileno())
             if not stat.S_ISREG(status.st_mode) or status.st_uid != os.geteuid():
                 raise ValueError("it is not a regular file of this user")
-            if status.st_ino != self.inode or status.st_size < self.offset:
-                self.inode, self.offset, self.state = status.st_ino, 0, {}
+            if self._sum_up(file.fileno()) != self.checksum:  # it was replaced or cut, and can have grown since
+                self.offset, self.state = 0, {}
             end = file.seek(self.offset) + READ_BYTES
             while not self.has_more:
                 line = file.readline(LINE_BYTES_MAX)
@@ -124,7 +125,11 @@ class Transcript:
                     with suppress(ValueError, LookupError, TypeError, AttributeError, OverflowError, RecursionError):
                         found += self._reader.parse(json.loads(line), self.state)
                 self.has_more = self.offset >= end or len(found) >= REQUESTS_MAX // 2
+            self.checksum = self._sum_up(file.fileno())
         return found
+
+    def _sum_up(self, descriptor: int) -> int:
+        return crc32(os.pread(descriptor, min(self.offset, 1024), max(self.offset - 1024, 0)))
 
 
 def _is_valid(found: ModelRequest | SubscriptionLimit) -> bool:

@@ -23,6 +23,7 @@ from claudebench.agents.programs.light_http import (
     EVENT_BYTES_MAX,
     PROXY_FAILURES,
     post,
+    post_event,
     session_headers,
     workspace_header,
 )
@@ -78,7 +79,8 @@ def _ask_server(event: bytes, agent: str, url: str, token_file: str, wait_s: int
     if any(name in event for name in FIRST_EVENTS):  # the server remembers the workspace for the session
         headers |= workspace_header(url, token_file)
     path = f"{url}/hooks/{agent}{_ability(agent, headers['claudebench-pids'], event)}"
-    status, reply = post(path, event, headers, TIMEOUT_S + wait_s, token_file)
+    within_s = TIMEOUT_S + wait_s
+    status, reply = post_event(agent, url, token_file, event, lambda it: post(path, it, headers, within_s, token_file))
     if status in PROXY_FAILURES:
         raise ValueError(CUT_OFF)
     fields = decode(reply)

@@ -261,6 +261,17 @@ def workspace_header(url: str, token_file: str) -> dict[str, str]:
         return {}
 
 
+def post_event(
+    agent: str, url: str, token_file: str, event: bytes, send: Callable[[bytes], tuple[int, bytes]]
+) -> tuple[int, bytes]:
+    """Pass a hook event to `send`, with the counts of usage if the server cannot read them itself."""
+    if is_local(url) and not token_file:
+        return send(event)
+    from claudebench.agents.programs import remote_usage  # noqa: PLC0415 - takes 30 ms
+
+    return remote_usage.send(agent, url, event, send)
+
+
 def _ancestors() -> list[int]:
     """Return the ids of the parent process and of its parents, nearest first. Without /proc, only the first."""
     pids = [os.getppid()]

@@ -24,6 +24,7 @@ from claudebench.agents.programs.light_http import (
     EVENT_BYTES_MAX,
     PROXY_FAILURES,
     post,
+    post_event,
     quote,
     session_headers,
     workspace_header,
@@ -189,8 +190,10 @@ class StdioServer:
             return _deny(TOO_LARGE) if is_call else "{}"
         problem = ""
         try:
-            headers = {"claudebench-wait": wait_s, **trace}
-            status, reply = self._post(f"/hooks/{self._agent}", body, headers, HOOK_WITHIN_S + int(wait_s), request_id)
+            agent, rest = self._agent, ({"claudebench-wait": wait_s, **trace}, HOOK_WITHIN_S + int(wait_s), request_id)
+            status, reply = post_event(
+                agent, self._url, self._token_file, body, lambda it: self._post(f"/hooks/{agent}", it, *rest)
+            )
             if status == 200 and isinstance(decode(reply), dict):  # noqa: PLR2004 - OK
                 return reply.decode()
             problem = CUT_OFF if status in PROXY_FAILURES else ""

@@ -65,9 +65,10 @@ class UsageCounter:
         """Remember what an event has to count. If it has something, pass the result to `start` after the decision."""
         agent = call.params["agent"]
         carried, reader = event.get(EVENT_FIELD), _READERS[agent]
-        paths = reader.find_transcripts(event) if reader and carried is None else ()
-        if not (paths or carried) or not caller.identity.has_right("work"):
-            return None
+        paths = reader.find_transcripts(event) if reader and carried is None and caller.is_local else ()
+        has_counts = paths or carried or not caller.is_local
+        if not (has_counts and caller.metadata.session_id and caller.identity.has_right("work")):
+            return None  # only the id separates the sessions of members
         session = self._sessions.pop(caller.metadata.session_id, None) or CountedSession(caller)
         self._sessions[caller.metadata.session_id] = session
         if len(self._sessions) > SESSIONS_MAX:
@@ -95,10 +96,10 @@ class UsageCounter:
         self._begin(session)
         self._schedule(session)
 
-    async def wait(self, session_id: str) -> bool:
-        """Count what the hooks of a session have named, and return whether all was stored within `WAIT_MAX_S`."""
+    async def wait(self, session_id: str, within_s: float = WAIT_MAX_S) -> bool:
+        """Count what the hooks of a session have named, and return whether all was stored in time."""
         if session := self._sessions.get(session_id):
-            await asyncio.wait((self._begin(session),), timeout=WAIT_MAX_S)
+            await asyncio.wait((self._begin(session),), timeout=within_s)
             return not session.reports and bool(session.counting and session.counting.done())
         return True
 

@@ -37,6 +37,7 @@ BEGINNINGS = frozenset({"hook.session_start", "hook.user_prompt", "hook.pre_tool
 """Commands that only a running session sends. All others can arrive after its end."""
 WITH_WORKER_TASK = frozenset({"hook.session_start", "hook.pre_tool", "hook.permission_request"})
 USAGE_EVENT = "Usage"  # only carries requests to models
+CONFIRM_FIELD, CONFIRM_S = "claudebench_confirm", 0.25  # the sender repeats its counts until the reply confirms them
 _decode = msgspec.json.Decoder().decode
 
 
@@ -136,6 +137,8 @@ async def _decide(
             access.usage.start(counted)
     outcome = msgspec.to_builtins(result)
     access.session_directory.observe(session, call, outcome, caller.host)
+    if counted and CONFIRM_FIELD in event:
+        return adapter.answer(event, outcome) | {CONFIRM_FIELD: await access.usage.wait(session.session_id, CONFIRM_S)}
     return adapter.answer(event, outcome)
 
 

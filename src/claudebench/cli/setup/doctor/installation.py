@@ -52,14 +52,14 @@ class Installation:
         """Return a command with the option that makes it reach this server."""
         return f"{command} --url {self.url}" if self.requested_url else command
 
-    def call(self, command: str, workspace: str | None = None) -> dict[str, Any]:
+    def call(self, command: str, workspace: str | None = None, **params: Any) -> dict[str, Any]:
         """Call a command of the server.
 
         Raises:
             Unavailable: no server answers.
         """
         client = connect(self.url, workspace, self.token_file, timeout_s=REPLY_WITHIN_S, may_create=True)
-        answer: dict[str, Any] = client.call(command)
+        answer: dict[str, Any] = client.call(command, **params)
         return answer
 
     @cached_property

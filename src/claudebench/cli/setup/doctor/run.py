@@ -44,11 +44,12 @@ INSTALLATION_CHECKS: tuple[tuple[str, Callable[[Installation], Finding], str], .
     ("halts", server.check_halts, "every tool call of a halted agent is denied"),
     ("tasks", server.check_tasks, "tasks that nobody can take wait forever"),
     ("undo", server.check_undo, "only what was saved before a tool call can be restored"),
+    ("usage", server.check_usage, "what is unknown counts for no budget"),
     ("store", server.check_store, "it stores all data; version 7.0 or later is required"),
     ("durability", server.check_durability, "it determines how much data a power loss or a failover can destroy"),
     ("clock", server.check_clock, "leases and heartbeats expire by the clock of the store"),
 )
-MEMBER_CHECKS = ("server", "halts", "tasks", "undo")  # the others are for the machine of the server
+MEMBER_CHECKS = ("server", "halts", "tasks", "undo", "usage")  # the others are for the machine of the server
 MACHINE_CHECKS: tuple[tuple[str, Callable[[], Finding], str], ...] = (
     ("python", local.check_python, "version 3.11 or later is required"),
     ("packages", local.check_packages, "older versions lack features that the server uses"),

@@ -120,6 +120,20 @@ def check_undo(installation: Installation) -> Finding:
     return ok(f"{'on' if status['isOn'] else 'off'}; {used}, kept for {count_noun(status['days'], 'day')}")
 
 
+def check_usage(installation: Installation) -> Finding:
+    try:
+        rows = installation.call("usage.list", by=["workspace", "session", "model"], allWorkspaces=True)["rows"]
+    except Unavailable:
+        return ok("unknown, because no server answers")
+    if found := ["{session} in {workspace}: ".format(**row["group"]) + why for row in rows for why in row["unknown"]]:
+        fix = "let the agent save its sessions; on its machine, update claudebench and run claudebench init"
+        return warning(f"unknown today for {'; '.join(found[:5])}", fix)
+    if models := sorted({row["group"]["model"] for row in rows if row["unpriced"]}):
+        fix = f'set prices = "{models[0]}=INPUT/OUTPUT" (dollars for 1 M tokens) for the server, and restart it'
+        return warning(f"no price for {', '.join(models[:5])}", fix, why="a budget in dollars omits such requests")
+    return ok(f"{count_noun(sum(row['requests'] for row in rows), 'request')} to models counted today")
+
+
 def check_store(installation: Installation) -> Finding:
     store = installation.store
     note = "" if installation.settings.redis_url else JEMALLOC_NOTES.get(check_jemalloc(find_engine().path), "")

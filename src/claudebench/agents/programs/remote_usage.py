@@ -1,0 +1,52 @@
+"""Adds the new counts of a session's transcripts to its hook events, for a server that cannot read them."""
+
+import json
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from time import monotonic
+from typing import Any
+from zlib import crc32
+
+from claudebench.agents.programs.light_http import EVENT_BYTES_MAX
+from claudebench.agents.transcripts import MISSING, Transcript, find_reader
+
+READ_WITHIN_S, ENOUGH_REQUESTS, VALUES_MAX = 0.1, 300, 10_000  # the server accepts no more values in an event
+FILES, POSITIONS_MAX = 256, 200  # sessions share the files, so that the cache is bounded
+
+
+def send(agent: str, url: str, event: bytes, post: Callable[[bytes], tuple[int, bytes]]) -> tuple[int, bytes]:
+    """Return the status and the reply of `post`. Counts are sent again until the server confirms that it has them."""
+    try:
+        fields, cache = json.loads(event), Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
+        file = cache / "claudebench" / "usage" / str(crc32(fields["session_id"].encode()) % FILES)
+        usage, positions = _read(agent, url, fields, file)
+    except Exception:  # noqa: BLE001 - counting must not deny a call
+        return post(event)
+    body = event.rstrip()[:-1] + b',"claudebench_confirm":true,"claudebench_usage":%s}' % json.dumps(usage).encode()
+    status, reply = post(body if usage and len(body) <= EVENT_BYTES_MAX and body.count(b",") < VALUES_MAX else event)
+    with suppress(OSError, ValueError, TypeError, AttributeError):  # the caller checks the reply
+        is_stored = (answer := json.loads(reply)).pop("claudebench_confirm", not usage)
+        reply = json.dumps(answer).encode()
+        if is_stored and positions:
+            file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            (partial := file.with_suffix(f".{os.urandom(8).hex()}")).write_text(json.dumps([*positions.items()]))
+            partial.replace(file)
+    return status, reply
+
+
+def _read(agent: str, url: str, event: dict[str, Any], file: Path) -> tuple[dict[str, Any], dict[str, Any]]:
+    usage, positions, until_s = dict[str, Any](), {}, monotonic() + READ_WITHIN_S
+    with suppress(OSError, ValueError, TypeError), os.fdopen(os.open(file, os.O_NONBLOCK), "rb") as saved:
+        positions = dict(json.loads(saved.read(EVENT_BYTES_MAX))[-POSITIONS_MAX:])
+    for path in reader.find_transcripts(event) if (reader := find_reader(agent)) else ():
+        transcript = Transcript(path, reader)
+        transcript.offset, transcript.checksum, transcript.state = positions.pop(f"{url} {path}", (0, 0, {}))
+        while len(requests := usage.get("requests", [])) < ENOUGH_REQUESTS:
+            if (report := transcript.read()) and report.get("unknown") != MISSING:  # usual before the first reply
+                usage |= report | {"requests": requests + report.get("requests", [])}
+            if not transcript.has_more or monotonic() > until_s:
+                break
+        positions[f"{url} {path}"] = transcript.offset, transcript.checksum, transcript.state
+    return usage, positions
