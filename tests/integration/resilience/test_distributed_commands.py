@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from claudebench.testing import RawClient, Server
 
 AFFECTS_ALL_WORKSPACES = {"delivery.pause", "delivery.resume", "agent.halt", "agent.resume", "agent.list_halts"}
-AFFECTS_ALL_WORKSPACES |= {"member.add", "member.rotate", "member.remove"}
+AFFECTS_ALL_WORKSPACES |= {"member.add", "member.rotate", "member.remove", "budget.set", "budget.raise"}
 SWITCHES = {"pattern.switch", "pattern.get"}
 
 

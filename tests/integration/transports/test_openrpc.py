@@ -312,6 +312,8 @@ async def run_example(  # noqa: PLR0917 - what an example needs
         result = (await client.post(path, json.dumps(example.params).encode(), headers)).json
     if name == "delivery.pause":  # which affects all workspaces
         await client.call("delivery.resume")
+    if name in {"budget.set", "budget.raise"}:
+        await client.call("budget.set", task="none")
     if name in {"agent.halt", "agent.list_halts"}:
         client.token = server.operator_token
         await client.call("agent.resume")

@@ -11,23 +11,23 @@ from typing import TYPE_CHECKING, Any, Literal, Unpack
 from claudebench.client.command_group import AsyncCommandGroup, given
 from claudebench.client.generated.types import (
     AddedTasks, Answer, AnswerList, AnsweredCallList, AnsweredQuestion, AuditAcceptResult, AuditPage,
-    AuditVerifyResult, Batch, BatchList, ChangedMember, CircuitInfo, CircuitPage, CommandLimits, Commands,
-    CommentedTask, ComponentStatuses, ConfigDecision, ConsumerGroupDropResult, ConsumerGroupLags, DeadLetterListResult,
-    DeadLetterResult, DeliveredMessage, DeniedCalls, Document, EmitResult, EndedSession, EventListResult,
-    EventSearchResult, EventWaitResult, FinishedTask, ForgottenFiles, FoundWorkspace, GossipAccepted, GossipView,
-    HaltList, HaltResult, Health, HeartbeatResult, HookDecision, HookProcessed, ImportedList, InstanceHealth,
-    Instances, LeaderResult, LeaseAnswer, LeaseList, LimitPage, LockList, LockState, LossReview, MemberList, Metrics,
-    NewTask, OwnIdentity, PatternShares, PauseResult, PermissionAnswer, Problems, QuestionList, RecentActivity,
-    RecordStatus, RecordStep, RecordedToolUse, RegisterResult, ReleasedLeases, ReportedLimit, ReportedRequest,
-    ReportedView, ResolveGapsResult, ResumeResult, RevokedAnswer, RunReport, SavedCalls, Schedule,
-    ScheduleDeleteResult, ScheduleDetails, SchedulePage, ScheduleTriggerResult, SessionContext, SessionDetails,
-    SessionList, SessionTimeline, SetPauseResult, StateDeletion, StateEntry, StateKeys, StateWritten, SwitchSteps,
-    SwitchoverResult, TakenTask, Task, TaskAssignResult, TaskBacklog, TaskClaimResult, TaskComment, TaskCounts,
-    TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory, TaskOffer, TaskOutput, TaskOverview, TaskPage,
-    TaskReportResult, TaskToken, Todo, TodoChange, TodoLists, TraceList, TraceTree, TurnAdvice, UndoDiff, UndoPlan,
-    UndoStatus, UnregisterResult, UsageCounted, UsageList, UserPromptResult, Vote, VoteList, VoteResult, WakeState,
-    WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult, WebhookRotateResult, WebhookTestResult,
-    WorkspaceNames, WorkspaceState,
+    AuditVerifyResult, Batch, BatchList, BudgetCheck, BudgetLimit, BudgetList, ChangedMember, CircuitInfo, CircuitPage,
+    CommandLimits, Commands, CommentedTask, ComponentStatuses, ConfigDecision, ConsumerGroupDropResult,
+    ConsumerGroupLags, DeadLetterListResult, DeadLetterResult, DeliveredMessage, DeniedCalls, Document, EmitResult,
+    EndedSession, EventListResult, EventSearchResult, EventWaitResult, FinishedTask, ForgottenFiles, FoundWorkspace,
+    GossipAccepted, GossipView, HaltList, HaltResult, Health, HeartbeatResult, HookDecision, HookProcessed,
+    ImportedList, InstanceHealth, Instances, LeaderResult, LeaseAnswer, LeaseList, LimitPage, LockList, LockState,
+    LossReview, MemberList, Metrics, NewTask, OwnIdentity, PatternShares, PauseResult, PermissionAnswer, Problems,
+    QuestionList, RecentActivity, RecordStatus, RecordStep, RecordedToolUse, RegisterResult, ReleasedLeases,
+    ReportedLimit, ReportedRequest, ReportedView, ResolveGapsResult, ResumeResult, RevokedAnswer, RunReport,
+    SavedCalls, Schedule, ScheduleDeleteResult, ScheduleDetails, SchedulePage, ScheduleTriggerResult, SessionContext,
+    SessionDetails, SessionList, SessionTimeline, SetPauseResult, StateDeletion, StateEntry, StateKeys, StateWritten,
+    SwitchSteps, SwitchoverResult, TakenTask, Task, TaskAssignResult, TaskBacklog, TaskClaimResult, TaskComment,
+    TaskCounts, TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory, TaskOffer, TaskOutput, TaskOverview,
+    TaskPage, TaskReportResult, TaskToken, Todo, TodoChange, TodoLists, TraceList, TraceTree, TurnAdvice, UndoDiff,
+    UndoPlan, UndoStatus, UnregisterResult, UsageCounted, UsageList, UserPromptResult, Vote, VoteList, VoteResult,
+    WakeState, WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult, WebhookRotateResult,
+    WebhookTestResult, WorkspaceNames, WorkspaceState,
 )
 
 if TYPE_CHECKING:
@@ -164,6 +164,30 @@ class AsyncBatchCommands(AsyncCommandGroup):
     async def list(self, **options: Unpack[CallOptions]) -> BatchList:
         """Return the 50 newest batches of the workspace without their failures, running ones first."""
         return await self._run("batch.list", BatchList, options)
+
+
+class AsyncBudgetCommands(AsyncCommandGroup):
+    """The commands `budget.*`. Right `person`: raise, set."""
+
+    async def check(
+        self, *, task_id: str | None = None, tool: str | None = None, **options: Unpack[CallOptions],
+    ) -> BudgetCheck:
+        """Return the budget that stops the agents of the caller. Usage that is unknown stops nothing."""
+        return await self._run("budget.check", BudgetCheck, options, taskId=task_id, tool=tool)
+
+    async def get(self, **options: Unpack[CallOptions]) -> BudgetList:
+        """Return the budgets for the agents of the caller, and how much of them is used."""
+        return await self._run("budget.get", BudgetList, options)
+
+    async def raise_(self, *, id: str | None = None, **options: Unpack[CallOptions]) -> BudgetLimit:
+        """Let one task, or today, use its budget once more from now on. A task that waits for this goes on."""
+        return await self._run("budget.raise", BudgetLimit, options, id=id)
+
+    async def set(
+        self, *, task: str | None = None, day: str | None = None, **options: Unpack[CallOptions],
+    ) -> BudgetList:
+        """Limit the tokens or dollars of each task and of each day. A member limits only their own agents."""
+        return await self._run("budget.set", BudgetList, options, task=task, day=day)
 
 
 class AsyncCircuitCommands(AsyncCommandGroup):
@@ -1284,6 +1308,11 @@ class AsyncClientCommands:
     def batches(self) -> AsyncBatchCommands:
         """The commands `batch.*`."""
         return AsyncBatchCommands(self)
+
+    @property
+    def budget(self) -> AsyncBudgetCommands:
+        """The commands `budget.*`."""
+        return AsyncBudgetCommands(self)
 
     @property
     def circuit(self) -> AsyncCircuitCommands:

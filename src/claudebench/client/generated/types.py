@@ -255,6 +255,41 @@ class BatchList(ApiType, kw_only=True):
     batches: list[Batch]
 
 
+class BudgetCheck(ApiType, kw_only=True):
+    """The budget that stops an agent, and the warnings that the agent has not read yet."""
+
+    reached: BudgetUse | None = None
+    warnings: list[str] = []
+
+
+class BudgetLimit(ApiType, kw_only=True):
+    """`id` is `day`, `task` for each task, or one task. `member` is '' if the budget covers all agents."""
+
+    id: str
+    limit: str
+    member: str
+
+
+class BudgetList(ApiType, kw_only=True):
+    """The budgets that cover the agents of the caller, and their use today and by the tasks of sessions."""
+
+    budgets: list[BudgetLimit]
+    uses: list[BudgetUse]
+
+
+class BudgetUse(ApiType, kw_only=True):
+    """The budget of `day` or of a task, set to `amount`. `used` and `limit` are tokens or millionths of a dollar."""
+
+    workspace: str
+    id: str
+    member: str
+    amount: str
+    used: int
+    limit: int
+    notice: str
+    next_step: str
+
+
 class ChangedMember(ApiType, kw_only=True):
     """`token` is shown only once, and is '' after a removal. `unconfirmed` are the servers that did not reply in time.
 

@@ -1,7 +1,7 @@
 """Halts of agents: until a person ends a halt, every tool call is denied and no agent gets a task.
 
 A halt applies to one workspace or to all: that of an operator to every agent there, that of a member to their own.
-Each server has the halts in memory, so a tool call needs no request to the store for them.
+Each server has the halts and the budgets in memory, so a tool call needs no request to the store while there are none.
 All running servers confirm a change; one that missed it reads the halts a second later.
 
 A halt can concern many workspaces, and the log of each one is in another slot of a Redis Cluster. So the script that
@@ -34,6 +34,7 @@ if TYPE_CHECKING:
 
     from claudebench.core.cluster.servers import Servers
     from claudebench.core.log.stream import EventLog
+    from claudebench.core.rpc.context import Context
     from claudebench.core.store.connection import Connection
 
 HALTS = LuaScript(__package__, "halts")
@@ -44,6 +45,7 @@ ALL = "*"
 TOPIC = "halts"
 READ_EVERY_S = 1.0
 SESSIONS_MAX = 10_000
+CHECK_WITHIN_S = 2.0  # an agent runs the call when its hook times out, which can be after 5 s
 T = TypeVar("T")
 _log_unknown = ThrottledLog.to_log("warning")
 
@@ -102,6 +104,26 @@ class Halt:
         return max(round((monotonic() - self.began_s) * 1000), 0)
 
 
+class BudgetUse(msgspec.Struct, rename="camel"):
+    """The budget of `day` or of a task, set to `amount`. `used` and `limit` are tokens or millionths of a dollar."""
+
+    workspace: str
+    id: str
+    member: str
+    amount: str
+    used: int
+    limit: int
+    notice: str
+    next_step: str
+
+
+class BudgetCheck(msgspec.Struct):
+    """The budget that stops an agent, and the warnings that the agent has not read yet."""
+
+    reached: BudgetUse | msgspec.UnsetType = msgspec.UNSET
+    warnings: tuple[str, ...] = ()
+
+
 @dataclass(slots=True)
 class Halts:
     """The halts that this server has read last."""
@@ -111,6 +133,7 @@ class Halts:
     log: EventLog
     given_ms: Callable[[], str] = str
     read_at_s: float = field(default_factory=monotonic)
+    budgets: dict[str, str] = field(default_factory=dict)  # amounts by `member/day` and `member/task`
     _by_scope: dict[tuple[str, str], Halt] = field(default_factory=dict)  # by member and workspace
     _unwritten: list[bytes] = field(default_factory=list)  # events that the logs may lack
     _next_change: asyncio.Future[None] = field(default_factory=lambda: asyncio.get_running_loop().create_future())
@@ -127,6 +150,14 @@ class Halts:
             return None
         get = self._by_scope.get
         return get(("", "")) or get(("", workspace)) or get((member, "")) or get((member, workspace))
+
+    async def check_budgets(self, context: Context, **params: object) -> BudgetCheck:
+        """Return the result of `budget.check`. While the store does not reply, no budget stops anything."""
+        if self.budgets:
+            with suppress(ClaudeBenchError, TimeoutError):
+                async with asyncio.timeout(CHECK_WITHIN_S):
+                    return msgspec.convert(await context.call("budget.check", **params), BudgetCheck)
+        return BudgetCheck()
 
     @property
     def all(self) -> list[Halt]:
@@ -233,11 +264,11 @@ class Halts:
     async def _run(self, step: str, scope: str = "", reason: str = "", event: bytes = b"") -> None:
         async with self._reading:  # an earlier reply must not be applied after a later one
             arguments = self.given_ms(), step, scope, reason, event, msgspec.msgpack.encode(self._stored)
-            now_ms, self._unwritten, *fields = await self.connection.run(
+            now_ms, self._unwritten, budgets, *fields = await self.connection.run(
                 HALTS, NO_WORKSPACE, *arguments, confirm=step in {"halt", "resume"}
             )
-            texts = [each.decode() for each in fields]
-            self._apply(now_ms, dict(zip(texts[::2], texts[1::2], strict=True)))
+            self.budgets = _decode_hash(budgets)
+            self._apply(now_ms, _decode_hash(fields))
 
     def _apply(self, now_ms: int, stored: dict[str, str]) -> None:
         former, self._by_scope, self._stored = self._by_scope, {}, stored
@@ -259,6 +290,10 @@ class Halts:
             self._denials.clear()
             self._next_change.set_result(None)
             self._next_change = asyncio.get_running_loop().create_future()
+
+
+def _decode_hash(fields: list[bytes]) -> dict[str, str]:
+    return {name.decode(): value.decode() for name, value in zip(fields[::2], fields[1::2], strict=True)}
 
 
 def _name_scope(member: str, workspace: str) -> str:

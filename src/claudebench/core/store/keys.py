@@ -246,6 +246,8 @@ KEYS: dict[str, Key] = {
             "under `_`: `agent id` of a request to a model -> its counts; at most 200,000, kept for 10 days",
         ),
         Key("usagelimits", "usage_limits", "hash", "under `_`: `member agent minutes` -> limit (JSON); at most 1,000"),
+        Key("budgets", "budgets", "hash", "under `_`: `member/task` or `member/day` -> amount; no member: operators"),
+        Key("budget", "budget:{name}", "hash", "under `_`: raised limit and given notices of a day or task; 90 days"),
         Key("people", "people", "hash", "under `_`: member -> role, workspaces and hashes of tokens; at most 1,000"),
         Key(
             "circuits",

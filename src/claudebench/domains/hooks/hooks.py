@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Literal
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from claudebench.core.cluster.halts import Halts
+from claudebench.core.cluster.halts import BudgetUse, Halts
 from claudebench.core.log.event import EventPayload, EventType
 from claudebench.core.log.spool import Spool
 from claudebench.core.log.stream import EventLog
@@ -60,7 +60,7 @@ SPOOL_FULL_REASON = (
     "Repeat the call when GET /health reports the server as healthy."
 )
 HALTED = "halted"
-"""The rule id of calls that a halt denies."""
+"""The rule id of calls that a halt or a budget denies."""
 UNCOMMITTED = "uncommitted-changes"
 HALTED_FIRST = (
     "This call did not run, and no other call will. End your turn now, and tell the user how far you are. "
@@ -70,6 +70,9 @@ HALTED_AGAIN = (
     "This is denied call number {}. Nothing has changed, and only the user can end the halt. "
     "Write your last message now, without a tool call."
 )
+OVER_BUDGET = "This call did not run. Only comment_task and finish_task still do. End your turn now."
+ENDS_TURN = ("claude-code", "gemini")  # the others make one more request after a denial
+WORKER_STOPS_WITHIN_S = 2.0
 NAMES_MAX = 3
 _encode = msgspec.json.Encoder().encode
 
@@ -212,7 +215,8 @@ async def pre_tool(  # noqa: PLR0917 - the services
     # A member's directory is on another machine; here, the same path has the owner's rules files.
     rule_set, root, _ = await rules.load(None if context.identity.member else request.cwd)
     call = _tool_call(request, root, context)
-    decision = await deny_halted(request, context, halts) or questions.recall(
+    budget = await halts.check_budgets(context, taskId=request.worker_task, tool=request.tool)
+    decision = await deny_halted(request, context, halts, budget.reached) or questions.recall(
         await chain.decide(call, rule_set), call, context
     )
     is_watching = rule_set.mode == "watch" and decision.rule_id != HALTED and context.workspace != CHECK_WORKSPACE
@@ -256,7 +260,8 @@ async def pre_tool(  # noqa: PLR0917 - the services
     recorded = await (stored if decision.decision == "allow" else _wait_briefly(stored))
     reply = _decision_reply(decision, rule_set.version, recorded=recorded)
     if decision.rule_id == HALTED:
-        reply.stop = explain_stop(halts, context)
+        reply.stop = explain_stop(halts, context) or await _stop_at_budget(request, context, budget.reached)
+    reply.warnings += budget.warnings
     return reply
 
 
@@ -443,8 +448,10 @@ async def _append(
     context.position = position.decode()
 
 
-async def deny_halted(request: requests.CallRequest, context: Context, halts: Halts) -> Decision | None:
-    """Return the decision on a tool call if its agent is halted.
+async def deny_halted(
+    request: requests.CallRequest, context: Context, halts: Halts, reached: BudgetUse | UnsetType = UNSET
+) -> Decision | None:
+    """Return the decision on a tool call if its agent is halted, or has `reached` a budget.
 
     If `claudebench worker` runs the agent, the denial is stored with its task: the program may exit as if it were done.
     If the agent goes on after the halt, its task is done in the end.
@@ -453,9 +460,9 @@ async def deny_halted(request: requests.CallRequest, context: Context, halts: Ha
     if request.worker_task:
         with suppress(ClaudeBenchError):
             task = task_number(request.worker_task)
-            await halts.note_call(context.workspace, context.identity.member, task, is_denied=bool(halt))
+            await halts.note_call(context.workspace, context.identity.member, task, is_denied=bool(halt or reached))
     if not halt:
-        return None
+        return Decision("deny", f"{reached.notice}. {OVER_BUDGET}", HALTED, severity="high") if reached else None
     count = halts.count_denial(context.metadata.instance_id)
     return Decision(
         "deny", f"{halt.notice}. {HALTED_FIRST if count == 1 else HALTED_AGAIN.format(count)}", HALTED, severity="high"
@@ -470,6 +477,12 @@ def explain_stop(halts: Halts, context: Context) -> str | UnsetType:
     if not context.identity.may_change(halt.member):
         return f"Halted: {halt.notice}. When an operator has ended the halt, ask the agent to continue."
     return f"Halted: {halt.reason}. To go on, run `claudebench resume` in a terminal, then ask the agent to continue."
+
+
+async def _stop_at_budget(request: requests.PreTool, context: Context, used: BudgetUse | UnsetType) -> str | UnsetType:
+    if used and request.worker_task and request.agent not in ENDS_TURN:
+        await context.sleep(WORKER_STOPS_WITHIN_S)  # its worker ends the program before it pays for another request
+    return used and f"Stopped: {used.notice}. To go on, run `{used.next_step}`, then ask the agent to continue."
 
 
 async def protect_other_agents(

@@ -98,8 +98,9 @@ async def stop(
     instance = request.instance_id or context.metadata.instance_id
     snapshots.end(context.workspace, instance)
     may_go_on = instance and not halts.find(context.workspace, context.identity.member)
+    may_offer = may_go_on and not (await halts.check_budgets(context)).reached
     origin = context.origin(instance)
-    task = context.record_change(await tasks.offer(origin, request.turn_id or "")) if may_go_on else None
+    task = context.record_change(await tasks.offer(origin, request.turn_id or "")) if may_offer else None
     if not task:
         turn = {"turnId": request.turn_id, "backgroundTasks": request.background_tasks}
         return TaskOffer(

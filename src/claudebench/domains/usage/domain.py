@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.rpc.dispatcher import Dispatcher
-from claudebench.domains.usage import store, usage
+from claudebench.domains.usage import budgets, store, usage
 from claudebench.domains.usage.counter import UsageCounter
 from claudebench.domains.usage.prices import Prices
 
@@ -25,7 +25,7 @@ def _services(server: Services) -> Iterable[object]:
 DOMAIN = Domain(
     name="usage",
     pattern=Pattern.CENTRALIZED,
-    modules=(store, usage),
+    modules=(store, usage, budgets),
     services=_services,
     background=lambda server: {"usage": server[UsageCounter].run},
 )

@@ -16,6 +16,7 @@ from claudebench.server.dashboard.agent_rows import read_agents_and_questions
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from claudebench.core.cluster.halts import BudgetUse
     from claudebench.domains.approvals.model import Question
     from claudebench.domains.halts.halts import HaltInfo
     from claudebench.domains.sessions.model import SessionInfo, SessionTask
@@ -48,6 +49,7 @@ class Attention:
     agents: list[AgentRow]
     member: str = ""
     other_questions: list[Question] = field(default_factory=list)
+    budgets: list[BudgetUse] = field(default_factory=list)
 
     @property
     def count(self) -> int:
@@ -98,6 +100,8 @@ class Attention:
         for halt in self.halts:
             id_ = f"halt-{halt.workspace}{halt.member or ''}"
             yield AttentionItem(halt.workspace, id_, f"{halted_agents(halt)} are halted")
+        for used in self.budgets:
+            yield AttentionItem(used.workspace, f"budget-{used.workspace}-{used.id}-{used.member}", used.notice)
         for question in self.questions:
             text = f"{question.instance_id or 'A program'} asks to run {question.call}"
             yield AttentionItem(question.workspace, f"question-{question.workspace}-{question.id}", text)
@@ -129,8 +133,9 @@ class Attention:
 
 async def read_attention(page: PageRequest) -> Attention:
     """Return what needs a person in the workspaces of the page."""
-    halted, problems, (agents, questions) = await asyncio.gather(
+    halted, budgets, problems, (agents, questions) = await asyncio.gather(
         page.read("agent.list_halts"),
+        page.read("budget.get"),
         page.read_all("problem.list", limit=FAILED_MAX),
         read_agents_and_questions(page),
     )
@@ -143,7 +148,10 @@ async def read_attention(page: PageRequest) -> Attention:
         problems.circuits, problems.deliveries, problems.destroyed, problems.loss = [], [], [], ""
     others = [each for each in questions if (each.member or "") != own]
     questions = [each for each in questions if (each.member or "") == own]
-    return Attention([each for each in halts if (each.member or own) == own], questions, problems, agents, own, others)
+    halts = [each for each in halts if (each.member or own) == own]
+    uses = [each for each in budgets.uses if page.workspace in {"", each.workspace} or not each.workspace]
+    reached = [each for each in uses if each.used >= each.limit]
+    return Attention(halts, questions, problems, agents, own, others, reached)
 
 
 def halted_agents(halt: HaltInfo) -> str:

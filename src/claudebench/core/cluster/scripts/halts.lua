@@ -2,9 +2,9 @@
 --
 -- flags  allow-oom
 -- uses  clock refuse
--- KEYS  halts haltends haltevents
+-- KEYS  halts haltends haltevents budgets
 -- ARGV  given_ms step scope reason event known
--- Returns {now_ms, {event, ...}, scope, since_ms .. reason, ...}. `step` is 'read', 'halt', 'resume' or 'written'.
+-- Returns {now_ms, {event}, {budget, amount}, scope, since_ms .. reason}. `step`: 'read', 'halt', 'resume', 'written'.
 -- The event of a change is stored with it, until servers have written it to the logs. A scope is `workspace`, or
 -- `member/workspace` for a member's own agents. The workspace '*' stands for all of them: to resume it ends every halt
 -- of that member, or of operators. `reason` is `:person text` or ` text`; a repeated halt keeps its time and replaces
@@ -51,4 +51,5 @@ elseif step ~= 'read' then
   redis.call('RPUSH', k_haltevents, event)
   redis.call('LTRIM', k_haltevents, -EVENTS_MAX, -1) -- rather than to refuse a halt
 end
-return {now_ms, redis.call('LRANGE', k_haltevents, 0, -1), unpack(redis.call('HGETALL', k_halts))}
+local budgets = redis.call('HGETALL', k_budgets)
+return {now_ms, redis.call('LRANGE', k_haltevents, 0, -1), budgets, unpack(redis.call('HGETALL', k_halts))}

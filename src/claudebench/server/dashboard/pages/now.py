@@ -93,6 +93,7 @@ def summarise(attention: Attention, *, is_past: bool = False) -> str:
     is_, are = ("was", "were") if is_past else ("is", "are")
     asking = len({(each.workspace, each.instance_id) for each in attention.questions}) + len(attention.asking_agents)
     parts = [f"{_halted(attention)} {are} halted"] if attention.halts else []
+    parts += [f"a budget {is_} used up"] if attention.budgets else []
     parts += [f"a loss {is_} not yet accepted"] if attention.problems.loss else []
     if destroyed := len(attention.problems.destroyed):
         parts.append(f"{count_noun(destroyed, 'call')} destroyed uncommitted work")

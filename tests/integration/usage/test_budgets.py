@@ -1,0 +1,127 @@
+"""A budget warns an agent, ends its turn, and lets it go on when a person raises it."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any
+from uuid import uuid4
+
+import pytest
+import pytest_asyncio
+from tests.integration.command_line import run_command
+from tests.integration.usage.test_usage_counting import CountedAgent
+
+from claudebench.errors import InvalidParams, Unauthorized
+from claudebench.testing import Server, serve
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator
+    from pathlib import Path
+
+    from claudebench.testing import RawClient
+
+OTHER_TOKENS = 240  # of each request of a CountedAgent, beside its output
+
+
+@pytest_asyncio.fixture(loop_scope="session", scope="module")
+async def budget_server(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Server]:
+    """The server of this file. It is about noon there, so that no day ends during a test."""
+    zone = {"TZ": f"NOON{datetime.now(UTC).hour - 12:+d}"}
+    async with serve(tmp_path_factory.mktemp("budgets") / "data", env=zone) as running:
+        yield running
+
+
+@pytest.fixture
+async def agent(budget_server: Server, tmp_path: Path) -> AsyncIterator[CountedAgent]:
+    """A session in a workspace of its own, which has the task t-1."""
+    workspace = uuid4().hex
+    async with budget_server.client(workspace=workspace) as client:
+        await client.call("task.create", text="spend")
+        yield CountedAgent(client, workspace, tmp_path)
+
+
+@pytest.fixture
+async def person(budget_server: Server, agent: CountedAgent) -> AsyncIterator[RawClient]:
+    """A client with the operator token, which removes the budgets after the test."""
+    async with budget_server.client(workspace=agent.workspace, token=budget_server.operator_token) as client:
+        yield client
+        await client.call("budget.set", task="none", day="none")
+
+
+async def spend(agent: CountedAgent, tokens: int) -> Any:
+    """Make a request and a tool call, and return the reply to its hook."""
+    agent.write(agent.line(uuid4().hex, tokens - OTHER_TOKENS))
+    return await agent.hook()
+
+
+async def find_session(agent: CountedAgent) -> str:
+    """Return the name of the session, after its first hook."""
+    await agent.hook()
+    return str((await agent.client.call("session.list"))["sessions"][0]["instanceId"])
+
+
+async def test_a_task_is_warned_once_then_stopped_and_goes_on(agent: CountedAgent, person: RawClient) -> None:
+    """The call after the request that crosses the budget ends the turn. Notes pass, and the session keeps the task."""
+    await person.call("budget.set", task="10k")
+    await agent.client.call("session.next_task", {"instanceId": await find_session(agent)})
+
+    below, warned, again, stopped = [await spend(agent, tokens) for tokens in (7_700, 300, 1_000, 1_000)]
+    note = await agent.hook(tool_name="mcp__claudebench__comment_task", tool_input={"text": "half done"})
+    why, page = await person.call("task.why", id="t-1"), await person.get(f"/?workspace={agent.workspace}")
+    raised = await person.call("budget.raise", id="t-1")
+
+    assert below == again == note == {}
+    assert "80 % used" in warned["hookSpecificOutput"]["additionalContext"]
+    assert (stopped["continue"], stopped["hookSpecificOutput"]["permissionDecision"]) == (False, "deny")
+    assert why["nextStep"] == "claudebench budget raise t-1"
+    assert why["nextStep"] in stopped["stopReason"]
+    assert why["status"] == "in_progress"
+    assert b'data-call="budget.raise"' in page.body
+    assert raised["limit"] == "20 k tokens"
+    assert await agent.hook() == {}
+    events = (await person.call("event.list", types=["budget.*"]))["events"]
+    assert [each["type"] for each in events] == ["budget.changed", "budget.reached", "budget.changed"]
+
+
+@pytest.mark.usefixtures("person")
+async def test_no_agent_starts_a_task_when_the_day_is_used_up(
+    budget_server: Server, agent: CountedAgent, tmp_path: Path
+) -> None:
+    """A session gets no task until the day is raised, but a worker without a model does."""
+    session = {"instanceId": await find_session(agent)}
+    await agent.client.call("task.create", text="plain")
+    await agent.client.call("system.register", id="plain", roles=["worker"])
+    options = ("--url", budget_server.url, "--token-file", str(budget_server.data_dir / "token"))
+    await run_command(tmp_path, "budget", "set", "--day", "1M", *options)
+    await spend(agent, 1_000_000)
+
+    refused = await agent.client.call("session.next_task", session)
+    plain = await agent.client.call("task.claim", instanceId="plain")
+    await run_command(tmp_path, "budget", "raise", "day", *options)
+
+    assert "the budget of today is used up" in refused["hint"]
+    assert plain["claimed"]
+    assert (await agent.client.call("session.next_task", session))["id"] == "t-2"
+
+
+async def test_a_raise_answers_a_task_that_waits_for_it(agent: CountedAgent, person: RawClient) -> None:
+    """A task that a worker has given back at its budget is free again after the raise."""
+    await person.call("budget.set", task="3usd")
+    await agent.client.call("system.register", id="w", roles=["worker"])
+    await agent.client.call("task.claim", instanceId="w")
+    await agent.client.call("task.ask", id="t-1", instanceId="w", question="used up", kind="budget")
+
+    await person.call("budget.raise", id="t-1")
+
+    assert (await agent.client.call("task.claim", instanceId="w"))["claimed"]
+
+
+async def test_only_a_person_sets_a_valid_budget(agent: CountedAgent, person: RawClient) -> None:
+    """An agent changes no budget, and an amount without a unit changes none either."""
+    for command in ("budget.set", "budget.raise"):
+        with pytest.raises(Unauthorized):
+            await agent.client.call(command)
+    with pytest.raises(InvalidParams, match="write dollars as 3usd"):
+        await person.call("budget.set", task="3usd", day="40")
+
+    assert await agent.client.call("budget.get") == {"budgets": [], "uses": []}
