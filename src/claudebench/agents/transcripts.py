@@ -61,7 +61,7 @@ class UsageReader(Protocol):
     MARKERS: tuple[bytes, ...]
 
     def find_transcripts(self, event: dict[str, Any]) -> list[str]:
-        """Return the files that can have new requests at a hook event, without access to the disk."""
+        """Return the files that can have new requests at a hook event. It can list a folder, and never raises."""
 
     def parse(self, record: Any, state: dict[str, Any]) -> Iterable[ModelRequest | SubscriptionLimit]:
         """Return what a line has. `state` is kept for each file. An error for a line of another form is ignored."""

@@ -11,6 +11,11 @@ from uuid import uuid4
 import pytest
 import pytest_asyncio
 
+from claudebench.agents.adapter import HookCall
+from claudebench.core.rpc.context import Caller
+from claudebench.core.rpc.envelope import Metadata
+from claudebench.domains.usage.counter import UsageCounter
+from claudebench.errors import Unavailable
 from claudebench.testing import Server, eventually, serve
 
 if TYPE_CHECKING:
@@ -60,7 +65,7 @@ class CountedAgent:
 @pytest_asyncio.fixture(loop_scope="session", scope="module")
 async def counting_server(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Server]:
     """The server of this file."""
-    async with serve(tmp_path_factory.mktemp("usage") / "data") as running:
+    async with serve(tmp_path_factory.mktemp("usage") / "data", env={"CLAUDEBENCH_PRICES": "m=1/1"}) as running:
         yield running
 
 
@@ -92,7 +97,7 @@ async def test_a_request_counts_once(agent: CountedAgent, tmp_path: Path) -> Non
 
 
 async def test_a_subagent_and_the_last_request_count_for_the_task(agent: CountedAgent) -> None:
-    """A subagent counts for the task of its session, and so does a request that is written after the last hook."""
+    """Subagents count for the task of their session, also without a hook, and so does a line after the last hook."""
     agent.write(agent.line("before"))
     await agent.hook()
     session = (await agent.rows("session", total=245))[0]["group"]["session"]
@@ -101,12 +106,13 @@ async def test_a_subagent_and_the_last_request_count_for_the_task(agent: Counted
     agent.write(agent.line("sub", agentId="a1"), path=agent.transcript.with_suffix("") / "subagents/agent-a1.jsonl")
     await agent.hook(agent_id="a1")
     await agent.rows(total=490)
-    agent.write(agent.line("last", 6))
+    agent.write(agent.line("lost", agentId="a1"), path=agent.transcript.with_suffix("") / "subagents/agent-a2.jsonl")
     await agent.hook("Stop")
+    agent.write(agent.line("last", 6))
 
-    rows = await agent.rows("task", "subagent", total=491, tasks=["t-1"])
+    rows = await agent.rows("task", "subagent", total=736, tasks=["t-1"])
 
-    assert [(*row["group"].values(), row["total"]) for row in rows] == [("t-1", "", 246), ("t-1", f"{session}.1", 245)]
+    assert [(*row["group"].values(), row["total"]) for row in rows] == [("t-1", "", 246), ("t-1", f"{session}.1", 490)]
 
 
 async def test_an_event_can_carry_requests(agent: CountedAgent) -> None:
@@ -136,3 +142,21 @@ async def test_usage_that_cannot_be_read_is_unknown(agent: CountedAgent, reason:
     (row,) = await agent.rows()
     assert row["requests"] == 0
     assert reason in row["unknown"][0]
+
+
+async def test_counts_that_the_store_did_not_take_are_sent_again(agent: CountedAgent) -> None:
+    """A report that has failed is repeated, although its lines are not read again."""
+    sent: list[bytes] = []
+
+    async def dispatch(_name: str, params: bytes, _caller: Caller) -> None:
+        sent.append(params)
+        if len(sent) == 1:
+            raise Unavailable("the store is away")
+
+    counter, call = UsageCounter(dispatch), HookCall("hook.pre_tool", {"agent": "claude-code"})
+    agent.write(agent.line("a"))
+    counter.note({"transcript_path": str(agent.transcript)}, call, Caller(metadata=Metadata(session_id=agent.id)))
+    await counter.wait(agent.id)
+
+    await eventually(lambda: len(sent) == 2)
+    assert sent[0] == sent[1]

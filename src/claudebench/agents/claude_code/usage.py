@@ -5,21 +5,28 @@ Each block of a reply has a line with the same `message.id`, whose output count 
 
 from __future__ import annotations
 
+import os
+from contextlib import suppress
+from itertools import islice
 from typing import Any
 
 from claudebench.agents.transcripts import ModelRequest, to_ms
 
 MARKERS = (b'"usage"',)
+LISTED_MAX = 150
 
 
 def find_transcripts(event: dict[str, Any]) -> list[str]:
     path, subagent = event.get("transcript_path"), event.get("agent_id")
     if not isinstance(path, str) or not path.endswith(".jsonl"):
         return []
-    if not subagent:
-        return [path]
-    beside = f"{path.removesuffix('.jsonl')}/subagents/agent-{subagent}.jsonl"
-    return [path, str(event.get("agent_transcript_path") or beside)]
+    folder = f"{path.removesuffix('.jsonl')}/subagents"
+    if subagent:
+        return [path, str(event.get("agent_transcript_path") or f"{folder}/agent-{subagent}.jsonl")]
+    if event.get("hook_event_name") == "Stop":  # the last hook of a subagent is lost while no server runs
+        with suppress(OSError, ValueError), os.scandir(folder) as entries:
+            return [path, *(each.path for each in islice(entries, LISTED_MAX) if each.name.endswith(".jsonl"))]
+    return [path]
 
 
 def parse(record: Any, _state: dict[str, Any]) -> list[ModelRequest]:

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from claudebench.agents.transcripts import MISSING, Transcript, find_reader
+from claudebench.core.store.workspaces import CHECK_WORKSPACE
 from claudebench.core.telemetry.throttled_log import ThrottledLog
 from claudebench.errors import ClaudeBenchError, InvalidParams
 from claudebench.known_agents import KNOWN_AGENTS
@@ -36,6 +37,7 @@ REMOTE = "it runs on another machine, which has reported no counts"
 NO_COUNTS = "its transcript has no counts"
 NOTHING_COUNTED = (MISSING, REMOTE, NO_COUNTS)
 """Reasons that no longer hold when a request of the session has been counted."""
+INVALID = {"unknown": "it has reported counts of an unknown form"}
 _READERS = {agent: find_reader(agent) for agent in KNOWN_AGENTS}
 _warn = ThrottledLog.to_log("warning")
 
@@ -65,10 +67,12 @@ class UsageCounter:
         """Remember what an event has to count. If it has something, pass the result to `start` after the decision."""
         agent = call.params["agent"]
         carried, reader = event.get(EVENT_FIELD), _READERS[agent]
-        paths = reader.find_transcripts(event) if reader and carried is None and caller.is_local else ()
-        has_counts = paths or carried or not caller.is_local
-        if not (has_counts and caller.metadata.session_id and caller.identity.has_right("work")):
+        is_remote = carried is None and not caller.is_local
+        paths = reader.find_transcripts(event) if reader and carried is None and not is_remote else ()
+        if not (paths or carried or is_remote) or not caller.metadata.session_id:
             return None  # only the id separates the sessions of members
+        if caller.workspace == CHECK_WORKSPACE or not caller.identity.has_right("work"):  # a check has a scripted model
+            return None
         session = self._sessions.pop(caller.metadata.session_id, None) or CountedSession(caller)
         self._sessions[caller.metadata.session_id] = session
         if len(self._sessions) > SESSIONS_MAX:
@@ -80,7 +84,7 @@ class UsageCounter:
         session.has_stopped |= call.command == "hook.stop"
         if isinstance(carried, dict) and len(session.reports) < REPORTS_MAX:
             session.reports.append(carried)
-        if not caller.is_local:
+        if is_remote:
             session.why_nothing = session.why_nothing and REMOTE
         elif reader:
             for path in (each for each in paths if len(each) <= PATH_MAX):
@@ -163,6 +167,8 @@ class UsageCounter:
             await self._dispatch("usage.report", msgspec.json.encode(report | session.params), session.caller)
         except InvalidParams as error:
             _warn("the usage of a session was not counted", error=error.message)
+            if report is not INVALID:
+                session.reports.append(INVALID)
         except ClaudeBenchError:
             return False
         else:
