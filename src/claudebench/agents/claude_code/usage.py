@@ -30,19 +30,26 @@ def find_transcripts(event: dict[str, Any]) -> list[str]:
 
 
 def parse(record: Any, _state: dict[str, Any]) -> list[ModelRequest]:
+    if record["type"] == "progress":  # earlier versions copy the replies of a subagent into the file of its parent
+        record = record["data"]["message"] | {"agentId": record["data"].get("agentId")}
     message = record["message"]
     if record["type"] != "assistant" or message["model"] == "<synthetic>":  # such as the text of an error
         return []
-    usage = message["usage"]
-    request = ModelRequest(
-        message["id"],
-        to_ms(record["timestamp"]),
-        message["model"],
-        input=usage.get("input_tokens"),
-        cache_read=usage.get("cache_read_input_tokens") or 0,
-        cache_write=usage.get("cache_creation_input_tokens") or 0,
-        output=usage.get("output_tokens"),
-        cache_write_hour=(usage.get("cache_creation") or {}).get("ephemeral_1h_input_tokens") or 0,
-        subagent=record.get("agentId") or "",
-    )
-    return [request]
+    parts = {message["id"]: message["usage"]}
+    for number, step in enumerate(message["usage"].get("iterations") or ()):
+        if step.get("type") == "advisor_message":  # a request to a second model, which the sums leave out
+            parts[f"{message['id']}:{number}"] = step
+    return [
+        ModelRequest(
+            name,
+            to_ms(record["timestamp"]),
+            usage.get("model") or message["model"],
+            input=usage.get("input_tokens"),
+            cache_read=usage.get("cache_read_input_tokens") or 0,
+            cache_write=usage.get("cache_creation_input_tokens") or 0,
+            output=usage.get("output_tokens"),
+            cache_write_hour=(usage.get("cache_creation") or {}).get("ephemeral_1h_input_tokens") or 0,
+            subagent=record.get("agentId") or "",
+        )
+        for name, usage in parts.items()
+    ]
