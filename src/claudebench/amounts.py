@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from claudebench.errors import InvalidParams
 
@@ -37,6 +37,15 @@ def format_cost(dollars: float | None) -> str:
         return f"cost {UNKNOWN}"
     text = format_dollars(dollars)
     return text.replace("<", "under ") if text.startswith("<") else f"about {text}"
+
+
+def describe_usage(row: dict[str, Any]) -> str:
+    """Return a row of `usage.list` as `4.1 M tokens, about $6.20`, or '' if no agent has worked."""
+    if not row.get("requests"):
+        return f"usage {UNKNOWN}" if row.get("unknown") else ""
+    is_priced = row.get("unpriced", 0) < row["requests"]
+    text = f"{format_tokens(row['total'])}, {format_cost(row['microdollars'] / _SIZES['usd'] if is_priced else None)}"
+    return f"{text}, and some {UNKNOWN}" if row.get("unknown") or (is_priced and row.get("unpriced")) else text
 
 
 class Amount(NamedTuple):

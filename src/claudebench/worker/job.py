@@ -82,7 +82,7 @@ class Paused(ReleaseTask):
 class AskPerson(Exception):
     """Releases the task until a person answers. It uses no attempt. With `no change`, the person can also accept."""
 
-    def __init__(self, question: str, kind: Literal["question", "no change"] = "question") -> None:
+    def __init__(self, question: str, kind: Literal["question", "no change", "budget"] = "question") -> None:
         super().__init__(question)
         self.question, self.kind = question, kind
 

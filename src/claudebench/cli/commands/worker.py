@@ -20,6 +20,7 @@ import click
 import msgspec
 
 from claudebench.agents.unattended import find_programs, require_guard, wrap_command
+from claudebench.amounts import Amount, describe_usage
 from claudebench.cli import output
 from claudebench.cli.caller import current_workspace
 from claudebench.cli.client import connect
@@ -36,9 +37,11 @@ from claudebench.worker.landing.checkout import open_checkout
 from claudebench.worker.landing.git import GitError
 from claudebench.worker.landing.model import LANDED
 from claudebench.worker.landing.refs import LandingPaused
+from claudebench.worker.landing.review import GROUPS
 from claudebench.worker.landing.runner import LandingRunner
 from claudebench.worker.landing.worktrees import Worktrees
 from claudebench.worker.outcome import log, show_log
+from claudebench.worker.programs.budgets import WorkerBudgets
 from claudebench.worker.programs.pool import ProgramPool
 from claudebench.worker.programs.program import Unguarded
 from claudebench.worker.programs.runner import ProgramNotStarted, ProgramRunner
@@ -107,9 +110,9 @@ class WorkerDisplay:
         line = output.format_cell(f"{job.id:<5} {event:<15} {start}")
         self._print(line.rstrip(), {"event": event, "id": job.id, "attempt": job.attempt, "text": text, **more})
 
-    def announce(self, event: str, text: str) -> None:
+    def announce(self, event: str, text: str, **more: Any) -> None:
         """Report an event that belongs to no task, such as a pause."""
-        self._print(output.escape_controls(shown := mask_text(text)), {"event": event, "text": shown})
+        self._print(output.escape_controls(shown := mask_text(text)), {"event": event, "text": shown, **more})
 
     def _print(self, line: str, fields: dict[str, Any]) -> None:
         with suppress(OSError):  # the tasks go on if the reader of a pipe has ended, or the disk of a log is full
@@ -145,6 +148,7 @@ class WorkerOptions(NamedTuple):
     setup: str | None = None
     check: str | None = None
     remote: str | None = None
+    budget: str | None = None
     from_: str = ""
 
 
@@ -166,6 +170,9 @@ from_option = click.option(
 @click.option("--check", metavar="CMD", help="Command that each change must pass, or '' for none. It is remembered.")
 @click.option("--remote", metavar="NAME", help="Git remote on which several machines land work. It is remembered.")
 @click.option("--timeout", metavar="TIME", default="2h", show_default=True, help="Time limit of one run of an agent.")
+@click.option(
+    "--budget", metavar="AMOUNT", help="Stop when the agents have used this much, such as 10usd or 5M tokens."
+)
 @click.option(
     "--until-empty", is_flag=True, help="Exit when nothing can run any more; with 1 unless everything has landed."
 )
@@ -312,15 +319,19 @@ async def _run(
     options: WorkerOptions,
 ) -> int:
     least, most = _number_of_programs(options.concurrency, options.min_, options.max_)
+    amount = None if options.budget is None else Amount.parse(options.budget)
     display = WorkerDisplay(json=options.json)
     async with client:
         pool = ProgramPool(programs, client, display.announce)
+        again = f"claudebench work --budget {options.budget}" if options.until_empty else "claudebench resume"
+        budgets = WorkerBudgets(client, pool, amount, again) if worktrees or agents else None
         runner = ProgramRunner(
             pool=pool,
             client=client,
             variables={"CLAUDEBENCH_URL": client.url, "CLAUDEBENCH_WORKSPACE": client.workspace},
             timeout_s=_time_limit_s(options.timeout),
             on_line=display.set_line,
+            budgets=budgets,
         )
         last_failure = await _find_last_failure(client)  # this also reports a server that is not there
         run = await _prepare_landing(runner, worktrees, agents, display) if worktrees else runner.run
@@ -341,6 +352,8 @@ async def _run(
             log.setLevel(logging.WARNING)  # the display reports the tasks
             async with follow_queue(loop, client, least, most), pool.control(loop):
                 await loop.run(until_empty=options.until_empty)
+        if budgets and (text := describe_usage(usage := await budgets.count())):
+            display.announce("usage", f"this run: {text}", usage=usage)
         if not worktrees:
             return int(options.until_empty and bool(display.failures or pool.reasons))
         if not options.json:
@@ -414,7 +427,7 @@ def _describe_end(job: Job, error: BaseException) -> tuple[str, str]:
         case asyncio.CancelledError():
             return CANCELLED[job.cancel_reason]
         case AskPerson():
-            return "asks you" if error.kind == "question" else "changed nothing", error.question
+            return GROUPS[error.kind][0], error.question
         case SplitTask():
             return "split", f"into {len(error.parts)} parts"
         case ReleaseTask():

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 import msgspec
 
+from claudebench.amounts import describe_usage
 from claudebench.cli import output
 from claudebench.cli.caller import default_workspace
 from claudebench.worker.landing.model import LANDED, CodeChange
@@ -41,6 +42,8 @@ def _summarise(items: list[ReviewItem], state: dict[str, Any]) -> Iterator[Line]
     titles = count_groups(items)
     if "landed" in titles:
         titles["landed"] += ", check passes" if state["check"] == "passed" else ", unchecked"
+    if usage := describe_usage(state.get("usage", {})):
+        titles["usage"] = usage
     yield "file", " · ".join(titles.values()) or "Nothing waits for review."
     yield from (("warning", f"paused: {_indent(each).lstrip()}") for each in state["pauses"])
     for item in (each for each in items if each.group != "open" or each.worktree):
@@ -83,7 +86,7 @@ def _title(item: ReviewItem) -> str:
     if item.group:
         label = GROUPS[item.group][0].removesuffix(f" on {LANDED}")
     title = f"{item.id:<5}  {label:<15}  {_shorten(item.text)}  {item.size}"
-    return f"{title}  unchecked" if is_unchecked else title.rstrip()
+    return "  ".join(filter(None, [title.rstrip(), "unchecked" if is_unchecked else "", describe_usage(item.usage)]))
 
 
 def _shorten(text: str) -> str:

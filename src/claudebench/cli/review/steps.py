@@ -26,6 +26,7 @@ from claudebench.worker.landing.model import LANDED
 from claudebench.worker.landing.refs import LandingPaused
 from claudebench.worker.landing.review import STATUSES, ReviewItem, read_item
 from claudebench.worker.landing.worktrees import Worktrees
+from claudebench.worker.programs.budgets import TASKS_MAX
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine, Iterator
@@ -87,10 +88,15 @@ async def read(client: TerminalClient, id_: str | None, *, diff: bool) -> tuple[
             if item.id == id_ or (not id_ and item.group == "landed" and (diff or not item.change)):
                 await _read_change(branch, worktrees.checkout.git, item, diff=diff)
     if not id_:
-        return sorted((each for each in items.values() if each.group), key=lambda each: each.order), state
-    if not (found := [each for each in items.values() if each.id == id_]):
+        found = sorted((each for each in items.values() if each.group), key=lambda each: each.order)
+    elif not (found := [each for each in items.values() if each.id == id_][:1]):
         raise NotFound(f"there is no task {id_}")
-    return found[:1], state
+    if found:
+        usage = client.call("usage.list", by=["task"], tasks=[each.id for each in found[:TASKS_MAX]])
+        rows, state["usage"] = {each["group"]["task"]: each for each in usage["rows"]}, usage["total"]
+        for item in found:
+            item.usage = rows.get(item.id, {})
+    return found, state
 
 
 async def _compare(client: TerminalClient, branch: LandingBranch, items: dict[tuple[str, str], ReviewItem]) -> None:

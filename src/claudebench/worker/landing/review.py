@@ -24,6 +24,7 @@ T = TypeVar("T")
 GROUPS = {
     "landed": (f"landed on {LANDED}", f"landed on {LANDED}"),
     "question": ("asks you", "ask you"),
+    "budget": ("over budget", "over budget"),
     "check failed": ("still fails", "still fail"),
     "failed": ("failed", "failed"),
     "no change": ("changed nothing", "changed nothing"),
@@ -60,6 +61,7 @@ class ReviewItem(msgspec.Struct, rename="camel"):
     detail: str = ""
     worktree: str = ""
     branch: str = ""  # of the worktree
+    usage: dict[str, Any] = {}  # its row of `usage.list`
 
     @property
     def order(self) -> tuple[int, int]:
@@ -84,6 +86,8 @@ class ReviewItem(msgspec.Struct, rename="camel"):
             commands.append(f"task retry {self.id}")
         if self.group in {"question", "no change"}:
             commands.append(f'task answer {self.id} "ANSWER"')
+        if self.group == "budget":
+            commands.append(f"budget raise {self.id}")
         if self.group == "no change":
             commands += [f"task answer {self.id} --accept", f"task cancel {self.id}"]
         return commands

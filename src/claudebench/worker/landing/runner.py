@@ -233,10 +233,10 @@ class LandingRunner:
             worktree.remember(agent="")
             self.programs.pool.pause(program, str(error))
             return None
-        if program.has_hooks and not ending.code and not ending.report["guarded"]:
+        if program.has_hooks and not (ending.code or ending.is_over_budget or ending.report["guarded"]):
             self.programs.pool.pause_queue(NO_HOOK.format(program.name, job.id), asyncio.Event().wait)
             raise Paused("the queue is paused")
-        is_limited = ending.limit_resets_at is not None
+        is_limited = ending.limit_resets_at is not None or ending.is_over_budget
         worktree.remember(conversation=ending.conversation or (conversation if is_limited else ""))
         is_gone = conversation and ending.code and not ending.conversation and not is_limited
         return None if is_gone else ending

@@ -72,6 +72,7 @@ class ProgramPool:
         self._loop: TaskLoop | None = None
         self._queue_reason = ""
         self._queue_pause: asyncio.Future[None] | None = None
+        self._on_resume: Callable[[], object] = lambda: None
 
     @property
     def reasons(self) -> list[str]:
@@ -138,11 +139,13 @@ class ProgramPool:
         """Pause a program that cannot start or would not be guarded. It is tried again after a growing time."""
         self._open(self._states[program], f"{program.name} is paused: {reason}")
 
-    def pause_queue(self, reason: str, until: Callable[[], Awaitable[object]]) -> None:
-        """Claim nothing until `until()` returns or the person ends the pause."""
+    def pause_queue(
+        self, reason: str, until: Callable[[], Awaitable[object]], on_resume: Callable[[], object] = lambda: None
+    ) -> None:
+        """Claim nothing until `until()` returns or the person ends the pause. Then call `on_resume`."""
         if reason != self._queue_reason:
             self._on_event("paused", reason)
-        self._queue_reason = reason
+        self._queue_reason, self._on_resume = reason, on_resume
         if self._queue_pause:
             self._queue_pause.cancel()
         self._queue_pause = asyncio.create_task(self._wait_for_queue(until))
@@ -160,6 +163,7 @@ class ProgramPool:
         if self._queue_pause:
             self._queue_pause.cancel()
             self._queue_reason, self._queue_pause = "", None
+            self._on_resume()
             self._on_event("resumed", "the queue goes on")
             self._throttle()
 

@@ -51,6 +51,7 @@ class Ending:
         error: the error with which a coding agent has given up.
         announced_reset: the Unix time at which a usage limit ends, although the agent may still go on.
         limit_resets_at: set if it reached a usage limit: the Unix time of the reset, or 0 if that is unknown.
+        is_over_budget: a budget has stopped it.
         report: what the server knows about the run, such as the outcome that the agent has reported.
     """
 
@@ -62,6 +63,7 @@ class Ending:
     error: str = ""
     announced_reset: float = 0
     limit_resets_at: float | None = None
+    is_over_budget: bool = False
     report: dict[str, Any] = field(default_factory=dict)
 
 

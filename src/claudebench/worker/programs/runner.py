@@ -16,7 +16,7 @@ from claudebench.client.address import TOKEN_FILE_VARIABLE, TOKEN_VARIABLE
 from claudebench.errors import Conflict, LimitReached, NotFound, RateLimited, Stale, TimedOut, Unavailable
 from claudebench.machine.membership import find_membership
 from claudebench.retry import doubled_s
-from claudebench.worker.job import OUTPUT_MAX, AskPerson, FailTask, Job, ReleaseTask, SplitTask, to_utf8
+from claudebench.worker.job import OUTPUT_MAX, AskPerson, FailTask, Job, Paused, ReleaseTask, SplitTask, to_utf8
 from claudebench.worker.outcome import log
 from claudebench.worker.programs.arguments import find_program
 from claudebench.worker.programs.pool import TRY_LATER
@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
     from claudebench.client.async_client import AsyncClient
+    from claudebench.worker.programs.budgets import WorkerBudgets
     from claudebench.worker.programs.pool import ProgramPool
     from claudebench.worker.programs.program import Program
 
@@ -105,6 +106,7 @@ class ProgramRunner:
         variables: environment variables of the program, besides those about its task.
         timeout_s: the time limit of one run. That of the task is valid, too.
         on_line: receives the latest line of output.
+        budgets: None if the programs use no model.
     """
 
     pool: ProgramPool
@@ -112,6 +114,7 @@ class ProgramRunner:
     variables: Mapping[str, str] = field(default_factory=dict)
     timeout_s: float | None = None
     on_line: Callable[[Job, str], None] = lambda _job, _line: None
+    budgets: WorkerBudgets | None = None
 
     async def run(self, job: Job) -> dict[str, Any]:
         """Do a task in the working directory. Exit code 0 completes it, with the end of the output as its result.
@@ -144,14 +147,17 @@ class ProgramRunner:
         environment: Mapping[str, str],
         kept_open: Sequence[int] = (),
     ) -> Ending:
-        """Run a program until it ends or reaches a usage limit.
+        """Run a program until it ends, or reaches a usage limit or a budget.
 
         Raises:
             TaskInterrupted: `claudebench halt` stopped the agent, whose exit code then means nothing.
             ProgramNotStarted: the program is missing, or the disk is full.
             FailTask: it exceeded its time limit, or cannot have these arguments.
             Unguarded: the guard would not check its calls.
+            Exception: as `WorkerBudgets.require`.
         """
+        if self.budgets:
+            await self.budgets.require(job)
         command, stdin, variables = program.launch(assignment)
         ending, began_s = Ending(), monotonic()
         if not find_program(command[0]):
@@ -167,13 +173,14 @@ class ProgramRunner:
         output, is_running = ProgramOutput(job, self.on_line, read), True
         env = await self._replace_token(job, program, {**environment, **self.variables, **variables})
         env |= _task_variables(job)
+        watcher = asyncio.create_task(self.budgets.watch(job, ending, limit) if self.budgets else asyncio.sleep(0))
         try:
             async with limit:
                 ending.code = await run_program(
                     command, stdin=stdin, on_output=output.add, cwd=assignment.directory, env=env, kept_open=kept_open
                 )
         except TimeoutError:
-            if ending.limit_resets_at is None:
+            if ending.limit_resets_at is None and not ending.is_over_budget:
                 raise FailTask(f"the time limit of {self.timeout_s:g} s was exceeded", retryable=True) from None
         except OSError as error:
             if error.errno == errno.E2BIG:
@@ -181,13 +188,19 @@ class ProgramRunner:
             raise ProgramNotStarted(job, f"{command[0]} cannot be started: {error.strerror}") from None
         finally:
             is_running = False
+            watcher.cancel()
             output.finish()
         ending.output, ending.seconds = str(output), monotonic() - began_s
         program.finish(ending)
-        ending.report = await self.call("agent.get_report", taskId=job.id, withinMs=round(ending.seconds * 1000))
-        if ending.report["halted"]:
-            raise TaskInterrupted("the agents are halted")
+        await self._read_report(job, ending)
         return ending
+
+    async def _read_report(self, job: Job, ending: Ending) -> None:
+        ending.report = await self.call("agent.get_report", taskId=job.id, withinMs=round(ending.seconds * 1000))
+        if ending.report["halted"] and not ending.is_over_budget:
+            if not (self.budgets and await self.budgets.find_reached(taskId=job.id)):
+                raise TaskInterrupted("the agents are halted")
+            ending.is_over_budget = True
 
     async def _replace_token(self, job: Job, program: Program, env: dict[str, str]) -> dict[str, str]:
         """Return the environment with a token for this task instead of that of the worker."""
@@ -203,7 +216,7 @@ class ProgramRunner:
 
         Raises:
             FailTask: it has failed.
-            AskPerson: it has a question, or was left without an approval.
+            AskPerson: it has a question, was left without an approval, or has used up the budget of its task.
             ReleaseTask: it gave the task back, or exited with 75.
         """
         outcome, summary = ending.report.get("outcome"), ending.report.get("summary", "")
@@ -219,6 +232,9 @@ class ProgramRunner:
             raise TaskInterrupted(f"given back: {summary}", _release_delay_s(job))
         if outcome:
             return
+        if self.budgets and ending.is_over_budget:
+            await self.budgets.require(job)
+            raise Paused("the budget was raised while the agent stopped")
         if call := ending.report.get("waitedFor"):
             raise AskPerson(f"Nobody approved this call: {call}. Answer when you can approve it, or name another way.")
         if ending.code == TRY_LATER:
