@@ -13,6 +13,7 @@ import signal
 import sys
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
+from time import time
 from typing import TYPE_CHECKING
 
 from tests.browser.sample_work import COMMANDS, PLAN, TASKS, WORK, Work
@@ -161,12 +162,27 @@ class Worker:
         for task in (each for each in plan.tasks if each.from_min == ago_min):
             id_ = task.id or (await self.colleague.client.call("task.create", text=task.text, priority=90))["id"]
             await self.colleague.use("next_task", id=id_)
+            await self._report_usage(id_)
         if (step + len(self.key)) % 10 < plan.pace:
             await self._call(step)
         for task in (each for each in plan.tasks if each.until_min == ago_min):
             await self.colleague.use("finish_task", outcome=task.outcome, summary=task.summary)
         if ago_min == plan.until_min:
             await self._stop()
+
+    async def _report_usage(self, task: str) -> None:
+        """Report a request for each of the last days. The usage of Gemini is not known."""
+        now_ms, size = int(time() * 1000), self.plan.pace * len(self.key)
+        requests = [
+            {"id": f"{self.key} {task} {ago}", "atMs": now_ms - ago * 86_400_000, "model": "m", "cacheRead": tokens}
+            | {"microdollars": tokens * 3 // 2}
+            for ago in range(7)
+            if (tokens := size * 3_000 * ((ago * 3 + 2) % 5))
+        ]
+        limits = [{"minutes": 300, "percent": 62, "resetsAtMs": now_ms + 7_200_000}] * (self.plan.agent == "codex")
+        known = {"requests": requests, "limits": limits}
+        usage = {"unknown": "its transcript cannot be read"} if self.plan.agent == "gemini" else known
+        await self.colleague.hook("Usage", claudebench_usage=usage)
 
     async def _stop(self) -> None:
         """End the work, and wait until the store has the time of the last hook."""

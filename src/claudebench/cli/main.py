@@ -130,6 +130,7 @@ app.add_section(
     lazy("halt", "commands.agent", "Stop all agents at once."),
     lazy("resume", "commands.agent", "Let the agents work again after a halt."),
     lazy("budget", "usage.budget", "Limit what agents use for a task and on a day."),
+    lazy("usage", "usage.report", "Show the tokens that agents have used, and what they cost."),
     lazy("lease", "commands.lease", "Show and release the files that agents are changing."),
     lazy("guard", "guard", "Explain how the guard decides, and change its rules."),
     lazy("workspace", "setup.config", "Print the workspace that commands in this directory use."),

@@ -8,6 +8,7 @@ import msgspec
 from msgspec import Meta
 
 from claudebench.agents.transcripts import COUNT_MAX, REQUESTS_MAX, TEXT_MAX
+from claudebench.amounts import UNKNOWN, format_cost, format_number
 from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.domains.tasks.model import TaskId
 
@@ -87,12 +88,29 @@ class UsageRow(msgspec.Struct, rename="camel"):
     unpriced: int = 0
     unknown: list[str] = []
 
+    def describe_tokens(self, unit: str = "") -> str:
+        """Return `4.1 M` and the unit, with `+` if requests are missing, or `unknown`."""
+        if self.unknown and not self.requests:
+            return UNKNOWN
+        return f"{format_number(self.total)}{'+' if self.unknown else ''} {unit}".rstrip()
+
+    def describe_cost(self) -> str:
+        """Return `about $6.20`, with `+` if requests or prices are missing, or `cost unknown`."""
+        more = "+" if self.unknown or self.unpriced else ""
+        return format_cost(None) if more and not self.microdollars else format_cost(self.microdollars / 1e6) + more
+
 
 class AgentLimit(ReportedLimit):
     """A limit of the subscription that a member uses with an agent. `member` is '' for the owner."""
 
     agent: str
     member: str
+
+    def describe(self) -> str:
+        """Return `62 % of its 5-hour limit`, or of that of a member."""
+        period = f"{self.minutes / 60:.3g}-hour" if self.minutes % 1440 else f"{self.minutes // 1440}-day"
+        whose = f"{self.member}'s" if self.member else "its"
+        return f"{self.percent:.0f} % of {whose} {period} limit"
 
 
 class UsageList(msgspec.Struct):

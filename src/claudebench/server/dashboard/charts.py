@@ -117,9 +117,9 @@ def _minutes(milliseconds: int) -> str:
     return f"{milliseconds // MINUTE_MS} min" if milliseconds >= MINUTE_MS else "less than a minute"
 
 
-def bars(values: Sequence[int | None], marked: Sequence[int | None], label: str) -> Markup:
-    """Return a bar for each value, with a red line above those whose value in `marked` is not 0."""
-    highest, step = max((value for value in values if value is not None), default=0) or 1, BARS_WIDTH / len(values)
+def bars(values: Sequence[int | None], marked: Sequence[int | None], label: str, highest: int = 0) -> Markup:
+    """Return a bar for each value, with a line above those that are `marked`. The scale reaches at least `highest`."""
+    highest, step = max(highest, 1, *(value or 0 for value in values)), BARS_WIDTH / len(values)
     drawn = Markup()
     for at, (value, mark) in enumerate(zip(values, marked, strict=True)):
         top = BARS_HEIGHT - round((BARS_HEIGHT - 6) * (value or 0) / highest)

@@ -89,6 +89,8 @@ APPROVAL_WAITING_TIME = _store_gauge(
 )
 HALTS = _store_gauge("claudebench_halts", "Halts of agents in force")
 FILE_LEASES = _store_gauge("claudebench_file_leases", "Files that a session has leased")
+TOKENS = _store_gauge("claudebench_tokens_today", "Tokens counted today, by agent program or (other)", "agent")
+DOLLARS = _store_gauge("claudebench_dollars_today", "Estimated cost of today's requests that have a price", "agent")
 
 # Commands
 COMMAND_DURATION = _histogram(

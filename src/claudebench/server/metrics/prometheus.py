@@ -24,8 +24,10 @@ from claudebench.core.resilience.resilience_service import ResilienceService
 from claudebench.domains.hooks.chain import HookChain
 from claudebench.domains.system.metrics import MetricsCollector
 from claudebench.domains.tasks.waiting_claims import WaitingClaims
+from claudebench.domains.usage.store import UsageStore
 from claudebench.domains.webhooks.delivery import WebhookSubscriptions
 from claudebench.errors import ClaudeBenchError, Internal, TimedOut, Unavailable
+from claudebench.known_agents import KNOWN_AGENTS
 from claudebench.server.health.derived_views import measure_views
 from claudebench.server.metrics import catalogue
 from claudebench.server.metrics.catalogue import CATALOGUE
@@ -52,6 +54,7 @@ SERVER_ERRORS = {error.code: 0 for error in (Internal, Unavailable, TimedOut)}
 NO_REFUSALS = dict.fromkeys(sorted(REASONS), 0)
 STARTED_S = psutil.Process().create_time()  # later calls follow changes of the clock
 TOPIC, PROCESSES_WITHIN_S = "samples", 1.0
+USAGE_WITHIN_S = 1.0
 # The value of a server is the sum of its processes, or for other gauges than these the maximum.
 ADDED_GAUGES = {catalogue.WAITING_CLAIMS, catalogue.SPOOL_WAITING, catalogue.STORE_CALLS_WAITING, catalogue.MEMORY}
 ADDED_GAUGES |= {catalogue.WORKSPACES_LED}
@@ -132,6 +135,8 @@ def _escape(value: str) -> str:
 async def answer(app: App, connections: ConnectionsByKind) -> HttpResponse:
     """Return the metrics. Those that describe the store are left out until they are known, and while it is down."""
     samples = _measure(app, connections)
+    with suppress(ClaudeBenchError, TimeoutError):
+        await asyncio.wait_for(_add_usage(samples, app.services[UsageStore]), USAGE_WITHIN_S)
     if app.settings.processes > 1:
         await app.services[ProcessSamples].add_to(samples)
     return HttpResponse(200, samples.text().encode(), ((b"content-type", CONTENT_TYPE),))
@@ -184,6 +189,18 @@ def _add_agents(samples: MetricSamples, app: App) -> None:
     samples.add(catalogue.APPROVAL_WAITING_TIME, max((each.question_age_ms for each in counts), default=0) / 1e3)
     samples.add(catalogue.FILE_LEASES, sum(each.leased_files for each in counts))
     samples.add(catalogue.HALTS, len(app.services[Halts].all))
+
+
+async def _add_usage(samples: MetricSamples, store: UsageStore) -> None:
+    tokens, microdollars = Counter[str](), Counter[str]()
+    for key, counts in (await store.read([store.today()]))[0] if store.connection.is_up else ():
+        agent = key.agent if key.agent in KNOWN_AGENTS else "(other)"  # a caller can send any name
+        tokens[agent] += sum(counts[1:5])
+        microdollars[agent] += counts[5]
+    for agent in +tokens:  # what is unknown has no series
+        samples.add(catalogue.TOKENS, tokens[agent], agent)
+    for agent in +microdollars:
+        samples.add(catalogue.DOLLARS, microdollars[agent] / 1e6, agent)
 
 
 def _add_groups(samples: MetricSamples, app: App) -> None:

@@ -67,6 +67,7 @@ async def read_agents(page: PageRequest) -> PageContent:
     (rows, _), workers, halts, leases = await asyncio.gather(
         read_agents_and_questions(page), read_workers(page), page.read("agent.list_halts"), page.read_all("lease.list")
     )
+    usage = await page.read_all("usage.list", by=["workspace", "session"])
     shown = [each for each in [*rows, *workers] if _matches(each, text, leases.leases)]
     own = [each for each in halts.halts if (each.member or page.identity.member) == page.identity.member]
     values = {
@@ -75,6 +76,7 @@ async def read_agents(page: PageRequest) -> PageContent:
         "total": len(rows) + len(workers),
         "halt": _find_halt(own, ""),
         "other_halts": [each for each in halts.halts if each not in own],
+        "usage": {(each.group["workspace"], each.group["session"]): each for each in usage.rows},
         "text": text,
         "selected": (workspace, instance),
     }

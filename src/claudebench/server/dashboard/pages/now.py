@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
+from datetime import date, timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.agents.supported import AGENTS
 from claudebench.domains.activity.model import TIMELINE_MS
+from claudebench.domains.usage.model import UsageRow
 from claudebench.errors import count_noun, join_names
 from claudebench.guard.rules.rule_loader import RuleLoader, describe_watching
 from claudebench.server.dashboard.agent_rows import PROGRAMS, running_agents
@@ -24,6 +26,7 @@ if TYPE_CHECKING:
     from claudebench.server.dashboard.page import PageRequest
 
 HOUR_MS = 3_600_000
+USAGE_DAYS = 14
 
 
 class Pending(NamedTuple):
@@ -35,13 +38,14 @@ class Pending(NamedTuple):
 
 async def read_now(page: PageRequest) -> PageContent:
     """Return the page `/`."""
-    health, backlogs, activity, timeline, answered, workers = await asyncio.gather(
+    health, backlogs, activity, timeline, answered, workers, usage = await asyncio.gather(
         page.read("system.health"),
         page.read_each("task.backlog"),
         page.read_all("event.activity"),
         page.read_all("session.timeline"),
         page.read_all("approval.list_answered"),
         read_workers(page),
+        page.read_all("usage.list", by=["agent", "day"], days=USAGE_DAYS),
     )
     pending = Pending(
         sum(each.pending for each in backlogs.values()), max((each.waiting_ms for each in backlogs.values()), default=0)
@@ -51,6 +55,7 @@ async def read_now(page: PageRequest) -> PageContent:
         or any(each.in_progress or each.completed or each.failed or each.cancelled for each in backlogs.values())
         or await _had_agents(page)
     )
+    days = [str(date.fromisoformat(usage.today) - timedelta(ago)) for ago in reversed(range(USAGE_DAYS))]
     values = {
         "is_new": is_new,
         "installed_agents": await asyncio.to_thread(_find_agents) if is_new else [],
@@ -58,6 +63,10 @@ async def read_now(page: PageRequest) -> PageContent:
         "watching": describe_watching(await page.app.services[RuleLoader].load(None)),
         "settled": answered.calls,
         "workers": workers,
+        "usage": usage,
+        "days": days,
+        "fill_days": lambda rows: [next((r for r in rows if r.group["day"] == day), UsageRow({})) for day in days],
+        "programs": PROGRAMS,
         "health": health,
         "pending": pending,
         "activity": activity,

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from claudebench.domains.tasks.model import TaskPage
+    from claudebench.domains.usage.model import UsageRow
     from claudebench.server.dashboard.page import PageRequest
     from claudebench.server.dashboard.search_text import SearchText
 
@@ -138,6 +139,7 @@ async def read_tasks(page: PageRequest) -> PageContent:
         "is_known_state": state in {"", *STATUSES, *PENDING_KINDS},
         "totals": {status: sum(each[status] for each in counts.values()) for status in STATUSES},
         "groups": groups,
+        "usage": {} if is_board else await _read_usage(page, [row for each in groups for row in each.rows]),
         "workspaces": await page.workspaces(),
         "default_workspace": page.app.resolve_workspace("", page.identity),
         "next_rows": min(limit + ROWS_MIN, ROWS_MAX),
@@ -146,6 +148,15 @@ async def read_tasks(page: PageRequest) -> PageContent:
         "format_count": format_count,
     }
     return PageContent("tasks.html", "Tasks", values)
+
+
+async def _read_usage(page: PageRequest, rows: Sequence[TaskRow]) -> dict[tuple[str, str], UsageRow]:
+    """Return the usage of tasks on all their days, by workspace and id."""
+    ids = {name: [row.task.id for row in rows if row.workspace == name] for name in {row.workspace for row in rows}}
+    found = await asyncio.gather(
+        *(page.read("usage.list", name, by=["workspace", "task"], tasks=ids[name]) for name in ids)
+    )
+    return {(row.group["workspace"], row.group["task"]): row for each in found for row in each.rows}
 
 
 def _url(page: PageRequest, search: SearchText, **params: object) -> str:
