@@ -16,6 +16,7 @@ from tests.integration.command_line import run_command
 from tests.support.team import open_team
 
 from claudebench.agents.programs import hook_command, remote_usage
+from claudebench.agents.programs.light_http import EVENT_BYTES_MAX
 from claudebench.machine.member_token import parse_token
 from claudebench.testing import eventually
 
@@ -84,7 +85,7 @@ async def test_the_hook_program_reports_for_its_member(team: Team, transcript: P
             cwd=tmp_path,
             env={"HOME": str(tmp_path)},
         )
-        assert await process.communicate(_event(transcript)) == (b"{}", None)
+        assert (await process.communicate(_event(transcript)))[0] == b"{}"
         return await _totals(team) == {name: 3_600}
 
     await eventually(is_counted)
@@ -102,9 +103,12 @@ def test_counts_are_sent_until_they_are_confirmed(
 
     def count_sent(reply: bytes, **fields: Any) -> int:
         bodies: list[bytes] = []
-        remote_usage.send(
-            "claude-code", "url", _event(transcript, **fields), lambda it: (bodies.append(it), (200, reply))[1]
-        )
+
+        def post(body: bytes) -> tuple[int, bytes]:
+            bodies.append(body)
+            return 200, reply
+
+        remote_usage.send("claude-code", "url", _event(transcript, **fields), post, EVENT_BYTES_MAX)
         return len(json.loads(*bodies).get("claudebench_usage", {}).get("requests", []))
 
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))

@@ -269,7 +269,7 @@ def post_event(
         return send(event)
     from claudebench.agents.programs import remote_usage  # noqa: PLC0415 - takes 30 ms
 
-    return remote_usage.send(agent, url, event, send)
+    return remote_usage.send(agent, url, event, send, EVENT_BYTES_MAX)
 
 
 def _ancestors() -> list[int]:

@@ -9,14 +9,19 @@ from time import monotonic
 from typing import Any
 from zlib import crc32
 
-from claudebench.agents.programs.light_http import EVENT_BYTES_MAX
 from claudebench.agents.transcripts import MISSING, Transcript, find_reader
 
-READ_WITHIN_S, ENOUGH_REQUESTS, VALUES_MAX = 0.1, 300, 10_000  # the server accepts no more values in an event
-FILES, POSITIONS_MAX = 256, 200  # sessions share the files, so that the cache is bounded
+READ_WITHIN_S = 0.1
+ENOUGH_REQUESTS = 300
+VALUES_MAX = 10_000  # the server accepts no more values in an event
+FILES = 256  # sessions share the files, so that the cache is bounded
+POSITIONS_MAX = 200  # in a file
+FILE_BYTES_MAX = 1024 * 1024
 
 
-def send(agent: str, url: str, event: bytes, post: Callable[[bytes], tuple[int, bytes]]) -> tuple[int, bytes]:
+def send(
+    agent: str, url: str, event: bytes, post: Callable[[bytes], tuple[int, bytes]], bytes_max: int
+) -> tuple[int, bytes]:
     """Return the status and the reply of `post`. Counts are sent again until the server confirms that it has them."""
     try:
         fields, cache = json.loads(event), Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
@@ -25,7 +30,7 @@ def send(agent: str, url: str, event: bytes, post: Callable[[bytes], tuple[int, 
     except Exception:  # noqa: BLE001 - counting must not deny a call
         return post(event)
     body = event.rstrip()[:-1] + b',"claudebench_confirm":true,"claudebench_usage":%s}' % json.dumps(usage).encode()
-    status, reply = post(body if usage and len(body) <= EVENT_BYTES_MAX and body.count(b",") < VALUES_MAX else event)
+    status, reply = post(body if usage and len(body) <= bytes_max and body.count(b",") < VALUES_MAX else event)
     with suppress(OSError, ValueError, TypeError, AttributeError):  # the caller checks the reply
         is_stored = (answer := json.loads(reply)).pop("claudebench_confirm", not usage)
         reply = json.dumps(answer).encode()
@@ -39,8 +44,10 @@ def send(agent: str, url: str, event: bytes, post: Callable[[bytes], tuple[int, 
 def _read(agent: str, url: str, event: dict[str, Any], file: Path) -> tuple[dict[str, Any], dict[str, Any]]:
     usage, positions, until_s = dict[str, Any](), {}, monotonic() + READ_WITHIN_S
     with suppress(OSError, ValueError, TypeError), os.fdopen(os.open(file, os.O_NONBLOCK), "rb") as saved:
-        positions = dict(json.loads(saved.read(EVENT_BYTES_MAX))[-POSITIONS_MAX:])
-    for path in reader.find_transcripts(event) if (reader := find_reader(agent)) else ():
+        positions = dict(json.loads(saved.read(FILE_BYTES_MAX))[-POSITIONS_MAX:])
+    if not (reader := find_reader(agent)):
+        return usage, positions
+    for path in reader.find_transcripts(event):
         transcript = Transcript(path, reader)
         transcript.offset, transcript.checksum, transcript.state = positions.pop(f"{url} {path}", (0, 0, {}))
         while len(requests := usage.get("requests", [])) < ENOUGH_REQUESTS:

@@ -34,7 +34,6 @@ if TYPE_CHECKING:
 
     from claudebench.core.cluster.servers import Servers
     from claudebench.core.log.stream import EventLog
-    from claudebench.core.rpc.context import Context
     from claudebench.core.store.connection import Connection
 
 HALTS = LuaScript(__package__, "halts")
@@ -151,12 +150,12 @@ class Halts:
         get = self._by_scope.get
         return get(("", "")) or get(("", workspace)) or get((member, "")) or get((member, workspace))
 
-    async def check_budgets(self, context: Context, **params: object) -> BudgetCheck:
+    async def check_budgets(self, call: Callable[..., Awaitable[object]], **params: object) -> BudgetCheck:
         """Return the result of `budget.check`. While the store does not reply, no budget stops anything."""
         if self.budgets:
             with suppress(ClaudeBenchError, TimeoutError):
                 async with asyncio.timeout(CHECK_WITHIN_S):
-                    return msgspec.convert(await context.call("budget.check", **params), BudgetCheck)
+                    return msgspec.convert(await call("budget.check", **params), BudgetCheck)
         return BudgetCheck()
 
     @property

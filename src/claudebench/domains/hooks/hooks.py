@@ -215,7 +215,7 @@ async def pre_tool(  # noqa: PLR0917 - the services
     # A member's directory is on another machine; here, the same path has the owner's rules files.
     rule_set, root, _ = await rules.load(None if context.identity.member else request.cwd)
     call = _tool_call(request, root, context)
-    budget = await halts.check_budgets(context, taskId=request.worker_task, tool=request.tool)
+    budget = await halts.check_budgets(context.call, taskId=request.worker_task, tool=request.tool)
     decision = await deny_halted(request, context, halts, budget.reached) or questions.recall(
         await chain.decide(call, rule_set), call, context
     )
@@ -480,9 +480,11 @@ def explain_stop(halts: Halts, context: Context) -> str | UnsetType:
 
 
 async def _stop_at_budget(request: requests.PreTool, context: Context, used: BudgetUse | UnsetType) -> str | UnsetType:
-    if used and request.worker_task and request.agent not in ENDS_TURN:
+    if not used:
+        return UNSET
+    if request.worker_task and request.agent not in ENDS_TURN:
         await context.sleep(WORKER_STOPS_WITHIN_S)  # its worker ends the program before it pays for another request
-    return used and f"Stopped: {used.notice}. To go on, run `{used.next_step}`, then ask the agent to continue."
+    return f"Stopped: {used.notice}. To go on, run `{used.next_step}`, then ask the agent to continue."
 
 
 async def protect_other_agents(

@@ -98,7 +98,7 @@ async def stop(
     instance = request.instance_id or context.metadata.instance_id
     snapshots.end(context.workspace, instance)
     may_go_on = instance and not halts.find(context.workspace, context.identity.member)
-    may_offer = may_go_on and not (await halts.check_budgets(context)).reached
+    may_offer = may_go_on and not (await halts.check_budgets(context.call)).reached
     origin = context.origin(instance)
     task = context.record_change(await tasks.offer(origin, request.turn_id or "")) if may_offer else None
     if not task:

@@ -77,7 +77,7 @@ async def idle(request: Idle, context: Context, store: WakeStore, halts: Halts, 
         nonlocal found, due_s
         if monotonic() >= due_s or not store.connection.idle.is_idle:
             halt = halts.find(context.workspace, context.identity.member)
-            is_halted = bool(halt or (await halts.check_budgets(context)).reached)
+            is_halted = bool(halt or (await halts.check_budgets(context.call)).reached)
             found = await store.check(origin, request.prompt_id, is_halted=is_halted)
             due_s = monotonic() + IDLE_PAUSE_S
         return found

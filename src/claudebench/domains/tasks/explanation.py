@@ -295,7 +295,7 @@ async def why(
         found.reason, found.next_step = "paused", "claudebench delivery resume"
         found.explanation += f" Subscribers get no events, because deliveries are paused: {pause.state.reason}."
     is_open = found.reason in CLAIMABLE or found.status == "in_progress"
-    if is_open and (use := (await halts.check_budgets(context, taskId=found.id)).reached):
+    if is_open and (use := (await halts.check_budgets(context.call, taskId=found.id)).reached):
         found.explanation, found.next_step = f"{found.explanation} No agent works on it: {use.notice}.", use.next_step
     return found
 

@@ -88,7 +88,8 @@ class UsageCounter:
             session.why_nothing = session.why_nothing and REMOTE
         elif reader:
             for path in (each for each in paths if len(each) <= PATH_MAX):
-                transcript = session.transcripts[path] = session.transcripts.pop(path, None) or Transcript(path, reader)
+                known = session.transcripts.pop(path, None)
+                transcript = session.transcripts[path] = known or Transcript(path, reader)
                 session.named.add(transcript)
                 session.due.add(transcript)
                 if len(session.transcripts) > FILES_MAX:
@@ -115,8 +116,9 @@ class UsageCounter:
             if last := [self._read_again(each) for each in self._sessions.values() if each.again]:
                 await asyncio.wait(last, timeout=WAIT_MAX_S)
             for session in self._sessions.values():
-                for running in filter(None, (session.again, session.counting)):
-                    running.cancel()
+                for running in session.again, session.counting:
+                    if running:
+                        running.cancel()
 
     def _begin(self, session: CountedSession) -> asyncio.Task[None]:
         if not session.counting or session.counting.done():

@@ -58,7 +58,7 @@ async def list_usage(request: model.ListUsage, context: Context, store: UsageSto
         is_shown = context.identity.may_use(key.workspace) and request.all_workspaces
         is_outdated = key.unknown in NOTHING_COUNTED and (key.workspace, key.session) in counted
         if (is_shown or key.workspace == context.workspace) and not is_outdated:
-            group = {name: getattr(key, name) for name in request.by}
+            group: dict[str, str] = {name: getattr(key, name) for name in request.by}
             row = groups[tuple(group.values())]
             row.group = group
             _add(row, counts, key.unknown)
