@@ -32,7 +32,8 @@ if TYPE_CHECKING:
 
 pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.valkey]
 
-COUNTS = re.compile(r"^claudebench_(script|event_loop_lag)_seconds_count\S* (\d+)", re.MULTILINE)
+COUNTS = re.compile(r"^claudebench_(script|event_loop_lag)_seconds_count(?!.*usage\.list)\S* (\d+)", re.MULTILINE)
+"""The metrics themselves read the usage of today, so that script is left out."""
 
 
 class IdleServer:

@@ -149,7 +149,7 @@ AGENT_COMMANDS = {
     "up", "status", "mcp", "workspace", "demo", "scripts", "doctor", "completion", "bench", "new",
     "task", "instance", "event", "webhook", "record", "pattern", "command", "guard", "worker",
     "schedule", "circuit", "limit", "drill", "lock", "batch", "fleet", "vote", "agent", "help", "state", "lease",
-    "trace", "metrics", "review", "member", "budget",
+    "trace", "metrics", "review", "member", "budget", "usage",
 }  # fmt: skip
 
 
