@@ -31,10 +31,15 @@ async def start_agent(backlog: Backlog, task: str) -> AgentSession:
     return session
 
 
-async def spend(session: AgentSession, tokens: int) -> None:
-    """Call a tool after a request that has cost 1 cent for 100 tokens."""
+async def spend(session: AgentSession, tokens: int) -> Any:
+    """Call a tool after the only request of a session, which has cost 1 cent for 100 tokens."""
     request = {"id": session.session_id, "atMs": int(time() * 1000), "model": "m", "output": tokens}
-    await session.run("ls", claudebench_usage={"requests": [{**request, "microdollars": 100 * tokens}]})
+    return await session.run("ls", claudebench_usage={"requests": [{**request, "microdollars": 100 * tokens}]})
+
+
+async def exhaust(session: AgentSession) -> None:
+    """Use up the budget of a task, and call tools until one is denied: a slow store lets calls pass."""
+    await eventually(lambda: spend(session, 2_000))
 
 
 async def test_each_budget_stops_the_program_and_keeps_its_work(tmp_path: Path) -> None:
@@ -47,7 +52,7 @@ async def test_each_budget_stops_the_program_and_keeps_its_work(tmp_path: Path) 
             *(sys.executable, "-m", "claudebench", *words),
             cwd=backlog.shop,
             stdout=asyncio.subprocess.PIPE,
-            env=isolated_environment(tmp_path),
+            env=isolated_environment(tmp_path) | backlog.variables,
         )
 
         async def read_until(text: str) -> None:
@@ -62,7 +67,7 @@ async def test_each_budget_stops_the_program_and_keeps_its_work(tmp_path: Path) 
             return (await client.call("problem.list"))["pauses"]
 
         try:
-            await spend(await start_agent(backlog, "t-1"), 2_000)
+            await exhaust(await start_agent(backlog, "t-1"))
             await read_until("to go on, type: claudebench budget raise t-1")
             await eventually(question)
             review = await run_command(backlog.shop, "review", *backlog.address, environment=backlog.variables)
@@ -72,7 +77,7 @@ async def test_each_budget_stops_the_program_and_keeps_its_work(tmp_path: Path) 
 
             finished = await start_agent(backlog, "t-2")
             await finished.use("finish_task", outcome="completed", summary="It works")
-            await spend(finished, 2_000)
+            await exhaust(finished)
             await read_until("t-2   landed")
 
             await spend(await start_agent(backlog, "t-3"), 1_000)

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
+from time import time
 from typing import TYPE_CHECKING, Any
 from uuid import uuid4
 
 import pytest
 import pytest_asyncio
+from tests.integration import patient_budgets
+from tests.integration.agent_sessions import AgentSession
 from tests.integration.command_line import run_command
 from tests.integration.usage.test_usage_counting import CountedAgent
 
-from claudebench.errors import InvalidParams, Unauthorized
-from claudebench.testing import Server, serve
+from claudebench.core.store.workspaces import CHECK_WORKSPACE
+from claudebench.errors import Conflict, InvalidParams, Unauthorized
+from claudebench.testing import Server, eventually, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -26,8 +30,8 @@ OTHER_TOKENS = 240  # of each request of a CountedAgent, beside its output
 @pytest_asyncio.fixture(loop_scope="session", scope="module")
 async def budget_server(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Server]:
     """The server of this file. It is about noon there, so that no day ends during a test."""
-    zone = {"TZ": f"NOON{datetime.now(UTC).hour - 12:+d}"}
-    async with serve(tmp_path_factory.mktemp("budgets") / "data", env=zone) as running:
+    env = {"TZ": f"NOON{datetime.now(UTC).hour - 12:+d}", "CLAUDEBENCH_PRICES": "m=1/1"}
+    async with serve(tmp_path_factory.mktemp("budgets") / "data", env=env | patient_budgets.ENVIRONMENT) as running:
         yield running
 
 
@@ -54,25 +58,21 @@ async def spend(agent: CountedAgent, tokens: int) -> Any:
     return await agent.hook()
 
 
-async def find_session(agent: CountedAgent) -> str:
-    """Return the name of the session, after its first hook."""
-    await agent.hook()
-    return str((await agent.client.call("session.list"))["sessions"][0]["instanceId"])
-
-
 async def test_a_task_is_warned_once_then_stopped_and_goes_on(agent: CountedAgent, person: RawClient) -> None:
     """The call after the request that crosses the budget ends the turn. Notes pass, and the session keeps the task."""
     await person.call("budget.set", task="10k")
-    await agent.client.call("session.next_task", {"instanceId": await find_session(agent)})
+    await agent.client.call("session.next_task", {"instanceId": await eventually(agent.find_session)})
 
     below, warned, again, stopped = [await spend(agent, tokens) for tokens in (7_700, 300, 1_000, 1_000)]
     note = await agent.hook(tool_name="mcp__claudebench__comment_task", tool_input={"text": "half done"})
+    foreign = await agent.hook(tool_name="mcp__tracker__finish_task", tool_input={})
     why, page = await person.call("task.why", id="t-1"), await person.get(f"/?workspace={agent.workspace}")
     raised = await person.call("budget.raise", id="t-1")
 
     assert below == again == note == {}
     assert "80 % used" in warned["hookSpecificOutput"]["additionalContext"]
     assert (stopped["continue"], stopped["hookSpecificOutput"]["permissionDecision"]) == (False, "deny")
+    assert foreign["continue"] is False
     assert why["nextStep"] == "claudebench budget raise t-1"
     assert why["nextStep"] in stopped["stopReason"]
     assert why["status"] == "in_progress"
@@ -87,8 +87,8 @@ async def test_a_task_is_warned_once_then_stopped_and_goes_on(agent: CountedAgen
 async def test_no_agent_starts_a_task_when_the_day_is_used_up(
     budget_server: Server, agent: CountedAgent, tmp_path: Path
 ) -> None:
-    """A session gets no task until the day is raised, but a worker without a model does."""
-    session = {"instanceId": await find_session(agent)}
+    """A session gets no task until the day is raised, but a worker without a model and the setup check go on."""
+    session = {"instanceId": await eventually(agent.find_session)}
     await agent.client.call("task.create", text="plain")
     await agent.client.call("system.register", id="plain", roles=["worker"])
     options = ("--url", budget_server.url, "--token-file", str(budget_server.data_dir / "token"))
@@ -97,10 +97,12 @@ async def test_no_agent_starts_a_task_when_the_day_is_used_up(
 
     refused = await agent.client.call("session.next_task", session)
     plain = await agent.client.call("task.claim", instanceId="plain")
+    setup_check = await CountedAgent(agent.client, CHECK_WORKSPACE, tmp_path).hook()
     await run_command(tmp_path, "budget", "raise", "day", *options)
 
     assert "the budget of today is used up" in refused["hint"]
     assert plain["claimed"]
+    assert setup_check == {}
     assert (await agent.client.call("session.next_task", session))["id"] == "t-2"
 
 
@@ -114,6 +116,38 @@ async def test_a_raise_answers_a_task_that_waits_for_it(agent: CountedAgent, per
     await person.call("budget.raise", id="t-1")
 
     assert (await agent.client.call("task.claim", instanceId="w"))["claimed"]
+
+
+async def test_a_note_does_not_hide_a_stop_from_the_worker(agent: CountedAgent, person: RawClient) -> None:
+    """An agent that writes a note after the denial and exits has not done its task."""
+    await person.call("budget.set", task="2k")
+    await agent.client.call("system.register", id="w", roles=["worker"])
+    await agent.client.call("task.claim", instanceId="w")
+    session = await AgentSession(agent.client).join()
+    session.headers["claudebench-task"] = "t-1"
+    request = {"id": agent.id, "atMs": int(time() * 1000), "model": "m", "output": 2_000}
+    assert await session.run("ls", claudebench_usage={"requests": [request]})
+
+    note = await session.hook("PreToolUse", tool_name="mcp__claudebench__comment_task", tool_input={"text": "half"})
+
+    assert note == {}
+    assert (await agent.client.call("agent.get_report", taskId="t-1", withinMs=600_000))["halted"]
+
+
+async def test_a_member_cannot_raise_the_budget_of_operators(
+    budget_server: Server, agent: CountedAgent, person: RawClient
+) -> None:
+    """The raise is refused with the reason, instead of a promise that the work goes on."""
+    await person.call("budget.set", task="2k")
+    await agent.client.call("session.next_task", {"instanceId": await eventually(agent.find_session)})
+    await spend(agent, 2_000)
+    token = (await person.call("member.add", name="ada"))["token"]
+
+    async with budget_server.client(workspace=agent.workspace, token=token) as ada:
+        await ada.call("budget.set", task="1M")
+        with pytest.raises(Conflict, match="only an operator can raise it"):
+            await ada.call("budget.raise", id="t-1")
+    await person.call("member.remove", name="ada")
 
 
 async def test_only_a_person_sets_a_valid_budget(agent: CountedAgent, person: RawClient) -> None:

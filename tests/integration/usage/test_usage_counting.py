@@ -52,6 +52,11 @@ class CountedAgent:
         body = json.dumps(event | call | fields).encode()
         return (await self.client.post(f"/w/{self.workspace}/hooks/claude-code", body)).json
 
+    async def find_session(self) -> str:
+        """Return the name of the session. Its first hook does not wait for a slow store."""
+        await self.hook()
+        return str((await self.client.call("session.list"))["sessions"][0]["instanceId"])
+
     async def rows(self, *by: str, total: int | None = None, **params: Any) -> list[Any]:
         """Return the rows when there are some, or when they add up to `total` tokens."""
 
@@ -120,9 +125,10 @@ async def test_an_event_can_carry_requests(agent: CountedAgent) -> None:
     now_ms = int(datetime.now(UTC).timestamp() * 1000)
     request = {"id": agent.id, "atMs": now_ms, "model": "m", "output": 7, "microdollars": 1234}
     limit = {"minutes": 300, "percent": 62.0, "resetsAtMs": now_ms + 3_600_000}
+    absurd = limit | {"minutes": 60, "resetsAtMs": now_ms * 1000}  # a date that the dashboard cannot show
 
     assert await agent.hook(claudebench_usage={"requests": [request | {"output": -1}]}) == {}
-    assert await agent.hook("Usage", claudebench_usage={"requests": [request], "limits": [limit]}) == {}
+    assert await agent.hook("Usage", claudebench_usage={"requests": [request], "limits": [limit, absurd]}) == {}
 
     assert [row["microdollars"] for row in await agent.rows(total=7)] == [1234]
     assert (await agent.client.call("usage.list"))["limits"] == [limit | {"agent": "claude-code", "member": ""}]
@@ -142,6 +148,23 @@ async def test_usage_that_cannot_be_read_is_unknown(agent: CountedAgent, reason:
     (row,) = await agent.rows()
     assert row["requests"] == 0
     assert reason in row["unknown"][0]
+
+
+async def test_a_budget_stops_while_counting_is_slow(counting_server: Server, agent: CountedAgent) -> None:
+    """What is stored already stops an agent whose transcript takes too long to read."""
+    await agent.client.call("task.create", text="count")
+    await agent.client.call("task.claim", instanceId=await eventually(agent.find_session))
+    agent.write(agent.line("a", 5_000))
+    await agent.hook()
+    await agent.rows(total=5_240)
+    async with counting_server.client(token=counting_server.operator_token) as person:
+        await person.call("budget.set", task="1k")
+        os.truncate(agent.transcript, 2**40)  # a sparse file
+        try:
+            assert (await eventually(agent.hook))["continue"] is False
+        finally:
+            agent.transcript.unlink()
+            await person.call("budget.set", task="none")
 
 
 async def test_counts_that_the_store_did_not_take_are_sent_again(agent: CountedAgent) -> None:

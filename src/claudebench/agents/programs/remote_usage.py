@@ -32,11 +32,13 @@ def send(
     body = event.rstrip()[:-1] + b',"claudebench_confirm":true,"claudebench_usage":%s}' % json.dumps(usage).encode()
     status, reply = post(body if usage and len(body) <= bytes_max and body.count(b",") < VALUES_MAX else event)
     with suppress(OSError, ValueError, TypeError, AttributeError):  # the caller checks the reply
-        is_stored = (answer := json.loads(reply)).pop("claudebench_confirm", not usage)
+        answer = json.loads(reply)
+        is_stored = answer.pop("claudebench_confirm", not usage)
         reply = json.dumps(answer).encode()
         if is_stored and positions:
             file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            (partial := file.with_suffix(f".{os.urandom(8).hex()}")).write_text(json.dumps([*positions.items()]))
+            partial = file.with_suffix(f".{os.urandom(8).hex()}")
+            partial.write_text(json.dumps([*positions.items()]))
             partial.replace(file)
     return status, reply
 

@@ -40,7 +40,8 @@ def set_(client: TerminalClient, task: str | None, day: str | None, json: bool) 
 def raise_(client: TerminalClient, name: str) -> None:
     """Let one task, or today, use its budget once more, so that the work goes on."""
     limit = client.call("budget.raise", id=name)["limit"]
-    output.print_text(f"the limit is now {limit}; workers go on by themselves, ask other agents to continue")
+    state = f"you have set no limit for {name}" if limit == "none" else f"the limit is now {limit}"
+    output.print_text(f"{state}; workers go on by themselves, ask other agents to continue")
 
 
 def print_budgets(found: dict[str, Any]) -> None:

@@ -454,10 +454,10 @@ async def deny_halted(
     """Return the decision on a tool call if its agent is halted, or has `reached` a budget.
 
     If `claudebench worker` runs the agent, the denial is stored with its task: the program may exit as if it were done.
-    If the agent goes on after the halt, its task is done in the end.
+    If the agent goes on after the halt, its task is done in the end. To write a note is not to go on.
     """
     halt = halts.find(context.workspace, context.identity.member)
-    if request.worker_task:
+    if request.worker_task and (halt or reached or not request.tool.endswith("comment_task")):
         with suppress(ClaudeBenchError):
             task = task_number(request.worker_task)
             await halts.note_call(context.workspace, context.identity.member, task, is_denied=bool(halt or reached))

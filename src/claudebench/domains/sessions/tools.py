@@ -119,10 +119,8 @@ async def next_task(
     You get the most urgent free task, and no other agent gets it. Call this when the user asks for the next task, or
     before you start work that may be on the list. If you have a task already, you get it again with all comments on it.
     """
-    if (
-        stop := halts.find(context.workspace, context.identity.member)
-        or (await halts.check_budgets(context.call)).reached
-    ):
+    stop = halts.find(context.workspace, context.identity.member) or (await halts.check_budgets(context.call)).reached
+    if stop:
         return tool_model.TakenTask(hint=f"No task can be taken: {stop.notice}. Answer the user now.")
     if own := await _worker_task(context, sessions):
         task = await context.call("task.get", id=own)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Annotated
 
 import msgspec
@@ -17,6 +18,7 @@ from claudebench.core.rpc.context import Context
 from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.core.store.script import LuaScript
+from claudebench.core.store.workspaces import CHECK_WORKSPACE
 from claudebench.domains.tasks.model import TaskId, task_number
 from claudebench.domains.usage.counter import UsageCounter
 from claudebench.domains.usage.store import UsageStore
@@ -26,8 +28,9 @@ from claudebench.identity import member_of
 BUDGET = LuaScript(__package__, "budget")
 SCRIPTS = (BUDGET,)
 WARN_AT = 0.8
+ALWAYS_RUNS = re.compile(r"(mcp_+)?claudebench[_.]+(comment|finish)_task")  # as the agents name these tools
 RAISE = "claudebench budget raise"
-FINISH = "Finish what you can now, and write your notes with comment_task. At the limit, your turn is ended."
+FINISH = "Write your notes with comment_task now, then finish the task if you can. At the limit, your turn is ended."
 
 
 class SetBudgets(EmptyRequest):
@@ -74,6 +77,7 @@ async def set_budgets(request: SetBudgets, context: Context, halts: Halts) -> Bu
     member = "" if context.is_operator else context.identity.member
     for kind, text in changes.items():
         await _swap(halts, "", f"{member}/{kind}", text)
+        context.has_changed = True
         await _append(halts, context, "budget.changed", BudgetLimit(kind, text, member))
     await halts.servers.confirm(TOPIC)
     return msgspec.convert(await context.call("budget.get"), BudgetList)
@@ -86,10 +90,14 @@ async def raise_budget(request: RaiseBudget, context: Context, halts: Halts, usa
     member = "" if context.is_operator else context.identity.member
     uses = await _measure(halts, usage, context.workspace, member, task_number(task.id) if task else 0)
     raised = BudgetLimit(request.id, "none", member)
-    for name, use in uses.items():
-        if (use.id, use.member) == (request.id, member):
+    for name, use in uses.items():  # that of the operators comes first
+        if use.id == request.id and use.member != member and use.used >= use.limit:
+            raise Conflict(f"{use.notice}, and only an operator can raise it")
+        if use.id == request.id and use.member == member:
             amount = Amount.parse(use.amount)
-            await _swap(halts, name, "limit", limit := use.used + amount.value)
+            limit = use.used + amount.value
+            await _swap(halts, name, "limit", limit)
+            context.has_changed = True
             raised = BudgetLimit(use.id, str(amount._replace(value=limit)), member)
             await _append(halts, context, "budget.changed", raised)
     if task and task.question and task.question.kind == "budget":  # also if the budget was removed
@@ -115,7 +123,10 @@ async def check(
     request: CheckBudgets, context: Context, halts: Halts, usage: UsageStore, counter: UsageCounter
 ) -> BudgetCheck:
     """Return the budget that stops the agents of the caller. Usage that is unknown stops nothing."""
-    task, instance, warnings = task_number(request.task_id) if request.task_id else 0, context.metadata.instance_id, []
+    if context.workspace == CHECK_WORKSPACE:  # `init` and `doctor` try the agents with a scripted model
+        return BudgetCheck()
+    task = task_number(request.task_id) if request.task_id else 0
+    instance, warnings = context.metadata.instance_id, []
     await counter.wait(context.metadata.session_id)
     if request.tool and instance and not task:
         task = (await usage.find_owner(context.workspace, instance)).task
@@ -123,7 +134,7 @@ async def check(
         if use.used >= use.limit:
             if not await _swap(halts, name, f"reached {use.limit}", 1):
                 await _append(halts, context, "budget.reached", BudgetLimit(use.id, use.amount, use.member))
-            return BudgetCheck(UNSET if request.tool.endswith(("comment_task", "finish_task")) else use)
+            return BudgetCheck(UNSET if ALWAYS_RUNS.fullmatch(request.tool) else use)
         is_near = request.tool and use.used >= WARN_AT * use.limit
         if is_near and not await _swap(halts, name, f"warned {use.limit} {context.workspace} {instance}", 1):
             warnings.append(f"Note that {use.notice}. {FINISH}")
@@ -137,9 +148,12 @@ def _list_limits(halts: Halts, member: str) -> list[BudgetLimit]:
 
 async def _measure(halts: Halts, usage: UsageStore, workspace: str, member: str, task: int = 0) -> dict[str, BudgetUse]:
     """Return the budgets of today and of a task, by name. A name has the amount, so a new one ends all raises."""
-    found = {}
-    for each in (each for each in _list_limits(halts, member) if task or each.id == "day"):
-        totals, amount = await usage.read_totals(workspace, member, task), Amount.parse(each.limit)
+    limits = [each for each in _list_limits(halts, member) if task or each.id == "day"]
+    if not limits:
+        return {}
+    found, totals = {}, await usage.read_totals(workspace, member, task)
+    for each in limits:
+        amount = Amount.parse(each.limit)
         place, id_, spent = "", "day", totals.member_day if each.member else totals.day
         if each.id == "task":
             place, id_, spent = workspace, f"t-{task}", totals.task

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from claudebench.agents.transcripts import MISSING, Transcript, find_reader
+from claudebench.core.cluster.halts import CHECK_WITHIN_S
 from claudebench.core.store.workspaces import CHECK_WORKSPACE
 from claudebench.core.telemetry.throttled_log import ThrottledLog
 from claudebench.errors import ClaudeBenchError, InvalidParams
@@ -29,7 +30,7 @@ if TYPE_CHECKING:
 
 EVENT_FIELD = "claudebench_usage"
 AGAIN_AFTER_S = 1.0
-WAIT_MAX_S = 2.0
+WAIT_MAX_S = CHECK_WITHIN_S - 0.5  # while counting is slow, a budget must still compare what is stored
 SESSIONS_MAX = 2_000
 FILES_MAX = REPORTS_MAX = 200  # of each session
 PATH_MAX = 4096

@@ -84,15 +84,8 @@ class UsageStore:
         """Add requests with their microdollars, and return how many were new or have grown."""
         rows = []
         for key, each, microdollars in requests:
-            counts = (
-                1,
-                each.input,
-                each.cache_read,
-                each.cache_write,
-                each.output,
-                microdollars or 0,
-                int(microdollars is None),
-            )
+            tokens = (each.input, each.cache_read, each.cache_write, each.output)
+            counts = (1, *tokens, microdollars or 0, int(microdollars is None))
             scopes = (key.day, f"{key.workspace} {key.task}") if key.task else (key.day,)
             groups = (msgspec.json.encode(group).decode() for group in (key, key[:3]))
             id_ = "" if key.unknown else f"{key.agent} {each.id}"

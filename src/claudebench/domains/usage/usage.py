@@ -20,17 +20,14 @@ from claudebench.domains.usage.store import DAY_MS, SEEN_DAYS, UsageKey, UsageSt
 @handler("usage.report", transports=HOOK_TRANSPORTS, policy=UNLIMITED, idempotent=True)
 async def report(request: model.ReportUsage, context: Context, store: UsageStore, prices: Prices) -> model.UsageCounted:
     """Count requests of the calling session to its models, each one once. Those older than 7 days are ignored."""
-    now_ms, member = store.now_ms(), context.identity.member
+    now_ms, member, workspace = store.now_ms(), context.identity.member, context.workspace
     recent = [each for each in request.requests if -DAY_MS < now_ms - each.at_ms < SEEN_DAYS * DAY_MS]
     worker_task = task_number(request.worker_task) if request.worker_task else 0
     keys = {}
     for subagent in {each.subagent for each in recent} | ({""} if request.unknown else set()):
-        session, name, task = await store.find_owner(
-            context.workspace, context.metadata.instance_id, subagent, worker_task
-        )
-        keys[subagent] = UsageKey(
-            store.today(), context.workspace, member, request.agent, "", session, name, f"t-{task}" if task else ""
-        )
+        session, name, task = await store.find_owner(workspace, context.metadata.instance_id, subagent, worker_task)
+        task_id = f"t-{task}" if task else ""
+        keys[subagent] = UsageKey(store.today(), workspace, member, request.agent, "", session, name, task_id)
     rows = [
         (keys[each.subagent]._replace(day=name_day(min(each.at_ms, now_ms)), model=each.model), each, microdollars)
         for each, microdollars in zip(recent, await prices.estimate(recent), strict=True)
@@ -40,7 +37,7 @@ async def report(request: model.ReportUsage, context: Context, store: UsageStore
     limits = [
         model.AgentLimit(each.minutes, each.percent, each.resets_at_ms, request.agent, member)
         for each in request.limits
-        if each.resets_at_ms > now_ms
+        if 0 < each.resets_at_ms - now_ms < model.KEPT_DAYS * DAY_MS  # no page could show the year 50,000
     ]
     return model.UsageCounted(await store.count(member, rows, limits))
 
