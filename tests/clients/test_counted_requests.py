@@ -20,12 +20,12 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.clients
 
 
-async def list_usage(user: User, server: Server, requests: int) -> Any:
-    """Return the usage of each subagent, once at least so many requests are counted."""
+async def list_usage(user: User, server: Server, requests: int, by: str = "subagent") -> Any:
+    """Return the usage in groups, once at least so many requests are counted."""
 
     async def read() -> Any:
         async with server.client(workspace=user.workspace) as client:
-            usage = await client.call("usage.list", by=["subagent"], days=2)
+            usage = await client.call("usage.list", by=[by], days=2)
         return usage if usage["total"]["requests"] >= requests else None
 
     return await eventually(read)
@@ -54,6 +54,26 @@ async def test_each_request_counts_once(agent: str, user: User, server: Server) 
     assert total == [requests, requests * INPUT, requests * CACHED, 0, requests * OUTPUT, []]
     of_subagents = [row["requests"] for row in usage["rows"] if row["group"]["subagent"]]
     assert of_subagents == ([] if agent == "gemini" else [2])  # no event of Gemini names a subagent
+
+
+@pytest.mark.parametrize("agent", ["codex", "opencode", "opencode2"])
+async def test_a_fork_counts_only_its_own_requests(
+    agent: str, user: User, server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The requests that a fork has copied from its origin are not counted again."""
+    echo = shell(agent, "echo works")
+    first = await user.run(agent, echo)
+    fork = "--continue --fork"
+    if agent == "codex":
+        (transcript,) = user.home.glob(".codex/sessions/**/*.jsonl")
+        fork = f"fork {transcript.stem[-36:]}"
+    monkeypatch.setitem(AGENTS, agent, AGENTS[agent]._replace(again=fork))
+    second = await user.run(agent, echo, again=True)
+
+    requests = sum("tools" in request for request in first.requests + second.requests)
+    usage = await list_usage(user, server, requests, by="session")
+    assert [usage["total"][name] for name in ("requests", "output", "unknown")] == [requests, requests * OUTPUT, []]
+    assert len(usage["rows"]) == 2
 
 
 async def test_codex_reports_its_limit(user: User, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:

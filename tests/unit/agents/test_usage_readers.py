@@ -87,3 +87,33 @@ def test_copilot_is_counted_before_an_event_names_its_transcript(tmp_path: Path)
     counts = count("copilot", copilot_home=str(tmp_path), session_id="child", parent_agent_id="main")
 
     assert counts == [(10, 60, 30, 9, "child")]
+
+
+def claude_reply(name: str, **more: object) -> dict[str, Any]:
+    """Return a line with a reply of the model `main`."""
+    usage = {"input_tokens": 3, "cache_read_input_tokens": 40, "output_tokens": 7, **more}
+    return {**TIME, "type": "assistant", "message": {"id": name, "model": "main", "usage": usage}}
+
+
+def test_claude_code_counts_an_advisor_for_its_own_model(tmp_path: Path) -> None:
+    """The other iterations are already in the sums of the reply, and a repeated line adds nothing."""
+    own = {"type": "message", "input_tokens": 3, "output_tokens": 7}
+    advice = {"type": "advisor_message", "model": "second", "input_tokens": 500, "output_tokens": 60}
+    reply = claude_reply("a", iterations=[own, advice])
+
+    (report,) = read("claude-code", transcript_path=write(tmp_path / "s.jsonl", reply, reply))
+
+    found = [(each["model"], each["input"], each["output"]) for each in report["requests"]]
+    assert found == [("main", 3, 7), ("second", 500, 60)]
+
+
+def test_claude_code_counts_a_subagent_in_the_file_of_its_parent(tmp_path: Path) -> None:
+    """Its reply counts, but neither other progress nor the sums in its result do."""
+    path = write(
+        tmp_path / "s.jsonl",
+        {**TIME, "type": "progress", "data": {"agentId": "child", "message": claude_reply("a")}},
+        {**TIME, "type": "progress", "data": {"output": "usage"}},
+        {**TIME, "type": "user", "message": {}, "toolUseResult": {"usage": {"input_tokens": 3, "output_tokens": 7}}},
+    )
+
+    assert count("claude-code", transcript_path=path) == [(3, 40, 0, 7, "child")]
