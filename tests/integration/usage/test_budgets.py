@@ -113,8 +113,12 @@ async def test_a_raise_answers_a_task_that_waits_for_it(agent: CountedAgent, per
     await agent.client.call("task.claim", instanceId="w")
     await agent.client.call("task.ask", id="t-1", instanceId="w", question="used up", kind="budget")
 
+    why, page = await person.call("task.why", id="t-1"), await person.get(f"/?workspace={agent.workspace}")
     await person.call("budget.raise", id="t-1")
 
+    assert why["nextStep"] == "claudebench budget raise t-1"
+    assert b'data-call="budget.raise"' in page.body
+    assert b'data-call="task.answer"' not in page.body
     assert (await agent.client.call("task.claim", instanceId="w"))["claimed"]
 
 
@@ -148,6 +152,19 @@ async def test_a_member_cannot_raise_the_budget_of_operators(
         with pytest.raises(Conflict, match="only an operator can raise it"):
             await ada.call("budget.raise", id="t-1")
     await person.call("member.remove", name="ada")
+
+
+async def test_a_budget_in_dollars_states_that_prices_are_missing(agent: CountedAgent, person: RawClient) -> None:
+    """Requests to a model without a price do not look as if they were free."""
+    await person.call("budget.set", task="3usd")
+    await agent.client.call("session.next_task", {"instanceId": await eventually(agent.find_session)})
+
+    agent.write(agent.line("unpriced", 1_000 - OTHER_TOKENS).replace('"m"', '"unlisted"'))
+    await agent.hook()
+    await agent.rows(total=1_000)
+
+    uses = (await person.call("budget.get"))["uses"]
+    assert "without a price" in next(each["notice"] for each in uses if each["workspace"] == agent.workspace)
 
 
 async def test_only_a_person_sets_a_valid_budget(agent: CountedAgent, person: RawClient) -> None:

@@ -176,7 +176,8 @@ def print_task(task: dict[str, Any]) -> None:
         fields["metadata"] = {name: value for name, value in task["metadata"].items() if name != "change"}
         fields["change"] = f"claudebench review {task['id']}"
     if question := task.get("question"):  # its text is among the comments
-        fields["question"] = f"{question['kind']} of {question['by']}; claudebench task answer {task['id']} TEXT"
+        step = f"budget raise {task['id']}" if question["kind"] == "budget" else f"task answer {task['id']} TEXT"
+        fields["question"] = f"{question['kind']} of {question['by']}; claudebench {step}"
     output.print_fields(fields)
     if "description" in task:
         output.print_text(f"\n{task['description']}")

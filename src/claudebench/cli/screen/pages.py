@@ -196,7 +196,10 @@ def read_alerts(client: TerminalClient) -> list[str]:
     own = read_identity(client).member if found["asking"] else ""
     pauses = (f"{each['instanceId']}: {each['reason']}; to try now: claudebench resume" for each in found["pauses"])
     questions = (
-        f"{each['id']} asks you: {shorten(each['question']['text'], QUESTION_CHARACTERS, placeholder=' …')}; "
+        f"{each['id']} has used up its budget; to go on: claudebench budget raise {each['id']}"
+        f" --workspace {each['workspace']}"
+        if each["question"]["kind"] == "budget"
+        else f"{each['id']} asks you: {shorten(each['question']['text'], QUESTION_CHARACTERS, placeholder=' …')}; "
         f"to answer: claudebench task answer {each['id']} TEXT --workspace {each['workspace']}"
         for each in found["asking"][:QUESTIONS_SHOWN]
         if each.get("member", "") == own

@@ -51,7 +51,7 @@ FINISH_HINT = "Do the work, then call finish_task."
 REPEATED_HINT = (
     "You had this task already. If you cannot go on with it, call finish_task with given_back, and then next_task."
 )
-COMMENTED_HINT = "The comment is saved. Go on with your work."
+COMMENTED_HINT = "The comment is saved."
 HANDED_OVER = (
     "{} is handed over, with your text. Do not change it now. Go on with other work; if you wait for a file, end your "
     "turn and keep your task."

@@ -182,6 +182,8 @@ def _explain_question(task_id: str, found: TaskReason) -> Explanation:
     question = read_question(found.question.encode())
     if question.kind == "question":
         return Explanation(f"{question.by} asks: {question.text}", f"claudebench task answer {task_id} TEXT")
+    if question.kind == "budget":
+        return Explanation("It has used up its budget.", f"claudebench budget raise {task_id}")
     text = f"{question.by} has changed nothing. Accept that, or answer with a text. It wrote: {question.text}"
     return Explanation(text, f"claudebench task answer {task_id} --accept")
 
@@ -296,7 +298,9 @@ async def why(
         found.explanation += f" Subscribers get no events, because deliveries are paused: {pause.state.reason}."
     is_open = found.reason in CLAIMABLE or found.status == "in_progress"
     if is_open and (use := (await halts.check_budgets(context.call, taskId=found.id)).reached):
-        found.explanation, found.next_step = f"{found.explanation} No agent works on it: {use.notice}.", use.next_step
+        found.next_step = use.next_step
+        if use.next_step not in found.explanation:  # the pause of a worker may name the budget already
+            found.explanation += f" No agent works on it: {use.notice}."
     return found
 
 

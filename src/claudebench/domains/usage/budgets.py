@@ -162,6 +162,8 @@ async def _measure(halts: Halts, usage: UsageStore, workspace: str, member: str,
         limit = int(await _swap(halts, name, "limit") or amount.value)
         state = "used up" if used >= limit else f"{100 * used // limit} % used"
         figures = f"{amount.describe(used)} of {amount._replace(value=limit)}"
+        if amount.is_dollars and spent.unpriced:
+            figures += "; requests without a price are missing, see claudebench doctor"
         notice = f"the budget of {id_ if place else 'today'} is {state} ({figures})"
         found[name] = BudgetUse(place, id_, each.member, each.limit, used, limit, notice, f"{RAISE} {id_}")
     return found

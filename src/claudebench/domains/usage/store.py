@@ -47,6 +47,7 @@ class UsageOwner(NamedTuple):
 class Spent(NamedTuple):
     tokens: int
     microdollars: int
+    unpriced: int
 
 
 class UsageTotals(NamedTuple):
@@ -97,7 +98,7 @@ class UsageStore:
     async def read_totals(self, workspace: str, member: str, task: int = 0) -> UsageTotals:
         found = await self.connection.run(TOTALS, NO_WORKSPACE, self.today(), member, f"{workspace} t-{task}")
         all_counts = (msgpack.decode(each) if each else [0] * 7 for each in found)
-        return UsageTotals(*(Spent(sum(counts[1:5]), counts[5]) for counts in all_counts))
+        return UsageTotals(*(Spent(sum(counts[1:5]), *counts[5:7]) for counts in all_counts))
 
     async def read(self, scopes: list[str]) -> tuple[list[tuple[UsageKey, list[int]]], list[AgentLimit]]:
         """Return the rows of days and of `workspace task`, and the limits that have not been reset."""

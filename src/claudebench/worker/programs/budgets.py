@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from claudebench.errors import ClaudeBenchError
 from claudebench.worker.job import AskPerson, Job, Paused
+from claudebench.worker.outcome import log
 
 if TYPE_CHECKING:
     from claudebench.amounts import Amount
@@ -40,6 +41,8 @@ class WorkerBudgets:
         for id_ in ids:
             counts = Counter({name: rows.get(id_, {}).get(name, 0) for name in COUNTS})
             new = counts - self._seen.setdefault(id_, counts)
+            if new["unpriced"] and not self._used["unpriced"] and self._amount and self._amount.is_dollars:
+                log.warning("a model has no price, so the budget of this run omits it; see: claudebench doctor")
             for each in self._seen[id_], self._used, self._charged:
                 each.update(new)
         return {**self._used, "unknown": reply["total"]["unknown"]}
