@@ -82,8 +82,8 @@ async def test_each_budget_stops_the_program_and_keeps_its_work(tmp_path: Path) 
 
             await spend(await start_agent(backlog, "t-3"), 1_000)
             await read_until("to allow another $0.50, type: claudebench resume")
-            await eventually(pauses)
-            await client.call("agent.resume")
+            (pause,) = await eventually(pauses)
+            await client.call("instance.set_pause", instanceId=pause["instanceId"])  # as `claudebench resume` does
             await read_until("t-3   landed")
             worker.terminate()
             await read_until("this run: 5 k tokens, about $0.50")
