@@ -50,7 +50,7 @@ if TYPE_CHECKING:
     from claudebench.worker.threads import JobCancelled
     from claudebench.worker.worker import Worker
 
-__version__ = "0.1.0"
+__version__ = "1.0.0"
 __all__ = [
     "AppStore",
     "AsyncClient",

@@ -151,7 +151,7 @@ EXAMPLES = {
                     "status": "healthy",
                     "services": {"redis": True, "disk": True, "record": True},
                     "durability": "everysec: a power loss can destroy the last 2 s of changes",
-                    "version": "0.1.0",
+                    "version": "1.0.0",
                 },
             ),
         )
