@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from claudebench.testing import Server
 
-PAGE = (Path(__file__).parents[2] / "docs/how-to/mcp.md").read_text(encoding="utf-8")
+PAGE = (Path(__file__).parents[2] / "docs/how-to/manual-setup.md").read_text(encoding="utf-8")
 
 
 def run(command: list[str], folder: Path, text: str = "") -> str:

@@ -217,7 +217,7 @@ async def test_a_running_session_keeps_its_hooks(session: Session) -> None:
 
 async def test_the_settings_to_copy_are_complete(tmp_path: Path) -> None:
     """The settings on the page and those of `claudebench init` have every hook that a session must keep."""
-    text = (Path(__file__).parents[3] / "docs/how-to/claude-code.md").read_text()
+    text = (Path(__file__).parents[3] / "docs/how-to/manual-setup.md").read_text()
     (documented,) = [each for each in re.findall(r"```json\n(.*?)```", text, re.DOTALL) if '"hooks"' in each]
     file = tmp_path / "settings.json"
 
