@@ -68,9 +68,10 @@ def read_identity(client: TerminalClient) -> Identity:
 
 
 def read_sessions(client: TerminalClient) -> ScreenPage:
-    """Return the page of all sessions, without those of the user in a terminal that have no task."""
+    """Return the page of the running sessions, without those of the user in a terminal that have no task."""
     found = client.call("session.list", allWorkspaces=True)["sessions"]
-    sessions = [each for each in found if each["agent"] != person_name() or "task" in each]
+    running = (each for each in found if each["state"] != "ended")
+    sessions = [each for each in running if each["agent"] != person_name() or "task" in each]
     questions = client.call("approval.list", allWorkspaces=True)["questions"]
     own = read_identity(client).member if questions else ""
     asking = {(each["workspace"], each["instanceId"]) for each in questions if each.get("member", "") == own}
