@@ -18,6 +18,7 @@ from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.context import Change, Context
 from claudebench.core.rpc.event_waits import AwaitedState, EventWaits
 from claudebench.core.rpc.loop_detection import LoopDetector
+from claudebench.core.telemetry.tracing import current_span
 from claudebench.domains.tasks import history, model
 from claudebench.domains.tasks.store import TaskStore
 from claudebench.domains.tasks.stored_task import task_to_create
@@ -145,6 +146,8 @@ async def claim(
     if request.wait_ms and not change.result.claimed and not request.awaited:
         with context.begin_wait("a task"):
             change = await waiting.claim(attempt, context, request.instance_id, request.wait_ms / 1000)
+    if change.result.claimed and (span := current_span()):
+        span.add(claimed=True)
     return context.record_change(change)
 
 

@@ -54,6 +54,12 @@ READ, LIST = "trace", "traces"
 TIMEOUT_S = 1.0
 AROUND_US = 600_000_000
 REASON = "each server answers for itself"
+POLLS = frozenset({
+    "agent.get_report", "agent.list_halts", "approval.list", "budget.check", "hook.idle", "lease.list",
+    "member.get_own", "member.list", "problem.list", "session.list", "session.list_denied", "system.health",
+    "system.heartbeat", "task.backlog", "task.claim", "task.list", "task.renew", "workspace.list",
+})  # fmt: skip
+"""What the terminal screen, workers and idle agents repeat while nothing happens. Dashboard pages have no trace."""
 
 
 class TraceQuery(msgspec.Struct, omit_defaults=True):
@@ -151,10 +157,18 @@ def _is_in_workspaces(query: TraceQuery, part: TracePart) -> bool:
     return not query.workspaces or part.workspace in query.workspaces
 
 
+def _is_poll(part: TracePart) -> bool:
+    if part.command not in POLLS or part.is_slow or part.has_failed:
+        return False
+    return not any("claimed" in (span.details or {}) for span in part.spans)
+
+
 def _matches(query: TraceQuery, part: TracePart) -> bool:
     if part.command.startswith("trace."):  # a request that reads traces
         return False
-    if not query.about or part.trace_id in query.ids:
+    if not query.about:
+        return not _is_poll(part)
+    if part.trace_id in query.ids:
         return True
     if len(query.about) >= ID_LENGTH_MIN and part.trace_id.startswith(query.about):
         return True
