@@ -18,12 +18,13 @@ import msgspec
 from claudebench.bench.machine import Machine
 from claudebench.bench.patterns.calls import CALL_ROWS
 from claudebench.bench.patterns.results import load_report
+from claudebench.bench.patterns.run import select_figures
 from claudebench.bench.patterns.tables import CLAIMS, create_tables, explain, format_faults, format_ms, format_usage
 from claudebench.bench.recovery import RecoveryReport
 from claudebench.bench.run import COLUMNS, format_row
 from claudebench.cli.commands.drill import COMPARISON, FAULTS, format_fault
 from claudebench.server.app import COMMANDS
-from claudebench.server.dashboard.pattern_figures import PATTERNS
+from claudebench.server.dashboard.pattern_figures import FILE_NAME, PATTERNS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -181,6 +182,11 @@ def _recovery_figures() -> Iterator[tuple[str, str]]:
         yield lines[first][0], "; ".join(f"{measured} {when}" for _, _, measured, when in lines[first : first + 3])
 
 
+def dashboard_figures() -> str:
+    """Return what the page Patterns shows until its user has run the benchmark."""
+    return msgspec.json.encode(select_figures(_patterns())).decode() + "\n"
+
+
 def _times(milliseconds: Iterable[float]) -> str:
     return f"{' / '.join(map(format_ms, milliseconds))} ms"
 
@@ -214,4 +220,5 @@ def _table(columns: Iterable[str], rows: Iterable[Iterable[object]]) -> str:
 FILES: dict[Path, Callable[[], str]] = {
     ROOT / "docs" / "reference" / "measurements.md": page,
     ASSESSMENT: assessment,
+    ROOT / "src" / "claudebench" / "server" / "dashboard" / FILE_NAME: dashboard_figures,
 }

@@ -97,6 +97,7 @@ def select_figures(report: PatternReport) -> PatternFigures:
         servers=max(SERVERS),
         components=components,
         server_killed_s=report.server_killed_s,
+        machine=str(report.machine),
     )
 
 

@@ -1,20 +1,20 @@
 """The measurements of the page of patterns: `pattern-figures.json` in the data directory.
 
 `claudebench bench patterns` writes this file, and each run replaces it. A figure that was not measured is absent.
+Until then, the page shows the file of this name in the package, which `scripts/measurements.py` writes.
 """
 
 from __future__ import annotations
 
 from datetime import datetime
-from typing import TYPE_CHECKING, Annotated
+from pathlib import Path
+from typing import Annotated
 
 import msgspec
 from msgspec import Meta
 
-if TYPE_CHECKING:
-    from pathlib import Path
-
 FILE_NAME = "pattern-figures.json"
+SHIPPED_DIR = Path(__file__).parent
 FILE_BYTES_MAX = 1_048_576
 PATTERNS = ("centralized", "distributed", "hybrid")
 """The order of the columns: A, B and C."""
@@ -61,6 +61,7 @@ class PatternFigures(msgspec.Struct, rename="camel"):
     servers: Annotated[int, Meta(ge=1)]
     components: dict[str, dict[str, StrategyFigures]]
     server_killed_s: Figure = None
+    machine: str = ""
 
 
 _decode = msgspec.json.Decoder(PatternFigures).decode

@@ -16,7 +16,7 @@ from claudebench.errors import NotFound
 from claudebench.machine.workspace import without_hash
 from claudebench.server.dashboard.page import PageContent
 from claudebench.server.dashboard.pages.agents import read_workers
-from claudebench.server.dashboard.pattern_figures import PATTERNS, load_figures
+from claudebench.server.dashboard.pattern_figures import PATTERNS, SHIPPED_DIR, load_figures
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -257,12 +257,13 @@ async def read_patterns(page: PageRequest) -> PageContent:
     if component not in COMPONENTS:
         raise NotFound(f"There is no component {component[:40]!r}.")
     facts = COMPONENTS[component]
-    shown, nodes, figures = await asyncio.gather(
+    shown, nodes, own = await asyncio.gather(
         page.read_each("pattern.get", component=component),
         _read_workers(page) if component == "scheduler" else _read_servers(page),
         asyncio.to_thread(load_figures, page.app.settings.data_dir),
     )
     statuses: dict[str, ComponentStatus] = {name: each.components[0] for name, each in shown.items()}
+    figures = own or await asyncio.to_thread(load_figures, SHIPPED_DIR)
     measured = _find_measured(figures, component)
     values = {
         "component": component,
@@ -272,6 +273,7 @@ async def read_patterns(page: PageRequest) -> PageContent:
         "statuses": statuses,
         "maps": [draw_map(facts, at, nodes) for at in range(len(PATTERNS))],
         "figures": figures if measured else None,
+        "is_shipped": not own,
         "series": _draw_series(figures, measured) if figures else [],
         "latencies": _draw_latencies(measured),
         "rows": _measured_rows(measured),
