@@ -85,6 +85,7 @@ class SampleTeam:
         self.ask(migrator, "npm publish --access public")
         self.ask(agents["site/codex-1"], "git push --force")
         await self._run_worker()
+        await self._add_schedules()
         await self._run(agents["site/claude-1"], "npm test -- carousel")
         await eventually(self._has_questions)
 
@@ -103,6 +104,20 @@ class SampleTeam:
         await client.call(
             "task.report", **worker, id=task["id"], epoch=task["epoch"], progress=0.33, message="212 of 640"
         )
+
+    async def _add_schedules(self) -> None:
+        """Add schedules that do not run during a test, of which one is paused, and a webhook that sends nothing."""
+        hour = (int(time()) // 3600 + 12) % 24
+        for repository, name, times, text in (
+            ("shop", "nightly", {"cron": f"0 {hour} * * *"}, "Update the dependencies and run the tests"),
+            ("payments", "reconcile", {"every": "6h"}, "Compare the refunds with the bank's report"),
+            ("site", "links", {"cron": "0 9 * * 1", "tz": "Europe/Berlin"}, "Find and mend broken links"),
+        ):
+            await self.clients[repository].call("schedule.create", **times, name=name, task={"text": text})
+        await self.clients["site"].call("schedule.pause", name="links")
+        async with self.server.client(workspace="shop", token=self.server.operator_token) as operator:
+            url, events = "http://localhost:9/hooks/7f3a", ["batch.*"]
+            await operator.call("webhook.add", url=url, events=events, description="Deploy to staging")
 
     async def connect(self, repository: str) -> RawClient:
         """Return a client for one agent, because a question occupies its connection."""
@@ -218,7 +233,7 @@ async def sample_team(folder: Path, *options: str) -> AsyncIterator[SampleTeam]:
             clock = faults.Clock(folder / "clock")
             store = await closing.enter_async_context(Store(folder / "store", clock.environment))
             options = (*options, "--redis-url", store.url())
-        environment = {"CLAUDEBENCH_DIALOG_AFTER": str(QUESTION_S)}
+        environment = {"CLAUDEBENCH_DIALOG_AFTER": str(QUESTION_S), "CLAUDEBENCH_WEBHOOK_ALLOWED_HOSTS": "localhost"}
         server = await closing.enter_async_context(serve(folder / "data", *options, env=environment))
         team = SampleTeam(server, folder, closing, clock)
         await team.start()

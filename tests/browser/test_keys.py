@@ -30,11 +30,12 @@ async def test_the_list_names_the_keys_that_work(page: Page) -> None:
 
 
 async def test_g_and_a_letter_open_a_page(page: Page) -> None:
-    """The letter is the first one of the page."""
-    for title in ("Tasks", "Review", "Agents", "Events", "Patterns", "Commands", "Health", "Now"):
+    """Each entry of the navigation has a letter."""
+    titles = ("Tasks", "Review", "Agents", "Schedules", "Rules", "Events", "Health", "Now")
+    for key, title in zip("trasuehn", titles, strict=True):
         await expect(page.locator(".conn")).to_have_attribute("data-state", "live")  # its scripts run
         await page.keyboard.press("g")
-        await page.keyboard.press(title[0].lower())
+        await page.keyboard.press(key)
         await expect(page).to_have_title(re.compile(f"{title} · ClaudeBench$"))
 
 

@@ -27,12 +27,22 @@ SECTIONS = (
     ("tasks", "Tasks", "/tasks"),
     ("review", "Review", "/review"),
     ("agents", "Agents", "/agents"),
+    ("schedules", "Schedules", "/schedules"),
+    ("rules", "Rules", "/rules"),
     ("events", "Events", "/events"),
-    ("patterns", "Patterns", "/patterns"),
-    ("commands", "Commands", "/commands"),
-    ("health", "Health", "/health"),
+    ("server", "Server", "/health"),
 )
-"""The pages of the navigation: name, title and path. `g` and the first letter of the name open one."""
+"""The entries of the navigation: name, title and path."""
+KEYS = "ntrasueh"
+"""`g` and one of these keys open the entry at the same position."""
+SERVER_SECTIONS = (
+    ("health", "Health", "/health"),
+    ("webhooks", "Webhooks", "/webhooks"),
+    ("commands", "Commands", "/commands"),
+    ("now", "Traces", "/traces"),
+    ("patterns", "Patterns", "/patterns"),
+)
+"""The pages of the entry Server."""
 
 WAIT_MS = 300
 

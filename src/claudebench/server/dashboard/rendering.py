@@ -15,14 +15,14 @@ from markupsafe import Markup, escape
 
 from claudebench.core.store.workspaces import Workspaces
 from claudebench.core.telemetry.timestamps import format_duration, format_latency, iso
-from claudebench.errors import ClaudeBenchError
+from claudebench.errors import ClaudeBenchError, count_noun
 from claudebench.identity import member_of
 from claudebench.machine.workspace import shorten_workspaces
 from claudebench.server.dashboard.assets import asset_url
 from claudebench.server.dashboard.attention import read_attention
 from claudebench.server.dashboard.charts import bars, lane, legend, sparkline
 from claudebench.server.dashboard.formats import begin_sentence
-from claudebench.server.dashboard.page import SECTIONS, PageContent
+from claudebench.server.dashboard.page import KEYS, SECTIONS, SERVER_SECTIONS, PageContent
 from claudebench.server.transports.http import HttpResponse
 from claudebench.worker.landing.review import split_diff
 
@@ -69,6 +69,8 @@ async def render(content: PageContent, page: PageRequest) -> HttpResponse:
         title=content.title,
         page=page,
         pages=SECTIONS,
+        keys=KEYS,
+        server_pages=SERVER_SECTIONS,
         repositories=repositories,
         attention=attention,
         is_unknown=page.workspace not in {"", page.app.settings.workspace, *names},
@@ -112,7 +114,7 @@ def _environment() -> Environment:
     )
     environment.globals |= {"asset": asset_url, "icon": icon, "since": since, "clock": clock}
     environment.globals |= {"bars": bars, "lane": lane, "legend": legend, "sparkline": sparkline}
-    environment.globals |= {"split_diff": split_diff, "member_of": member_of}
+    environment.globals |= {"split_diff": split_diff, "member_of": member_of, "count_noun": count_noun}
     environment.filters |= {"duration": format_duration, "latency": format_latency, "sentence": begin_sentence}
     environment.filters |= {"command": format_command, "repository": lambda name: _short_names.get().get(name, name)}
     return environment

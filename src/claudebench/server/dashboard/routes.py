@@ -14,8 +14,11 @@ from claudebench.server.dashboard.pages.health import read_health
 from claudebench.server.dashboard.pages.now import read_now
 from claudebench.server.dashboard.pages.patterns import read_patterns
 from claudebench.server.dashboard.pages.review import read_review
+from claudebench.server.dashboard.pages.rules import read_rules
+from claudebench.server.dashboard.pages.schedules import read_schedules
 from claudebench.server.dashboard.pages.tasks import read_tasks
 from claudebench.server.dashboard.pages.traces import read_traces
+from claudebench.server.dashboard.pages.webhooks import read_webhooks
 from claudebench.server.dashboard.rendering import error_page, render
 
 if TYPE_CHECKING:
@@ -29,11 +32,14 @@ PAGES: dict[str, Callable[[PageRequest], Awaitable[PageContent]]] = {
     "/tasks": read_tasks,
     "/review": read_review,
     "/agents": read_agents,
+    "/schedules": read_schedules,
+    "/rules": read_rules,
     "/events": read_events,
     "/patterns": read_patterns,
     "/commands": read_commands,
     "/health": read_health,
     "/traces": read_traces,
+    "/webhooks": read_webhooks,
     "/go": read_go_to,
 }
 """The first segment of the path selects the page. The page reads the other segments itself."""

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from claudebench.errors import NotFound
 from claudebench.machine.workspace import shorten_workspaces, without_hash
-from claudebench.server.dashboard.page import SECTIONS, PageContent
+from claudebench.server.dashboard.page import SECTIONS, SERVER_SECTIONS, PageContent
 
 if TYPE_CHECKING:
     from claudebench.server.dashboard.page import PageRequest
@@ -41,7 +41,7 @@ async def read_go_to(page: PageRequest) -> PageContent:
     agents, tasks, repositories = await asyncio.gather(
         _find_agents(page, text), _find_tasks(page, text), _find_repositories(page, text)
     )
-    sections = (*SECTIONS, ("now", "Traces", "/traces"))
+    sections = (*SECTIONS[:-1], *SERVER_SECTIONS)
     pages = [Match(name, title, page.root + path) for name, title, path in sections if _contains(title, text)]
     groups = [("Pages", pages), ("Tasks", tasks), ("Agents", agents), ("Repositories", repositories)]
     return PageContent("go_to.html", "Go to", {"text": text, "groups": groups})

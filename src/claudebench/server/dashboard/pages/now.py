@@ -102,14 +102,15 @@ def summarise(attention: Attention, *, is_past: bool = False) -> str:
     is_, are = ("was", "were") if is_past else ("is", "are")
     asking = len({(each.workspace, each.instance_id) for each in attention.questions}) + len(attention.asking_agents)
     parts = [f"{_halted(attention)} {are} halted"] if attention.halts else []
-    parts += [f"a budget {is_} used up"] if attention.budgets else []
+    at_budget = sum(each.question.kind == "budget" for each in attention.problems.asking)
+    parts += [f"a budget {is_} used up"] if attention.budgets or at_budget else []
     parts += [f"a loss {is_} not yet accepted"] if attention.problems.loss else []
     if destroyed := len(attention.problems.destroyed):
         parts.append(f"{count_noun(destroyed, 'call')} destroyed uncommitted work")
     if asking:
         verb = "waited" if is_past else "waits" if asking == 1 else "wait"
         parts.append(f"{count_noun(asking, 'agent')} {verb} for your answer")
-    if asked := len(attention.problems.asking):
+    if asked := len(attention.problems.asking) - at_budget:
         parts.append(f"{count_noun(asked, 'task')} {'had' if is_past else 'has' if asked == 1 else 'have'} a question")
     if blocked := sum(len(session.deadlock or ()) for session, _ in attention.deadlocked):
         parts.append(f"{blocked} agents {'waited' if is_past else 'wait'} for each other's files")

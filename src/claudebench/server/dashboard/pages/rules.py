@@ -1,0 +1,76 @@
+"""The page `/rules`: the rules of the guard, the calls that they stopped, and the decision on a command."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from typing import TYPE_CHECKING
+
+from claudebench.core.log.stream import EventLog
+from claudebench.guard.model import Decision, ToolCall
+from claudebench.guard.process import GuardProcess
+from claudebench.guard.rules.rule_loader import RuleLoader, describe_watching
+from claudebench.identity import OWNER
+from claudebench.server.dashboard.page import PageContent
+from claudebench.server.dashboard.pages.events import EventRow, describe_event, read_log
+
+if TYPE_CHECKING:
+    from claudebench.guard.rules.rule_loader import EffectiveRules
+    from claudebench.server.dashboard.page import PageRequest
+
+DAY_MS = 86_400_000
+CALLS_MAX = 100  # of each decision
+COMMAND_MAX = 2000
+DECISIONS = ("deny", "ask")
+SOME_REPOSITORY = "/srv/repository"  # a command needs a directory, or the guard cannot tell what its paths mean
+
+
+async def read_rules(page: PageRequest) -> PageContent:
+    """Return the page `/rules?command=`. With one workspace, the rules files of its repository apply too."""
+    names, loader = await page.workspaces(), page.app.services[RuleLoader]
+    folder = await _find_folder(page, names[0]) if len(names) == 1 else None
+    effective, (stopped, is_cut), remembered = await asyncio.gather(
+        loader.load(folder), _read_stopped(page, names), page.read_all("approval.list_remembered")
+    )
+    # A decision can depend on files of the server's machine, so it needs the right that the hooks need.
+    may_try, command = page.identity.has_right("work"), page.query.get("command", "").strip()[:COMMAND_MAX]
+    values = {
+        "effective": effective,
+        "folder": folder,
+        "watching": describe_watching(await loader.load(None)),
+        "stopped": stopped,
+        "is_cut": is_cut,
+        "answers": remembered.answers,
+        "may_try": may_try,
+        "command": command,
+        "decision": await _decide(page, command, folder, effective) if may_try and command else None,
+    }
+    return PageContent("rules.html", "Rules", values)
+
+
+async def _find_folder(page: PageRequest, workspace: str) -> str | None:
+    """Return the directory of the last call of the owner's agents. No repository's file applies to those of members."""
+    if page.identity.member:
+        return None
+    found = await page.read("event.search", workspace, types=["hook.decided"], limit=20)
+    return next((each.data["cwd"] for each in found.events if each.member in {"", OWNER}), None) or None
+
+
+async def _read_stopped(page: PageRequest, names: list[str]) -> tuple[dict[str, list[EventRow]], bool]:
+    """Return the denied and asked calls of a day by rule, the newest first, and whether there can be more."""
+    after = dict.fromkeys(names, f"{page.now_ms - DAY_MS}-0")
+    filters = ({"types": ["hook.decided"], "text": [f'":"{each}"']} for each in DECISIONS)  # also finds `wouldBe`
+    logs = await asyncio.gather(*(read_log(page, names, each, CALLS_MAX, after=after) for each in filters))
+    found = {(name, event.id): event for log in logs for name, event in log.events}
+    stopped, catalogue = defaultdict(list), page.app.services[EventLog].catalogue
+    for (name, _), event in sorted(found.items(), key=lambda each: each[1].time, reverse=True):
+        if (event.data.get("wouldBe") or event.data["decision"]) in DECISIONS:
+            stopped[event.data["ruleId"]].append(EventRow(name, event, describe_event(event, catalogue, "")))
+    return stopped, any(log.searched_to for log in logs)
+
+
+async def _decide(page: PageRequest, command: str, folder: str | None, effective: EffectiveRules) -> Decision:
+    cwd, root = (folder, effective.root) if folder else (SOME_REPOSITORY, SOME_REPOSITORY)
+    call = ToolCall("Bash", {"command": command}, cwd=cwd, root=root)
+    decision = page.app.services[GuardProcess].decide(call, effective.rules)
+    return decision if isinstance(decision, Decision) else await decision

@@ -1,0 +1,24 @@
+"""The page `/webhooks`: where events are sent, and whether they arrive."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
+
+from claudebench.server.dashboard.page import PageContent
+
+if TYPE_CHECKING:
+    from claudebench.server.dashboard.page import PageRequest
+
+
+async def read_webhooks(page: PageRequest) -> PageContent:
+    """Return the page `/webhooks`. It shows only the host of a URL, because the rest can be a secret."""
+    listed, lags = await asyncio.gather(page.read_each("webhook.list"), page.read_each("event.lag"))
+    groups = {(name, each.group): each for name, reply in lags.items() for each in reply.groups}
+    rows = [
+        (name, each, urlsplit(each.url).hostname, groups.get((name, f"webhook.{each.id}")))
+        for name in sorted(listed)
+        for each in listed[name].webhooks
+    ]
+    return PageContent("webhooks.html", "Webhooks", {"rows": rows})
