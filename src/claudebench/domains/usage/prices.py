@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 import subprocess
 import sys
 from contextlib import suppress
@@ -80,5 +81,12 @@ def _read_list(model: str) -> Tiers:
     return []
 
 
+def _list_versions(model: str) -> list[str]:
+    """Return a name and its earlier minor versions, since agents use a new model before the library lists it."""
+    found = re.fullmatch(r"(.*?-[0-9][-.])([0-9])(-.*)?", model)
+    earlier = reversed(range(int(found[2]))) if found else ()
+    return [model, *(f"{found[1]}{minor}{found[3] or ''}" for minor in earlier if found)]
+
+
 if __name__ == "__main__":
-    json.dump(_read_list(sys.argv[1]), sys.stdout)
+    json.dump(next(filter(None, map(_read_list, _list_versions(sys.argv[1]))), []), sys.stdout)

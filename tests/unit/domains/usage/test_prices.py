@@ -32,6 +32,12 @@ async def test_listed_prices_are_those_of_the_library() -> None:
     assert await Prices(None).estimate(requests) == expected
 
 
+def test_a_new_version_has_the_price_of_an_earlier_one() -> None:
+    """A minor version that the library does not list yet is estimated, so that a budget in dollars stops it."""
+    assert prices._run_lookup("claude-3-7-sonnet-latest") == prices._run_lookup("claude-3-9-sonnet-latest") != []
+    assert prices._list_versions("gpt-6.2-sol") == ["gpt-6.2-sol", "gpt-6.1-sol", "gpt-6.0-sol"]
+
+
 async def test_the_agent_comes_first_then_the_setting() -> None:
     """A cost from the agent precedes the setting, unless it is 0; a model that nobody lists has no cost."""
     setting = load(prices="gpt-5=2/30,\n a/b:1=2/30/0.5/4 free=0/0").prices
