@@ -197,7 +197,8 @@ TRANSPORTS: dict[str, tuple[Callable[[Credentials, Team], Awaitable[set[str]]], 
     "websocket": (try_websocket, {*commands_of("jsonrpc")}),
     "stored batch": (try_stored_batches, batch_methods()),
     "mcp": (partial(try_posts, "/mcp", TOOL_CALLS), {*commands_of("mcp")}),
-    "hooks": (partial(try_posts, "/hooks/claude-code", HOOK_EVENTS), {*commands_of("hooks")}),
+    # A hook reports usage after its reply; tests/integration/usage/test_remote_usage.py checks for whom.
+    "hooks": (partial(try_posts, "/hooks/claude-code", HOOK_EVENTS), {*commands_of("hooks")} - {"usage.report"}),
 }
 """How to try each transport, and the commands that it has."""
 ONLY_ON = {

@@ -38,7 +38,7 @@ def set_(client: TerminalClient, task: str | None, day: str | None, json: bool) 
 @click.argument("name", help="A task, or `day`.")
 @with_creating_client
 def raise_(client: TerminalClient, name: str) -> None:
-    """Let one task, or today, use its budget once more, so that the work goes on."""
+    """Let one task, or today, use its budget once more."""
     limit = client.call("budget.raise", id=name)["limit"]
     state = f"you have set no limit for {name}" if limit == "none" else f"the limit is now {limit}"
     output.print_text(f"{state}; workers go on by themselves, ask other agents to continue")

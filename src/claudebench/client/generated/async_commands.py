@@ -179,7 +179,7 @@ class AsyncBudgetCommands(AsyncCommandGroup):
         """Return the budgets for the agents of the caller, and how much of them is used."""
         return await self._run("budget.get", BudgetList, options)
 
-    async def raise_(self, *, id: str | None = None, **options: Unpack[CallOptions]) -> BudgetLimit:
+    async def raise_(self, id: str, **options: Unpack[CallOptions]) -> BudgetLimit:
         """Let one task, or today, use its budget once more from now on. A task that waits for this goes on."""
         return await self._run("budget.raise", BudgetLimit, options, id=id)
 

@@ -175,7 +175,7 @@ class BudgetCommands(CommandGroup):
         """Return the budgets for the agents of the caller, and how much of them is used."""
         return self._run("budget.get", BudgetList, options)
 
-    def raise_(self, *, id: str | None = None, **options: Unpack[CallOptions]) -> BudgetLimit:
+    def raise_(self, id: str, **options: Unpack[CallOptions]) -> BudgetLimit:
         """Let one task, or today, use its budget once more from now on. A task that waits for this goes on."""
         return self._run("budget.raise", BudgetLimit, options, id=id)
 

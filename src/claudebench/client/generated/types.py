@@ -2235,15 +2235,15 @@ class UsageRow(ApiType, kw_only=True):
     """
 
     group: dict[str, str]
-    requests: int = 0
-    input: int = 0
-    cache_read: int = 0
-    cache_write: int = 0
-    output: int = 0
-    total: int = 0
-    microdollars: int = 0
-    unpriced: int = 0
-    unknown: list[str] = []
+    requests: int
+    input: int
+    cache_read: int
+    cache_write: int
+    output: int
+    total: int
+    microdollars: int
+    unpriced: int
+    unknown: list[str]
 
 
 class UserPromptResult(ApiType, kw_only=True):

@@ -116,11 +116,11 @@ class BudgetUse(msgspec.Struct, rename="camel"):
     next_step: str
 
 
-class BudgetCheck(msgspec.Struct):
+class BudgetCheck(msgspec.Struct, omit_defaults=True):
     """The budget that stops an agent, and the warnings that the agent has not read yet."""
 
     reached: BudgetUse | msgspec.UnsetType = msgspec.UNSET
-    warnings: tuple[str, ...] = ()
+    warnings: list[str] = []
 
 
 @dataclass(slots=True)

@@ -39,7 +39,7 @@ class SetBudgets(EmptyRequest):
 
 
 class RaiseBudget(EmptyRequest):
-    id: Annotated[str, Meta(max_length=24, description="A task, or `day`")] = "day"
+    id: Annotated[str, Meta(max_length=24, description="A task, or `day`")]
 
 
 class CheckBudgets(EmptyRequest, rename="camel"):
@@ -138,7 +138,7 @@ async def check(
         is_near = request.tool and use.used >= WARN_AT * use.limit
         if is_near and not await _swap(halts, name, f"warned {use.limit} {context.workspace} {instance}", 1):
             warnings.append(f"Note that {use.notice}. {FINISH}")
-    return BudgetCheck(warnings=tuple(warnings))
+    return BudgetCheck(warnings=warnings)
 
 
 def _list_limits(halts: Halts, member: str) -> list[BudgetLimit]:
@@ -184,5 +184,5 @@ EXAMPLES = {
     "budget.set": CommandDocs((Example("for each task", _SET[1], {"budgets": [_LIMIT], "uses": []}),)),
     "budget.raise": CommandDocs((Example("one task", {"id": "t-1"}, _RAISED, given=_GIVEN),), errors=(Conflict,)),
     "budget.get": CommandDocs((Example("no budget is set", {}, {"budgets": [], "uses": []}),)),
-    "budget.check": CommandDocs((Example("no budget is reached", {}, {"warnings": []}),)),
+    "budget.check": CommandDocs((Example("no budget is reached", {}, {}),)),
 }

@@ -46,10 +46,12 @@ class ReportUsage(EmptyRequest, kw_only=True, rename="camel"):
     """usage.report."""
 
     agent: Annotated[Name, Meta(description="Name of the agent program, such as claude-code")]
-    requests: Annotated[
-        tuple[ReportedRequest, ...], Meta(max_length=REQUESTS_MAX, description="Requests to models")
-    ] = ()
-    limits: Annotated[tuple[ReportedLimit, ...], Meta(max_length=10, description="Limits of the subscription")] = ()
+    requests: Annotated[list[ReportedRequest], Meta(max_length=REQUESTS_MAX, description="Requests to models")] = (
+        msgspec.field(default_factory=list)
+    )
+    limits: Annotated[list[ReportedLimit], Meta(max_length=10, description="Limits of the subscription")] = (
+        msgspec.field(default_factory=list)
+    )
     unknown: Annotated[Name, Meta(description="Why requests of the session cannot be counted")] = ""
     worker_task: Annotated[TaskId | None, Meta(description="Id of the task for which a worker runs the agent")] = None
 
@@ -63,11 +65,13 @@ class UsageCounted(msgspec.Struct):
 class ListUsage(EmptyRequest, kw_only=True, rename="camel"):
     """usage.list."""
 
-    by: Annotated[tuple[UsageGroup, ...], Meta(max_length=8, description="What has a row of its own")] = ()
+    by: Annotated[list[UsageGroup], Meta(max_length=8, description="What has a row of its own")] = msgspec.field(
+        default_factory=list
+    )
     days: Annotated[int, Meta(ge=1, le=KEPT_DAYS, description="Number of days up to today")] = 1
-    tasks: Annotated[
-        tuple[TaskId, ...], Meta(max_length=1_000, description="Only these tasks, with all their days")
-    ] = ()
+    tasks: Annotated[list[TaskId], Meta(max_length=1_000, description="Only these tasks, with all their days")] = (
+        msgspec.field(default_factory=list)
+    )
     all_workspaces: Annotated[bool, Meta(description="Include every workspace that the caller may use")] = False
 
 
@@ -78,15 +82,19 @@ class UsageRow(msgspec.Struct, rename="camel"):
     """
 
     group: dict[str, str]
-    requests: int = 0
-    input: int = 0
-    cache_read: int = 0
-    cache_write: int = 0
-    output: int = 0
-    total: int = 0
-    microdollars: int = 0
-    unpriced: int = 0
-    unknown: list[str] = []
+    requests: int
+    input: int
+    cache_read: int
+    cache_write: int
+    output: int
+    total: int
+    microdollars: int
+    unpriced: int
+    unknown: list[str]
+
+    @classmethod
+    def empty(cls) -> UsageRow:
+        return cls({}, 0, 0, 0, 0, 0, 0, 0, 0, [])
 
     def describe_tokens(self, unit: str = "") -> str:
         """Return `4.1 M` and the unit, with `+` if requests are missing, or `unknown`."""

@@ -17,7 +17,7 @@ from claudebench.domains.usage.prices import Prices
 from claudebench.domains.usage.store import DAY_MS, SEEN_DAYS, UsageKey, UsageStore, name_day
 
 
-@handler("usage.report", transports=HOOK_TRANSPORTS, policy=UNLIMITED, idempotent=True)
+@handler("usage.report", right="work", transports=HOOK_TRANSPORTS, policy=UNLIMITED, idempotent=True)
 async def report(request: model.ReportUsage, context: Context, store: UsageStore, prices: Prices) -> model.UsageCounted:
     """Count requests of the calling session to its models, each one once. Those older than 7 days are ignored."""
     now_ms, member, workspace = store.now_ms(), context.identity.member, context.workspace
@@ -49,8 +49,8 @@ async def list_usage(request: model.ListUsage, context: Context, store: UsageSto
     days = [str(today - timedelta(days=ago)) for ago in range(request.days)]
     rows, limits = await store.read([f"{context.workspace} {task}" for task in set(request.tasks)] or days)
     counted = {(key.workspace, key.session) for key, counts in rows if counts[0]}
-    total = model.UsageRow({})
-    groups: dict[tuple[str, ...], model.UsageRow] = defaultdict(lambda: model.UsageRow({}))
+    total = model.UsageRow.empty()
+    groups: dict[tuple[str, ...], model.UsageRow] = defaultdict(model.UsageRow.empty)
     for key, counts in rows:
         is_shown = context.identity.may_use(key.workspace) and request.all_workspaces
         is_outdated = key.unknown in NOTHING_COUNTED and (key.workspace, key.session) in counted

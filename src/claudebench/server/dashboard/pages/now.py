@@ -65,7 +65,7 @@ async def read_now(page: PageRequest) -> PageContent:
         "workers": workers,
         "usage": usage,
         "days": days,
-        "fill_days": lambda rows: [next((r for r in rows if r.group["day"] == day), UsageRow({})) for day in days],
+        "fill_days": lambda rows: [next((r for r in rows if r.group["day"] == day), UsageRow.empty()) for day in days],
         "programs": PROGRAMS,
         "health": health,
         "pending": pending,
