@@ -26,13 +26,10 @@ pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 async def test_the_commands_of_the_page_run(shared: Server, tmp_path: Path) -> None:
     """Each printed command succeeds, in the order of the page."""
-    (tmp_path / "migrate.sh").write_text("#!/bin/sh\n")
-    (tmp_path / "migrate.sh").chmod(0o700)
-    (tmp_path / "tasks.jsonl").write_text('{"text": "a task"}\n')
     variables = {"CLAUDEBENCH_URL": shared.url, "CLAUDEBENCH_WORKSPACE": uuid4().hex}
     await run_command(tmp_path, "task", "create", "so that the workspace exists", environment=variables)
     commands = [shlex.split(command) for command in COMMAND.findall(PAGE)]
-    assert len(commands) == 11
+    assert len(commands) == 5
     for words in commands:
         result = await run_command(tmp_path, *words, environment=variables)
         assert result.code == 0, (words, result)

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from claudebench.testing import RawClient, Server
 
-PAGE = (Path(__file__).parents[2] / "docs" / "how-to" / "events-live.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs" / "how-to" / "events.md").read_text()
 PYTHON = re.findall(r"^```python\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)[0]
 CURL = re.findall(r'^curl -N "(.*)"$', PAGE, re.MULTILINE)[0]
 

@@ -13,7 +13,7 @@ from claudebench.testing import eventually, serve
 if TYPE_CHECKING:
     from claudebench.testing import RawClient
 
-PAGE = Path(__file__).parents[2] / "docs" / "how-to" / "subscribers.md"
+PAGE = Path(__file__).parents[2] / "docs" / "how-to" / "own-handlers.md"
 FILE = re.compile(r"`(tally/[a-z/]+\.(?:py|lua))`:\n\n```(?:python|lua)\n(.*?)```", re.DOTALL)
 
 

@@ -17,7 +17,7 @@ from claudebench.testing import eventually, serve
 if TYPE_CHECKING:
     from claudebench.testing import RawClient
 
-PAGE = (Path(__file__).parents[2] / "docs" / "how-to" / "webhooks.md").read_text(encoding="utf-8")
+PAGE = (Path(__file__).parents[2] / "docs" / "how-to" / "events.md").read_text(encoding="utf-8")
 RECEIVERS = {"receiver.py": "python", "receiver.mjs": "js"}
 
 
@@ -33,7 +33,7 @@ async def test_a_receiver_of_the_page_works(tmp_path: Path, name: str) -> None:
     program = sys.executable if name.endswith(".py") else shutil.which("node")
     if program is None:
         pytest.skip("node is not on PATH")
-    (text,) = re.findall(rf"^```{RECEIVERS[name]}\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)
+    (text,) = re.findall(rf"^In \w+:\n\n```{RECEIVERS[name]}\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)
     (tmp_path / name).write_text(text)
     port = free_port()
     async with (

@@ -18,7 +18,7 @@ from tests.support.tables import for_each_row
         ("src/claudebench/domains/tasks/scripts/claim.lua", "scripts/test_lua_claim.py"),
         ("src/claudebench/core/ledger/new_part.lua", "model/test_ledger_machine.py"),
         ("src/claudebench/guard/rulesets/builtin/git.toml", "unit/guard/test_builtin_rules.py"),
-        ("docs/how-to/events-live.md", "docs/test_page_live_events.py"),
+        ("docs/how-to/coordination.md", "docs/test_page_coordination.py"),
         ("tests/support/tables.py", "unit/test_tables.py"),
         ("tests/unit/guard/corpus.toml", "unit/guard/test_engine.py"),
     ],
