@@ -17,6 +17,7 @@ import os
 import sys
 import tempfile
 from contextlib import AsyncExitStack
+from datetime import UTC, datetime
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from statistics import median
@@ -62,6 +63,7 @@ async def measure(options: argparse.Namespace) -> dict[str, Any]:
             print(f"round {number + 1} of {options.rounds}", file=sys.stderr)
         event_bytes = {name: await measure_event_bytes(server, options.scenarios) for name, server in servers.items()}
     return {
+        "date": str(datetime.now(UTC).date()),
         "load": round(os.getloadavg()[0], 1),
         "python": sys.version.split()[0],
         "rows": [summarise(scenario, samples, event_bytes) for scenario in options.scenarios],

@@ -65,7 +65,8 @@ same whole operations while event delivery, scheduler and resilience are all
 ## Failures
 
 `claudebench bench recovery`: workers do tasks on three servers, while one process fails at a time. Times are
-medians; the longest is in brackets.
+medians; the longest is in brackets. Results from before 2026-12-26 lack the watchdog, which releases the tasks of a
+killed worker within a second.
 
 {recovery}
 
@@ -86,18 +87,18 @@ def page() -> str:
         for row in tracing["rows"]
     )
     return PAGE.format(
-        commands=f"{_table(COLUMNS, map(format_row, commands['rows']))}\n\n{_machine(commands)}.",
-        patterns="\n\n".join((*tables, explain(patterns), f"{patterns.machine}.")),
+        commands=f"{_table(COLUMNS, map(format_row, commands['rows']))}\n\n{_machine(commands)}, {commands['date'][:10]}.",
+        patterns="\n\n".join((*tables, explain(patterns), f"{patterns.machine}, {patterns.measured_at.date()}.")),
         recovery="\n\n".join(
             (
                 _table(COMPARISON, recovery.compare()),
                 "All failures:",
                 _table(FAULTS, map(format_fault, recovery.rows)),
-                f"{recovery.machine}.",
+                f"{recovery.machine}, {recovery.measured_at.date()}.",
             )
         ),
         tracing=f"{_table(('request', 'µs without them', 'metrics', 'traces'), costs)}\n\n"
-        f"Python {tracing['python']}, load {tracing['load']:g} after the run.",
+        f"Python {tracing['python']}, load {tracing['load']:g} after the run, {tracing['date']}.",
     )
 
 
