@@ -87,7 +87,8 @@ def page() -> str:
         for row in tracing["rows"]
     )
     return PAGE.format(
-        commands=f"{_table(COLUMNS, map(format_row, commands['rows']))}\n\n{_machine(commands)}, {commands['date'][:10]}.",
+        commands=f"{_table(COLUMNS, map(format_row, commands['rows']))}\n\n"
+        f"{_machine(commands)}, {commands['date'][:10]}.",
         patterns="\n\n".join((*tables, explain(patterns), f"{patterns.machine}, {patterns.measured_at.date()}.")),
         recovery="\n\n".join(
             (

@@ -36,7 +36,7 @@ READERS = {
         "unit/guard/test_engine.py",
         "unit/guard/rules/test_rule_packs.py",
     ),
-    "*.md": ("docs/test_assessment.py", "docs/test_glossary.py"),
+    "*.md": ("docs/test_assessment.py", "docs/test_glossary.py", "docs/test_links.py"),
     "docs/reference/*": ("docs/test_reference_pages.py",),
     "src/*": ("docs/test_reference_pages.py",),
 }

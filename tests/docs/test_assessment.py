@@ -17,7 +17,6 @@ DOCUMENTS = [*sorted((ROOT / "docs").rglob("*.md")), *sorted(ROOT.glob("*.md")),
 TOP = ("src", "tests", "docs", "scripts", "benchmarks", ".ci")
 ROOT_FILES = re.compile(r"[A-Z]+\.md|LICENSE|pyproject\.toml|requirements(-test)?\.txt")
 IN_BACKTICKS = re.compile(r"`([^`\n]+)`")
-LINK = re.compile(r"\]\(([^)#\s]+)(?:#[^)]*)?\)")
 FENCED = re.compile(r"^```.*?^```$", re.MULTILINE | re.DOTALL)
 NAME = re.compile(r"(task|hook|instance|system)\.[a-z_]+(\.[a-z_]+)*")
 CELLS = 4
@@ -367,17 +366,6 @@ def test_every_path_resolves() -> None:
     """Each path of the project in backticks exists."""
     absent = {f"{document}: {path}" for document, text in _texts() for path in _paths(text) if not _exists(path)}
     assert not absent, "\n".join(sorted(absent))
-
-
-def test_every_link_resolves() -> None:
-    """Each relative link leads to a file."""
-    absent = [
-        f"{path.relative_to(ROOT)}: {target}"
-        for path in DOCUMENTS
-        for target in LINK.findall(FENCED.sub("", path.read_text(encoding="utf-8")))
-        if "://" not in target and not (path.parent / target).exists()
-    ]
-    assert not absent, "\n".join(absent)
 
 
 def test_every_command_line_runs() -> None:
