@@ -19,6 +19,7 @@ from tests.support.numbers import restart_numbers
 from tests.support.tables import for_each_row
 
 from claudebench.core.log.cursors import Cursors
+from claudebench.core.store.keys import KEYS, prefix
 from claudebench.errors import API_ERRORS, ClaudeBenchError, TimedOut
 from claudebench.server.app import COMMAND_DOCS, COMMANDS
 from claudebench.testing import RawClient, Server, eventually, serve
@@ -300,6 +301,10 @@ async def run_example(  # noqa: PLR0917 - what an example needs
         await client.call(given, {"traceparent": example.traceparent}, **params)
     if name.startswith("audit.") or "timeoutMs" in example.params:
         await eventually(lambda: is_recorded(client))
+    if name.startswith("audit."):  # the head is saved after the rows
+        head = prefix(client.path.split("/")[2]) + KEYS["audit"].tail
+        async with store_of(server) as connection:
+            await eventually(lambda: connection.command("EXISTS", head))
     if name == "event.group.drop":  # no command creates a group
         async with store_of(server) as connection:
             await Cursors(connection).register(client.path.split("/")[2], example.params["group"])
