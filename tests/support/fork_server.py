@@ -18,7 +18,9 @@ import signal
 import socket
 import sys
 from contextlib import suppress
+from functools import cache
 from importlib import import_module
+from importlib.metadata import EntryPoints, entry_points
 from pkgutil import walk_packages
 from runpy import run_module
 from typing import NamedTuple
@@ -167,6 +169,18 @@ class ForkServer:
         self._children.clear()
 
 
+@cache
+def _read_entry_points(group: str, _module_path: tuple[str, ...]) -> EntryPoints:
+    return entry_points(group=group)
+
+
+def _remember_entry_points() -> None:
+    """Look for installed apps once, which is a tenth of a start. A process with another module path looks again."""
+    loader = import_module("claudebench.domains.apps.loader")
+    _read_entry_points(loader.ENTRY_POINT_GROUP, tuple(sys.path[1:]))
+    vars(loader)["entry_points"] = lambda group: _read_entry_points(group, tuple(sys.path))
+
+
 def preload() -> None:
     """Import all modules and prepare what each process would, and freeze the collector so that memory stays shared."""
     gc.disable()
@@ -180,6 +194,7 @@ def preload() -> None:
     for command in server.COMMANDS:
         msgspec.json.Decoder(command.input)  # msgspec keeps what it finds out about the type
     assert all(script.texts for script in server.SCRIPTS)  # which each server would make for itself
+    _remember_entry_points()
     if (coverage := sys.modules.get("coverage")) and (measurement := coverage.Coverage.current()):
         measurement.save()  # or each forked process would write the lines of all imports again
     gc.freeze()
