@@ -14,7 +14,7 @@ from uuid import uuid4
 import pytest
 import pytest_asyncio
 import structlog
-from hypothesis import HealthCheck, settings
+from hypothesis import HealthCheck, is_hypothesis_test, settings
 from tests.scripts.private_store import private_store
 from tests.support import leftovers, stores, time_limit, workers
 from tests.support.fork_launcher import ForkLauncher
@@ -70,11 +70,21 @@ def _log_plain_tracebacks() -> None:
 
 
 def _configure_hypothesis(*, is_soak: bool) -> None:
-    """Use the same examples in each run, except in `soak` runs. Examples have no time limit."""
+    """Use the same few examples in each run, except in `soak` runs. Examples have no time limit."""
     settings.register_profile(
-        "claudebench", deadline=None, derandomize=not is_soak, suppress_health_check=[HealthCheck.too_slow]
+        "claudebench",
+        deadline=None,
+        derandomize=not is_soak,
+        max_examples=100 if is_soak else 40,
+        suppress_health_check=[HealthCheck.too_slow],
     )
     settings.load_profile("claudebench")
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Let `-m soak` also run the property tests of the default suite, with more and other examples."""
+    if item.config.option.markexpr == "soak" and is_hypothesis_test(getattr(item, "obj", str)):
+        item.add_marker("soak")
 
 
 @pytest.hookimpl(wrapper=True)

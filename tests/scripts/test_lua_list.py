@@ -89,11 +89,17 @@ async def all_pages(ledger: Ledger, limit: int, **asked: Any) -> list[model.Task
     return pages
 
 
-@pytest.mark.parametrize("name", FILTERS)
-async def test_every_filter_in_every_order(ledger: Ledger, name: str) -> None:
+@pytest.fixture
+async def filled(ledger: Ledger) -> list[model.Task]:
+    """The tasks of `fill`."""
+    return await fill(ledger)
+
+
+@for_each_row("name", FILTERS)
+async def test_every_filter_in_every_order(ledger: Ledger, filled: list[model.Task], name: str) -> None:
     """The pages of a list join into what the model returns, and the total is exact or a lower bound."""
     asked, wanted = FILTERS[name]
-    tasks = [task for task in await fill(ledger) if wanted(task)]
+    tasks = [task for task in filled if wanted(task)]
     for by, way in ORDERS:
         pages = await all_pages(ledger, 7, orderBy=by, order=way, **asked)
         found = [task_number(task) for page in pages for task in page.tasks]

@@ -347,8 +347,9 @@ async def test_an_idempotency_key_prevents_a_second_change(shell: Shell) -> None
 async def test_a_filtered_list_fills_its_limit(shell: Shell) -> None:
     """A filtered event list reads on until it has as many events as `--limit`."""
     async with shell.server.client(workspace=shell.workspace) as client:
-        for _ in range(1_100):
-            await client.call("event.emit", type="x.noise")
+        noise = {"jsonrpc": "2.0", "id": 1, "method": "event.emit", "params": {"type": "x.noise"}}
+        for _ in range(11):
+            assert all("result" in each for each in await client.rpc([noise] * 100))
     await shell.call("event.emit", type="x.signal", subject="s")
     await shell.call("event.emit", type="x.signal", subject="t")
 

@@ -6,10 +6,12 @@ import asyncio
 import json
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
+import tomlkit
 from tests.integration.cli.test_cli import write_settings
 from tests.integration.command_line import run_command
 
@@ -142,12 +144,15 @@ def test_a_rules_file_is_checked(tmp_path: Path) -> None:
     assert [guard(tmp_path, "rules", "check", name).code for name in ("binary.toml", "none.toml")] == [USAGE] * 2
 
 
-def test_a_corpus_is_checked(tmp_path: Path) -> None:
+@pytest.mark.parametrize("is_whole", [False, pytest.param(True, marks=pytest.mark.soak)])
+def test_a_corpus_is_checked(tmp_path: Path, *, is_whole: bool) -> None:
     """`guard test` passes for our corpus, and prints each line with an unexpected decision."""
     (tmp_path / "mine.toml").write_text(
         '[[pass]]\nline = "TOKEN=hidden shutdown now"\nwhy = "ours"\n[[pass]]\nline = "ls"'
     )
-    built_in, own = guard(tmp_path, "test", str(CORPUS)), guard(tmp_path, "test", "mine.toml")
+    cases = {kind: rows if is_whole else rows[::20] for kind, rows in tomllib.loads(CORPUS.read_text()).items()}
+    (tmp_path / "ours.toml").write_text(CORPUS.read_text() if is_whole else tomlkit.dumps(cases))
+    built_in, own = guard(tmp_path, "test", "ours.toml"), guard(tmp_path, "test", "mine.toml")
 
     assert (built_in.code, built_in.err) == (DONE, "")
     assert "lines decided as expected" in built_in.out

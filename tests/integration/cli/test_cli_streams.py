@@ -12,6 +12,7 @@ from pathlib import Path
 
 import psutil
 import pytest
+from tests.support.tables import sample
 
 from claudebench.errors import ClaudeBenchError
 from claudebench.testing import Server, eventually, serve
@@ -129,7 +130,7 @@ def test_a_deleted_working_directory_is_reported(tmp_path: Path) -> None:
     assert (result.returncode, "the working directory was deleted" in result.stderr) == (1, True)
 
 
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
+@pytest.mark.parametrize("number", sample([signal.SIGTERM, signal.SIGHUP], every=2))
 async def test_a_terminated_demo_stops_its_server(tmp_path: Path, number: signal.Signals) -> None:
     """A demo that is terminated stops its server and removes its files."""
     environment = {**os.environ, "TMPDIR": str(tmp_path)}

@@ -7,7 +7,7 @@ import os
 import subprocess
 import sys
 from collections import Counter
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import asynccontextmanager
 from itertools import islice
 from typing import TYPE_CHECKING
@@ -343,10 +343,11 @@ def test_a_gap_in_the_event_stream_is_an_error(blocking: Client) -> None:
     events = blocking.events("x.*", after=future, on_gap=gaps.append)
     with ThreadPoolExecutor(1) as thread:
         following = thread.submit(next, events)
-        while not gaps:
+        while not wait([following], timeout=0.05).done:
             blocking.event.emit("x.b")
         assert following.result().type == "x.b"
 
+    assert gaps
     assert lost.value.data["after"] == last
 
 

@@ -13,6 +13,7 @@ import pytest
 import pytest_asyncio
 from tests.integration.command_line import run_command
 from tests.support.fork_launcher import ForkedProcess, ForkLauncher
+from tests.support.tables import sample
 
 from claudebench.testing import Server, eventually, serve
 
@@ -23,7 +24,9 @@ SOURCE = Path(__file__).parents[3] / "src"
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 
-@pytest_asyncio.fixture(loop_scope="module", scope="module", params=[False, True], ids=["forked", "fresh"])
+@pytest_asyncio.fixture(
+    loop_scope="module", scope="module", params=sample([False, True], every=2), ids=["forked", "fresh"]
+)
 async def server(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Server]:
     """A server, forked or started from the command line, which each test leaves running."""
     async with serve(tmp_path_factory.mktemp("fork") / "data", fresh=request.param) as running:
