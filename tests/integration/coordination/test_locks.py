@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import sys
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 from uuid import uuid4
@@ -95,6 +97,18 @@ async def test_a_program_runs_under_a_lock(runs: LockRuns) -> None:
     result = await runs.start("run", "deploy", "--", "sh", "-c", "echo term $CLAUDEBENCH_LOCK_TERM; exit 7")
     assert (result.code, result.out, result.err) == (7, "term 1\n", "")
     assert await locks(runs.client) == {}
+
+
+async def test_nohup_protects_the_command_and_its_program(runs: LockRuns) -> None:
+    """Both go on after SIGHUP to their process group."""
+    program = ("sh", "-c", "kill -HUP 0; exit 7")
+    process = await asyncio.create_subprocess_exec(
+        *("nohup", sys.executable, "-m", "claudebench", "lock", "run", "deploy", "--", *program),
+        cwd=runs.folder,
+        env={**os.environ, "CLAUDEBENCH_URL": runs.url, "CLAUDEBENCH_WORKSPACE": runs.workspace},
+        start_new_session=True,
+    )
+    assert await process.wait() == 7
 
 
 async def test_a_second_program_does_not_run_beside_the_first(runs: LockRuns) -> None:

@@ -94,7 +94,8 @@ async def _run_program(command: Sequence[str], lock: LeasedLock) -> int:
     loop = asyncio.get_running_loop()
     loop.add_signal_handler(signal.SIGINT, lambda: None)  # a terminal sends it to the program, too
     for number in (signal.SIGTERM, signal.SIGHUP):
-        loop.add_signal_handler(number, stop, number)
+        if signal.getsignal(number) is not signal.SIG_IGN:  # `nohup` ignores SIGHUP
+            loop.add_signal_handler(number, stop, number)
     renewals = asyncio.create_task(lock.keep())
     await asyncio.wait((program, renewals), return_when=asyncio.FIRST_COMPLETED)
     if program.done():

@@ -82,7 +82,7 @@ def _start(command: list[str]) -> int:
     if pid := os.fork():
         return pid
     _set_process_option(PR_SET_PDEATHSIG, SIGKILL)
-    for number in (SIGTERM, SIGCHLD, SIGINT, SIGHUP, SIGPIPE):
+    for number in (SIGTERM, SIGCHLD, SIGINT, SIGPIPE):
         signal(number, SIG_DFL)
     try:
         os.execvp(command[0], command)  # noqa: S606 - without a shell
@@ -139,7 +139,8 @@ def _find_group_members() -> Iterator[int]:
 def main(arguments: list[str]) -> int:
     """Run the program and return its exit code."""
     signal(SIGINT, SIG_IGN)
-    signal(SIGHUP, SIG_IGN)
+    if signal(SIGHUP, lambda *_: None) is SIG_IGN:  # the program gets the default in place of a handler
+        signal(SIGHUP, SIG_IGN)  # but it inherits this from `nohup`
     code = Supervisor(arguments[1:]).run(int(arguments[0]))
     return code if code >= 0 else 128 - code
 
