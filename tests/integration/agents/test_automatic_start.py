@@ -141,6 +141,9 @@ async def test_ten_prompts_start_one_server_as_the_user_left_it(machine: Machine
     assert server.environ()["CLAUDEBENCH_RETAIN_DAYS"] == "9"
     assert server.environ().keys().isdisjoint({"CLAUDEBENCH_LIMITS", "OF_AGENT"})
     assert json.loads((await machine.run("halt", "--json")).out)["unconfirmed"] == []
+    shown = (await machine.run("config", "show")).out
+    assert f"app\t{tmp_path}/mine.py\tup --detach" in shown
+    assert "retain_days\t9\tup --detach" in shown
 
     await machine.run("stop")
     await machine.run("up", "--detach", "--app", "", "--limits", "off")

@@ -22,13 +22,14 @@ from claudebench.core.store.datadir import DataDir
 from claudebench.errors import ClaudeBenchError, SettingsError, TimedOut, Unauthorized
 from claudebench.machine.build import RESTART, read_last_build, running_build
 from claudebench.machine.membership import find_membership
-from claudebench.settings import FIELDS, PREFIX, absolute, load
+from claudebench.settings import FIELDS, PREFIX, absolute, load, sources
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
     from pathlib import Path
 
     from claudebench.core.store.datadir import LockHolder
+    from claudebench.settings import Settings
 
 NOT_REMEMBERED = frozenset({"data_dir", "adopt_record", "workspace"})  # as variables; the last is set per repository
 KEPT_VARIABLES = re.compile(
@@ -101,6 +102,14 @@ def recall(data_dir: Path, options: Mapping[str, str]) -> dict[str, Any]:
         "variables": {name: value for name, value in {**former.get("variables", {}), **variables}.items() if value},
         "environment": {name: value for name, value in os.environ.items() if KEPT_VARIABLES.fullmatch(name)},
     }
+
+
+def load_remembered() -> tuple[Settings, dict[str, str]]:
+    """Return the settings of the next start in the background, and the source of each."""
+    kept = ServerStarter(load().data_dir).read(REMEMBERED)
+    variables = {each: value for each, value in kept.get("variables", {}).items() if each not in os.environ}
+    values = {each.removeprefix(PREFIX).lower(): value for each, value in variables.items()} | kept.get("options", {})
+    return load(**values), {name: "up --detach" if name in values else source for name, source in sources().items()}
 
 
 def start_detached(data_dir: Path, options: Mapping[str, str], *, json: bool) -> None:

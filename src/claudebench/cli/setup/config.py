@@ -33,11 +33,12 @@ def show(json: bool) -> None:
 
 
 def _setting_rows() -> Iterator[dict[str, Any]]:
+    from claudebench.cli.setup.background import load_remembered
     from claudebench.client.address import find_own_server
-    from claudebench.settings import DEFAULT, ENVIRONMENT, PREFIX, load, sources
+    from claudebench.settings import DEFAULT, ENVIRONMENT, PREFIX
 
-    settings = load()
-    for name, source in sources().items():
+    settings, sources = load_remembered()
+    for name, source in sources.items():
         yield _setting_row(name, _displayed_value(name, getattr(settings, name)), source, PREFIX)
     for name, value in {"url": find_own_server(), "token_file": None}.items():
         configured = os.environ.get(f"{PREFIX}{name.upper()}")

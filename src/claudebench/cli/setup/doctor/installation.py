@@ -9,18 +9,19 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from claudebench.cli.client import connect
+from claudebench.cli.setup.background import load_remembered
 from claudebench.client.address import find_own_server
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection, create_connection
 from claudebench.core.store.datadir import DataDir
 from claudebench.core.store.requirements import describe_loss, find_flaws, read_infos
 from claudebench.errors import ClaudeBenchError
-from claudebench.settings import Settings, load
 
 if TYPE_CHECKING:
     from pathlib import Path
 
     from claudebench.core.store.datadir import LockHolder
+    from claudebench.settings import Settings
 
 REPLY_WITHIN_S = 5.0  # another program on the port may never reply
 STORE_WITHIN_S = 3.0
@@ -41,7 +42,7 @@ class Installation:
 
     requested_url: str
     token_file: Path | None
-    settings: Settings = field(default_factory=load)
+    settings: Settings = field(default_factory=lambda: load_remembered()[0])
 
     @cached_property
     def url(self) -> str:

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING
 import psutil
 
 from claudebench import __version__
+from claudebench.cli.setup.background import load_remembered
 from claudebench.cli.setup.doctor.finding import Finding, check_minimum, error, ok, warning
 from claudebench.core.store.datadir import DataDir
 from claudebench.core.store.disk_reserve import MARGIN_BYTES, RESERVE_BYTES
@@ -26,7 +27,7 @@ from claudebench.core.store.engine import find_engine, parse_memory_size
 from claudebench.errors import ClaudeBenchError
 from claudebench.guard.rules.rule_loader import RuleLoader, describe_watching
 from claudebench.guard.rules.signature import RuleSigner
-from claudebench.settings import DEFAULT, sources, user_file
+from claudebench.settings import DEFAULT, user_file
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -47,7 +48,7 @@ _REQUIREMENT = re.compile(r"([\w.-]+)[^;]*>=([\d.]+)[^;]*$")
 
 def check_settings(installation: Installation) -> Finding:
     parse_memory_size(installation.settings.max_memory)
-    configured = [f"{name} ({source})" for name, source in sources().items() if source != DEFAULT]
+    configured = [f"{name} ({source})" for name, source in load_remembered()[1].items() if source != DEFAULT]
     return ok(", ".join(configured) or "all defaults")
 
 
@@ -155,7 +156,7 @@ def check_disk(installation: Installation) -> Finding:
         f"{free // MB:,} MB free",
         error_below=MARGIN_BYTES + RESERVE_BYTES,
         warning_below=DISK_WARNING,
-        fix="claudebench up --data-dir OTHER",
+        fix="free some disk space",
     )
 
 

@@ -141,7 +141,7 @@ def check_store(installation: Installation) -> Finding:
         return ok(f"{find_engine()} will be started with the server{note}")
     if isinstance(store, ClaudeBenchError):
         is_external = installation.settings.redis_url
-        fix = "claudebench config show, to check redis_url" if is_external else "restart the server: claudebench up"
+        fix = "claudebench config show, to check redis_url" if is_external else "claudebench restart"
         return error(store.message, fix)
     if flaws := store.flaws:
         return (error if flaws.keys() - {LATE_STREAMS} else warning)("; ".join(flaws), "; ".join(flaws.values()))
