@@ -251,8 +251,8 @@ def _listen(settings: Settings) -> socket.socket:
                 pass  # raises DataDirInUse if another server runs here: a better message than a port in use
         name, example = ("port", settings.port % 65_535 + 1) if error.errno in PORT_ERRORS else ("host", '"127.0.0.1"')
         raise SettingsError(
-            f"cannot listen on {settings.host}:{settings.port} ({error.strerror}); choose another with --{name}, or "
-            f"permanently with `{name} = {example}` in {user_file()}"
+            f"cannot listen on {settings.host}:{settings.port} ({error.strerror}); choose another with "
+            f"`{name} = {example}` in {user_file()}, or with: claudebench up --{name} {example}"
         ) from None
     return listener
 

@@ -28,7 +28,7 @@ async def test_agent_sessions_take_tasks_only_when_asked(shared: Server, asking:
         f"t-1 is pending. {session.name} can take it, but an agent session takes a task when you write to it: "
         '"take the next task".\n'
     )
-    assert shown.err == "Try: claudebench worker -- claude -p {text}\n"
+    assert shown.err == "Try: claudebench work\n"
 
 
 async def test_paused_deliveries_explain_a_free_task(server: Server, client: RawClient) -> None:

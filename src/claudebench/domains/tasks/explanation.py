@@ -32,7 +32,7 @@ EXPLAIN = LuaScript(__package__, "explain")
 SCRIPTS = (EXPLAIN,)
 NAMED_MAX = 3
 UNITS = ((172_800_000, 86_400_000, "days"), (7_200_000, 3_600_000, "h"), (120_000, 60_000, "min"))
-START_WORKER = "claudebench worker -- claude -p {text}"
+START_WORKER = "claudebench work"
 ASK_AGENT = 'an agent session takes a task when you write to it: "take the next task"'
 Reason = Literal[
     "completed",
@@ -214,7 +214,7 @@ def _start_worker(found: TaskReason) -> str:
     """Return the command that starts a worker for a task, '' for a task with a type."""
     if _type(found):
         return ""
-    return START_WORKER.replace(" --", f" --roles {found.required} --", 1) if found.required else START_WORKER
+    return f"claudebench worker --roles {found.required} -- claude -p {{text}}" if found.required else START_WORKER
 
 
 def _explain_roles(_: str, found: TaskReason) -> Explanation:
