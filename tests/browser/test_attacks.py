@@ -7,7 +7,7 @@ import re
 from collections import Counter
 from contextlib import AsyncExitStack, suppress
 from typing import TYPE_CHECKING, Any
-from urllib.parse import urlsplit
+from urllib.parse import quote, urlsplit
 
 import pytest
 import pytest_asyncio
@@ -50,8 +50,9 @@ async def attacked(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Sa
     """A team of which only hostile agents will work."""
     folder = tmp_path_factory.mktemp("attacked")
     create_repository(folder / "shop")
+    options = "--webhook-allowed-hosts", "127.0.0.1"
     async with AsyncExitStack() as closing:
-        team = SampleTeam(await closing.enter_async_context(serve(folder / "data")), folder, closing, None)
+        team = SampleTeam(await closing.enter_async_context(serve(folder / "data", *options)), folder, closing, None)
         yield team
         for each in team.waiting:
             each.cancel()
@@ -117,6 +118,10 @@ async def use_hostile_names(team: SampleTeam) -> None:
     await agent.hook("Notification", message=MARKUP, title=MARKUP)
     await agent.use("finish_task", outcome="failed", summary=MARKUP)
     team.ask(agent, f"git push --force {MARKUP!r}")
+    await (await team.join("shop")).shell(f"sudo rm -rf / {MARKUP!r}")
+    async with team.server.client(workspace="shop", token=team.server.operator_token) as operator:
+        await operator.call("schedule.create", name="hostile", every="24h", task={"text": MARKUP})
+        await operator.call("webhook.add", url="http://127.0.0.1:9/", events=["x.never"], description=MARKUP)
 
 
 async def test_no_text_of_an_agent_becomes_markup(context: BrowserContext, attacked: SampleTeam) -> None:
@@ -125,6 +130,7 @@ async def test_no_text_of_an_agent_becomes_markup(context: BrowserContext, attac
     await use_hostile_names(attacked)
     await write_everywhere(attacked.server, "shop")
     waiting = [f"/w/shop{path}" for path in ("/", "/agents", f"/tasks?q={MARKUP}", f"/events?q={MARKUP}", "/go?q=x")]
+    waiting += [f"/w/shop/rules?command={quote(f'sudo rm -rf / {MARKUP!r}')}"]
     known, kinds, shown = set[str](), Counter[tuple[str, int]](), set()
     while waiting:
         found = await page.evaluate(READ, url := waiting.pop(0))
@@ -137,6 +143,7 @@ async def test_no_text_of_an_agent_becomes_markup(context: BrowserContext, attac
                 known.add(link)
                 waiting.append(link)
     assert shown >= {("", 1), ("tasks", 1), ("tasks", 3), ("agents", 1), ("agents", 3), ("events", 1)}
+    assert shown >= {("schedules", 1), ("rules", 1), ("webhooks", 1)}
     await page.get_by_text("<b-attack>").first.wait_for()
     assert not await page.evaluate(FOUND)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from typing import TYPE_CHECKING
 from uuid import uuid4
 
@@ -110,8 +111,31 @@ async def test_a_person_switches_the_scheduler(program: RawClient, page: Page) -
     await page.get_by_role("dialog").get_by_role("button", name="Switch to C").click()
 
     await expect(page.get_by_role("columnheader", name="Hybrid")).to_contain_text("In force")
+    await expect(page.locator("#shipped")).to_contain_text("Machine:")
     (status,) = (await program.call("pattern.get", component="scheduler"))["components"]
     assert status["strategy"] == "hybrid"
+
+
+async def test_a_person_pauses_a_schedule(program: RawClient, page: Page) -> None:
+    """Its row then offers to resume it."""
+    await program.call("schedule.create", name="nightly", every="24h", task={"text": "Update the dependencies"})
+    await page.goto(f"{root(program)}schedules")
+    await page.get_by_role("button", name="Pause nightly").press("Enter")
+
+    await expect(page.get_by_role("button", name="Resume nightly")).to_be_enabled()
+    assert (await program.call("schedule.get", name="nightly"))["state"] == "paused"
+
+
+async def test_a_person_tries_a_command_on_a_phone(page: Page) -> None:
+    """The page Rules is in the menu More, and shows the decision while the person types."""
+    await page.set_viewport_size({"width": 390, "height": 700})
+    await page.locator("#more-pages summary").click()
+    await page.get_by_role("link", name="Rules").click()
+    await expect(page).to_have_url(re.compile("/rules$"))
+    await expect(page.locator(".conn")).to_have_attribute("data-state", "live")  # its scripts run
+    await page.get_by_role("searchbox", name="Command to try").fill("git push --force origin main")
+
+    await expect(page.locator("#decision")).to_contain_text("Denied by the rule force-push-main")
 
 
 async def test_measured_strategies_share_their_scales(team: SampleTeam, program: RawClient, page: Page) -> None:

@@ -32,7 +32,7 @@ async def shop(server: Server) -> AsyncIterator[RawClient]:
 
 
 async def test_the_screen_follows_the_sessions(server: Server, shop: RawClient) -> None:
-    """The screen shows each session with its workspace, task and activity, and changes with them."""
+    """The screen shows each session with its workspace, task and activity, until the session ends."""
     await shop.call("task.create", text="Fix login")
     session = await AgentSession(shop).join()
     await session.use("next_task")
@@ -43,6 +43,8 @@ async def test_the_screen_follows_the_sessions(server: Server, shop: RawClient) 
         first = terminal.lines[0]
         await session.hook("PreToolUse", tool_name="Edit", tool_input={"file_path": "/tmp/src/auth.py"})
         await terminal.shows("editing src/auth.py")
+        await session.hook("SessionEnd", reason="logout")
+        await terminal.shows("No agent is running")
 
     assert first.split()[:5] == ["claude-1", "shop", "t-1", "Fix", "login"]
 

@@ -34,6 +34,15 @@ async def test_links_of_a_repository_stay_in_it(browser: RawClient) -> None:
     assert re.findall(r'href="([^"]+)"[^>]* aria-current="page"', navigation) == ["/w/frame-links/tasks"]
 
 
+async def test_patterns_has_figures_before_any_benchmark(browser: RawClient) -> None:
+    """The shipped measurements name their machine, and the page is under the entry Server."""
+    page = await read_page(browser, "/patterns")
+
+    assert "p50, p95, p99" in page
+    assert re.search(r"Machine: .+ cores", page)
+    assert re.findall(r'href="([^"]+)"[^>]* aria-current="page"', page) == ["/health"]
+
+
 async def test_a_missing_page_has_a_way_back(browser: RawClient) -> None:
     """An unknown path is an error page with the navigation, and its text is escaped."""
     page = await read_page(browser, "/<b>missing", status=404)

@@ -60,7 +60,10 @@ QUERIES: list[tuple[str, dict[str, Any]]] = [
     ("batch.get", {"batchId": "b"}),
     ("audit.tail", {"limit": 100}),
 ]
-PAGES = ("", "tasks", "tasks/default/t-1", "tasks/default/t-2", "tasks/default/t-3", "review", "agents", "events")
+PAGES = (
+    *("", "tasks", "tasks/default/t-1", "tasks/default/t-2", "tasks/default/t-3", "review", "agents", "events"),
+    *("schedules", "rules", "webhooks"),
+)
 
 
 async def _read_until_last(next_event: Any) -> list[dict[str, Any]]:

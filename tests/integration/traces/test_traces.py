@@ -70,6 +70,20 @@ async def test_traces_are_found_by_what_they_are_about(asking: RawClient) -> Non
         assert [(each["id"], each["details"]["agent"]) for each in found] == [(ids[0], "ada")]
 
 
+async def test_the_list_leaves_out_polling(asking: RawClient) -> None:
+    """Heartbeats and claims without a task are listed only if they were slow, or by their name."""
+    await asking.call("system.register", instanceId="w1", roles=[])
+    for command in ("system.heartbeat", "task.claim"):
+        await asking.call(command, instanceId="w1")
+    quick = [each["name"] for each in (await asking.call("trace.list"))["traces"] if not each.get("slow")]
+    await asking.call("task.create", text="one")
+    claim = await asking.post(asking.path.replace("/rpc", "/task/claim"), b'{"instanceId": "w1"}')
+
+    assert not {"system.heartbeat", "task.claim"} & set(quick)
+    assert claim.headers["claudebench-trace"] in [each["id"] for each in (await asking.call("trace.list"))["traces"]]
+    assert (await asking.call("trace.list", about="system.heartbeat"))["traces"]
+
+
 async def test_an_agent_reads_the_traces_of_its_workspace_only(asking: RawClient, shared: Server) -> None:
     """What was done elsewhere can name files. The operator reads everything."""
     await asking.call("task.create", text="secret")

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from claudebench.domains.halts.halts import HaltInfo
 from claudebench.domains.sessions.model import SessionInfo
-from claudebench.domains.system.problems import FailedTask, Problems
+from claudebench.domains.system.problems import AskingTask, FailedTask, Problems
+from claudebench.domains.tasks.model import TaskQuestion
 from claudebench.server.dashboard.agent_rows import AgentRow
 from claudebench.server.dashboard.attention import Attention
 from claudebench.server.dashboard.pages.now import describe_work, summarise
@@ -35,6 +36,15 @@ def test_the_first_sentence_counts_what_needs_a_person() -> None:
     assert summarise(attention(halted=("shop",)), is_past=True) == "the agents of shop were halted"
     assert summarise(attention(halted=("shop", "site"))) == "The agents of 2 repositories are halted"
     assert summarise(attention(halted=("shop", ""))) == "All agents are halted"
+
+
+def test_a_used_up_budget_is_no_question() -> None:
+    """A task that waits at its budget is not counted among those that ask."""
+    found = attention()
+    question = TaskQuestion(text="Used up", by="worker-1", at="", kind="budget")
+    found.problems.asking = [AskingTask("shop", "t-1", 1, "Deploy", question)]
+
+    assert summarise(found) == "A budget is used up"
 
 
 def test_the_second_sentence_counts_who_works() -> None:
