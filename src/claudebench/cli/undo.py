@@ -168,7 +168,8 @@ def _print_preview(plan: dict[str, Any], target: str) -> None:
     here, checkout = _resolve(Path()), Path(plan["checkout"])
     if not here.is_relative_to(checkout):
         output.print_text(f"In {format_cell(str(checkout))}:")
-    _print_steps(sorted(plan["steps"], key=lambda step: ACTIONS.index(step["action"])))
+    order = {action: number for number, action in enumerate(ACTIONS)}
+    _print_steps(sorted(plan["steps"], key=lambda step: order.get(step["action"], len(order))))
     if skipped := next((checkout / step["path"] for step in plan["steps"] if step["action"] == "skip"), None):
         path = shlex.quote(format_cell(str(skipped).removeprefix(f"{here}/")))
         output.print_note(f"To see what is skipped: claudebench undo show {target} {path}")

@@ -15,6 +15,7 @@ const APPROVAL_WAIT_S = 300 // a person may have to approve a call
 const DIALOG_WAIT_S = 3600
 const REQUESTS_MAX = 400 // in one event
 const REPLY_FIELDS = ["deny", "args", "context", "answer", "message"]
+const OWN_FIELDS = ["continue", "deny"] // a newer server sends one of them with any other field
 const NEED_SERVER = ["SessionStart", "UserPromptSubmit", "PreToolUse"]
 // The background service of version 2 keeps the environment of its first client, and runs the sessions of all others.
 const INHERITED = process.argv.includes("--service") ? {} : process.env
@@ -40,7 +41,8 @@ async function post(body, waitS, end) {
   }).finally(() => clearInterval(pings))
   if (!response.ok) throw new Error(`status ${response.status}`)
   const reply = await response.json()
-  const isReply = reply?.constructor === Object && Object.keys(reply).every((field) => REPLY_FIELDS.includes(field))
+  const isKnown = (field) => REPLY_FIELDS.includes(field) || OWN_FIELDS.some((own) => own in reply)
+  const isReply = reply?.constructor === Object && Object.keys(reply).every(isKnown)
   if (!isReply) throw new Error("another program has its port")
   return reply
 }

@@ -40,6 +40,8 @@ REPLY_FIELDS = frozenset({
     "continue", "decision", "reason", "systemMessage", "hookSpecificOutput", "additionalContext", "metaToUse",
     "stopReason", "deny", "args", "context", "answer", "message",
 })  # fmt: skip
+OWN_FIELDS = frozenset({"continue", "hookSpecificOutput", "systemMessage", "deny"})
+"""Other programs do not send these. A newer server must send one of them with any field that is not listed above."""
 FIRST_EVENTS = (b'"SessionStart"', b'"UserPromptSubmit"', b'"BeforeAgent"')  # the server can have missed the start
 BLOCKED = 2  # the exit code that denies a call in every agent
 
@@ -84,7 +86,11 @@ def _ask_server(event: bytes, agent: str, url: str, token_file: str, wait_s: int
     if status in PROXY_FAILURES:
         raise ValueError(CUT_OFF)
     fields = decode(reply)
-    if status != OK or not isinstance(fields, dict) or not fields.keys() <= REPLY_FIELDS:
+    if (
+        status != OK
+        or not isinstance(fields, dict)
+        or (fields.keys() - REPLY_FIELDS and not fields.keys() & OWN_FIELDS)
+    ):
         raise ValueError(f"a reply with the status {status} is none to a hook")
     return reply
 

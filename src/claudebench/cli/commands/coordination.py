@@ -52,7 +52,8 @@ def _describe(answer: dict[str, Any]) -> str:
         return f"The decision is {answer['finalDecision']}. {votes}."
     if answer["state"] == "open":
         return f"No decision yet: {votes}, and {answer['voters'] // 2 + 1} equal votes decide."
-    return f"{ENDS[answer['state']]} {votes}."
+    end = ENDS.get(answer["state"], f"The vote is {answer['state']}.")
+    return f"{end} {votes}."
 
 
 vote_group = create_group("vote", "claudebench vote cast release-1.4 yes --electorate ada,bob,eve")

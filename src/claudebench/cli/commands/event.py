@@ -92,7 +92,7 @@ def print_readers(answer: dict[str, Any]) -> None:
         return
     output.print_text(f"behind {position}:")
     for reader in answer["behind"]:
-        output.print_text(f"  {READERS[reader['kind']].format(**reader)}")
+        output.print_text(f"  {READERS.get(reader['kind'], '{kind} {name}').format(**reader)}")
 
 
 def _lag_row(group: dict[str, Any], each: dict[str, Any]) -> tuple[Any, ...]:

@@ -96,7 +96,7 @@ class EventMessage(_ServerMessage, tag="event"):
     event: dict[str, Any]
 
 
-class ResponseMessage(_ServerMessage):
+class ResponseMessage(_ServerMessage, tag="response"):
     """The reply to `execute`, in the format of `POST /rpc`."""
 
     response: dict[str, Any] | list[dict[str, Any]]
