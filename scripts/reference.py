@@ -599,7 +599,9 @@ def _keys_page() -> str:
         "(100 - priority) * 2^46 + n: tasks with the highest priority come first, then the oldest. The tails of apps "
         "begin with `x:<app>:`."
     )
-    rows = ((_code(each.name), _code(each.tail), each.type, each.meaning) for each in KEYS.values())
+    rows = (
+        (_code(each.name), _code(each.tail), each.type, each.meaning.replace("<", "&lt;")) for each in KEYS.values()
+    )
     return _page("Keys", introduction, table("name,tail,type,content", rows))
 
 
