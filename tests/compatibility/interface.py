@@ -217,11 +217,12 @@ def describe_object(value: Any) -> list[str]:
         return facts
     parameters = [each for each in inspect.signature(value).parameters.values() if each.name not in {"self", "cls"}]
     for number, each in enumerate(parameters, 1):
-        name = {
+        names: dict[object, str] = {
             each.POSITIONAL_ONLY: f"{number}:",
             each.POSITIONAL_OR_KEYWORD: f"{number}:{each.name}",
             each.KEYWORD_ONLY: each.name,
-        }.get(each.kind)
+        }
+        name = names.get(each.kind)
         facts += [name or ("*" if each.kind == each.VAR_POSITIONAL else "**")]
         facts += [f"required {each.name if each.kind != each.POSITIONAL_ONLY else number}"] * (
             bool(name) and each.default is each.empty
