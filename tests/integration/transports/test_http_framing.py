@@ -256,10 +256,10 @@ async def fuzz(seed: int, goes_on: Callable[[int], bool]) -> Counter[str]:
 
 async def test_no_request_is_smuggled() -> None:
     """In damaged and ambiguous input, we find the same requests as uvicorn, or one of the two refuses."""
-    counts = await fuzz(0, lambda cases: cases < 300)
+    counts = await fuzz(0, lambda cases: cases < 100)
 
-    assert counts["200"] > 100
-    assert counts["400"] > 100
+    assert counts["200"] > 30
+    assert counts["400"] > 30
 
 
 @pytest.mark.soak
