@@ -243,6 +243,8 @@ async def test_flooding_caller_does_not_starve_another(shared: Server, asking: R
     async with AsyncExitStack() as stack:
         flood = [await stack.enter_async_context(shared.client(workspace=workspace_of(asking))) for _ in range(8)]
         await asyncio.gather(*(each.call("task.count") for each in (*flood, asking)))  # connects
+        for each in flood:
+            each.timeout_s = 240  # each batch ends only with all 4,000 calls
         large = json.dumps([call] * 500).encode()
         *_, small = await asyncio.gather(*(each.rpc(large) for each in flood), asking.rpc([call] * 40))
 

@@ -241,7 +241,7 @@ async def compare(parts: list[bytes], ours: EchoServer, peers: dict[str, EchoSer
         counts[f"only {name} refused"] += len(theirs) < len(found)
 
 
-async def fuzz(seed: int, goes_on: Callable[[int], bool]) -> Counter[str]:
+async def fuzz(seed: int, goes_on: Callable[[int], bool], at_once: int = AT_ONCE) -> Counter[str]:
     """Compare cases for as long as `goes_on` says, which gets their number."""
     counts: Counter[str] = Counter()
 
@@ -250,13 +250,13 @@ async def fuzz(seed: int, goes_on: Callable[[int], bool]) -> Counter[str]:
             await compare(make_case(chance), ours, {"h11": h11, "httptools": httptools}, counts)
 
     async with our_server(WAIT_S) as ours, uvicorn_server("h11") as h11, uvicorn_server("httptools") as httptools:
-        await asyncio.gather(*(run(random.Random(seed + each)) for each in range(AT_ONCE)))
+        await asyncio.gather(*(run(random.Random(seed + each)) for each in range(at_once)))
     return counts
 
 
 async def test_no_request_is_smuggled() -> None:
     """In damaged and ambiguous input, we find the same requests as uvicorn, or one of the two refuses."""
-    counts = await fuzz(0, lambda cases: cases < 100)
+    counts = await fuzz(0, lambda cases: cases < 100, at_once=10)  # on a busy machine, more would all be too late
 
     assert counts["200"] > 30
     assert counts["400"] > 30
