@@ -14,6 +14,8 @@ from typing import Any
 
 from claudebench.worker.job import Job, current_job
 
+KEEP_UNDEFINED_NAMES: dict[str, Any] = {"annotation_format": 3} if sys.version_info >= (3, 14) else {}  # FORWARDREF
+
 
 class AroundTasks:
     """Forwards log records, closes the connections of Django, and runs the functions of `Worker.around_task`."""
@@ -26,7 +28,7 @@ class AroundTasks:
         """Add a generator function, or a function that returns a context manager."""
         if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(inspect.unwrap(function)):
             raise TypeError("around_task also runs in threads and processes; use `def` instead of `async def`")
-        if not inspect.signature(function).parameters:
+        if not inspect.signature(function, **KEEP_UNDEFINED_NAMES).parameters:
             raise TypeError("around_task passes the job; declare the function as `def name(job)`")
         self._managers.append(contextmanager(function) if inspect.isgeneratorfunction(function) else function)
 

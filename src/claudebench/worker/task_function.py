@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import inspect
 import re
-import sys
 from contextlib import contextmanager
 from copy import copy
 from datetime import datetime, timedelta
@@ -17,6 +16,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Self, TypedDict, TypeVar, Unpack
 
 from claudebench.core.telemetry.secret_names import MASK, names_secret
+from claudebench.worker.around import KEEP_UNDEFINED_NAMES
 from claudebench.worker.job import FailTask, Job, ReleaseTask, current_job
 from claudebench.worker.outcome import log
 from claudebench.worker.threads import is_importing, run_in_event_loop, run_in_thread
@@ -39,7 +39,6 @@ NAMED = {Parameter.POSITIONAL_OR_KEYWORD, Parameter.KEYWORD_ONLY, Parameter.VAR_
 DEPLOY_RELEASES_MAX, DEPLOY_DELAY_MAX_S = 19, 60  # 14 minutes in all; the next release would make a dead letter
 NEW_VALUE = re.compile(r"Invalid enum value|unknown field|\[type=(enum|literal_error|extra_forbidden)]")  # in errors
 JSON_KEY = re.compile(r'"([\w-]{1,200})":')
-KEEP_UNDEFINED_NAMES: dict[str, Any] = {"annotation_format": 3} if sys.version_info >= (3, 14) else {}  # FORWARDREF
 
 Arguments = ParamSpec("Arguments")
 Returned = TypeVar("Returned")  # by a direct call, so a coroutine for an async function

@@ -82,3 +82,10 @@ def test_a_function_that_cannot_surround_a_task_is_refused() -> None:
         Worker().around_task(asynchronous)
     with pytest.raises(TypeError, match="passes the job"):
         Worker().around_task(lambda: None)
+
+
+@pytest.mark.skipif(sys.version_info < (3, 14), reason="annotations are evaluated at the definition")
+def test_an_annotation_can_name_what_is_not_imported() -> None:
+    """A function whose annotation is imported only for type checkers can surround a task."""
+    source = "@worker.around_task\ndef timed(job: Absent): yield"
+    exec(compile(source, "program.py", "exec", dont_inherit=True), {"worker": Worker(), "__name__": "program"})
