@@ -89,7 +89,7 @@ class FunctionThread(Thread):
         """Create the thread. `has_ended` is a future of `loop`."""
         super().__init__(name="claudebench task", daemon=True)
         self._function = function
-        self._context = copy_context()
+        self._variables = copy_context()  # Thread has its own `_context` since Python 3.14
         self._loop = loop
         self._lock = Lock()
         self._is_running = False
@@ -104,7 +104,7 @@ class FunctionThread(Thread):
             with self._lock:
                 self._is_running = True
             try:
-                self.result = None if self._is_cancelled else self._context.run(self._function)
+                self.result = None if self._is_cancelled else self._variables.run(self._function)
             finally:
                 with self._lock:
                     self._is_running = False
