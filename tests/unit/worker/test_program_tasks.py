@@ -58,14 +58,16 @@ def test_a_task_does_not_need_a_reader_of_the_display(monkeypatch: pytest.Monkey
     """With `claudebench worker ... | head -1` or a full disk, the outcome of a task is that of its program."""
     reader, writer = os.pipe()
     os.close(reader)
-    monkeypatch.setattr("sys.stdout", os.fdopen(writer, "w", buffering=1, closefd=False))
+    pipe = os.fdopen(writer, "w", buffering=1)
+    monkeypatch.setattr("sys.stdout", pipe)
     display, job = WorkerDisplay(json=False), Job(TASK | {"attempts": 1})
 
     display.start(job)
     display.end(job, "failed", "exited with 3")
 
     assert display.failures == 1
-    os.close(writer)
+    with pytest.raises(BrokenPipeError):
+        pipe.close()
 
 
 def test_long_output_is_cut() -> None:
