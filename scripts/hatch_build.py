@@ -9,10 +9,10 @@ from typing import Any
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 from packaging.tags import parse_tag, sys_tags
 
-TAG = "py3-none-macosx_13_0_universal2.manylinux_2_28_aarch64.manylinux_2_28_x86_64"
+TAG = "py3-none-macosx_15_0_universal2.manylinux_2_28_aarch64.manylinux_2_28_x86_64"
 UNSUPPORTED = (
     "ClaudeBench does not run on this system: use WSL 2 on Windows, a Debian-based image instead of Alpine, "
-    "or any Linux with glibc 2.28+ or macOS 13+, on x86-64 or arm64."
+    "or any Linux with glibc 2.28+ or macOS 15+, on x86-64 or arm64."
 )
 
 
