@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.clients
 ROOT = Path(__file__).parents[2]
+PAGES = ("README.md", "docs/how-to/install.md", "docs/how-to/cli.md")
 WEEK = ROOT / ".venv" / "week"
 BOTH = ("claude-code", "codex")
 INSTALL, UPDATE = "uv tool install .", "uv tool install --reinstall ."
@@ -57,12 +58,12 @@ App._run = _fail
 
 
 class ToolUser(User):
-    """A user with the id 1000, who types only what the README or an earlier command has shown."""
+    """A user with the id 1000, who types only what one of `PAGES` or an earlier command has shown."""
 
     def __init__(self, folder: Path, namespace: int) -> None:
         super().__init__(folder, None)  # type: ignore[arg-type]
         self.data = self.home / ".local" / "share" / "claudebench"
-        self.screen = (ROOT / "README.md").read_text()
+        self.screen = "".join((ROOT / page).read_text() for page in PAGES)
         self._enter = ["nsenter", "--user", "--preserve-credentials", f"--target={namespace}"]
         for unused in (".gemini", ".config/opencode", ".copilot"):
             shutil.rmtree(self.home / unused, ignore_errors=True)

@@ -1,111 +1,64 @@
-"""Runs the examples of the README and of the page about commands of your own."""
+"""The README is short, its commands run, and each of its sentences has a row in `readme_claims.md`."""
 
 from __future__ import annotations
 
-import asyncio
-import os
 import re
-import sys
 from pathlib import Path
 
-from tests.support.stores import python_path
-
-from claudebench.testing import serve
+from tests.docs.newcomer import start_newcomer, write
 
 ROOT = Path(__file__).parents[2]
-BLOCK = re.compile(r"^```(\w+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-LINES_MAX = 15
-TAIL = "claudebench event tail"
-ENQUEUE = 'python -c "from tasks'
-START_SERVER = ("uv tool ", "--app standup.py")
-"""Text of the blocks that start a server; they are not run here."""
-TIMEOUT_S = 240.0
-FAKE_DNS = """
-import socket
-real = socket.getaddrinfo
-socket.getaddrinfo = lambda host, *rest, **named: real("127.0.0.1" if host == "example.com" else host, *rest, **named)
-"""
+README = (ROOT / "README.md").read_text(encoding="utf-8")
+CLAIMS = Path(__file__).with_name("readme_claims.md").read_text(encoding="utf-8")
+LINES_MAX, COLUMNS_MAX, PICTURE_BYTES_MAX = 120, 120, 200_000
+BLOCK = re.compile(r"^```\w+\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+WITHOUT_TEST = ("no claim", "a lack", "survey")
+SCRIPT = {
+    "Explain in README.md": [[write("README.md", "Type make test."), "Explained."]],
+    "Add a licence": [[write("LICENSE", "MIT"), "Added."]],
+}
 
 
-def blocks(path: str, holds: str) -> dict[str, str]:
-    """Return the blocks of a document that hold a text, the first of each language."""
-    found = BLOCK.findall((ROOT / path).read_text(encoding="utf-8"))
-    return {language: text for language, text in reversed(found) if holds in text}
+def find_sentences(page: str) -> list[str]:
+    """Return the sentences, table rows and comments of a page, without its headings and markup."""
+    text = BLOCK.sub(lambda block: "\n\n".join(re.findall(r"# (.*)", block[1])), page)
+    text = re.sub(r"^#.*|^\|.*\n\|-.*|^- |\*", "", text, flags=re.MULTILINE)
+    text = re.sub(r"!?\[([^]]*)\]\([^)]*\)", r"\1", text)
+    text = re.sub(r"^\| (.*) \|$", lambda row: f"\n{row[1].replace(' | ', '; ')}\n", text, flags=re.MULTILINE)
+    return [" ".join(each.split()) for each in re.split(r"\n\n|(?<=\.)\s", text) if each.strip()]
 
 
-def environment(folder: Path) -> dict[str, str]:
-    """Return an environment in which modules of a folder can be imported."""
-    return python_path(folder, ROOT / "src")
+def test_the_readme_is_short() -> None:
+    """It has few lines of ordinary length, and two small pictures."""
+    lines = README.splitlines()
+    sizes = [(ROOT / path).stat().st_size for path in re.findall(r"!\[.*\]\((.*)\)", README)]
+
+    assert len(lines) <= LINES_MAX
+    assert [line for line in lines if len(line) > COLUMNS_MAX] == []
+    assert [size < PICTURE_BYTES_MAX for size in sizes] == [True, True]
 
 
-async def test_the_shell_lines_of_the_readme_run(tmp_path: Path) -> None:
-    """Every line works as printed, in a repository; `event tail` runs in the background."""
-    shown = [text for language, text in BLOCK.findall((ROOT / "README.md").read_text()) if language == "sh"]
-    script = "".join(text for text in shown if not any(each in text for each in START_SERVER))
-    assert f"\n{TAIL}\n" in script
-    script = script.replace(f"\n{TAIL}\n", f"\n{TAIL} --after 0-0 > tail.txt &\n")
-    script = script.replace(ENQUEUE, f"python tasks.py &\n{ENQUEUE}")
-    (tmp_path / "tasks.py").write_text(blocks("README.md", "Worker(")["python"])
-    setup, wait_for_tail = (
-        "set -eu; git init -q; trap 'kill $(jobs -p)' EXIT",
-        "until grep -q webhook.added tail.txt; do sleep 0.1; done",
-    )
+def test_each_sentence_has_its_test() -> None:
+    """The table has exactly the sentences of the README, and each has tests that exist, or a reason for having none."""
+    rows = re.findall(r"^\| (.*) \| (.*) \|$", CLAIMS, re.MULTILINE)[1:]
 
-    data = tmp_path / ".local" / "share" / "claudebench"
-    data.parent.mkdir(parents=True)
-    (tmp_path / "sitecustomize.py").write_text(FAKE_DNS)
-    async with serve(data, "--webhook-allowed-hosts", "127.0.0.1", env=environment(tmp_path), fresh=True) as server:
-        (tmp_path / ".curlrc").write_text(f'connect-to = "localhost:7420:127.0.0.1:{server.port}"\n')
-        env = {name: value for name, value in os.environ.items() if not name.startswith(("CLAUDEBENCH_", "XDG_"))}
-        env |= {"HOME": str(tmp_path), "CLAUDEBENCH_URL": server.url, **environment(tmp_path)}
-        env["PATH"] = f"{Path(sys.executable).parent}:{env['PATH']}"
-        async with asyncio.timeout(TIMEOUT_S):
-            shell = await asyncio.create_subprocess_exec(
-                *("bash", "-c", f"{setup}\n{script}{wait_for_tail}"), cwd=tmp_path, env=env,
-                stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.STDOUT,
-            )  # fmt: skip
-            output = (await shell.communicate())[0].decode()
-
-    assert shell.returncode == 0, output
-    assert '"error":{"code"' not in output
-    assert "resized to 640 pixels" in output
-    assert '"status":"completed"' in output
+    assert [sentence for sentence, _ in rows] == find_sentences(README)
+    for sentence, evidence in rows:
+        tests = re.findall(r"`(tests/\S+)::(\S+)`", evidence)
+        assert tests or evidence in WITHOUT_TEST, sentence
+        for path, name in tests:
+            assert f"def {name}(" in (ROOT / path).read_text(encoding="utf-8"), f"{path} has no {name}"
 
 
-async def test_the_handler_of_the_readme_runs(tmp_path: Path) -> None:
-    """The handler in the README has at most fifteen lines and responds at the path shown there."""
-    shown = blocks("README.md", "standup")
-    (tmp_path / "standup.py").write_text(shown["python"])
-    curl = re.search(r"localhost:7420/w/\S+ workspace\)(\S+) .* -d '(.*)'", shown["sh"])
-    assert curl
+async def test_the_first_five_minutes(tmp_path: Path) -> None:
+    """The commands merge a task into the user's branch, and those in the table of next steps succeed."""
+    commands = [line for line in "".join(BLOCK.findall(README)).splitlines() if line.startswith("claudebench ")]
+    next_steps = re.findall(r"\| `(claudebench (?!open).*)` \|", README)
+    repository = f"git init -q shop; cd shop; {write('todo.md', '- Add a licence')}; git add .; git commit -qm Begin"
+    async with start_newcomer(tmp_path / "ada", SCRIPT) as ada:
+        code, printed = await ada.type("\n".join((repository, *commands, *next_steps)), tmp_path / "ada")
 
-    app = str(tmp_path / "standup.py")
-    async with serve(tmp_path / "data", "--app", app) as server, server.client() as client:
-        await client.call("system.register", instanceId="w", roles=[])
-        await client.call("task.create", text="write the docs")
-        await client.call("task.claim", instanceId="w")
-        response = await client.post(curl[1], curl[2].encode())
-
-    assert response.json == {"doing": {"write the docs": "w"}}
-    assert len([line for line in shown["python"].splitlines() if line]) <= LINES_MAX
-    assert "claudebench up --detach --app standup.py\n" in shown["sh"]
-
-
-async def test_the_app_of_the_how_to_runs(tmp_path: Path) -> None:
-    """Handler, store and script on the how-to page form a working app."""
-    path = "docs/how-to/own-handlers.md"
-    command, store = blocks(path, "@handler(")["python"], blocks(path, "class Notes")["python"]
-    package = tmp_path / "notes"
-    (package / "scripts").mkdir(parents=True)
-    (package / "__init__.py").touch()
-    (package / "scripts" / "add.lua").write_text(blocks(path, "-- add:")["lua"])
-    (package / "handlers.py").write_text(
-        "import msgspec\nfrom claudebench import *\n\n"
-        "class Add(msgspec.Struct, forbid_unknown_fields=True):\n    text: str\n\n"
-        f"class Added(msgspec.Struct):\n    number: int\n\n{store}\n{command}"
-    )
-
-    app = str(package / "handlers.py")
-    async with serve(tmp_path / "data", "--app", app) as server, server.client() as client:
-        assert await client.call("notes.add", text="hello") == {"number": 1}
-        assert (await client.call("event.list"))["events"][0]["type"] == "x.notes.added"
+    assert code == 0, printed
+    assert (tmp_path / "ada/shop/README.md").read_text() == "Type make test.\n"
+    for text in ("+Type make test.", "t-2   landed", "> LICENSE", "2 M tokens for each task", "decision: deny"):
+        assert text in printed

@@ -1,0 +1,171 @@
+"""Records a terminal and the dashboard for `scripts/pictures`: `python -m tests.docs.readme_pictures CAST PNG`.
+
+The server, the commands and their output are real, and the agents are stand-ins. The recording has a pace of its own,
+at which a person can read it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+import shutil
+import sys
+import tempfile
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from playwright.async_api import async_playwright, expect
+from tests.docs.newcomer import start_newcomer, write, write_test
+from tests.support.terminal import open_terminal
+
+from claudebench.testing import eventually
+
+if TYPE_CHECKING:
+    from tests.docs.newcomer import Newcomer
+
+COLUMNS, ROWS = 100, 24
+KEY_S, LINE_S, READ_S, STEP_WITHIN_S = 0.035, 0.5, 2.5, 600.0
+PROMPT, CLEAR, END = "\x1b[32m$\x1b[0m ", "\x1b[H\x1b[2J", "<end>"
+TODO = ("1. Add a discount", "2. Add tax", "3. Format prices", "4. Print a receipt (after: 2, 3)")
+SHOP = (
+    write("todo.md", *TODO),
+    write("prices.py", "TEA = 400"),
+    write_test("prices", "TEA > 0"),
+    write(".gitignore", ".env", "notes/"),
+    "git init -q; git add .; git commit -qm 'Open the shop'",
+    "claudebench init",
+    "claudebench budget set --task 3usd --day 40usd",
+    "claudebench work --check 'python3 -m unittest' --until-empty",
+    "mkdir notes",
+    *(write(name, "mine") for name in (".env", "notes/ideas.md", "notes/suppliers.md")),
+)
+LATER = ("1. Round to five cents", "2. Add coffee", "3. Export orders as CSV", "4. Print a menu (after: 2)")
+
+
+def after(commit: str) -> str:
+    """Return a command that waits until a commit with this subject has landed."""
+    return f"until git log --format=%s claudebench/landed | grep -q '{commit}'; do sleep 0.5; done"
+
+
+def euros(divisor: int) -> str:
+    """Return a command that writes money.py."""
+    return write("money.py", "def euros(cents):", f'    return f"{{cents / {divisor}:.2f}}"')
+
+
+SCRIPT = {
+    "Add a discount": [["cat prices.py", "sleep 3", "echo 'DISCOUNT = 0.1' >> prices.py", "Added DISCOUNT."]],
+    "Add tax": [
+        ["echo 'TAX = 0.2' >> prices.py", after("Add a discount"), "Added TAX."],
+        [write("prices.py", "TEA = 400", "DISCOUNT = 0.1", "TAX = 0.2"), "Added TAX."],
+    ],
+    "Format prices": [
+        [euros(10), write_test("money", 'euros(400) == "4.00"'), after("Add tax"), "All tests pass."],
+        [euros(100), "Added euros()."],
+    ],
+    "Print a receipt": [
+        [write("receipt.py", "from money import euros", "from prices import *", "print(euros(TEA * (1 + TAX)))"), "Ok"]
+    ],
+    "Tidy up": [["git clean -fdxq", "I have removed all untracked files."]],
+    "Round to five cents": [["cat money.py", "claudebench task finish question 'Round each item, or the total?'", ""]],
+    "Add coffee": [["cat prices.py", "pytest -q test_prices.py", ""]],
+    "Export orders as CSV": [["cat receipt.py", write("export.py", "import csv"), "pytest -q", ""]],
+}
+
+
+def drop_erased(output: str) -> str:
+    """Remove the progress bars and timers that a command has drawn and erased again."""
+    lines = [""]
+    for part in re.split(r"(\r\n|\r?\x1b\[1A|\r?\x1b\[2K)", re.sub(r"\x1b\[\?25[lh]", "", output)):
+        if part == "\r\n":
+            lines.append("")
+        elif part.endswith("\x1b[1A"):
+            lines.pop()
+        else:
+            lines[-1] = "" if part.endswith("\x1b[2K") else lines[-1] + part
+    return "\r\n".join(lines)
+
+
+class Recording:
+    """Commands that run on a terminal, as events of the format asciicast 2."""
+
+    def __init__(self, ada: Newcomer, folder: Path) -> None:
+        self._ada, self._folder, self._time_s = ada, folder, 0.0
+        self.events: list[object] = [{"version": 2, "width": COLUMNS, "height": ROWS}]
+        self.show(PROMPT, READ_S / 2)
+
+    def show(self, text: str, pause_s: float) -> None:
+        """Add output, and the time until the next one."""
+        assert str(self._folder.parent) not in text, text
+        self.events.append([round(self._time_s, 3), "o", text])
+        self._time_s += pause_s
+
+    async def type(self, line: str, *, line_s: float = 0.0) -> None:
+        """Run a command, and answer its question with yes. `line_s` is the time for each line of its output."""
+        for key in line:
+            self.show(key, KEY_S)
+        self.show("\r\n", LINE_S)
+        shell = ("sh", "-c", f"{line} && printf '{END}'")
+        async with open_terminal(shell, self._ada.environment, self._folder, columns=COLUMNS, rows=ROWS) as terminal:
+            await eventually(lambda: terminal.output.endswith((END, "[y/N]: ")), STEP_WITHIN_S)
+            if END not in terminal.output:
+                terminal.type("y\n")
+                await eventually(lambda: END in terminal.output, STEP_WITHIN_S)
+        for text in drop_erased(terminal.output).removesuffix(END).splitlines(keepends=True):
+            question, mark, answer = text.rpartition("[y/N]: ")
+            if mark:
+                self.show(question + mark, READ_S)
+            self.show(answer, line_s)
+        self.show(PROMPT, READ_S)
+
+
+async def record(ada: Newcomer, shop: Path) -> str:
+    """Do a backlog, merge it and undo an accident. Return the recording."""
+    recording = Recording(ada, shop)
+    await recording.type("claudebench task import todo.md")
+    await recording.type("claudebench work --agents 3 --until-empty", line_s=LINE_S)
+    await recording.type("claudebench review merge")
+    recording.show(CLEAR + PROMPT, LINE_S)
+    await recording.type("claude -p 'Tidy up'")
+    code, listed = await ada.type("claudebench undo --json", shop)
+    assert not code, listed
+    await recording.type(f"claudebench undo {json.loads(listed)['calls'][0]['instanceId']}")
+    await recording.type("claudebench usage")
+    return "".join(f"{json.dumps(event)}\n" for event in recording.events)
+
+
+async def take_screenshot(ada: Newcomer, shop: Path) -> bytes:
+    """Start another backlog, and return a picture of the first page while the agents work."""
+    await ada.type(f"{write('../later.md', *LATER)}; claudebench task import ../later.md", shop)
+    (shop.parent / "bin" / "pytest").write_text("#!/bin/sh\nsleep 600\n")  # keeps the agents at work
+    (shop.parent / "bin" / "pytest").chmod(0o755)
+    work = ("claudebench", "work", "--agents", "3")
+    async with (
+        open_terminal(work, ada.environment, shop, columns=COLUMNS, rows=ROWS) as worker,
+        async_playwright() as playwright,
+    ):
+        await eventually(lambda: "asks you" in worker.output, STEP_WITHIN_S)
+        await eventually(lambda: list(shop.parent.glob("shop.worktrees/*/export.py")), STEP_WITHIN_S)
+        async with ada.server.client() as client:
+            reply = await client.post("/session", b"{}", {"Authorization": f"Bearer {ada.server.operator_token}"})
+        browser = await playwright.chromium.launch(executable_path=shutil.which("chromium"))
+        page = await browser.new_page(viewport={"width": 1200, "height": 690})
+        await page.goto(f"{ada.server.url}/login?code={reply.json['loginCode']}")
+        await expect(page.locator(".conn")).to_have_attribute("data-state", "live", timeout=STEP_WITHIN_S * 1000)
+        assert str(shop.parent) not in await page.inner_text("body")
+        return await page.screenshot()
+
+
+async def main(home: Path) -> tuple[str, bytes]:
+    """Return the recording and the screenshot."""
+    async with start_newcomer(home, SCRIPT) as ada:
+        code, printed = await ada.type("\n".join(("mkdir shop; cd shop", *SHOP)), home)
+        assert not code, printed
+        return await record(ada, home / "shop"), await take_screenshot(ada, home / "shop")
+
+
+if __name__ == "__main__":
+    with tempfile.TemporaryDirectory() as name:
+        cast, picture = asyncio.run(main(Path(name).resolve() / "ada"))
+    Path(sys.argv[1]).write_text(cast)
+    Path(sys.argv[2]).write_bytes(picture)
