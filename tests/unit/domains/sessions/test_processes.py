@@ -16,7 +16,7 @@ from claudebench.testing import eventually
 def system(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     """A system with file descriptors for processes, and one without."""
     if request.param == "polling":
-        monkeypatch.delattr(os, "pidfd_open")
+        monkeypatch.delattr(os, "pidfd_open", raising=False)
 
 
 async def test_the_end_of_a_process_is_reported_once() -> None:
