@@ -49,3 +49,6 @@ for module, names in LINUX_ONLY.items():
         if hasattr(module, name):
             delattr(module, name)
 sys.addaudithook(_refuse_proc)
+
+if hasattr(os, "process_cpu_count"):  # as on macOS; that of Linux needs `sched_getaffinity`
+    vars(os)["process_cpu_count"] = os.cpu_count
