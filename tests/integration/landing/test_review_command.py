@@ -100,7 +100,7 @@ async def test_the_owner_reads_all_and_merges_it(morning: Morning) -> None:
     assert sorted(parts, key=everything.index) == parts
     assert "\x1b" not in everything
 
-    assert (await morning.review("merge")).out == "main now has 2 more commits\n"
+    assert (await morning.review("merge")).out == "main now has the work of 2 more tasks\n"
     assert not (morning.top / "tests").exists()
     assert (await morning.get("t-2"))["metadata"]["merged"] == git(morning.top, "rev-parse", "main")
     assert (await morning.review()).out == "Nothing waits for review.\n"

@@ -53,7 +53,7 @@ def merge(client: TerminalClient, json: bool) -> None:
         output.print_json(merged)
         return
     target, remote, count = merged["target"], merged["remote"], merged["commits"]
-    text = f"now has {count_noun(count, 'more commit')}" if count else "has all that has landed"
+    text = f"now has the work of {count_noun(count, 'more task')}" if count else "has all that has landed"
     push = f"; to publish it, type: git push {remote} {target}" if remote else ""
     output.print_text(f"{target} {text}{push}")
 
