@@ -69,6 +69,22 @@ async def test_a_comment_reaches_an_unattended_agent(asking: RawClient) -> None:
     assert "for the next one" not in context
 
 
+async def test_an_unattended_agent_is_listed_with_its_task(asking: RawClient) -> None:
+    """The list of sessions shows the task for which a worker runs an agent, until the worker has given it up."""
+    await asking.call("task.create", text="Fix the login")
+    await asking.call("system.register", instanceId="worker-1", roles=[])
+    await asking.call("task.claim", instanceId="worker-1")
+    session = await AgentSession(asking).join()
+    session.headers["claudebench-task"] = "t-1"
+    await session.hook("SessionStart", source="startup")
+
+    (during,) = (await asking.call("session.list"))["sessions"]
+    await asking.call("task.release", id="t-1", instanceId="worker-1")
+    (after,) = (await asking.call("session.list"))["sessions"]
+
+    assert (during["task"], after.get("task")) == ({"id": "t-1", "text": "Fix the login"}, None)
+
+
 async def test_the_next_agent_gets_the_messages_to_the_former_one(asking: RawClient) -> None:
     """Who takes over a task gets the reason for which it was given back, and the messages to the agent that had it."""
     first, second = [await AgentSession(asking, name).join() for name in ("one", "two")]

@@ -49,14 +49,17 @@ local function active_in(place, i)
 end
 
 -- The task that an agent session works on.
--- Defines current_task(i) -> n, text, or 0 and ''. The text is a JSON string that is cut off after TEXT_BYTES.
+-- Defines current_task(i) -> n, text, or 0 and ''; and task_with_text(n) -> n, text. The text is a JSON string that is
+-- cut off after TEXT_BYTES.
 local HELD_CHECKED, TEXT_BYTES = 10, 400
+local function task_with_text(n)
+  local text, doc = unpack(redis.call('HMGET', k_task(n), 'text', 'doc'))
+  return tonumber(n), string.sub(text or string.sub(doc, #'{"text":' + 1), 1, TEXT_BYTES)
+end
+
 local function current_task(i)
   for _, n in ipairs(redis.call('ZRANGE', k_held(i), 0, HELD_CHECKED - 1)) do
-    if load_task(n).status == 'in_progress' then
-      local text, doc = unpack(redis.call('HMGET', k_task(n), 'text', 'doc'))
-      return tonumber(n), string.sub(text or string.sub(doc, #'{"text":' + 1), 1, TEXT_BYTES)
-    end
+    if load_task(n).status == 'in_progress' then return task_with_text(n) end
   end
   return 0, ''
 end

@@ -51,6 +51,10 @@ class AgentRow:
         return self.session.kind or self.session.instance_id
 
     @property
+    def task_key(self) -> tuple[str, str]:
+        return self.session.workspace, self.session.task.id if self.session.task else ""
+
+    @property
     def whose(self) -> str:
         """The person and the machine on a shared server, else ''."""
         return " on ".join(each for each in (self.session.person, self.session.machine) if each)
@@ -148,6 +152,11 @@ async def read_agents_and_questions(page: PageRequest) -> tuple[list[AgentRow], 
 
 
 def running_agents(rows: Iterable[AgentRow]) -> list[AgentRow]:
-    """Return the agents that have not ended, without subagents, the working ones first."""
-    running = (each for each in rows if each.session.state != "ended" and not each.session.parent)
+    """Return the agents that have not ended, without subagents, the working ones first.
+
+    A worker is left out while an agent that it runs shows its task.
+    """
+    running = [each for each in rows if each.session.state != "ended" and not each.session.parent]
+    tasks = {each.task_key for each in running if each.session.agent and each.session.task}
+    running = [each for each in running if each.session.agent or each.task_key not in tasks]
     return sorted(running, key=lambda each: each.session.state != "working")

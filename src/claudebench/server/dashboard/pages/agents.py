@@ -207,6 +207,7 @@ async def read_agent(page: PageRequest, workspace: str, instance: str) -> dict[s
     return {
         "agent": AgentRow(found.session, next((q for q in questions.questions if q.instance_id == instance), None)),
         "details": found,
+        "holds_task": task and task.assigned_to == instance,  # a worker holds that of the agent which it runs
         "progress": task and task.progress,
         "texts": _collect_texts(found, task, page.now_ms)[:NOTES_MAX],
         "lanes": timeline.lanes,

@@ -110,7 +110,7 @@ end
 -- Defines session_row(i) -> {i, details, process, state, activity, since, seen, calling, ended, plan, awaited, n, text,
 -- deadlock}. Missing values are ''. `seen` is the ms of its last hook, `calling` is 1 if a tool call ran then,
 -- `awaited` is a file that another session has. The text of its task n can be cut off. `deadlock` is that of
--- find_deadlock if i has to hand over a file, else empty.
+-- find_deadlock if i has to hand over a file, else empty. The task can be that for which a worker runs the session.
 local function session_row(i)
   local instance = redis.call('HMGET', k_inst(i), 'incarnation', 'offline', 'plan')
   local row = redis.call('HMGET', k_session(i), 'details', 'process', 'state', 'activity', 'since', 'seen', 'calling',
@@ -119,7 +119,10 @@ local function session_row(i)
   row[8] = not instance[1] and (row[8] or '0') or instance[2] or ''
   table.insert(row, 1, i)
   local awaited = awaited_path(i)
-  for _, value in ipairs({instance[3] or '', awaited, current_task(i)}) do row[#row + 1] = value end
+  local n, text = current_task(i)
+  local run = n == 0 and row[9] == '' and session_of(i) == i and running_task(started_for(i))
+  if run and member_of(run.owner) == member_of(i) then n, text = task_with_text(run.n) end
+  for _, value in ipairs({instance[3] or '', awaited, n, text}) do row[#row + 1] = value end
   local deadlock = awaited ~= '' and find_deadlock(i) or {}
   row[#row + 1] = deadlock[1] and deadlock[1][1] == i and deadlock or {}
   return row
