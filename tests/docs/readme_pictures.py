@@ -153,7 +153,7 @@ async def take_screenshot(ada: Newcomer, shop: Path) -> bytes:
         await page.goto(f"{ada.server.url}/login?code={reply.json['loginCode']}")
         await expect(page.locator(".conn")).to_have_attribute("data-state", "live", timeout=STEP_WITHIN_S * 1000)
         assert str(shop.parent) not in await page.inner_text("body")
-        return await page.screenshot()
+        return bytes(await page.screenshot())
 
 
 async def main(home: Path) -> tuple[str, bytes]:

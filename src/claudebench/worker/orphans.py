@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
@@ -44,6 +45,7 @@ def _find_zombies() -> set[int]:
     import psutil  # noqa: PLC0415 - slow to import
 
     with suppress(ChildProcessError):
-        if os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT):  # much quicker than the list
+        # `waitid` is much quicker than the list. Only a container on Linux makes a worker process 1.
+        if sys.platform == "linux" and os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT):
             return {each.pid for each in psutil.process_iter(["status"]) if each.info["status"] == psutil.STATUS_ZOMBIE}
     return set()

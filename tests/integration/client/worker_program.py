@@ -6,6 +6,7 @@ import asyncio
 import ctypes
 import os
 import subprocess
+import sys
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -81,7 +82,8 @@ def leave_orphan(job: Job, folder: str) -> int:
     """Leave an orphan that has ended, and return its pid."""
     pid = int(subprocess.check_output("sleep 60 >&- & echo $!", shell=True))
     os.kill(pid, 9)
-    os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT)
+    if sys.platform == "linux":
+        os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT)
     return pid
 
 
