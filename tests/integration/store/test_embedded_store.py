@@ -360,7 +360,7 @@ async def test_a_long_path_has_its_socket_elsewhere(tmp_path: Path, monkeypatch:
         (
             StoreEngine(Path("v"), "valkey", (9, 1, 2)),
             StoreEngine(Path("v"), "valkey", (9, 0, 9)),
-            "pip install --upgrade",
+            "Update ClaudeBench",
         ),
         (StoreEngine(Path("r"), "redis", (7, 2, 0)), StoreEngine(Path("r"), "redis", (7, 0, 15)), "apt install"),
     ],
