@@ -47,6 +47,7 @@ def make_subscribers(server: Services, runner: Callable[[], CommandRunner]) -> S
         server.process,
         masked,
         tracer=server[Tracer],
+        read_pause=server[DeliveryPause].refresh,
     )
     return SubscriberService(
         [each.create_subscription(server.by_type, runner) for each in subscribers],

@@ -326,3 +326,23 @@ async def test_a_dropped_group_starts_again(group: ConsumerGroup) -> None:
     running.cancel()
     with suppress(asyncio.CancelledError):
         await running
+
+
+async def test_a_consumer_that_starts_during_a_pause_handles_nothing(group: ConsumerGroup) -> None:
+    """A consumer that has taken its first partitions during a pause begins only when the pause has ended."""
+    await group.write(1)
+    pauses, handled = ["paused", "paused"], []
+
+    async def read_pause() -> str:
+        return pauses.pop() if pauses else ""
+
+    async def handle(*_: object) -> None:
+        handled.append(len(pauses))
+
+    config = ConsumerConfig(group.workspace, GROUP, handle, lease_ms=LEASE_MS, read_pause=read_pause)
+    running = asyncio.create_task(Consumer(group.log, group.cursors, "a", config).run())
+    await eventually(lambda: handled)
+    running.cancel()
+    await asyncio.wait((running,))
+
+    assert handled == [0]

@@ -102,9 +102,7 @@ async def test_a_resume_can_skip_the_backlog(tmp_path: Path) -> None:
     (tmp_path / "notes_app.py").write_text(SUBSCRIBER)
     async with receiver() as to, serve(tmp_path / "data", *ALLOW, "--app", "notes_app", env=paths(tmp_path)) as server:
         await operate(server, "webhook.add", url=to.url, events=["x.hook.*"])
-        await emit(server, "first")  # a pause waits only for deliveries that have started
-        await eventually(lambda: all_handled(server))
-        assert (await operate(server, "delivery.pause"))["stopped"]
+        await operate(server, "delivery.pause")
         await emit(server, "old-1", "old-2")
         with pytest.raises(Unauthorized):
             async with server.client() as client:
@@ -115,8 +113,8 @@ async def test_a_resume_can_skip_the_backlog(tmp_path: Path) -> None:
         await emit(server, "new")
         await eventually(lambda: all_handled(server))
 
-        assert to.subjects() == ["first", "new"]
-        assert (tmp_path / "notes").read_text() == "first\nnew\n"
+        assert to.subjects() == ["new"]
+        assert (tmp_path / "notes").read_text() == "new\n"
         with pytest.raises(Conflict, match="claudebench delivery pause"):
             await operate(server, "delivery.resume", skipBacklog=True)
 

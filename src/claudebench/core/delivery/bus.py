@@ -95,6 +95,7 @@ class BusDependencies:
     instruments: Mapping[Pattern, Instrument] = field(default_factory=_instruments)
     losses: DeliveryLosses = field(default_factory=DeliveryLosses)
     tracer: Tracer = NO_TRACER
+    read_pause: Callable[[], Awaitable[object]] | None = None
 
     def make_deliverer(self, subscription: Subscription, workspace: str, pattern: Pattern) -> EventDeliverer:
         return EventDeliverer(
@@ -120,6 +121,7 @@ class BusDependencies:
             grace_s=GRACE_S,
             epoch=scope.epoch,
             registers=subscription.registers,
+            read_pause=self.read_pause,
         )
 
     def make_recent_reader(self, subscription: Subscription, workspace: str) -> Callable[[str, int], EventPage | None]:

@@ -110,6 +110,7 @@ class ConsumerConfig:
         registers: create the group if it does not exist.
         read_recent: returns a page of events that this process has in memory, or None.
         on_stop: called when the consumer stops, before it waits for running handlers.
+        read_pause: returns a true value if the store has paused deliveries.
     """
 
     workspace: str
@@ -127,6 +128,7 @@ class ConsumerConfig:
     registers: bool = True
     read_recent: Callable[[str, int], EventPage | None] = lambda _after, _limit: None
     on_stop: Callable[[], None] = lambda: None
+    read_pause: Callable[[], Awaitable[object]] | None = None
 
 
 class Consumer:
@@ -192,7 +194,9 @@ class Consumer:
             try:
                 requested_s = monotonic()
                 fences = {number: partition.cursor.fence for number, partition in self.held.items()}
-                self._apply_assignment(await self._take(fences), fences, requested_s + self._lease_s)
+                assignment = await self._take(fences)
+                if fences or not await self._must_not_begin(assignment):
+                    self._apply_assignment(assignment, fences, requested_s + self._lease_s)
                 self.assigned.set()
                 await self._commit_idle()
             except NotFound:  # the group was deleted, but it still has a subscriber
@@ -200,6 +204,10 @@ class Consumer:
             except ClaudeBenchError:
                 pass
             await asyncio.sleep(self._lease_s / 3)
+
+    async def _must_not_begin(self, assignment: PartitionAssignment) -> bool:
+        """`delivery.pause` writes the pause and then reads the leases. So it sees our lease, or we see its pause."""
+        return bool(assignment.cursors and self._config.read_pause and await self._config.read_pause())
 
     async def _take(self, fences: dict[int, int]) -> PartitionAssignment:
         config = self._config

@@ -66,10 +66,11 @@ class DeliveryPause:
             await self.refresh()
         return bool(self.state)
 
-    async def refresh(self) -> None:
+    async def refresh(self) -> PauseState:
         """Read the state from the store."""
         await self._run("read")
         self._read_at_s = monotonic() + READ_EVERY_S
+        return self.state
 
     async def start(self, data_dir: Path | None) -> None:
         """Pause if the data directory is a copy. Without one, a copy of the store is not recognised."""
