@@ -27,8 +27,8 @@ RULE = '[[rule]]\nid = "r"\nseverity = "low"\naction = "deny"\nreason = "no"\n[[
 
 
 def guard(cwd: Path, *args: str) -> CommandResult:
-    """Run `claudebench guard ...` in a folder."""
-    return asyncio.run(run_command(cwd, "guard", *args))
+    """Run `claudebench guard ...` in a folder, without the server that a contributor may have on the default port."""
+    return asyncio.run(run_command(cwd, "guard", *args, CLAUDEBENCH_URL="http://127.0.0.1:9"))
 
 
 def test_explain_prints_each_command_with_its_rule_and_the_reason(tmp_path: Path) -> None:
