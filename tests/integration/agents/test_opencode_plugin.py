@@ -58,6 +58,7 @@ async def test_only_reading_is_allowed_while_the_server_is_away(tmp_path: Path) 
     assert "claudebench up --detach" in await call_bash(tmp_path, 9, "ls")
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("body", sample([b"<html>", b"[]", b"null", b"5", b'{"ok":true}', b'"text"'], every=2))
 async def test_another_program_on_the_port_allows_nothing(tmp_path: Path, body: bytes) -> None:
     """A call is stopped if the reply comes from a program that is no ClaudeBench server."""

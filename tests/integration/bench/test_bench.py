@@ -11,6 +11,7 @@ import pytest
 from claudebench.bench.usage import read_usage
 
 
+@pytest.mark.soak
 def test_bench_measures_the_requested_rows() -> None:
     """Each requested row of the benchmark has requests, and every reply was correct."""
     args = ["bench", "--only", "alone", "--seconds", "0.5", "--rounds", "1", "--json"]

@@ -90,6 +90,7 @@ async def test_no_check_fails_for_a_running_server(tmp_path: Path) -> None:
     assert "missing.toml does not exist" in server.log_path.read_text()
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize(
     ("variables", "args", "failed_checks"),
     [

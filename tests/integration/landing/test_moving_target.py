@@ -87,6 +87,7 @@ async def test_the_target_takes_some_commits(shop: Shop, how: str) -> None:
     assert (await shop.pending(), await shop.branch.merge()) == ([], 0)
 
 
+@pytest.mark.soak
 async def test_the_target_changes_squashed_lines_again(shop: Shop) -> None:
     """After a squash, an edit of the same line is no conflict, and a reverted change does not come back."""
     await land_three(shop)
@@ -102,6 +103,7 @@ async def test_the_target_changes_squashed_lines_again(shop: Shop) -> None:
     assert (await shop.branch.find(task(4)), await shop.branch.merge()) == ("", 0)
 
 
+@pytest.mark.soak
 async def test_an_amended_or_reset_target(shop: Shop) -> None:
     """A commit that is removed from the target returns neither to its files nor to its history, until it is merged."""
     commit_files(shop.path, {"key": "secret"}, "oops")

@@ -467,6 +467,7 @@ async def test_no_file_of_an_agent_makes_git_run_a_command(shop: Path, monkeypat
     assert git(shop, "cat-file", "blob", f"{commit}:a") == "MINE"
 
 
+@pytest.mark.soak
 @pytest.mark.asyncio(loop_scope="session")
 async def test_a_task_shows_the_worktree_that_stays(shop: Path, shared: Server, asking: RawClient) -> None:
     """It stays after a failure with changes, and after a landing without the only copy of a file, which is named."""

@@ -135,6 +135,7 @@ async def test_backups_can_run_at_the_same_time(server: Server, tmp_path: Path) 
     assert all("store.rdb" in str(summary["parts"]) for summary in summaries)
 
 
+@pytest.mark.soak
 async def test_a_failed_snapshot_is_reported(server: Server, client: RawClient, tmp_path: Path) -> None:
     """If the store cannot write its snapshot, the backup fails and names the log of the store."""
     await client.call("task.create", text="a")
@@ -147,6 +148,7 @@ async def test_a_failed_snapshot_is_reported(server: Server, client: RawClient, 
     assert "could not write its snapshot" in errors.decode()
 
 
+@pytest.mark.soak
 async def test_a_killed_backup_leaves_no_copies(server: Server, tmp_path: Path) -> None:
     """The next backup deletes the copies of one that was killed, but not those of one that runs."""
     server.pause_store()
@@ -238,6 +240,7 @@ async def count_keys(socket: str) -> int:
         return int(await connection.command("DBSIZE"))
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("how", ["filled", "away"])
 @pytest.mark.valkey
 async def test_a_failed_database_restore_leaves_the_store_empty(
@@ -501,6 +504,7 @@ DAMAGED_BACKUPS: dict[str, tuple[Any, str]] = {
 }
 
 
+@pytest.mark.soak
 @for_each_row("defect", DAMAGED_BACKUPS)
 @pytest.mark.valkey
 async def test_a_damaged_backup_is_refused(good: bytes, tmp_path: Path, defect: str) -> None:

@@ -132,6 +132,7 @@ async def test_archived_tasks_have_all_fields_and_filters(asking: RawClient) -> 
     assert blocked["text"] == "next"
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("statement", sample([
     "UPDATE tasks SET status = 'completed' WHERE n = 1",
     "UPDATE tasks SET result = '1' WHERE n = 1",
@@ -162,6 +163,7 @@ async def test_altered_row_is_found_and_rebuilt(server: Server, client: RawClien
     await check_record(server)
 
 
+@pytest.mark.soak
 async def test_verify_under_load(server: Server) -> None:
     """A verification under load finds no differences."""
     async with ServerLoad(server, creators=2, workers=4) as load:

@@ -43,6 +43,7 @@ async def test_killed_under_load(server: Server) -> None:
     await check_record(server)
 
 
+@pytest.mark.soak
 async def test_database_outage_under_load(tmp_path: Path, postgresql: Postgres) -> None:
     """While PostgreSQL is down, commands succeed and health is degraded; afterwards the record catches up."""
     url = await postgresql.create_database()
@@ -69,6 +70,7 @@ async def is_record_degraded(client: RawClient) -> bool:
     return bool(health["status"] == "degraded" and not health["services"]["record"])
 
 
+@pytest.mark.soak
 async def test_server_stops_while_its_database_hangs(tmp_path: Path, postgresql: Postgres) -> None:
     """A server whose database hangs serves commands and exits with 0 in time."""
     url = await postgresql.create_database()
@@ -153,6 +155,7 @@ async def took_over(server: Server, former: str) -> bool:
     return await projector_of(server) not in {"", former}
 
 
+@pytest.mark.soak
 async def test_projector_suspended_beyond_its_lease(tmp_path: Path, postgresql: Postgres) -> None:
     """A projector that is suspended past its lease writes nothing twice and loses nothing."""
     async with two_servers(tmp_path, postgresql) as (one, two):

@@ -65,6 +65,7 @@ async def check_audit(server: Server) -> None:
         await eventually(has_head)
 
 
+@pytest.mark.soak
 @NEEDS_CORES
 async def test_second_process_writes_while_there_is_load(tmp_path: Path) -> None:
     """A process writes the record under load, is replaced after a kill and ends with the load; no event is lost."""

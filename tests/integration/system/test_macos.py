@@ -35,10 +35,11 @@ async def server(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Serv
         yield running
 
 
-async def python(*arguments: str) -> tuple[int | None, str]:
+async def python(*arguments: str, **variables: str) -> tuple[int | None, str]:
     """Run Python without the Linux-only functions; return its exit code and output."""
+    environment = os.environ | MACOS | variables
     process = await asyncio.create_subprocess_exec(
-        sys.executable, *arguments, env={**os.environ, **MACOS}, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
+        sys.executable, *arguments, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
     )
     out, _ = await process.communicate()
     return process.returncode, out.decode()
@@ -62,6 +63,7 @@ async def test_agent_completes_a_task(server: Server) -> None:
     assert (server.data_dir / "reserve").stat().st_blocks * 512 >= 16 * 2**20
 
 
+@pytest.mark.soak
 async def test_restarted_server_adopts_its_store(server: Server) -> None:
     """A restarted server adopts the store of the killed one and stops it at its own end."""
     store = server.store_pid
@@ -73,9 +75,10 @@ async def test_restarted_server_adopts_its_store(server: Server) -> None:
     await server.start()
 
 
-async def test_doctor_passes(server: Server) -> None:
+async def test_doctor_passes(server: Server, tmp_path: Path) -> None:
     """Every check of the doctor works without /proc."""
-    code, out = await python("-m", "claudebench", "doctor", "--url", server.url)
+    private = {"HOME": str(tmp_path), "CLAUDEBENCH_PORT": "0"}  # a contributor may have agents, and a server
+    code, out = await python("-m", "claudebench", "doctor", "--url", server.url, **private)
     assert (code, "memory" in out) == (0, True), out
 
 

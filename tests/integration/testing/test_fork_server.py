@@ -138,6 +138,7 @@ async def test_another_claudebench_is_not_forked(tmp_path: Path) -> None:
     assert not Server.launcher.can_start({**environment, "PYTHONPATH": f"{tmp_path}/other:{SOURCE}"})
 
 
+@pytest.mark.soak
 async def test_forked_servers_outlive_the_fork_server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A forked server keeps running when the fork server ends."""
     with ForkLauncher() as forks:

@@ -22,6 +22,7 @@ def broken_end():
 """
 
 
+@pytest.mark.soak
 @pytest.mark.skipif(sys.platform != "linux", reason="scripts/test uses the option only on Linux")
 @pytest.mark.parametrize(
     ("source", "shown"),

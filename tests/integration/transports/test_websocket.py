@@ -364,6 +364,7 @@ async def heard_until_closed(opened: WebSocketClient) -> tuple[list[dict[str, An
         return received, closed.rcvd.code if closed.rcvd else 0
 
 
+@pytest.mark.soak
 async def test_stalled_reader_is_disconnected(tmp_path: Path) -> None:
     """A socket that does not read gets a `lagged` frame with its position and is closed; others miss no event."""
     async with serve(tmp_path / "data", "--limits", "off") as server, server.client() as client:

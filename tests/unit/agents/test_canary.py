@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from claudebench.agents.supported import Agent
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("agent", AGENTS.values(), ids=list(AGENTS))
 @pytest.mark.parametrize(
     ("text", "url", "problem"),
