@@ -158,7 +158,6 @@ class OpenTimeIsIgnored(MemoryTarget):
 
 FAULTY = [LateReportsCount, ProbesHaveNoLimit, HungProbesKeepTheirPlace, OpenTimeIsIgnored]
 
-# For each fault the text that it replaces in scripts, and the new text.
 # The script of each bug ("" for all that have the text), the text that it replaces, and the new text.
 BUGS = {
     "late reports count": ("", "tonumber(generation) < c.since", "false"),
@@ -166,7 +165,7 @@ BUGS = {
     "hung probes keep their place": ("", "if until_ms <= time_ms then", "if false then"),
     "open time is ignored": ("", "if c.state == 'open' then", "if false then"),
     "the clock goes back": ("", "if set_back_ms > 0 then", "if false then"),
-    "a success does not reset failures": ("", "  c.failures = 0\n", ""),
+    "a success does not reset failures": ("", "  c.failures = 0\n", "\n"),
 }
 
 
