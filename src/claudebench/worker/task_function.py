@@ -236,7 +236,9 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
             _process_functions[self.address] = self
 
     def __call__(self, job: Job | None, /, *args: Arguments.args, **arguments: Arguments.kwargs) -> Returned:
-        """Call the function."""
+        """Call the function. For None, it receives a job with the id `t-0`, whose log and progress are not sent."""
+        if job is None:
+            job = Job({"id": "t-0", "type": self.type, "text": self.type, "epoch": 1, "attempts": 1})
         return self._function(job, *args, **arguments)  # type: ignore[no-any-return]
 
     async def execute(self, job: Job) -> Any:

@@ -42,3 +42,16 @@ def test_a_process_that_imports_a_program_runs_no_worker(monkeypatch: pytest.Mon
     monkeypatch.setattr(multiprocessing.current_process(), "_inheriting", True, raising=False)
 
     Worker("tester").run()
+
+
+def test_a_direct_call_needs_no_job() -> None:
+    """A function that logs and reports progress can be called with None, and a given job arrives unchanged."""
+
+    @Worker("tester", url="http://127.0.0.1:1", workspace="").task
+    def count(job: Job, rows: int) -> tuple[str, str, int, bool, int]:
+        job.log("counting")
+        job.progress(0.5)
+        return job.id, job.type, job.attempt, job.cancelled, rows
+
+    assert count(None, 3) == ("t-0", "count", 1, False, 3)
+    assert count(Job({"id": "t-7", "attempts": 2}), rows=3) == ("t-7", "", 2, False, 3)
