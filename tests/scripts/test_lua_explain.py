@@ -36,7 +36,9 @@ async def test_a_finished_task_names_who_ended_it(ledger: Ledger) -> None:
     completed, failed, dead, cancelled = [await why(ledger, n) for n in (1, 2, 3, 4)]
 
     assert (completed.reason, completed.explanation) == ("completed", "w completed it 5 min ago.")
-    assert (failed.reason, failed.explanation) == ("failed", "w reported 5 min ago that it failed.")
+    error = "For the error, run: claudebench task get"
+    assert (failed.reason, failed.explanation) == ("failed", f"w reported 5 min ago that it failed. {error} t-2")
+    assert dead.explanation.endswith(f"{error} t-3")
     assert (failed.next_step, dead.reason) == ("claudebench task retry t-2", "dead_letter")
     assert (cancelled.reason, cancelled.explanation) == ("cancelled", "It was cancelled 5 min ago.")
     with pytest.raises(NotFound):

@@ -133,10 +133,11 @@ def _explain_end(task_id: str, found: TaskReason) -> Explanation:
     if found.reason == "cancelled":
         return Explanation(f"It was cancelled {ago}.", f"claudebench task retry {task_id}")
     if found.reason == "failed":
-        return Explanation(f"{by or 'Somebody'} reported {ago} that it failed.", f"claudebench task retry {task_id}")
-    worker = f" Its last worker was {by}." if by else ""
+        text = f"{by or 'Somebody'} reported {ago} that it failed."
+    else:
+        text = f"It failed too often and became a dead letter {ago}." + (f" Its last worker was {by}." if by else "")
     return Explanation(
-        f"It failed too often and became a dead letter {ago}.{worker}", f"claudebench task retry {task_id}"
+        f"{text} For the error, run: claudebench task get {task_id}", f"claudebench task retry {task_id}"
     )
 
 
