@@ -55,7 +55,8 @@ def test_fastapi(run_worker):
     from main import app
     with TestClient(app) as web:
         assert web.post("/reports?month=May").json() == {"id": "t-1"}
-        done = {"status": "completed", "report": "the report for May"}
+        done = {"status": "completed", "report": "the report for May", "error": None}
+        assert [web.get(f"/reports/{each}").status_code for each in ("t-99", "abc")] == [404, 404]
         asyncio.run(eventually(lambda: web.get("/reports/t-1").json() == done))
 
 def test_an_earlier_connection_is_replaced(run_worker):
