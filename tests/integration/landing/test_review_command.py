@@ -179,6 +179,29 @@ async def test_a_rejected_task_returns_with_the_reason_and_can_land_again(mornin
     assert (await morning.review()).out.startswith("1 landed")
 
 
+async def test_the_revert_of_a_merged_task_waits_for_the_merge(morning: Morning) -> None:
+    """Review names it until the merge, which reports it. A task that was rejected before its merge is not named."""
+    await morning.land("Add a", {"a": "1\n"})
+    await morning.review("merge")
+    await morning.land("Add b", {"b": "1\n"})
+    await morning.review("reject", "t-1", "no")
+    await morning.review("reject", "t-2", "no")
+
+    waits = "the revert of t-1 has landed, and is not yet in your branch\n"
+    commands = "\nNext:\n  claudebench task list\n  claudebench review merge\n"
+    assert (await morning.review()).out == f"2 not finished\n{waits}{commands}"
+    assert (await morning.review("--diff")).out == waits
+    assert (await morning.review("merge")).out == "main now has the revert of t-1\n"
+    assert "revert" not in (await morning.review()).out
+
+
+async def test_a_running_task_does_not_look_abandoned(morning: Morning) -> None:
+    """Its row states that it is in progress."""
+    await begin_task(morning.client, "Add a", worktree={"path": str(morning.scratch), "branch": "claudebench/t-1"})
+
+    assert (await morning.review()).out.endswith(f"Add a\n       in progress in {morning.scratch}\n")
+
+
 async def test_a_repeated_rejection_finishes_the_first(morning: Morning) -> None:
     """After a kill between the steps, nothing is reverted or commented twice."""
     await morning.land("Add a", {"a": "1\n"})

@@ -35,8 +35,10 @@ def show(client: TerminalClient, id_: str | None, diff: bool, json: bool) -> Non
     items, state = steps.run(steps.read(client, id_, diff=diff or bool(id_)))
     if json:
         display.print_json(items, state)
-    elif id_ or diff:
-        display.print_changes(items if id_ else [each for each in items if each.group == "landed"])
+    elif id_:
+        display.print_changes(items, [])
+    elif diff:
+        display.print_changes([each for each in items if each.group == "landed"], state["reverts"])
     else:
         display.print_summary(items, state, client.workspace)
 
@@ -53,7 +55,9 @@ def merge(client: TerminalClient, json: bool) -> None:
         output.print_json(merged)
         return
     target, remote, count = merged["target"], merged["remote"], merged["commits"]
-    text = f"now has the work of {count_noun(count, 'more task')}" if count else "has all that has landed"
+    parts = [f"the work of {count_noun(count, 'more task')}"] if count else []
+    parts += [f"the revert of {each}" for each in merged["reverts"]]
+    text = f"now has {', and '.join(parts)}" if parts else "has all that has landed"
     push = f"; to publish it, type: git push {remote} {target}" if remote else ""
     output.print_text(f"{target} {text}{push}")
 

@@ -30,11 +30,11 @@ def print_json(items: list[ReviewItem], state: dict[str, Any]) -> None:
 
 
 def print_summary(items: list[ReviewItem], state: dict[str, Any], workspace: str) -> None:
-    print_lines([*_summarise(items, state), *_suggest(items, workspace)])
+    print_lines([*_summarise(items, state), *_suggest(items, state["reverts"], workspace)])
 
 
-def print_changes(items: list[ReviewItem]) -> None:
-    lines = [line for each in items for line in _describe(each)]
+def print_changes(items: list[ReviewItem], reverts: list[str]) -> None:
+    lines = [*_describe_reverts(reverts), *(line for each in items for line in _describe(each))]
     print_lines(lines or [("same", "No change waits for review.")], page=True)
 
 
@@ -44,22 +44,33 @@ def _summarise(items: list[ReviewItem], state: dict[str, Any]) -> Iterator[Line]
         titles["landed"] += ", check passes" if state["check"] == "passed" else ", unchecked"
     if usage := describe_usage(state.get("usage", {})):
         titles["usage"] = usage
-    yield "file", " · ".join(titles.values()) or "Nothing waits for review."
+    if titles or not state["reverts"]:
+        yield "file", " · ".join(titles.values()) or "Nothing waits for review."
+    yield from _describe_reverts(state["reverts"])
     yield from (("warning", f"paused: {_indent(each).lstrip()}") for each in state["pauses"])
     for item in (each for each in items if each.group != "open" or each.worktree):
         yield "same", _title(item)
         change = item.change or CodeChange()
         yield from (("warning", f"       ! {_shorten(each)}") for each in change.warnings)
         last = last_line(change.check.output) if item.group == "check failed" else ""
-        texts = item.detail, "" if last in item.detail else last, item.worktree and f"work is kept in {item.worktree}"
+        place = f"{'in progress' if item.is_in_progress else 'work is kept'} in {item.worktree}"
+        texts = item.detail, "" if last in item.detail else last, item.worktree and place
         yield from (("same", f"       {_shorten(each)}") for each in texts if each)
 
 
-def _suggest(items: list[ReviewItem], workspace: str) -> Iterator[Line]:
+def _describe_reverts(ids: list[str]) -> Iterator[Line]:
+    return (("warning", f"the revert of {_shorten(each)} has landed, and is not yet in your branch") for each in ids)
+
+
+def _suggest(items: list[ReviewItem], reverts: list[str], workspace: str) -> Iterator[Line]:
     """Yield the next commands, each with the first task that it fits."""
     firsts = {each.group.removeprefix("check "): each for each in reversed(items)}
     commands = [command for each in reversed(firsts.values()) for command in each.commands]
-    commands = ["review --diff", *sorted(commands), "review merge"] if "landed" in firsts else sorted(commands)
+    if any(each.group == "open" and not each.worktree for each in items):  # they are counted, but have no row
+        commands.append("task list")
+    commands = ["review --diff", *sorted(commands)] if "landed" in firsts else sorted(commands)
+    if "landed" in firsts or reverts:
+        commands.append("review merge")
     option = "" if workspace in {"", default_workspace()} else f" --workspace {workspace}"
     if commands:
         yield "same", "\nNext:" + "".join(f"\n  claudebench {each}{option}" for each in commands)

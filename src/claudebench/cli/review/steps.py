@@ -74,7 +74,7 @@ async def read(client: TerminalClient, id_: str | None, *, diff: bool) -> tuple[
         tasks = [client.call("task.get", id=id_)] if id_ else [task for each in lists for task in each]
     items = {(task["id"], task["createdAt"]): read_item(task) for task in tasks}
     pauses = [each["reason"] for each in client.call("problem.list")["pauses"]]
-    state: dict[str, Any] = {"check": "unchecked", "pauses": pauses}
+    state: dict[str, Any] = {"check": "unchecked", "pauses": pauses, "reverts": []}
     try:
         worktrees = await _open_worktrees()
     except SettingsError as error:
@@ -84,6 +84,7 @@ async def read(client: TerminalClient, id_: str | None, *, diff: bool) -> tuple[
         branch = LandingBranch(worktrees)
         await _compare(client, branch, items)
         state["check"] = "passed" if await branch.is_checked() else "unchecked"
+        state["reverts"] = await branch.pending_reverts()
         for item in items.values():
             if item.id == id_ or (not id_ and item.group == "landed" and (diff or not item.change)):
                 await _read_change(branch, worktrees.checkout.git, item, diff=diff)
@@ -138,11 +139,13 @@ async def _read_change(branch: LandingBranch, git: Git, item: ReviewItem, *, dif
 async def merge(client: TerminalClient) -> dict[str, Any]:
     """Move the target branch, and mark the tasks that it now has."""
     worktrees = await _open_worktrees()
-    with output.progress(f"checking {LANDED} and merging it into {worktrees.project.target}"):
-        commits = await LandingBranch(worktrees).merge()
+    branch, target = LandingBranch(worktrees), worktrees.project.target
+    with output.progress(f"checking {LANDED} and merging it into {target}"):
+        reverts = await branch.pending_reverts()
+        commits = await branch.merge()
     with suppress(ClaudeBenchError):  # the next `review` marks the tasks
         await read(client, None, diff=False)
-    return {"target": worktrees.project.target, "remote": worktrees.project.remote, "commits": commits}
+    return {"target": target, "remote": worktrees.project.remote, "commits": commits, "reverts": reverts}
 
 
 async def reject(client: TerminalClient, id_: str, reason: str) -> dict[str, Any]:

@@ -170,6 +170,16 @@ class LandingBranch:
             for each in unreverted(commits)
         ]
 
+    async def pending_reverts(self) -> list[str]:
+        """Return the ids of the rejected tasks whose work the target still has."""
+        tips = await self._refs.read(strict=False)
+        if not all(tips) or await self._tree(tips.landed) == await self._tree(tips.target):
+            return []
+        commits = (await compare(self._git, *tips, self._refs.target)).pending
+        unmerged = {mark for each in commits for mark in each.marks}
+        reverts = [each.trailers for each in commits if {"Task-Rejected", "Task-Reverts"} <= set(each.trailers)]
+        return [each["Task-Rejected"] for each in reverts if each["Task-Reverts"] not in unmerged]
+
     async def list_landed(self) -> set[tuple[str, str]]:
         """Return id and `createdAt` of each task that has landed and was not reverted, also of merged ones."""
         tips = await self._refs.read(strict=False)  # without a target nothing is pending, but nothing is merged either

@@ -62,6 +62,7 @@ class ReviewItem(msgspec.Struct, rename="camel"):
     worktree: str = ""
     branch: str = ""  # of the worktree
     usage: dict[str, Any] = {}  # its row of `usage.list`
+    is_in_progress: bool = False
 
     @property
     def order(self) -> tuple[int, int]:
@@ -98,7 +99,7 @@ def read_item(task: dict[str, Any]) -> ReviewItem:
     metadata, status = task["metadata"], task["status"]
     change = _convert(metadata.get("change"), CodeChange)
     kept = _convert(metadata.get("worktree"), dict[str, str]) or {}
-    item = ReviewItem(task["id"], task["createdAt"], task["text"], "", change)
+    item = ReviewItem(task["id"], task["createdAt"], task["text"], "", change, is_in_progress=status == "in_progress")
     item.worktree, item.branch = kept.get("path", ""), kept.get("branch", "")
     result = _convert(task.get("result"), TaskResult) or TaskResult()
     if status == "completed" and result.commit and result.branch == LANDED:
