@@ -60,5 +60,5 @@ async def test_the_first_five_minutes(tmp_path: Path) -> None:
 
     assert code == 0, printed
     assert (tmp_path / "ada/shop/README.md").read_text() == "Type make test.\n"
-    for text in ("+Type make test.", "t-2   landed", "> LICENSE", "2 M tokens for each task", "decision: deny"):
+    for text in ("+Type make test.", "t-2   landed", "nothing to undo", "2 M tokens for each task", "decision: deny"):
         assert text in printed

@@ -118,7 +118,8 @@ def _list_calls(client: TerminalClient, *, json: bool) -> None:
     elif not status["isOn"]:
         output.print_note('undo is off, so nothing new is saved; set undo = "on", and type: claudebench restart')
     elif not rows:
-        output.print_note(f"no agent has changed {'this repository' if client.workspace else 'a checkout'} lately")
+        place = "this repository" if client.workspace else "any checkout"
+        output.print_note(f"there is nothing to undo in {place}; to revert a landed task: claudebench review reject")
 
 
 def _describe_call(call: dict[str, Any]) -> tuple[str, ...]:

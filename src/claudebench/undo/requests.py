@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import os
 import re
+from contextlib import closing
 from difflib import unified_diff
-from itertools import takewhile
+from itertools import islice, takewhile
 from time import monotonic, time
 from typing import TYPE_CHECKING, Any
 
@@ -148,9 +149,15 @@ class UndoRequests:
         for call in list(self._authors.running.values()):  # one that a person has interrupted may have no end yet
             yield from takewhile(lambda _: monotonic() < until_s, self._scan_for(call))
         columns = "id, began_s, roots, workspace, agent, task, summary, history, not_saved"
-        query = f"SELECT {columns} FROM calls WHERE is_listed AND {_OF_TARGET} ORDER BY id DESC LIMIT {limit:d}"
-        rows = self._journal.run(query, {"workspace": workspace, "target": target}).fetchall()
+        query = f"SELECT {columns} FROM calls WHERE is_listed AND {_OF_TARGET} ORDER BY id DESC"
+        with closing(self._journal.run(query, {"workspace": workspace, "target": target})) as found:
+            rows = [*islice((row for row in found if target or self._can_be_undone(row[0], row[2])), limit)]
         return model.SavedCalls([self._describe_call(*row) for row in rows])
+
+    def _can_be_undone(self, call: int, roots: bytes) -> bool:
+        """A checkout that is gone comes back only with the call that has deleted it."""
+        root, query = roots.partition(b"\0")[0], "SELECT 1 FROM authors JOIN changes ON change = id WHERE call = ?"
+        return os.path.isdir(root) or bool(self._journal.read_value(f"{query} AND path = ?", call, root))
 
     def undo(self, selection: model.UndoSelection, fingerprint: str = "") -> Generator[None, None, model.UndoPlan]:
         """Return the steps of an undo. With the fingerprint of these steps, carry them out."""

@@ -44,7 +44,7 @@ async def test_nothing_changes_without_yes(ada: Developer, shop: Path, undo: Und
 
     results = [await undo(shop, *args) for args in ([ada.name], [ada.name, "--json"], ["show", ada.name], [])]
 
-    assert (empty.out, empty.err) == ("", "no agent has changed this repository lately\n")
+    assert (empty.out, empty.err.partition(";")[0]) == ("", "there is nothing to undo in this repository")
     assert results[0].out == "restore  docs/ (3 files)\nremove   a\\x1b[2J\\nb\n"
     assert results[0].err == "This is only a preview. To change 4 files, add --yes.\n"
     assert json.loads(results[1].out)["undoId"] == ""
@@ -63,6 +63,19 @@ async def test_paths_name_the_files_of_another_worktree(agents: RawClient, shop:
 
     assert done.out.startswith(f"In {other}:\nrestore  run.sh, src/auth.py\nDone.")
     assert [(other / name).exists() for name in ("src/app.py", "src/auth.py", "run.sh")] == [False, True, True]
+
+
+async def test_the_list_leaves_out_a_removed_worktree(agents: RawClient, shop: Path, undo: Undo) -> None:
+    """Its calls cannot be undone, and would hide those that can. Their changes can still be read."""
+    git(shop, "worktree", "add", "--quiet", str(other := shop.parent / "other"))
+    bob = await Developer(agents, other).join()
+    await bob.execute("rm run.sh")
+    assert "rm run.sh" in (await undo(shop)).out
+
+    git(shop, "worktree", "remove", "--force", str(other))
+
+    assert "rm run.sh" not in (await undo(shop)).out
+    assert "run.sh" in (await undo(shop, "show", bob.name)).out
 
 
 async def test_a_task_is_found_from_outside(ada: Developer, operator: RawClient, shop: Path, undo: Undo) -> None:
