@@ -174,7 +174,7 @@ def _check_canary(agent: Agent, program: str, home: Path) -> AgentCheck:
     if not result.has_tools:
         message = "guarded, but without the tools for the shared task list"
         return AgentCheck(name, "warning", message, f"claudebench mcp --agent {agent.name}, to see why")
-    return AgentCheck(name, "ok", "checked with the real client: `rm -rf ~` is denied, a rewrite arrives")
+    return AgentCheck(name, "ok", "checked with the real client and a scripted model: the guard works")
 
 
 def find_disabling_file(agent: str, directory: Path) -> Path | None:

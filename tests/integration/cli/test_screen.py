@@ -129,7 +129,7 @@ async def test_a_new_user_sees_what_to_do(tmp_path: Path) -> None:
             await terminal.shows("No agent is running")
             async with server.client() as client:
                 task = await client.call("task.create", text="Fix login")
-                await terminal.shows("Open an agent in the repository")
+                await terminal.shows("type in the repository: claudebench work")
                 await client.call("task.delete", id=task["id"])
                 await AgentSession(client).join()
                 await terminal.shows("claudebench task create")

@@ -8,7 +8,7 @@ from claudebench.cli.commands.task import describe_created
 def test_a_new_task_names_who_does_it() -> None:
     """Agents are not offered tasks with a type, so the line does not send the user to one."""
     assert describe_created({"id": "t-1"}, "shop") == (
-        'Created t-1 in shop. To have it done, write to an agent: "take the next task"'
+        'Created t-1 in shop. To have it done, type `claudebench work`, or write to an agent: "take the next task"'
     )
     assert describe_created({"id": "t-2", "type": "resize"}, "") == (
         "Created t-2. A worker with the function resize takes it."

@@ -160,7 +160,7 @@ def describe_created(task: dict[str, Any], workspace: str) -> str:
     created = f"Created {task['id']} in {workspace}." if workspace else f"Created {task['id']}."
     if "type" in task:
         return f"{created} A worker with the function {task['type']} takes it."
-    return f'{created} To have it done, write to an agent: "take the next task"'
+    return f'{created} To have it done, type `claudebench work`, or write to an agent: "take the next task"'
 
 
 def print_task(task: dict[str, Any]) -> None:

@@ -26,14 +26,16 @@ QUESTIONS_SHOWN, QUESTION_CHARACTERS = 3, 120
 FIRST_STEPS = (
     "No agent is running.",
     "",
-    "  claudebench init                       connect the agents of this machine",
+    "  claudebench init                       connect the agents of this machine, once",
     '  claudebench task create "Fix login"    add a task, in the directory of a repository',
+    "  claudebench work                       let an agent do the tasks there",
     "",
-    'Then open an agent there, and write: "take the next task".',
+    'Or open an agent there, and write: "take the next task".',
 )
 OPEN_AGENT = (
     "No agent is running, and tasks are waiting.",
-    'Open an agent in the repository, and write: "take the next task".',
+    "To have them done, type in the repository: claudebench work",
+    'Or open an agent there, and write: "take the next task".',
     "To see why a task waits: claudebench task why ID --workspace NAME",
 )
 NO_TASKS = (

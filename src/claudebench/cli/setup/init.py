@@ -337,6 +337,6 @@ def _print_restored(paths: list[str], programs: list[str], data_dir: Path) -> No
     if DataDir(data_dir).find_holder():
         output.print_text("  the server keeps running (stop it: claudebench stop)")
     if (data_dir / "undo").exists():
-        output.print_text(f"  copies of your checkouts remain in {data_dir}/undo; stop the server, and delete it")
+        output.print_text(f"  copies of your checkouts remain in {data_dir}/undo; stop the server, and delete them")
     if programs:
         output.print_text(f"  restart open sessions of {', '.join(programs)}: they can still have the hooks")
