@@ -135,7 +135,10 @@ class _FishReader:
             return f"unset {name}"
         if "x" in letters or "--export" in options:
             return f"export {name}={(':' if name.endswith('PATH') else ' ').join(values)}"
-        if "a" in letters or "p" in letters or "--append" in options or "--prepend" in options:
+        if "a" in letters or "--append" in options:
+            self.lists[name] = [f'"${{{name}[@]}}"']
+            return f"{name}+=({' '.join(values)})"
+        if "p" in letters or "--prepend" in options:
             values.append(f'"${{{name}[@]}}"')
         local = "local " if "l" in letters or "--local" in options else ""
         if element:
