@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from playwright.async_api import Page, Route
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
-LISTED = ["g then n t r a e p c h", "j k", "Enter", "x", "d", "a then Enter", "/", "Ctrl K", ".", "?"]
+LISTED = ["g then n t r a s u e h", "j k", "Enter", "x", "d", "a then Enter", "/", "Ctrl K", ".", "?"]
 """The keys that the tests below press."""
 
 

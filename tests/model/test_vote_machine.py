@@ -132,6 +132,7 @@ class VoteMachine(RuleBasedStateMachine):
         self.run(self.engine.close())
         events = self.run(EventLog(self.connection, CATALOGUE).page(WORKSPACE, "", 1_000, ("vote.*",), "")).events
         for decision, model in self.votes.items():
+            model.pass_time(self.now_ms)  # a new vote ends those that are overdue
             types = [each.type for each in events if each.subject == decision]
             assert types[: len(model.votes) + 1] == ["vote.opened", *["vote.cast"] * len(model.votes)]
             assert types[len(model.votes) + 1 :] in ([], [f"vote.{model.end}"])
