@@ -74,11 +74,13 @@ def find_own_server() -> str:
     """Return the URL of the server that this user has joined, else of their running one, else of their settings."""
     if joined := find_membership():
         return joined.url
-    from claudebench.machine.lock_file import read_server_url  # noqa: PLC0415 - not needed with a URL
+    from claudebench.machine.lock_file import read_remembered_port, read_server_url  # noqa: PLC0415 - not with a URL
     from claudebench.settings import load  # noqa: PLC0415 - slow to import
 
     settings = load()
-    return on_loopback(read_server_url(settings.data_dir) or f"http://127.0.0.1:{settings.port}")
+    if url := read_server_url(settings.data_dir):
+        return on_loopback(url)
+    return f"http://127.0.0.1:{read_remembered_port(settings.data_dir) or settings.port}"
 
 
 def on_loopback(url: str) -> str:

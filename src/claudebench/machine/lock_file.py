@@ -26,6 +26,14 @@ def read_server_url(data_dir: Path) -> str | None:
     return _read_running(data_dir).get("url")
 
 
+def read_remembered_port(data_dir: Path) -> int:
+    """Return the `--port` that `up --detach` has stored for each start, or 0."""
+    try:
+        return int(json.loads((data_dir / "start.json").read_bytes())["options"]["port"])
+    except (OSError, ValueError, LookupError, TypeError):
+        return 0
+
+
 def describe_old_server(data_dir: Path) -> str:
     """Return how the running server of a data directory differs from this installation, or ''."""
     from claudebench.machine.build import running_build  # noqa: PLC0415 - clients do not need it

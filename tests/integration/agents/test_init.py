@@ -67,6 +67,29 @@ async def test_commands_use_the_server_of_the_user(shell: Shell) -> None:
     assert check["message"].startswith(f"{started} is healthy")
 
 
+async def test_commands_keep_to_a_remembered_port(shell: Shell) -> None:
+    """While the server is stopped, commands and a dry run of `init` use the port of `up --detach`."""
+    url = json.loads((await shell("up", "--detach", "--json")).out)["url"]
+    await shell("stop")
+    await shell("up", "--detach", "--port", url.rpartition(":")[2])
+    await shell("stop")
+
+    assert url in (await shell("task", "list")).err
+    assert f"{url}/hooks/" in (await shell(*INIT, "--dry-run")).out
+
+
+async def test_a_service_needs_no_agent(shell: Shell, tmp_path: Path) -> None:
+    """On the server of a team, which has no agent, `init --service` writes the service and starts the server."""
+    variables = {"HOME": str(tmp_path), "CLAUDEBENCH_DATA_DIR": str(tmp_path / "data"), "CLAUDEBENCH_PORT": "0"}
+    command = (sys.executable, "-m", "claudebench", "init", "--service")
+    environment = variables | {"PATH": str(tmp_path)}  # neither an agent nor systemctl
+    done = await asyncio.to_thread(subprocess.run, command, env=environment, capture_output=True, text=True)
+
+    assert (done.returncode, done.stdout.partition("\n")[0]) == (0, "  found no agent · server started"), done
+    assert (tmp_path / ".config/systemd/user" / UNIT).exists() or sys.platform == "darwin"
+    assert (await shell("status")).code == 0
+
+
 @pytest.mark.soak
 async def test_a_failed_start_has_a_reason(shell: Shell, tmp_path: Path) -> None:
     """If the server cannot start, `up --detach` and `init` print why, and `init` changes no settings."""

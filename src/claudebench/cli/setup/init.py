@@ -100,9 +100,11 @@ def init(
     if options.scope == "user" or options.service:  # other settings contain no path
         check_installation()
     home, data_dir = Path.home(), load().data_dir
-    agents = select_agents(options.agents, home) if options.scope != "managed" else []
+    is_only_service = options.service and not agent and not any(each.is_installed(home) for each in AGENTS.values())
+    agents = [] if options.scope == "managed" or is_only_service else select_agents(options.agents, home)
     if dry_run:
-        link = _link(options, DEFAULT_URL)._replace(token="***" if options.token_file else "")
+        url = find_own_server() if options.scope == "user" else DEFAULT_URL
+        link = _link(options, url)._replace(token="***" if options.token_file else "")
         files = _files(options, agents, link, home, data_dir)
         return show_changes(SettingsFiles(data_dir / BACKUPS).add(files, dry_run=True), json=json)
     notes = [_join_workspace(options.workspace, options)] if options.workspace else []
@@ -181,7 +183,7 @@ def _set_up(options: InitOptions, agents: list[Agent], home: Path, data_dir: Pat
     notes += [f"commit {change.path}" for change in changes] if options.scope == "project" else []
     if options.server:
         notes.append("there is no undo with a server on another machine")
-    elif server and load().undo == "on":
+    elif server and agents and load().undo == "on":
         notes.append(f"for `claudebench undo`, your checkouts are copied to {data_dir}/undo, unencrypted and with .env")
         notes.append(f'to switch this off, write undo = "off" into {user_file()}, and type: claudebench restart')
     if options.server and options.scope == "user" and not find_membership(link.url):
@@ -266,7 +268,8 @@ def _print_setup(setup: Setup, scope: Scope) -> None:
         done = "hooks and tools added" if setup.changes else "hooks and tools are up to date"
     state = "" if not setup.server else "server started · " if setup.server.is_new else "server running · "
     hint = f" (to remove them: claudebench uninstall{option})" if setup.changes else ""
-    output.print_text(f"  {found} · {state}{done}{hint}")
+    has_hooks = scope == "managed" or setup.agents or setup.failures
+    output.print_text(f"  {found} · {state}{done}{hint}" if has_hooks else f"  found no agent · {state}".rstrip(" ·"))
     for note in setup.notes:
         output.print_text(f"  {note}")
 
