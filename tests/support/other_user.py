@@ -1,6 +1,6 @@
 """Connections and servers of another user of this machine.
 
-python -m tests.support.other_user
+python -m tests.support.other_user BODY
 
 This runs a server as that user. It prints its port, and then each line that it receives.
 """
@@ -13,6 +13,7 @@ import subprocess
 import sys
 from contextlib import contextmanager
 from http.client import HTTPConnection
+from threading import Thread
 from typing import TYPE_CHECKING
 
 import pytest
@@ -45,9 +46,9 @@ def connect(port: int) -> Iterator[HTTPConnection]:
 
 
 @contextmanager
-def run_server() -> Iterator[tuple[int, subprocess.Popen[str]]]:
+def run_server(body: str = "{}") -> Iterator[tuple[int, subprocess.Popen[str]]]:
     """Run a server of another user, which answers every request. Return its port and the process."""
-    command = (sys.executable, "-m", __name__)
+    command = (sys.executable, "-m", __name__, body)
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout
         try:
@@ -58,17 +59,21 @@ def run_server() -> Iterator[tuple[int, subprocess.Popen[str]]]:
 
 def main() -> None:
     """Answer requests as another user."""
+    body = sys.argv[1].encode()
     os.setuid(USER)
     with socket.create_server(("127.0.0.1", 0)) as listener:
         os.write(1, b"%d\n" % listener.getsockname()[1])
         while True:
-            with listener.accept()[0] as connection, connection.makefile("rb") as lines:
-                for line in lines:
-                    os.write(1, line)
-                    if line == b"\r\n":
-                        connection.sendall(
-                            b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nClaudebench-Data-Dir: /tmp\r\n\r\n{}"
-                        )
+            Thread(target=_answer, args=(listener.accept()[0], body)).start()
+
+
+def _answer(connection: socket.socket, body: bytes) -> None:
+    head = b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\nClaudebench-Data-Dir: /tmp\r\n\r\n" % len(body)
+    with connection, connection.makefile("rb") as lines:
+        for line in lines:
+            os.write(1, line)
+            if line == b"\r\n":
+                connection.sendall(head + body)
 
 
 if __name__ == "__main__":

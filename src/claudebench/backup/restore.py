@@ -105,6 +105,9 @@ async def restore(
         await _check_targets_empty(new_dir, settings)
         async with AsyncExitStack() as undo:
             await _build_data_dir(new_dir, manifest, settings, undo)
+            with suppress(ClaudeBenchError):  # a damaged store is a reason to restore, not an obstacle
+                if (target.path / "store.lock").exists():
+                    await stop_orphan(target.path)
             moved_to = _exchange(new_dir, target)
             undo.pop_all()
     return RestoreResult(str(target.path), manifest.made_at, manifest.version, moved_to)
@@ -291,13 +294,16 @@ async def _clear_leftovers(target: Path) -> None:
     """Delete the directories of killed restores, and stop their stores."""
     for path in find_leftovers(target.parent, _temporary_prefix(target)):
         with suppress(ClaudeBenchError, OSError):
-            await _delete_leftover(path)
+            await stop_orphan(path)
+            shutil.rmtree(path, ignore_errors=True)
 
 
-async def _delete_leftover(path: Path) -> None:
+async def stop_orphan(path: Path) -> bool:
+    """Stop the store that a killed process has left in a data directory. Return whether there was one."""
     with DataDir(path) as data_dir:
-        if data_dir.is_store_running():
-            orphan = EmbeddedStore(data_dir)
-            await orphan.start()
-            await orphan.stop()
-    shutil.rmtree(path, ignore_errors=True)
+        if not data_dir.is_store_running():
+            return False
+        orphan = EmbeddedStore(data_dir)
+        await orphan.start()
+        await orphan.stop()
+    return True

@@ -24,6 +24,7 @@ from claudebench.core.telemetry.timestamps import now
 from claudebench.domains.audit.keys import AUDIT_KEY_FILE as AUDIT_KEY
 from claudebench.errors import SettingsError
 from claudebench.guard.rules.signature import SIGNATURES_FILE as SIGNATURES
+from claudebench.machine.membership import find_membership
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterator
@@ -137,6 +138,8 @@ async def _open_source(settings: Settings) -> AsyncIterator[BackupSource]:
             yield BackupSource(connection, data_dir.path)
         return
     if not (data_dir.path / ENGINE_FILE).exists():
+        if joined := find_membership():
+            raise SettingsError(f"{data_dir.path} has no data; the server {joined.url} is backed up by its owner")
         raise SettingsError(f"{data_dir.path} has no data; choose another directory with --data-dir")
     with data_dir:
         store = EmbeddedStore(data_dir)

@@ -12,7 +12,7 @@ from __future__ import annotations
 import getpass
 import json
 import os
-from contextlib import suppress
+from contextlib import closing, suppress
 from math import inf
 from pathlib import Path
 from time import monotonic, sleep
@@ -24,7 +24,7 @@ import click
 from claudebench.cli.caller import current_workspace, person_name
 from claudebench.cli.output import format_cell, print_note
 from claudebench.client import client
-from claudebench.client.address import read_token_file
+from claudebench.client.address import check_server_user, read_token_file
 from claudebench.client.base_client import TIMEOUT_S, encode_headers
 from claudebench.client.calls import Attempts
 from claudebench.client.events import EventStream
@@ -170,6 +170,17 @@ class TerminalClient(client.Client):
             raise self._no_reply(error) from None
         finally:
             connection.close()
+
+    def is_of_another_user(self) -> bool:
+        """Whether the server belongs to a user of this machine who would not get a token."""
+        until_s = monotonic() + self.timeout_s
+        with suppress(OSError, Unavailable, TimedOut), closing(self._connect(until_s)) as connection:
+            connection.exchange(self._live_line, b"", until_s)
+            try:
+                check_server_user(self.url, connection.socket)
+            except SettingsError:
+                return True
+        return False
 
     def add_headers(self, headers: dict[str, str]) -> None:
         """Send these headers with all further requests."""

@@ -47,6 +47,8 @@ async def test_two_clones_have_one_list_until_the_member_is_removed(shared: Serv
 
     rotated = await owner.read("member", "rotate", name)
     assert "claudebench join" in (await alice.run("task", "list")).err
+    assert "it refuses your token" in (await alice.run("status")).out
+    assert "its owner" in (await alice.run("backup", "b")).err
     assert (await alice.join(added["command"])).code == 1
     assert (await alice.join(rotated["command"])).code == 0
     assert "deny" not in await alice.judge("ls")
@@ -186,3 +188,14 @@ async def test_a_token_for_all_does_not_lock_the_owner_out(tmp_path: Path) -> No
 
         assert "deny" not in await owner.judge("ls")
         assert owner.hook("PreToolUse")["url"].startswith("http://127.0.0.1:")
+
+
+async def test_the_budget_of_a_member_is_shown_with_the_name(server: Server, tmp_path: Path) -> None:
+    """A member can tell their own budget from that of the team."""
+    owner, alice, name = _create_people(tmp_path, server)
+    await alice.join((await owner.read("member", "add", name, "--public-url", server.url))["command"])
+    await owner.read("budget", "set", "--day", "40usd")
+
+    lines = (await alice.run("budget", "set", "--day", "9usd")).out.splitlines()
+
+    assert [each.startswith(f"{name}: ") for each in lines] == [False, True, False, True], lines

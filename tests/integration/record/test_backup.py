@@ -587,6 +587,29 @@ async def test_a_device_is_not_replaced(server: Server, tmp_path: Path) -> None:
     assert (code, "not a regular file" in errors, "pipe" in file_names(tmp_path)) == (2, True, True)
 
 
+@pytest.mark.valkey
+@pytest.mark.parametrize("command", ["restore", "stop"])
+async def test_the_store_of_a_killed_server_is_stopped(good: bytes, tmp_path: Path, command: str) -> None:
+    """The store outlives a killed server, but not `stop` or a restore into its directory."""
+    (tmp_path / "b").write_bytes(good)
+    words = ("restore", tmp_path / "b", "--force") if command == "restore" else ("stop",)
+    async with serve(tmp_path / "killed") as server:
+        store = psutil.Process(server.store_pid)
+        await server.kill()
+        code, _, errors = await cli(*words, "--data-dir", server.data_dir)
+
+        assert code == 0, errors
+        await eventually(lambda: not store.is_running() or store.status() == psutil.STATUS_ZOMBIE)
+
+
+@pytest.mark.valkey
+async def test_a_restore_elsewhere_names_its_directory_for_other_commands(good: bytes, tmp_path: Path) -> None:
+    """After a restore into another directory, the output has the variable with which commands reach it."""
+    (tmp_path / "b").write_bytes(good)
+    _, _, errors = await cli("restore", tmp_path / "b", "--data-dir", tmp_path / "new")
+    assert f"export CLAUDEBENCH_DATA_DIR={tmp_path / 'new'}" in errors
+
+
 async def test_a_pipe_is_not_restored(tmp_path: Path) -> None:
     """A restore from something other than a file is refused instead of waiting for it."""
     os.mkfifo(tmp_path / "pipe")

@@ -221,3 +221,14 @@ async def test_a_token_is_not_sent_to_the_server_of_another_user(tmp_path: Path,
     assert (results[0].code, f"set CLAUDEBENCH_SERVER_USER={other_user.USER}" in results[0].err) == (2, True)
     assert ["/health?live" in each for each in received] == [True, True]
     assert ["a-secret" in each for each in received] == [False, True]
+
+
+@other_user.needs_root
+async def test_the_server_of_another_user_is_not_reported_as_ours(tmp_path: Path) -> None:
+    """`status` and `stop` report no server if another user has the port of the settings."""
+    variables = {"CLAUDEBENCH_DATA_DIR": str(tmp_path / "data")}
+    refusal = {"code": -32002, "message": "no token", "data": {}}
+    for command in ("status", "stop"):
+        with other_user.run_server(json.dumps({"jsonrpc": "2.0", "id": 1, "error": refusal})) as (port, _):
+            done = await run_command(tmp_path, command, environment=variables, CLAUDEBENCH_PORT=str(port))
+        assert done.out.startswith("not running"), done

@@ -105,6 +105,10 @@ def restore_backup(file: Path, force: bool, trust: bool, json: bool, **locations
         "webhooks, subscribers and schedules are paused, so that they repeat nothing that the original has sent; "
         "start them with: claudebench delivery resume"
     )
+    output.print_note("members have the tokens that they had at the backup, also those whom you have removed since")
+    if settings.data_dir != load().data_dir:
+        variable = f"CLAUDEBENCH_DATA_DIR={shlex.quote(result.data_dir)}"
+        output.print_note(f"other commands use {load().data_dir} until you type: export {variable}")
     output.print_note(f"start the server with: claudebench up {_start_options(result.data_dir, settings)}")
 
 

@@ -141,7 +141,8 @@ def status(data_dir: str | None, json: bool) -> int:
     if json:
         output.print_json(facts | attention | ({"guard": watching} if watching else {}))
     elif other:
-        origin = "a shared server that you have joined" if find_membership() else ELSEWHERE
+        refusal = "" if other["version"] else "; it refuses your token, so ask its operator for a new one"
+        origin = f"a shared server that you have joined{refusal}" if find_membership() else ELSEWHERE
         output.print_text(f"running at {other['url']} · version {other['version'] or 'unknown'} · {origin}")
     elif holder:
         several = f", the main one of {holder.processes}" if holder.processes > 1 else ""
@@ -205,6 +206,8 @@ def _find_other() -> dict[str, Any] | None:
     try:
         version = client.call("system.health")["version"]
     except Unauthorized:  # it runs, but needs a token
+        if client.is_of_another_user():
+            return None
         version = None
     except ClaudeBenchError:
         return None
@@ -248,6 +251,8 @@ def stop(data_dir: str | None, json: bool) -> None:
         with starter.lock():  # a start may have been under way
             starter.set_state(stopped=True)
             holder = stop_server(path) or holder
+    if not holder and (path / "store.lock").exists() and DataDir(path).is_store_running():
+        holder = _stop_orphan(path)
     if not holder and data_dir is None:
         refuse_other_server()
     if json:
@@ -255,6 +260,14 @@ def stop(data_dir: str | None, json: bool) -> None:
     else:
         hint = GUARDED_HINT if SettingsFiles(path / BACKUPS).has_backups() else ""
         output.print_text(f"stopped{hint}" if holder else "not running")
+
+
+def _stop_orphan(data_dir: Path) -> bool:
+    import asyncio
+
+    from claudebench.backup.restore import stop_orphan
+
+    return asyncio.run(stop_orphan(data_dir))
 
 
 def refuse_other_server() -> None:

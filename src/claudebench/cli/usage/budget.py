@@ -46,8 +46,12 @@ def raise_(client: TerminalClient, name: str) -> None:
 
 def print_budgets(found: dict[str, Any]) -> None:
     """Print the reply of `budget.get`."""
-    lines = [f"{Amount.parse(each['limit'])} for each {each['id']} {each['member']}" for each in found["budgets"]]
+    lines = [f"{_name(each)}{Amount.parse(each['limit'])} for each {each['id']}" for each in found["budgets"]]
     for each in found["uses"]:
         step = f"; to go on: {each['nextStep']}" if each["used"] >= each["limit"] else ""
-        lines.append(each["notice"] + step)
-    output.print_text("\n".join(map(str.rstrip, lines)) or "no budget is set; see: claudebench budget set --help")
+        lines.append(_name(each) + each["notice"] + step)
+    output.print_text("\n".join(lines) or "no budget is set; see: claudebench budget set --help")
+
+
+def _name(budget: dict[str, Any]) -> str:
+    return f"{budget['member']}: " if budget["member"] else ""
