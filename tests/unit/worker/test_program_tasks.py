@@ -50,7 +50,7 @@ def test_a_text_cannot_become_code() -> None:
         *(["bash", "-c", "-o", "pipefail", "echo {text}"], ["bash", "-eo", "pipefail", "-c", "{text}"]),
         *(["bash"], ["sh", "-x"], ["sh", "-s", "{text}"]),  # run their standard input, which has the text
     ):
-        with pytest.raises(SettingsError, match="run the text of the task as code"):
+        with pytest.raises(SettingsError, match="run a value of the task as code"):
             check_command(command)
 
 

@@ -31,6 +31,7 @@ FIRST_STEPS = (
     "  claudebench work                       let an agent do the tasks there",
     "",
     'Or open an agent there, and write: "take the next task".',
+    "For the tasks of Python workers, type: claudebench task list",
 )
 OPEN_AGENT = (
     "No agent is running, and tasks are waiting.",

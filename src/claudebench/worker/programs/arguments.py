@@ -31,7 +31,7 @@ def check_command(command: Sequence[str]) -> list[str]:
     program = require_program(command[0])
     if _runs_task_as_code(command):
         raise SettingsError(
-            "a shell would run the text of the task as code; pass it as an argument instead, "
+            "a shell would run a value of the task as code; pass it as an argument instead, "
             """for example: sh -c 'echo "$1"' sh {text}"""
         )
     names_server = any(word.partition("=")[0] in {"--standalone", "--server"} for word in command)
