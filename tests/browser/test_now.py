@@ -73,9 +73,9 @@ async def test_a_person_answers_the_question_of_a_task(program: RawClient, page:
     assert (await Axe().run(page)).response["violations"] == []
 
     await page.get_by_label("Answer to t-1").fill("As an option")
-    await page.get_by_role("button", name="Answer t-1").press("Enter")
+    await page.get_by_role("button", name="Answer t-1", disabled=False).press("Enter")  # `press` does not wait for it
     await expect(page.get_by_label("Answer to t-1")).to_be_hidden()
-    await page.get_by_role("button", name="Accept t-2").press("Enter")
+    await page.get_by_role("button", name="Accept t-2", disabled=False).press("Enter")
 
     assert (await program.call("task.wait", id="t-2"))["status"] == "completed"
     assert (await program.call("task.get", id="t-1"))["comments"][-1]["text"] == "As an option"
