@@ -13,7 +13,7 @@ import re
 import socket
 import sys
 import tempfile
-from asyncio.subprocess import PIPE, Process
+from asyncio.subprocess import DEVNULL, PIPE, Process
 from collections import deque
 from contextlib import ExitStack, closing, suppress
 from functools import partial
@@ -198,7 +198,11 @@ class ProcessGroup:
         with child_end:
             await servers.refresh()  # first, so that a halt that begins now is also sent to the child
             files = child_end.fileno(), self._counts.fileno()
-            process = await asyncio.create_subprocess_exec(*CHILD, stdin=PIPE, pass_fds=files, start_new_session=True)
+            # uvloop leaves copies of the output open in a child, so a reader of `up --detach` would wait for its end.
+            output = DEVNULL if self._app.settings.log_file else None
+            process = await asyncio.create_subprocess_exec(
+                *CHILD, stdin=PIPE, stdout=output, stderr=output, pass_fds=files, start_new_session=True
+            )
         assert process.stdin
         process.stdin.write(pickle.dumps((self._app.settings, ChildSpec(name, slot, store_socket, *files))))
         self._children[slot] = process
