@@ -27,10 +27,11 @@ def read_server_url(data_dir: Path) -> str | None:
 
 
 def read_remembered_port(data_dir: Path) -> int:
-    """Return the `--port` that `up --detach` has stored for each start, or 0."""
+    """Return the port that `up --detach` has stored for each start, as an option or a variable, or 0."""
     try:
-        return int(json.loads((data_dir / "start.json").read_bytes())["options"]["port"])
-    except (OSError, ValueError, LookupError, TypeError):
+        kept = json.loads((data_dir / "start.json").read_bytes())
+        return int(kept["options"].get("port") or {**kept["variables"], **os.environ}["CLAUDEBENCH_PORT"])
+    except (OSError, ValueError, LookupError, TypeError, AttributeError):
         return 0
 
 

@@ -17,6 +17,7 @@ import pytest_asyncio
 from tests.integration.command_line import run_command
 
 from claudebench.cli.setup.user_service import UNIT, launchd_agent, systemd_unit
+from claudebench.machine.lock_file import read_remembered_port
 from claudebench.testing import serve
 
 if TYPE_CHECKING:
@@ -76,6 +77,25 @@ async def test_commands_keep_to_a_remembered_port(shell: Shell) -> None:
 
     assert url in (await shell("task", "list")).err
     assert f"{url}/hooks/" in (await shell(*INIT, "--dry-run")).out
+
+
+async def test_a_start_with_several_processes_releases_its_output(shell: Shell, tmp_path: Path) -> None:
+    """A script that reads the output of `up --detach --processes 2` gets to its end."""
+    variables = {"HOME": str(tmp_path), "CLAUDEBENCH_DATA_DIR": str(tmp_path / "data"), "CLAUDEBENCH_PORT": "0"}
+    command = (sys.executable, "-m", "claudebench", "up", "--detach", "--processes", "2")
+    done = await asyncio.to_thread(subprocess.run, command, env=variables, capture_output=True, timeout=40)
+
+    assert done.returncode == 0, done
+    assert (await shell("status")).code == 0
+
+
+def test_a_port_is_remembered_from_a_variable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The `CLAUDEBENCH_PORT` of `up --detach` applies in another terminal, unless that has its own."""
+    (tmp_path / "start.json").write_text(json.dumps({"options": {}, "variables": {"CLAUDEBENCH_PORT": "7421"}}))
+    monkeypatch.delenv("CLAUDEBENCH_PORT", raising=False)
+    assert read_remembered_port(tmp_path) == 7421
+    monkeypatch.setenv("CLAUDEBENCH_PORT", "7422")
+    assert read_remembered_port(tmp_path) == 7422
 
 
 async def test_a_service_needs_no_agent(shell: Shell, tmp_path: Path) -> None:
