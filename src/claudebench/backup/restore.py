@@ -105,9 +105,12 @@ async def restore(
         await _check_targets_empty(new_dir, settings)
         async with AsyncExitStack() as undo:
             await _build_data_dir(new_dir, manifest, settings, undo)
-            with suppress(ClaudeBenchError):  # a damaged store is a reason to restore, not an obstacle
+            try:
                 if (target.path / "store.lock").exists():
                     await stop_orphan(target.path)
+            except ClaudeBenchError:  # a damaged store is a reason to restore, not an obstacle
+                if target.is_store_running():  # at its end, it would delete the socket of the new store
+                    raise
             moved_to = _exchange(new_dir, target)
             undo.pop_all()
     return RestoreResult(str(target.path), manifest.made_at, manifest.version, moved_to)

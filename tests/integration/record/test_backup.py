@@ -603,6 +603,23 @@ async def test_the_store_of_a_killed_server_is_stopped(good: bytes, tmp_path: Pa
 
 
 @pytest.mark.valkey
+async def test_a_store_that_does_not_reply_prevents_a_restore(good: bytes, tmp_path: Path) -> None:
+    """The directory stays, because the old store would delete the socket of the new one at its end."""
+    (tmp_path / "b").write_bytes(good)
+    async with serve(tmp_path / "killed") as server:
+        store = psutil.Process(server.store_pid)
+        await server.kill()
+        store.suspend()
+        try:
+            code, _, errors = await cli("restore", tmp_path / "b", "--force", "--data-dir", server.data_dir)
+        finally:
+            store.kill()
+
+    assert (code, f"kill -9 {store.pid}" in errors) == (1, True), errors
+    assert not any(".re" in name for name in file_names(tmp_path))
+
+
+@pytest.mark.valkey
 async def test_a_restore_elsewhere_names_its_directory_for_other_commands(good: bytes, tmp_path: Path) -> None:
     """After a restore into another directory, the output has the variable with which commands reach it."""
     (tmp_path / "b").write_bytes(good)
