@@ -124,7 +124,7 @@ class _FishReader:
             return word
         return _LIST.sub(lambda match: _braces(self.lists.get(match[1], [match[0]])), word)
 
-    def _assignment(self, words: list[str]) -> str:
+    def _assignment(self, words: list[str]) -> str:  # noqa: PLR0911 - one for each form of `set`
         options = list(takewhile(_SET_OPTION.fullmatch, words))
         letters = "".join(option for option in options if option[1] != "-")
         name, *values = words[len(options) :] or [""]
