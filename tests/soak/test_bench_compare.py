@@ -21,7 +21,7 @@ SLOW_PYTHON = "for _ in range(20_000): pass"
 SLOW_LUA = "for _ = 1, 100000 do end"
 PLANTED = {
     "transport": ("server/transports/jsonrpc.py", "_parse_request"),
-    "rpc": ("core/rpc/dispatcher.py", "_dispatch"),
+    "rpc": ("core/rpc/dispatcher.py", "dispatch"),
     "resilience": ("core/resilience/enforcement.py", "run"),
     "guard": ("guard/engine.py", "_decide_shell"),
     "domain": ("domains/tasks/tasks.py", "complete"),
