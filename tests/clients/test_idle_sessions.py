@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import psutil
@@ -24,9 +25,12 @@ AGENT, OPTIONS = "claude-code", "--permission-mode acceptEdits go"
 
 
 def waiting_hooks(terminal: Terminal) -> list[psutil.Process]:
-    children = psutil.Process(terminal.process.pid).children(recursive=True)
-    described = [(each, each.as_dict(["cmdline"])["cmdline"] or []) for each in children if each.is_running()]
-    return [each for each, words in described if "-I" in words and "wake_hook" in " ".join(words)]
+    found = []
+    for each in psutil.Process(terminal.process.pid).children(recursive=True):
+        with suppress(psutil.NoSuchProcess):
+            if "-I" in (words := each.cmdline()) and "wake_hook" in " ".join(words):
+                found.append(each)
+    return found
 
 
 async def test_a_free_file_wakes_the_agent(user: User, server: Server) -> None:

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.clients
 needs_bubblewrap = pytest.mark.skipif(not all(map(shutil.which, ("bwrap", "socat"))), reason="needs bwrap and socat")
 CLAUDE = "claude-code"
+SHORT_PATHS = {"TMPDIR": "/tmp"}  # the sandbox of Claude Code does not start if the paths of its sockets are too long
 SHOW_NAMESPACE = "readlink /proc/self/ns/mnt"
 
 
@@ -80,6 +81,7 @@ async def test_codex_runs_a_command_in_its_sandbox(user: User) -> None:
 @pytest.mark.parametrize("agent", [CLAUDE, "codex", "gemini"])
 async def test_the_guard_works_with_a_sandbox(agent: str, user: User, monkeypatch: pytest.MonkeyPatch) -> None:
     """If the sandbox is switched on after `init`, commands run in it, the guard denies, and the tools work."""
+    user.variables |= SHORT_PATHS if agent == CLAUDE else {}
     change(user.repository / ".claude/settings.local.json", "sandbox", enabled=True)
     change(user.home / ".gemini/settings.json", "security", toolSandboxing=True)
     once = AGENTS[agent].once.replace("danger-full-access", "workspace-write")
@@ -95,6 +97,7 @@ async def test_the_guard_works_with_a_sandbox(agent: str, user: User, monkeypatc
 @needs_bubblewrap
 async def test_a_confined_command_cannot_become_the_operator(user: User, server: Server) -> None:
     """A script in the sandbox of a worker's Claude Code reaches the server, but cannot read the operator token."""
+    user.variables |= SHORT_PATHS
     change(user.home / ".claude/settings.json", "sandbox", enabled=True)
     script = f"{SHOW_NAMESPACE}; curl -s --noproxy '' {server.url}/health; cat {server.data_dir}/token"
     (user.home / "build.sh").write_text(script)
@@ -113,7 +116,7 @@ async def test_a_confined_command_cannot_become_the_operator(user: User, server:
 @needs_bubblewrap
 async def test_an_update_lets_the_hooks_pass_the_sandbox(user: User) -> None:
     """`doctor` finds that a sandbox blocks the hooks of a former version, and `restart` corrects it."""
-    user.variables["TMPDIR"] = "/tmp"  # the sandbox does not start if the paths of its sockets are too long
+    user.variables |= SHORT_PATHS
     change(user.home / ".claude/settings.json", "sandbox", network={}, filesystem={"denyWrite": ["~/"]})
     change(user.repository / ".claude/settings.json", "sandbox", enabled=True)
     assert "HTTP 403" in (await doctor(CLAUDE, user))["claude"]

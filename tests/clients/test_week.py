@@ -169,8 +169,9 @@ async def person(tmp_path: Path) -> AsyncIterator[ToolUser]:
 def build_wheel(folder: Path, additions: dict[str, str]) -> Path:
     """Return a wheel of this checkout, with lines added to some files. Its version is always the same."""
     shutil.copytree(ROOT / "src", folder / "src", ignore=shutil.ignore_patterns("__pycache__"))
-    for name in ("pyproject.toml", "README.md", "LICENSE"):
-        shutil.copy(ROOT / name, folder)
+    (folder / "scripts").mkdir()
+    for name in ("pyproject.toml", "README.md", "LICENSE", "scripts/hatch_build.py"):
+        shutil.copy(ROOT / name, folder / name)
     for name, lines in additions.items():
         with (folder / "src" / "claudebench" / name).open("a") as file:
             file.write(f"{lines}\n")
