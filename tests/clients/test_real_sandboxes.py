@@ -114,9 +114,9 @@ async def test_a_confined_command_cannot_become_the_operator(user: User, server:
 
 
 @needs_bubblewrap
-async def test_an_update_lets_the_hooks_pass_the_sandbox(user: User) -> None:
+async def test_an_update_lets_the_hooks_pass_the_sandbox(user: User, server: Server) -> None:
     """`doctor` finds that a sandbox blocks the hooks of a former version, and `restart` corrects it."""
-    user.variables |= SHORT_PATHS
+    user.variables |= SHORT_PATHS | {"CLAUDEBENCH_PORT": str(server.port)}  # the default one may be that of the week
     change(user.home / ".claude/settings.json", "sandbox", network={}, filesystem={"denyWrite": ["~/"]})
     change(user.repository / ".claude/settings.json", "sandbox", enabled=True)
     assert "HTTP 403" in (await doctor(CLAUDE, user))["claude"]
