@@ -32,22 +32,23 @@ def git(*arguments: str) -> bytes:
     return done.stdout
 
 
-def former_environment(folder: Path, before: str = "") -> dict[str, str]:
-    """Extract the first commit with this schema version, or its parent with `before="^"`; return its environment."""
-    found = git(
-        "log",
-        "--reverse",
-        "--format=%H",
-        "--pickaxe-regex",
-        f"-S(FORMAT|SCHEMA_VERSION) = {SCHEMA_VERSION}",
-        "--",
-        "*/store/format.py",
-        "*/store/schema_version.py",
-    )
-    if not found:
+def first_commit(text: str, file: str) -> str:
+    """Return the commit that has added a text to a file."""
+    if not (found := git("log", "--reverse", "--format=%H", f"-S{text}", "--", file)):
         pytest.skip("the history does not reach back far enough")
+    return found.decode().split()[0]
+
+
+def former_environment(folder: Path, before: str = "") -> dict[str, str]:
+    """Extract the first commit with this schema version, or its parent with `before="^"`; return its environment.
+
+    Commits before 1.0.0 are left out: they need other packages, and nothing is promised about them.
+    """
+    schema = first_commit(f"SCHEMA_VERSION = {SCHEMA_VERSION}", "*/store/schema_version.py")
+    release = first_commit('__version__ = "1.0.0"', "src/claudebench/__init__.py")
+    later = git("rev-list", "--topo-order", "-1", schema, release).decode().strip()
     folder.mkdir()
-    archive = git("archive", found.decode().split()[0] + before, "src")
+    archive = git("archive", later + before, "src")
     subprocess.run(("tar", "-x", "-C", str(folder)), input=archive, check=True)
     return python_path(folder / "src")
 
