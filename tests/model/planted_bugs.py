@@ -37,4 +37,5 @@ class PlantedBug(NamedTuple):
 
     def _apply(self, text: ScriptText) -> ScriptText:
         pattern = r"\s+".join(map(re.escape, re.split(r"\s+", self.old)))
-        return ScriptText(re.sub(pattern, lambda _: self.new, text.text), text.latency, is_keyed=text.is_keyed)
+        new = "\n" * self.old[0].isspace() + self.new + "\n" * self.old[-1].isspace()  # or two words would be joined
+        return ScriptText(re.sub(pattern, lambda _: new, text.text), text.latency, is_keyed=text.is_keyed)

@@ -165,7 +165,7 @@ BUGS = {
     "hung probes keep their place": ("", "if until_ms <= time_ms then", "if false then"),
     "open time is ignored": ("", "if c.state == 'open' then", "if false then"),
     "the clock goes back": ("", "if set_back_ms > 0 then", "if false then"),
-    "a success does not reset failures": ("", "  c.failures = 0\n", "\n"),
+    "a success does not reset failures": ("", "  c.failures = 0\n", ""),
 }
 
 
