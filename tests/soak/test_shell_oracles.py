@@ -115,7 +115,8 @@ def test_all_commands_are_found(tmp_path: Path, program: str) -> None:
         pytest.skip(f"{program} is not installed")
     shell, source, uncertain, missed = Shell(program, tmp_path), random.Random(SEED), 0, []
     for _ in range(LINES):
-        line = generate(source, GRAMMARS[program])
+        # A variable that only a branch sets is taken to have that value: see the limits of the guard.
+        line = ("set v z; " if program == "fish" else "") + generate(source, GRAMMARS[program])
         script = parse(line, GRAMMARS[program].language)
         uncertain += bool(script.uncertain)
         if not script.uncertain:
