@@ -10,9 +10,11 @@ import pytest
 
 from claudebench.bench.load import summarise_samples
 from claudebench.bench.seed import StorePipeline, fill_store, task_create_command
+from claudebench.testing import serve
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import AsyncIterator, Iterator
+    from pathlib import Path
 
     from claudebench.core.store.resp import Argument
     from claudebench.testing import RawClient, Server
@@ -24,6 +26,13 @@ AT_ONCE = 10
 pytestmark = pytest.mark.soak
 
 
+@pytest.fixture
+async def server(tmp_path: Path) -> AsyncIterator[Server]:
+    """A server without ageing, with which the order would depend on the time that the creation takes."""
+    async with serve(tmp_path / "data", env={"CLAUDEBENCH_PRIORITY_AGING": "0"}) as running:
+        yield running
+
+
 def _priority(n: int) -> int:
     return n * 7919 % 101
 
@@ -33,7 +42,7 @@ def _needs_gpu(n: int) -> bool:
 
 
 def _tasks() -> Iterator[tuple[Argument, ...]]:
-    return (task_create_command("default", n, _priority(n), "gpu" if _needs_gpu(n) else "") for n in range(TASKS))
+    return (task_create_command("default", n, _priority(n), "gpu" if _needs_gpu(n) else "") for n in range(1, TASKS))
 
 
 def _urgent_first() -> list[str]:
@@ -56,8 +65,9 @@ async def _claim_all(client: RawClient, samples: list[int]) -> list[dict[str, An
 
 async def test_claims_from_a_million_tasks(server: Server, client: RawClient) -> None:
     """From a million tasks, a worker claims the most urgent ones once each, and none that requires another role."""
+    await client.call("task.create", text="first", priority=0, requires=["gpu"])  # gives the workspace that setting
     with StorePipeline(json.loads((server.data_dir / "lock").read_text())["store"]["socket"]) as direct:
-        assert fill_store(direct, _tasks()) == list(range(1, TASKS + 1))
+        assert fill_store(direct, _tasks()) == list(range(2, TASKS + 1))
         memory = direct.used_memory()
     await client.call(
         "system.register", instanceId="claimer", roles=["worker"], capacity=AT_ONCE, deadAfterMs=3_600_000
