@@ -37,3 +37,15 @@ async def test_an_expired_member_stays_out_when_the_clock_runs_back(ledger: Ledg
     ledger.now_ms -= SECOND // 2
 
     assert [each.process for each in (await components.show(workspace, COMPONENT)).members] == ["here"]
+
+
+async def test_a_released_lead_stays_free_when_the_clock_runs_back(ledger: Ledger) -> None:
+    """No time is left of a lease that its coordinator has released, so another process resumes the switchover."""
+    leases = RoleLeases(ledger.connection, lambda: str(ledger.now_ms))
+    lease = await leases.acquire(ledger.workspace, leader_role(COMPONENT), "leader", 60 * SECOND)
+    assert lease
+    await leases.release(lease)
+    ledger.now_ms -= SECOND
+
+    components = ComponentStore(ledger.connection, lambda: str(ledger.now_ms))
+    assert (await components.show(ledger.workspace, COMPONENT)).leader_left_ms == 0

@@ -6,7 +6,9 @@
 -- Returns {now, coordinator or '', term, remaining lease in ms, the seven fields of the desired state, and for each
 -- member process, end of the membership in ms and status}.
 local role = redis.call('HMGET', k_role('switch:' .. component), 'owner', 'term', 'untilMs')
-local answer = {now_ms, role[1] or '', tonumber(role[2] or 0), math.max(0, (role[3] or 0) - now_ms)}
+local owner = role[1] or ''
+local left_ms = owner ~= '' and math.max(0, (role[3] or 0) - now_ms) or 0 -- the clock may have gone back since a release
+local answer = {now_ms, owner, tonumber(role[2] or 0), left_ms}
 for _, field in ipairs(desired_fields(read_desired())) do answer[#answer + 1] = field end
 for _, process in ipairs(live_members()) do
   answer[#answer + 1] = process
