@@ -147,7 +147,8 @@ async def _record_replies(operator: RawClient) -> Json:
         ("task.output", {"id": "t-4"}),
         ("usage.list", {"by": ["task", "model"]}),
         ("vote.get", {"decision": "ship"}),
-        *((name, {}) for name in ("lock.list", "undo.list")),
+        ("lock.list", {}),
+        ("undo.list", {"target": "t-1"}),  # without a target, it leaves out checkouts that are gone
     ]
     return {
         name: [[method, params, await operator.call(method, **params)] for method, params in queries]
