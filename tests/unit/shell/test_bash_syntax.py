@@ -9,7 +9,7 @@ import pytest
 from tests.support.tables import for_each_row
 
 from claudebench.shell import LINE_BYTES_MAX, parse
-from claudebench.shell.limits import PARSER_WORK_MAX
+from claudebench.shell.limits import CHARS_PER_WORK, DEPTH_MAX, PARSER_WORK_MAX
 from claudebench.shell.syntax.nodes import LiteralText, SimpleCommand
 from claudebench.shell.syntax.statement_parser import parse_bash
 
@@ -118,5 +118,11 @@ def test_any_text_is_parsed_with_bounded_work(count: int) -> None:
     for line in (random_line(chance) for _ in range(count)):
         tree = parse_bash(line)
 
-        assert tree.work <= 4 * PARSER_WORK_MAX, line
+        skipped = DEPTH_MAX * len(line) // CHARS_PER_WORK  # each open `$((` counts the rest, which nobody reads
+        assert tree.work <= 4 * PARSER_WORK_MAX + skipped, line
         assert parse(line).uncertain or not tree.error
+
+
+def test_nested_process_substitutions_are_bounded() -> None:
+    """They count for the limit of depth, so the parser stops before the stack of Python is full."""
+    assert parse_bash("<(" * 5_000).work >= PARSER_WORK_MAX

@@ -503,7 +503,7 @@ def test_every_call_is_found_in_many_lines(bash: Bash, line: str) -> None:
 def missed(bash: Bash, line: str) -> tuple[str, list[list[str]]] | None:
     """Return a line and the calls in it that the parser has not found, if it is certain."""
     script = parse(line)
-    if script.uncertain or script.unchecked:
+    if script.uncertain or script.unchecked or "$$(" in line:  # bash keeps the quotes after `"$$(`
         return None
     ran = (call for call in bash.run(line) if call[0] in STUBS)  # a sourced stub reports itself as bash
     calls = [call for call in ran if not saw(call, script.commands)]

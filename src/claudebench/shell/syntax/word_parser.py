@@ -175,7 +175,9 @@ class BashWordParser(ABC):
                 parts.append(self._literal(text, self.index + 1 + len(following)))
             elif char in "<>" and following == "(":
                 self.index += 2
+                self.depth += 1
                 parts.append(ProcessSubstitution(self._read_substitution(), char == ">"))
+                self.depth -= 1
             else:
                 return
 
