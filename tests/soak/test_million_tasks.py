@@ -65,7 +65,8 @@ async def _claim_all(client: RawClient, samples: list[int]) -> list[dict[str, An
 
 async def test_claims_from_a_million_tasks(server: Server, client: RawClient) -> None:
     """From a million tasks, a worker claims the most urgent ones once each, and none that requires another role."""
-    await client.call("task.create", text="first", priority=0, requires=["gpu"])  # gives the workspace that setting
+    async with server.client() as first:  # the server would close an idle connection while the store is filled
+        await first.call("task.create", text="first", priority=0, requires=["gpu"])  # gives the workspace its setting
     with StorePipeline(json.loads((server.data_dir / "lock").read_text())["store"]["socket"]) as direct:
         assert fill_store(direct, _tasks()) == list(range(2, TASKS + 1))
         memory = direct.used_memory()
