@@ -299,7 +299,6 @@ async def test_what_counts_as_a_failure(fleet: Fleet) -> None:  # IC13
     await eventually(fleet.changes)
 
 
-@pytest.mark.soak
 async def test_a_shared_limit(fleet: Fleet) -> None:
     """Concurrent callers on several servers never exceed a limit by more than the bound of the strategy."""
     calls = (fleet.call(number, "backend.count", f"caller {number}") for number in range(3 * LIMIT))
@@ -309,7 +308,6 @@ async def test_a_shared_limit(fleet: Fleet) -> None:
     assert LIMIT <= admitted <= LIMIT * bound
 
 
-@pytest.mark.soak
 async def test_limits_of_two_callers(fleet: Fleet) -> None:
     """Each caller has its own limit: one that calls more often gets no more."""
     often = [fleet.call(number, "backend.count_mine", "often") for number in range(3 * LIMIT)]
