@@ -66,7 +66,7 @@ def _has_other_path(match: CommandMatch, command: ShellCommand, context: ScriptC
 
 def _option_values(options: Words, words: Words) -> Iterator[str]:
     """Yield the values of options: the next word, or the rest of the word as in `-Cdir` and `--directory=dir`."""
-    for word, following in zip(words[1:], (*words[2:], ""), strict=True):
+    for word, following in pairwise((*words[1:], "")):
         if word in options:
             yield following
         elif word.startswith(options):

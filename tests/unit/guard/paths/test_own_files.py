@@ -75,6 +75,8 @@ def test_reading_a_directory_above_the_secrets_is_denied(line: str) -> None:
         "find ~ -maxdepth 1 -type f -exec head -1 {} +",
         "find ~ -name '*.md' | xargs cat",
         "find ~ -type f | grep notes",
+        "find | xargs grep x",
+        "ls | rg",
         "find ~ -type f | xargs wc -l",
         "find ~ -type f | rg notes",
         "ls *.pdf | xargs -I{} cp {} ~",
