@@ -86,8 +86,10 @@ class Scanner:
     def is_unchanged(self, path: bytes, version: FileVersion) -> bool:
         """Return whether a path still has a version. Nothing is recorded."""
         status = _read_status(path)
-        if status is None or stat.S_ISDIR(status.st_mode):
-            return version.is_directory if status else version == ABSENT
+        if status is None:
+            return version == ABSENT
+        if stat.S_ISDIR(status.st_mode):  # an undo gives the owner all rights to a directory while it writes
+            return version.is_directory and not (status.st_mode ^ version.mode) & (stat.S_IRWXG | stat.S_IRWXO)
         return self._journal.get(path) == (_sign(status), version) or self._read(path, status, 1.0)[1] == version
 
     def accept(self, path: bytes) -> FileVersion:

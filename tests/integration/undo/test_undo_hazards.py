@@ -7,7 +7,8 @@ import os
 import sqlite3
 import subprocess
 import tempfile
-from contextlib import closing
+from contextlib import closing, suppress
+from itertools import count, islice
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -17,8 +18,8 @@ from tests.support.tables import for_each_row
 from tests.support.undo import GIT_USER, LINES, create_shop, read_tree, write_files
 from tests.support.undo_requests import LocalSnapshots
 
-from claudebench.errors import NotFound
-from claudebench.undo.model import CallStart
+from claudebench.errors import Conflict, NotFound
+from claudebench.undo.model import CallStart, UndoSelection
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -230,3 +231,20 @@ def test_read_only_directories_are_restored() -> None:
             assert read_tree(shop) == before
     finally:
         os.seteuid(user)
+
+
+def test_a_mode_that_is_set_during_the_scan_is_kept(snapshots: LocalSnapshots, tmp_path: Path) -> None:
+    """An undo does not replace a directory whose mode somebody has set after the preview, at whatever moment."""
+    write_files(shop := tmp_path.resolve() / "shop", {".git/HEAD": "", "a": LINES})
+    call(snapshots, shop, "rm a && mkdir -m 755 a && mkdir a/b")
+    for steps in count():
+        (shop / "a").chmod(0o755)
+        undo = snapshots.requests.undo(UndoSelection("w", "ada"), snapshots.preview("ada").fingerprint)
+        (shop / "a").chmod(0o755)  # so that the scan looks at it
+        if len([*islice(undo, steps)]) < steps:
+            break
+        (shop / "a").chmod(0o700)
+        with suppress(Conflict):
+            snapshots.run(undo)
+        assert (shop / "a").is_dir()
+    assert (shop / "a").is_file()
