@@ -52,7 +52,7 @@ def assign(visitor: Visitor, node: ShellAssignment) -> list[tuple[str, str]]:
     name, appends = node.name, node.operator == "+="
     if node.elements is not None:
         return _assign_array(visitor, name, node.elements, appends=appends)
-    if node.operator == "[" or (appends and visitor.scope.variables.get(name, UNKNOWN_VALUE).items is not None):
+    if node.operator == "[" or visitor.scope.variables.get(name, UNKNOWN_VALUE).items is not None:
         return _assign_element(visitor, node)
     before, visitor.value_sources = visitor.value_sources, {}
     with visitor.collect_ambiguous() as ambiguous:
@@ -72,7 +72,7 @@ def assign(visitor: Visitor, node: ShellAssignment) -> list[tuple[str, str]]:
 
 
 def _assign_element(visitor: Visitor, node: ShellAssignment) -> list[tuple[str, str]]:
-    """Evaluate `a[0]=x`. Unless index and value are plain, the whole array is unknown afterwards."""
+    """Evaluate `a[0]=x`, or `a=x` for an array. Unless index and value are plain, the array is then unknown."""
     name = node.name
     current = visitor.scope.variables.get(name, array_value(()))
     expand_twice(visitor, node.value.parts)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from claudebench.shell.bash.stdout import printed_text
 from claudebench.shell.limits import LINE_BYTES_MAX, WRITTEN_FILES_MAX, WRITTEN_TEXTS_MAX
-from claudebench.shell.model import UNKNOWN, WrittenFile
+from claudebench.shell.model import UNKNOWN, WrittenFile, has_unknown
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from claudebench.shell.visitor import ParseState, Visitor
 
 _UNKNOWN_NAME = re.compile(r"[*?\[\]{}]")  # globs, and the `{}` of `find -exec`
-_SHEBANG = re.compile(r"#!\s*([^\n]+)")
+_SHEBANG = re.compile(r"#![ \t]*([^\n]+)")
 _INTERPRETERS = {
     ".ps1": "pwsh",
     ".py": "python3",
@@ -45,7 +45,8 @@ def name_of(path: str) -> str:
 
 def note_output(state: ParseState, redirects: Iterable[Redirect], commands: Sequence[ShellCommand]) -> None:
     """Note what commands print into the files of redirections."""
-    written = [r for r in redirects if r.operator != ">&" and r.writes and not r.target.startswith("/dev/")]
+    written = [r for r in redirects if r.writes and not r.target.startswith("/dev/")]
+    written = [r for r in written if r.operator != ">&" or not has_unknown(r.target)]  # `>&$fd` names a descriptor
     if not written:
         return
     copied = [word for command in commands if command.program == "cat" for word in command.words[1:]]

@@ -40,7 +40,7 @@ _TOKEN = re.compile(
 _OPENING = frozenset({"(", "{", "[[", "if", "while", "until", "for", "select", "case", "function", "coproc"})
 _BEGINS_PIPELINE = _OPENING | {"", "!", "time"}
 _CASE_ENDS = (";;", ";&", ";;&")
-_TIME = re.compile(r"time(?:[ \t]+-p(?=\s))?(?:[ \t]+--(?=\s))?(?![ \t]+-[^p]|[ \t]+-p\s)")
+_TIME = re.compile(rf"time(?:[ \t]+-p{_WORD_END})?(?:[ \t]+--{_WORD_END})?(?![ \t]+-[^p]|[ \t]+-p{_WORD_END})")
 _COPROCESS_NAME = re.compile(rf"\w+[ \t]*(?=\(|(?<=\s)(?:\{{|\[\[|if|while|until|for|select|case){_WORD_END})")
 _REDIRECTION = re.compile(r"([0-9]{1,9}|\{[A-Za-z_]\w*\}|)(<<[<-]?|<[&>]|>[>&|]|[<>](?!\())|()(&>>?)")
 _ASSIGNMENT = re.compile(r"([A-Za-z_]\w*)(\+?=|\[(?=[^ \t\n;&|<]*\]\+?=))", re.ASCII)
