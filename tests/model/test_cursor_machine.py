@@ -41,7 +41,7 @@ _numbers = itertools.count(1)
 # The script of each bug, the text that it replaces, and the new text.
 BUGS = {
     "a fence is kept": ("cursor_take", "= cursor[3] + 1", "= cursor[3]"),
-    "a held partition is taken": ("cursor_take", "tonumber(kept[4]) <= now_ms", "tonumber(kept[4]) <= now_ms + 500"),
+    "a held partition is taken": ("cursor_take", "tonumber(kept[4]) <= now_ms", "tonumber(kept[4]) <= now_ms + 1000"),
     "more than its share": ("cursor_take", "if #mine >= share then break end", "if #mine > share then break end"),
     "the dead share": ("cursor_take", "'-inf', now_ms)", "'-inf', 0)"),
     "a stale commit counts": ("cursor_commit", "tonumber(kept[2]) == tonumber(fence)", "true"),

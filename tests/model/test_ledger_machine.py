@@ -9,7 +9,7 @@ from hypothesis import Phase
 from tests.model.ledger_machine import EXPECTED_ERRORS, run
 from tests.model.planted_bugs import PlantedBug
 
-from claudebench.errors import ClaudeBenchError
+from claudebench.errors import ClaudeBenchError, NotFound
 
 # The script of each bug ("" for all that have the text), the text that it replaces, and the new text.
 BUGS = {
@@ -42,7 +42,7 @@ def test_the_ledger_matches_its_model_for_long(store_socket: str) -> None:
 def test_a_planted_bug_is_found(store_socket: str, monkeypatch: pytest.MonkeyPatch, bug: str) -> None:
     """The state machine finds each planted bug."""
     PlantedBug(*BUGS[bug]).plant(monkeypatch)
-    with pytest.raises(AssertionError):
+    with pytest.raises((AssertionError, NotFound)):  # the comparison with the record can miss a task that was deleted
         run(store_socket, 300, 80, phases=[Phase.generate])
 
 
