@@ -146,7 +146,11 @@ class User:
         variables = {**self._variables(), "CLAUDEBENCH_DATA_DIR": str(self._server.data_dir), **variables}
         command = (sys.executable, "-m", "claudebench", *words)
         folder = self.repository if self.repository.exists() else self.home
-        return (await asyncio.to_thread(subprocess.check_output, command, env=variables, cwd=folder)).decode()
+        try:
+            return (await asyncio.to_thread(subprocess.check_output, command, env=variables, cwd=folder)).decode()
+        except subprocess.CalledProcessError as failure:
+            failure.add_note(failure.output.decode(errors="replace"))  # `doctor` prints there which check has failed
+            raise
 
     async def work(self, agent: str, *steps: Step, options: str = "", **variables: str) -> ScriptedApi:
         """Run a worker that starts an agent for each task, until no task is left. `variables` are for the agent."""
