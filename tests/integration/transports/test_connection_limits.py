@@ -83,7 +83,14 @@ async def test_hooks_are_answered_while_all_connections_are_busy(tmp_path: Path)
         server.pause_store()
         busy = asyncio.create_task(waiting.call("task.create", text="a"))
 
-        assert await eventually(lambda: has_no_room(client))
+        async def is_full() -> bool:
+            """A call and a probe that arrive together are both refused. So only a second probe is proof."""
+            nonlocal busy
+            if busy.done() and isinstance(busy.exception(), Unavailable):
+                busy = asyncio.create_task(waiting.call("task.create", text="a"))
+            return await has_no_room(client) and await has_no_room(client)
+
+        await eventually(is_full)
         with pytest.raises(Unavailable, match="try again"):
             await client.call("task.create", text="b")
         assert (await agent.post("/hooks/claude-code", HOOK)).status == 200
