@@ -96,6 +96,7 @@ class CrowdAgent:
         self.subagent = {"agent_id": uuid4().hex, "agent_type": "Explore"} if parent else {}
         self.key = self.subagent.get("agent_id", self.session_id)
         self.task = self.call_id = ""
+        self.task_before_resume = ""  # the session keeps it if a server sees the new process before the end of the old
         if parent:
             self.process = parent.process
 
@@ -201,7 +202,9 @@ class CrowdAgent:
         """Write a note on the task."""
         noted = (await self.use("comment_task", text="a note")).get("id", "")
         # Without a task of its own, a subagent means that of its session, and a moved session can still have one.
-        assert noted == self.task or (not self.task and (self.subagent or self.crowd.kills))
+        assert noted == self.task or (
+            not self.task and (self.subagent or self.crowd.kills or noted == self.task_before_resume)
+        )
 
     async def give_back(self) -> None:
         """Give the task back."""
@@ -255,7 +258,7 @@ class CrowdAgent:
 
     async def resume(self) -> None:
         """Kill the process and resume the session in another one."""
-        self.forget()
+        self.task_before_resume = self.forget() or self.task_before_resume
         await self.kill()
         await self.start()
 
@@ -263,3 +266,4 @@ class CrowdAgent:
         """Kill the process and start another session."""
         await self.resume()
         self.session_id = self.key = uuid4().hex
+        self.task_before_resume = ""
