@@ -34,6 +34,8 @@ def plant() -> None:
     for name, value in {"CHECK_EVERY_S": 0.1, "LOAD_PER_S": 1, "LOAD_CHECKS": 1, "QUIET_PER_S": 1}.items():
         patch.setattr(record_process, name, value)
     patch.setattr(record_process, "RESTART_AFTER_S", 0.1)
+    # Keep the quiet period as long as the limit for a batch. Else a slow batch looks like the end of the load.
+    patch.setattr(record_process, "QUIET_CHECKS", round(record_process.REPLY_WITHIN_S / record_process.CHECK_EVERY_S))
 
 
 def find_writer(server: Server) -> psutil.Process | None:
