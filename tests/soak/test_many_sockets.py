@@ -1,4 +1,4 @@
-"""Test with 500 WebSockets, one of which does not read."""
+"""WebSockets that do not read are closed, and the others are not affected."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ import pytest
 from tests.integration.stream_clients import open_subscribed
 from tests.integration.transports.test_websocket import heard_until_closed
 
+from claudebench.server.transports import streams
 from claudebench.testing import eventually, serve
 
 if TYPE_CHECKING:
@@ -30,12 +31,19 @@ SUBSCRIBE = b'{"type":"subscribe","patterns":["task.*"]}'
 EVENT = b'{"type":"event","event":{"id":"'
 PING, PONG, TEXT = 0x89, 0x8A, 0x81
 Position = tuple[int, int]
+PLANTED = {"PYTEST_PLANTED": "tests.soak.test_many_sockets"}
+
+
+def plant() -> None:
+    """Close no socket for its silence. On a busy machine, that would happen before the socket lags."""
+    streams.PING_EVERY_S = streams.CLOSE_WITHIN_S = 3_600.0
 
 
 class Listener(asyncio.Protocol):
     """A fast WebSocket client that answers pings and checks the order of events."""
 
     def __init__(self) -> None:
+        self.answers_pings = True
         self.events = 0
         self.last: Position = (0, 0)
         self.messages: list[bytes] = []
@@ -68,7 +76,8 @@ class Listener(asyncio.Protocol):
 
     def _receive(self, kind: int, text: bytes) -> None:
         if kind == PING:
-            self._send(PONG, text)
+            if self.answers_pings:
+                self._send(PONG, text)
         elif text.startswith(EVENT):
             ms, _, number = text[len(EVENT) : text.index(b'"', len(EVENT))].partition(b"-")
             position = (int(ms), int(number))
@@ -103,7 +112,10 @@ async def lagged(client: RawClient) -> int:
 async def test_one_of_500_sockets_does_not_read(tmp_path: Path) -> None:
     """A socket that does not read is closed as lagged, while all others get every event once and in order."""
     create: dict[str, Any] = {"jsonrpc": "2.0", "id": 1, "method": "task.create", "params": {"text": "x" * 200}}
-    async with serve(tmp_path / "data", "--limits", "off") as server, server.client(timeout_s=120) as client:
+    async with (
+        serve(tmp_path / "data", "--limits", "off", env=PLANTED) as server,
+        server.client(timeout_s=120) as client,
+    ):
         listeners = [await listen(server) for _ in range(SOCKETS - 1)]
         async with open_subscribed(server) as stalled:
             stalled.line.transport.pause_reading()
@@ -122,3 +134,15 @@ async def test_one_of_500_sockets_does_not_read(tmp_path: Path) -> None:
     assert {each.last for each in listeners} == {listeners[0].last}
     sys.stdout.write(f"{created} events to {SOCKETS} sockets; memory {before:.0f} to {peak:.0f} MB\n")
     assert peak - before < GROWTH_MAX_MB
+
+
+async def test_socket_that_answers_no_ping_is_closed(tmp_path: Path) -> None:
+    """A socket that answers no ping is closed, while an older one that answers still gets events."""
+    async with serve(tmp_path / "data") as server:
+        answering, silent = await listen(server), await listen(server)
+        silent.answers_pings = False
+        await eventually(silent.transport.is_closing, timeout_s=120)
+        async with server.client() as client:
+            await client.call("task.create", text="after two pings")
+        await eventually(lambda: answering.events == 1)
+        answering.transport.close()
