@@ -152,6 +152,10 @@ class User:
             failure.add_note(failure.output.decode(errors="replace"))  # `doctor` prints there which check has failed
             raise
 
+    async def doctor(self, path: str) -> str:
+        """Return the JSON of `doctor` with this PATH. It checks the server's port; another test uses the default."""
+        return await self.claudebench("doctor", "--json", PATH=path, CLAUDEBENCH_PORT=str(self._server.port))
+
     async def work(self, agent: str, *steps: Step, options: str = "", **variables: str) -> ScriptedApi:
         """Run a worker that starts an agent for each task, until no task is left. `variables` are for the agent."""
         with ScriptedApi(steps) as api:

@@ -38,7 +38,7 @@ async def test_doctor_names_a_mod_that_overrules_the_guard(user: User) -> None:
     path = user.install("claude-code")
 
     async def check() -> dict[str, str]:
-        checks = json.loads(await user.claudebench("doctor", "--json", PATH=path))["checks"]
+        checks = json.loads(await user.doctor(path))["checks"]
         return next(each for each in checks if each["name"] == "claude")
 
     api = await user.run("claude-code", shell("claude-code", f"cp -r {download} {skills}"), DENIED)

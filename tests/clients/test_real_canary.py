@@ -65,7 +65,7 @@ async def test_doctor_fails_for_agents_that_are_not_guarded(user: User) -> None:
     plugin.write_text(plugin.read_text().partition("export default")[0] + "export const ClaudeBench = server\n")
 
     with pytest.raises(subprocess.CalledProcessError) as failure:
-        await user.claudebench("doctor", "--json", PATH=user.install("codex", "opencode", "opencode2"))
+        await user.doctor(user.install("codex", "opencode", "opencode2"))
 
     report = json.loads(failure.value.output)
     checks = {each["name"]: each for each in report["checks"]}

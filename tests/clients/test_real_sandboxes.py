@@ -47,7 +47,7 @@ async def sandbox_of(agent: str, user: User) -> str:
 async def doctor(agent: str, user: User) -> dict[str, str]:
     """Return the message of each check."""
     try:
-        report = await user.claudebench("doctor", "--json", PATH=user.install(agent))
+        report = await user.doctor(user.install(agent))
     except subprocess.CalledProcessError as failure:  # Codex does not trust the hooks yet
         report = failure.output
     return {each["name"]: each["message"] for each in json.loads(report)["checks"]}
