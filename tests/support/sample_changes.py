@@ -5,7 +5,7 @@ from __future__ import annotations
 from hashlib import sha256
 from typing import TYPE_CHECKING, Any
 
-from claudebench.worker.landing.model import LANDED
+from claudebench.work.model import LANDED
 
 if TYPE_CHECKING:
     from claudebench.testing import RawClient

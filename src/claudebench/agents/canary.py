@@ -25,7 +25,7 @@ from claudebench.agents.programs.light_http import DEFAULT_URL, is_local
 from claudebench.agents.scripted_model import ScriptedModel
 from claudebench.core.store.workspaces import CHECK_WORKSPACE
 from claudebench.known_agents import KNOWN_AGENTS
-from claudebench.worker.programs.arguments import standalone_option
+from claudebench.work.programs.arguments import standalone_option
 
 TIMEOUT_S = 60.0
 PROBLEM_MAX = 300  # characters

@@ -6,10 +6,10 @@ import time
 from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, Any
 
-from claudebench.worker.programs.program import Launch
+from claudebench.work.programs.program import Launch
 
 if TYPE_CHECKING:
-    from claudebench.worker.programs.program import Assignment, Ending
+    from claudebench.work.programs.program import Assignment, Ending
 
 Json = dict[str, Any]
 TOO_MANY_REQUESTS = 429

@@ -14,14 +14,14 @@ from claudebench.agents.checks import find_guard_problem
 from claudebench.agents.supported import AGENTS, select_agents
 from claudebench.errors import SettingsError
 from claudebench.known_agents import KNOWN_AGENTS
-from claudebench.worker.programs.arguments import SHELLS, check_command, require_program
-from claudebench.worker.programs.program import Program, Unguarded
+from claudebench.work.programs.arguments import SHELLS, check_command, require_program
+from claudebench.work.programs.program import Program, Unguarded
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from claudebench.agents.preset import Preset
-    from claudebench.worker.programs.program import Assignment, Ending, Launch
+    from claudebench.work.programs.program import Assignment, Ending, Launch
 
 PRESETS: dict[str, Preset] = {n: import_module(f"{each.package}.unattended").PRESET for n, each in KNOWN_AGENTS.items()}
 _BY_PROGRAM = {each: name for name, agent in AGENTS.items() for each in (name, agent.program)}

@@ -1,1 +1,1 @@
-"""Workers: claim tasks, and run a Python function or a program for each. They use the client, not the server."""
+"""The task loop, and Python functions as tasks. Workers use the client, not the server."""

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from tests.integration.agent_sessions import AgentSession
 
 from claudebench.testing.conditions import eventually
-from claudebench.worker.landing.runner import LandingRunner
+from claudebench.work.runner import LandingRunner
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -13,7 +13,7 @@ from tests.integration.repositories import git, scratch_repository
 
 from claudebench.errors import Conflict, LimitReached, NotFound, Unauthorized
 from claudebench.testing.conditions import eventually
-from claudebench.worker.landing.model import LANDED
+from claudebench.work.model import LANDED
 from claudebench.worker.worker import Worker
 
 if TYPE_CHECKING:

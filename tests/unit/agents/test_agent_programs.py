@@ -17,7 +17,7 @@ from claudebench.agents.supported import AGENTS
 from claudebench.agents.unattended import find_programs, require_guard, wrap_command
 from claudebench.errors import SettingsError
 from claudebench.known_agents import KNOWN_AGENTS
-from claudebench.worker.programs.program import Assignment, Ending, Program, Unguarded
+from claudebench.work.programs.program import Assignment, Ending, Program, Unguarded
 
 RESET = 2_000_000_000
 TRUSTING_CODEX = "codex exec --dangerously-bypass-hook-trust"

@@ -9,7 +9,7 @@ from claudebench.agents.claude_code.settings_check import HOOKS_ON
 from claudebench.agents.preset import TOO_MANY_REQUESTS, Json, Preset, describe_call, record_retry
 
 if TYPE_CHECKING:
-    from claudebench.worker.programs.program import Assignment, Ending, Launch
+    from claudebench.work.programs.program import Assignment, Ending, Launch
 
 
 class ClaudeCodePreset(Preset):

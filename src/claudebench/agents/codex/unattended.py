@@ -17,7 +17,7 @@ from claudebench.agents.setup.json_settings import NAME
 from claudebench.agents.setup.settings_files import decode, user_folder
 
 if TYPE_CHECKING:
-    from claudebench.worker.programs.program import Assignment, Ending, Launch
+    from claudebench.work.programs.program import Assignment, Ending, Launch
 
 SANDBOX = "--sandbox=workspace-write --config=sandbox_workspace_write.network_access=true"
 UNCONFINED = "danger-full-access"

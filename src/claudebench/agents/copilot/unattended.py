@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from claudebench.agents.preset import Json, Preset, describe_call
 
 if TYPE_CHECKING:
-    from claudebench.worker.programs.program import Ending
+    from claudebench.work.programs.program import Ending
 
 
 class CopilotPreset(Preset):

@@ -7,11 +7,11 @@ import time
 from typing import TYPE_CHECKING
 
 from claudebench.agents.preset import TOO_MANY_REQUESTS, Json, Preset, describe_call
-from claudebench.worker.programs.arguments import fill_arguments
-from claudebench.worker.programs.program import Launch
+from claudebench.work.programs.arguments import fill_arguments
+from claudebench.work.programs.program import Launch
 
 if TYPE_CHECKING:
-    from claudebench.worker.programs.program import Assignment, Ending
+    from claudebench.work.programs.program import Assignment, Ending
 
 ESCAPED = "\n\n(A backslash was put before each at sign in this text. It is not part of the text: never copy it.)"
 _DELAY = re.compile(r"(?m)^\s*retryDelayMs: (\d+)")  # a field of the error that it prints

@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from claudebench.agents.preset import TOO_MANY_REQUESTS, Json, Preset, describe_call, record_retry
-from claudebench.worker.programs.arguments import standalone_option
+from claudebench.work.programs.arguments import standalone_option
 
 if TYPE_CHECKING:
-    from claudebench.worker.programs.program import Assignment, Ending, Launch
+    from claudebench.work.programs.program import Assignment, Ending, Launch
 
 PLUGIN_OUTPUT = {"OPENCODE_PRINT_LOGS": "1", "OPENCODE_LOG_LEVEL": "ERROR"}  # else version 2 discards it
 

@@ -20,7 +20,7 @@ from claudebench.bench.drill.plan import LANDED_PER_S, WORKER_CONCURRENCY
 from claudebench.bench.drill.run import POLL_S, Drill, DrillResult, read_events
 from claudebench.bench.scratch_project import ScratchProject
 from claudebench.bench.scripted_agent import RUN, AgentScript
-from claudebench.worker.landing.model import LANDED
+from claudebench.work.model import LANDED
 
 if TYPE_CHECKING:
     from pathlib import Path

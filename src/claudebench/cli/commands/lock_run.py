@@ -24,8 +24,8 @@ from claudebench.cli.parsing.options import example, server_options
 from claudebench.cli.parsing.values import parse_duration
 from claudebench.client.async_client import AsyncClient
 from claudebench.errors import ClaudeBenchError, Conflict, SettingsError, Stale
-from claudebench.worker.programs.arguments import require_program
-from claudebench.worker.programs.process import run_attached
+from claudebench.work.programs.arguments import require_program
+from claudebench.work.programs.process import run_attached
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -31,21 +31,21 @@ from claudebench.client.async_client import AsyncClient
 from claudebench.errors import ClaudeBenchError, SettingsError, join_names
 from claudebench.guard.secrets.redaction import mask_text
 from claudebench.machine import project
+from claudebench.work.git import GitError
+from claudebench.work.merge_queue.branch import LandingBranch
+from claudebench.work.merge_queue.refs import LandingPaused
+from claudebench.work.model import LANDED
+from claudebench.work.programs.budgets import WorkerBudgets
+from claudebench.work.programs.pool import ProgramPool
+from claudebench.work.programs.program import Unguarded
+from claudebench.work.programs.runner import ProgramNotStarted, ProgramRunner
+from claudebench.work.programs.scaling import follow_queue
+from claudebench.work.review import GROUPS
+from claudebench.work.runner import LandingRunner
+from claudebench.work.worktrees.checkout import open_checkout
+from claudebench.work.worktrees.worktrees import Worktrees
 from claudebench.worker.job import AskPerson, ReleaseTask, SplitTask
-from claudebench.worker.landing.branch import LandingBranch
-from claudebench.worker.landing.checkout import open_checkout
-from claudebench.worker.landing.git import GitError
-from claudebench.worker.landing.model import LANDED
-from claudebench.worker.landing.refs import LandingPaused
-from claudebench.worker.landing.review import GROUPS
-from claudebench.worker.landing.runner import LandingRunner
-from claudebench.worker.landing.worktrees import Worktrees
 from claudebench.worker.outcome import log, show_log
-from claudebench.worker.programs.budgets import WorkerBudgets
-from claudebench.worker.programs.pool import ProgramPool
-from claudebench.worker.programs.program import Unguarded
-from claudebench.worker.programs.runner import ProgramNotStarted, ProgramRunner
-from claudebench.worker.programs.scaling import follow_queue
 from claudebench.worker.stop_signals import stopped_by_signals
 from claudebench.worker.task_loop import TaskLoop
 
@@ -53,9 +53,9 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
     from contextlib import AbstractContextManager
 
+    from claudebench.work.programs.program import Program
+    from claudebench.work.worktrees.checkout import Checkout
     from claudebench.worker.job import Job
-    from claudebench.worker.landing.checkout import Checkout
-    from claudebench.worker.programs.program import Program
 
 REFRESHES_PER_S = 4
 TEXT_WIDTH, EVENT_CHARACTERS_MAX = 40, 300

@@ -12,9 +12,9 @@ import msgspec
 from claudebench.amounts import describe_usage
 from claudebench.cli import output
 from claudebench.cli.caller import default_workspace
-from claudebench.worker.landing.model import LANDED, CodeChange
-from claudebench.worker.landing.review import GROUPS, ReviewItem, count_groups, split_diff
-from claudebench.worker.programs.program import last_line
+from claudebench.work.model import LANDED, CodeChange
+from claudebench.work.programs.program import last_line
+from claudebench.work.review import GROUPS, ReviewItem, count_groups, split_diff
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

@@ -18,15 +18,15 @@ from claudebench.cli.output.errors import CONFLICT
 from claudebench.cli.review.display import indent_end
 from claudebench.errors import ClaudeBenchError, Conflict, NotFound, SettingsError, Unauthorized
 from claudebench.machine import project
-from claudebench.worker.landing.branch import LandingBranch
-from claudebench.worker.landing.changes import DIFF
-from claudebench.worker.landing.checkout import open_checkout
-from claudebench.worker.landing.git import Git, GitError
-from claudebench.worker.landing.model import LANDED
-from claudebench.worker.landing.refs import LandingPaused
-from claudebench.worker.landing.review import STATUSES, ReviewItem, read_item
-from claudebench.worker.landing.worktrees import Worktrees
-from claudebench.worker.programs.budgets import TASKS_MAX
+from claudebench.work.git import Git, GitError
+from claudebench.work.merge_queue.branch import LandingBranch
+from claudebench.work.merge_queue.changes import DIFF
+from claudebench.work.merge_queue.refs import LandingPaused
+from claudebench.work.model import LANDED
+from claudebench.work.programs.budgets import TASKS_MAX
+from claudebench.work.review import STATUSES, ReviewItem, read_item
+from claudebench.work.worktrees.checkout import open_checkout
+from claudebench.work.worktrees.worktrees import Worktrees
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine, Iterator

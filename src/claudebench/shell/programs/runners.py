@@ -35,7 +35,7 @@ _START_COMMANDS = frozenset({
     "new-session", "new", "new-window", "neww", "split-window", "splitw", "respawn-pane", "respawnp", "respawn-window",
     "respawnw", "run-shell", "run", "if-shell", "if", "display-popup", "popup", "pipe-pane", "pipep",
 })  # fmt: skip
-_TASK_FIELD = re.compile(r"\{(id|text|description)\}")  # as in worker/programs/arguments.py
+_TASK_FIELD = re.compile(r"\{(id|text|description)\}")  # as in work/programs/arguments.py
 _ANSIBLE_PATH = re.compile(r"\b(?:path|dest|name)=(\S+)")
 _LISTS_JOBS = re.compile(r"-[lrdcfV]")
 

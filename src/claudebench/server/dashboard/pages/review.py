@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from claudebench.server.dashboard.page import PageContent
 from claudebench.server.dashboard.pages.tasks import NEWEST, ROWS_MAX, count_tasks, read_group
 from claudebench.server.transports.http import encode_json
-from claudebench.worker.landing.review import STATUSES, count_groups, read_item
+from claudebench.work.review import STATUSES, count_groups, read_item
 
 if TYPE_CHECKING:
     from claudebench.server.dashboard.page import PageRequest

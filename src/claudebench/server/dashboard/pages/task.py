@@ -15,7 +15,7 @@ from claudebench.machine.workspace import is_workspace
 from claudebench.server.dashboard.formats import describe_json, describe_value
 from claudebench.server.dashboard.page import PageContent, read_record, read_saved_calls
 from claudebench.server.transports.http import encode_json
-from claudebench.worker.landing.review import read_item
+from claudebench.work.review import read_item
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence

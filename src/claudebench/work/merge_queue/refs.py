@@ -1,0 +1,177 @@
+"""Reads and moves the landing branch and the target, in this repository or on its remote."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import time
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from claudebench.errors import Conflict
+from claudebench.work.file_locks import try_to_lock
+from claudebench.work.git import Git, GitError
+from claudebench.work.model import LANDED
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator
+
+    from claudebench.machine.project import Project
+    from claudebench.work.model import CheckResult
+
+POLL_S, STALE_LOCK_S, NETWORK_S = 0.02, 10, 300
+LOCAL = f"refs/heads/{LANDED}"
+FETCH = ("fetch", "--quiet", "--no-tags", "--no-write-fetch-head", "--no-auto-gc", "--no-recurse-submodules")
+NO_PROMPTS = {
+    "GIT_TERMINAL_PROMPT": "0", "GCM_INTERACTIVE": "never", "SSH_ASKPASS_REQUIRE": "never", "SSH_ASKPASS": "",
+}  # fmt: skip
+
+
+class LandingPaused(Exception):
+    """Nothing can land, and no task is at fault. `reason` names the next step for the person."""
+
+    def __init__(self, reason: str, check: CheckResult | None = None) -> None:
+        super().__init__(reason)
+        self.reason, self.check = reason, check
+
+
+class Tips(NamedTuple):
+    """The commits of the landing branch, '' before it exists, and of the target."""
+
+    landed: str
+    target: str
+
+
+class LandingRefs:
+    """The two branches. With a remote, the local landing branch is a copy for the person to look at."""
+
+    def __init__(self, git: Git, common_dir: Path, project: Project) -> None:
+        self._git, self._common_dir, self._remote, self._branch = git, common_dir, project.remote, project.target
+        prefix = f"refs/remotes/{project.remote}" if project.remote else "refs/heads"
+        self._landed, self.target = f"{prefix}/{LANDED}", f"{prefix}/{project.target}"
+        self.target_name = f"{project.remote}/{project.target}".removeprefix("/")
+        self.folder = common_dir / "claudebench-landing"
+
+    async def read(self, *, strict: bool = True) -> Tips:
+        """Fetch both branches. Unless `strict`, they can be missing, or be those of the last fetch."""
+        if self._remote:
+            # As a pattern, the landing branch may be missing.
+            specs = (f"+{LOCAL}*:{self._landed}*", f"+refs/heads/{self._branch}:{self.target}")
+            try:
+                await self._connect(*FETCH, "--prune", "--", self._remote, *specs)
+            except LandingPaused:
+                if strict:
+                    raise
+        found = await self._list("objectname", self._landed, self.target, LOCAL)
+        if found.get(self._landed) not in {None, found.get(LOCAL)}:
+            await self._update_copy(found[self._landed])
+        if strict and self.target not in found:
+            raise LandingPaused(f"The target branch {self.target_name} does not exist. Create it again.")
+        # A host can delete the branch with its pull request. The next push restores it from the copy.
+        return Tips(found.get(self._landed) or found.get(LOCAL, ""), found.get(self.target, ""))
+
+    async def swap(self, old: str, new: str) -> bool:
+        """Move the landing branch from `old` to a descendant. Return False if it was no longer at `old`."""
+        try:
+            if self._remote:
+                options = ("--quiet", "--no-follow-tags", "--recurse-submodules=no")
+                await self._connect("push", *options, "--", self._remote, f"{new}:{LOCAL}")
+            else:
+                await self.require_free()
+                async with self._writing():
+                    await self._git.run("update-ref", "-m", "claudebench: land", LOCAL, new, old)
+        except (GitError, LandingPaused):
+            if (tip := (await self.read()).landed) == old:
+                raise
+            if not tip or await self._git.is_ahead(new, tip):  # else only the reply was lost
+                return False
+        if self._remote:
+            await self._update_copy(new)
+        return True
+
+    async def require_free(self) -> None:
+        """Raise `LandingPaused` if a move of the landing branch would change a checkout."""
+        if not self._remote and (path := (await self._list("worktreepath", LOCAL)).get(LOCAL)):
+            raise LandingPaused(f"{LANDED} is checked out in {path}. Run `git switch --detach` there.")
+
+    async def require_shared(self, tips: Tips) -> None:
+        """Raise `LandingPaused` if work has landed in this repository only, such as before it had a remote."""
+        if await self._git.run("rev-list", "-1", "--ignore-missing", LOCAL, "--not", *tips, "--"):
+            raise LandingPaused(
+                f"Your {LANDED} has commits that {self._remote} lacks. "
+                f"Merge it into {self._branch} and push, then run `git branch -D {LANDED}`."
+            )
+
+    async def move_local_target(self, old: str, new: str) -> None:
+        """Fast-forward the local target and its checkout, or raise `Conflict` and change nothing."""
+        ref = f"refs/heads/{self._branch}"
+        if old and await self._git.is_ahead(old, new):
+            step = f"Push them to {self._remote}, then merge again." if self._remote else "Merge again."
+            raise Conflict(f"{self._branch} has commits that {LANDED} lacks. {step}")
+        path = (await self._list("worktreepath", ref)).get(ref)
+        try:
+            if path:
+                options = ("--quiet", "--ff-only", "--no-autostash", "--no-overwrite-ignore")
+                await Git(Path(path)).run("merge", *options, new, env={"LC_ALL": "C"})
+            else:
+                await self._git.run(*FETCH, ".", f"{new}:{ref}")  # unlike update-ref, it refuses during a rebase
+        except GitError as error:
+            if files := ", ".join(re.findall(r"(?:by merge|in them): (.*?) (?:Please |Aborting)", str(error))):
+                raise Conflict(f"Uncommitted work in {path} is in the way: {files}. Commit or move it.") from None
+            raise Conflict(f"{self._branch} cannot be moved ({error}). Run `git status`, then merge again.") from None
+
+    async def _update_copy(self, tip: str) -> None:
+        async with self._writing():  # git refuses if the person has checked it out, or has committed to it
+            await self._git.run(*FETCH, ".", f"{tip}:{LOCAL}", codes=(0, 1, 128))
+
+    async def _list(self, field: str, *refs: str) -> dict[str, str]:
+        lines = await self._git.run("for-each-ref", f"--format=%(refname) %({field})", *refs)
+        return dict(each.partition(" ")[::2] for each in lines.split("\n"))
+
+    async def _connect(self, *arguments: str) -> None:
+        try:
+            async with self._writing(), asyncio.timeout(NETWORK_S):
+                await self._git.run(*arguments, env=NO_PROMPTS)
+        except (GitError, TimeoutError) as error:
+            raise LandingPaused(
+                f"The remote {self._remote} is not usable ({str(error) or 'no reply'}). "
+                f"Make sure that git can fetch {self._branch} and push {LANDED} there without a prompt."
+            ) from None
+
+    @asynccontextmanager
+    async def _writing(self) -> AsyncIterator[None]:
+        """Keep other workers from writing refs, and remove the lock files that a killed git has left."""
+        async with _locked(self.folder / "refs.lock"):
+            for ref in {LOCAL, self._landed, self.target if self._remote else LOCAL}:
+                file = self._common_dir / f"{ref}.lock"
+                with suppress(FileNotFoundError):
+                    while abs(time.time() - file.stat().st_mtime) < STALE_LOCK_S:  # noqa: ASYNC110 - git may run still
+                        await asyncio.sleep(POLL_S)
+                    file.unlink()
+            yield
+
+
+@asynccontextmanager
+async def _locked(path: Path) -> AsyncIterator[None]:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    with path.open("a") as file:
+        while not try_to_lock(file):  # noqa: ASYNC110 - a blocking flock cannot be cancelled
+            await asyncio.sleep(POLL_S)
+        yield
+
+
+@asynccontextmanager
+async def queue_up(folder: Path) -> AsyncIterator[None]:
+    """Hold a lock that all processes of this machine get in the order of their arrival. A kill releases it."""
+    ticket = folder / f"{time.time_ns()}-{os.urandom(4).hex()}"
+    async with _locked(ticket):
+        try:
+            for earlier in sorted(each for each in folder.iterdir() if each < ticket):  # noqa: ASYNC240
+                async with _locked(earlier):
+                    earlier.unlink(missing_ok=True)
+            async with _locked(folder.with_suffix(".lock")):  # two that arrive together can miss each other's ticket
+                yield
+        finally:
+            ticket.unlink(missing_ok=True)

@@ -1,0 +1,247 @@
+"""Chooses the program for a run, and pauses a program that cannot work, so that no task is blamed for it.
+
+Each program has a circuit breaker. A usage limit opens it until the reset, and so do five different tasks in a row that
+fail at once. When the pause is over, one run goes first, as a probe. If it fails in the same way, the next pause is
+twice as long. A worker whose programs are all paused claims nothing.
+
+Pauses follow the wall clock, because the monotonic one stands still while a laptop sleeps.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import asynccontextmanager, contextmanager, suppress
+from dataclasses import dataclass
+from time import localtime, strftime, time
+from typing import TYPE_CHECKING
+
+from claudebench.errors import ClaudeBenchError, join_names
+from claudebench.retry import doubled_s
+from claudebench.work.programs.program import last_line
+from claudebench.worker.job import Paused, to_utf8
+from claudebench.worker.outcome import log
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+
+    from claudebench.client.async_client import AsyncClient
+    from claudebench.work.programs.program import Ending, Program
+    from claudebench.worker.job import Job
+    from claudebench.worker.task_loop import TaskLoop
+
+TICK_S, PUBLISH_S = 0.25, 1.0
+REASON_MAX = 2_000  # characters
+AT_ONCE_S = 10.0
+FAILURES_MAX = 5
+PROBE_S = 60.0  # a probe that runs for this long has succeeded
+FAILING_PAUSE_S = (0.25, 120.0)  # the first and the longest
+LIMIT_PAUSE_S = (60.0, 1800.0)  # if the time of the reset is unknown
+PATIENCE_S = 10.0  # `--until-empty` does not wait for a longer pause without a known end
+RESET_RANGE_S = (-600.0, 8 * 86_400.0)  # from now; other times of a reset are not believed
+DELAY_S = 30.0
+DAY_S = 86_400
+TRY_LATER = 75  # the exit code with which a program releases its task
+
+
+@dataclass(slots=True, eq=False)
+class ProgramState:
+    """A program is paused while it has a `reason`. After the Unix time `until`, it admits a probe."""
+
+    program: Program
+    runs: int = 0
+    failures: int = 0
+    pauses: int = 0
+    reason: str = ""
+    until: float = 0
+    delay_s: float = 0  # of the tasks that are released
+    is_awaited: bool = True
+    probe_began: float = 0
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether it admits no run."""
+        return bool(self.reason) and time() < self.until
+
+
+class ProgramPool:
+    """The programs of a worker. `on_event` receives `paused` or `resumed`, and a sentence for the person."""
+
+    def __init__(self, programs: Sequence[Program], client: AsyncClient, on_event: Callable[[str, str], None]) -> None:
+        self._states = {program: ProgramState(program) for program in programs}
+        self._client, self._on_event = client, on_event
+        self._loop: TaskLoop | None = None
+        self._queue_reason = ""
+        self._queue_pause: asyncio.Future[None] | None = None
+        self._on_resume: Callable[[], object] = lambda: None
+
+    @property
+    def reasons(self) -> list[str]:
+        """A sentence for each pause in force."""
+        return list(filter(None, [self._queue_reason, *(each.reason for each in self._states.values())]))
+
+    @asynccontextmanager
+    async def control(self, loop: TaskLoop) -> AsyncIterator[None]:
+        """Limit the claims of a loop to what can run, and show the pauses on the server."""
+        self._loop = loop
+        self._throttle()
+        background = [asyncio.create_task(each) for each in (self._follow_clock(), self._publish(loop.instance_id))]
+        try:
+            yield
+        finally:
+            for task in filter(None, [*background, self._queue_pause]):
+                task.cancel()
+
+    @contextmanager
+    def use(self, preferred: str = "") -> Iterator[Program]:
+        """Return the program with this name unless it is paused, or else the least busy one.
+
+        Raises:
+            Paused: all programs are paused, or the queue is.
+        """
+        usable = [each for each in self._states.values() if not each.is_waiting and not each.probe_began]
+        if self._queue_reason or not usable:
+            delay_s = 0 if self._queue_reason else min(each.delay_s for each in self._states.values())
+            if delay_s and self._loop:
+                self._loop.is_patient = True  # the worker has delayed the task, so it must not end without it
+            raise Paused("; ".join(self.reasons), delay_s)
+        state = min(usable, key=lambda each: (each.program.name != preferred, each.runs))
+        if is_probe := bool(state.reason):
+            state.probe_began = time()
+        state.runs += 1
+        try:
+            yield state.program
+        finally:
+            state.runs -= 1
+            if is_probe:
+                state.probe_began = 0
+
+    def record(self, program: Program, job: Job, ending: Ending) -> bool:
+        """Record how a run ended. Return True if the task is not at fault: call `use` again for it."""
+        state = self._states[program]
+        if ending.limit_resets_at is not None:
+            self._pause_for_limit(state, ending.limit_resets_at)
+            return True
+        if ending.code in {0, TRY_LATER} or ending.seconds >= AT_ONCE_S or "outcome" in ending.report:
+            state.failures = 0
+            if not state.is_waiting:  # or else the run began before the pause
+                self._resume(state)
+            return False
+        if state.reason:
+            self._open(state, state.reason if state.is_waiting else _describe_failures(program, ending))
+            return True
+        if job.attempt == 1:  # the retries of bad tasks follow each other at the end of a queue
+            state.failures += 1
+        if state.failures >= FAILURES_MAX:
+            self._open(state, _describe_failures(program, ending))
+        return False
+
+    def pause(self, program: Program, reason: str) -> None:
+        """Pause a program that cannot start or would not be guarded. It is tried again after a growing time."""
+        self._open(self._states[program], f"{program.name} is paused: {reason}")
+
+    def pause_queue(
+        self, reason: str, until: Callable[[], Awaitable[object]], on_resume: Callable[[], object] = lambda: None
+    ) -> None:
+        """Claim nothing until `until()` returns or the person ends the pause. Then call `on_resume`."""
+        if reason != self._queue_reason:
+            self._on_event("paused", reason)
+        self._queue_reason, self._on_resume = reason, on_resume
+        if self._queue_pause:
+            self._queue_pause.cancel()
+        self._queue_pause = asyncio.create_task(self._wait_for_queue(until))
+        self._throttle()
+
+    async def _wait_for_queue(self, until: Callable[[], Awaitable[object]]) -> None:
+        try:
+            await until()
+        except Exception:  # noqa: BLE001 - the person can still end the pause
+            log.exception("the queue stays paused until: claudebench resume")
+        else:
+            self._resume_queue()
+
+    def _resume_queue(self) -> None:
+        if self._queue_pause:
+            self._queue_pause.cancel()
+            self._queue_reason, self._queue_pause = "", None
+            self._on_resume()
+            self._on_event("resumed", "the queue goes on")
+            self._throttle()
+
+    def _pause_for_limit(self, state: ProgramState, resets_at: float) -> None:
+        now = time()
+        is_known = RESET_RANGE_S[0] < resets_at - now < RESET_RANGE_S[1]
+        is_ahead = is_known and resets_at > now
+        if state.is_waiting and not (is_ahead and resets_at > state.until):
+            return  # another run has reported the same limit
+        state.pauses = 0 if is_ahead else state.pauses + 1
+        state.until = resets_at if is_ahead else now + doubled_s(*LIMIT_PAUSE_S, state.pauses)
+        state.delay_s, state.is_awaited = 0, is_known
+        end = strftime("%H:%M" if state.until < now + DAY_S else "%d %b %H:%M", localtime(state.until))
+        self._announce(state, f"{state.program.name} has reached its usage limit, paused until {end}")
+
+    def _open(self, state: ProgramState, reason: str) -> None:
+        if not state.is_waiting:
+            state.pauses += 1
+            pause_s = doubled_s(*FAILING_PAUSE_S, state.pauses)
+            state.until, state.is_awaited = time() + pause_s, pause_s < PATIENCE_S
+            state.delay_s = DELAY_S + 4 * pause_s  # the task may be at fault, so the next probes get other tasks
+            self._announce(state, reason)
+
+    def _announce(self, state: ProgramState, reason: str) -> None:
+        former, state.reason = state.reason, reason
+        if reason != former:
+            others = [each.program.name for each in self._states.values() if not each.reason]
+            go_on = f"; {join_names(others)} {'goes' if len(others) == 1 else 'go'} on" if others else ""
+            self._on_event("paused", reason + go_on)
+        self._throttle()
+
+    def _resume(self, state: ProgramState) -> None:
+        if state.reason:
+            state.reason, state.failures, state.pauses, state.probe_began = "", 0, 0, 0
+            self._on_event("resumed", f"{state.program.name} goes on")
+            self._throttle()
+
+    def _throttle(self) -> None:
+        if not self._loop:
+            return
+        states = self._states.values()
+        if self._queue_reason:
+            self._loop.throttle(0, is_awaited=False)
+        elif all(each.reason for each in states):
+            probes = sum(not each.is_waiting for each in states)
+            self._loop.throttle(probes, is_awaited=any(each.is_awaited for each in states))
+        else:
+            self._loop.throttle(None)
+
+    async def _follow_clock(self) -> None:
+        while True:
+            await asyncio.sleep(TICK_S)
+            for state in self._states.values():
+                if state.probe_began and time() > state.probe_began + PROBE_S:
+                    self._resume(state)
+            self._throttle()
+
+    async def _publish(self, instance_id: str) -> None:
+        """Keep the pauses on the server up to date, and end them if a person has ended them there."""
+        shown: tuple[str, bool] | None = ("", True)
+        while True:
+            await asyncio.sleep(PUBLISH_S)
+            claims = not self._queue_reason and not all(each.reason for each in self._states.values())
+            reason = to_utf8("\n".join(self.reasons)[:REASON_MAX])
+            with suppress(ClaudeBenchError):  # the loop reports a server that is away
+                if (reason, claims) != shown:
+                    shown = None  # the call can take effect although it fails
+                    await self._client.call("instance.set_pause", instanceId=instance_id, reason=reason, claims=claims)
+                    shown = reason, claims
+                elif reason:
+                    reply = await self._client.call("system.heartbeat", instanceId=instance_id)
+                    shown = shown if "paused" in reply else None
+                    if reply["alive"] and not shown:
+                        self._resume_queue()
+                        for state in self._states.values():
+                            self._resume(state)
+
+
+def _describe_failures(program: Program, ending: Ending) -> str:
+    line = last_line(ending.answer or ending.output)[:200] or f"exit code {ending.code}"
+    return f"{program.name} is paused, because it fails at once on task after task: {line}"

@@ -1,0 +1,108 @@
+"""What a worker needs to know about the program that does its tasks. Each coding agent has a subclass in `agents/`."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from pathlib import PurePath
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import msgspec
+
+from claudebench.work.programs.arguments import fill_arguments
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+    from pathlib import Path
+
+
+class Assignment(NamedTuple):
+    """The work for one run of a program.
+
+    Args:
+        task: the task. In a worktree, it also has `dependencies`, and `feedback` after the first round.
+        directory: where the program runs.
+        prompt: the same as a text for a coding agent. It is hostile, because it contains the text of the task.
+        conversation: the conversation of an earlier run to resume, or ''.
+    """
+
+    task: Mapping[str, Any]
+    directory: Path
+    prompt: str = ""
+    conversation: str = ""
+
+
+class Launch(NamedTuple):
+    """How to start a program: its arguments, its input, and additional environment variables."""
+
+    command: Sequence[str]
+    stdin: bytes
+    variables: Mapping[str, str]
+
+
+@dataclass(slots=True)
+class Ending:
+    """How one run of a program ended.
+
+    Args:
+        code: its exit code.
+        output: the end of its output, as people read it.
+        answer: the last message of a coding agent.
+        conversation: the id with which its conversation can be resumed.
+        error: the error with which a coding agent has given up.
+        announced_reset: the Unix time at which a usage limit ends, although the agent may still go on.
+        limit_resets_at: set if it reached a usage limit: the Unix time of the reset, or 0 if that is unknown.
+        is_over_budget: a budget has stopped it.
+        report: what the server knows about the run, such as the outcome that the agent has reported.
+    """
+
+    code: int = 0
+    seconds: float = 0
+    output: str = ""
+    answer: str = ""
+    conversation: str = ""
+    error: str = ""
+    announced_reset: float = 0
+    limit_resets_at: float | None = None
+    is_over_budget: bool = False
+    report: dict[str, Any] = field(default_factory=dict)
+
+
+def last_line(text: str) -> str:
+    """Return the last line that is not empty."""
+    return text.rstrip().rpartition("\n")[2].strip()
+
+
+class Unguarded(Exception):
+    """The guard would not check the calls of an agent. The message states why, and what to do."""
+
+
+class Program:
+    """A command of the user, with fields as in `fill_arguments`. It can read the task from stdin, as JSON."""
+
+    agent = ""
+    """The coding agent that it is, if any."""
+    has_hooks = False
+    """Whether the server must receive hooks from each of its runs."""
+
+    def __init__(self, command: Sequence[str]) -> None:
+        self.command = command
+        self.name = PurePath(command[0]).name
+
+    def launch(self, assignment: Assignment) -> Launch:
+        """Return how to start the program.
+
+        Raises:
+            FailTask: the task cannot be passed to it.
+            Unguarded: it is an agent whose calls would not be checked in this directory.
+        """
+        task = msgspec.json.encode(assignment.task) + b"\n"
+        # Claude Code would attach the file of each @path without a hook, also if a script of the user starts it.
+        variables = {"CLAUDE_CODE_DISABLE_ATTACHMENTS": "1"} if b"@" in task else {}
+        return Launch(fill_arguments(self.command, assignment.task), task, variables)
+
+    def read(self, line: str, ending: Ending) -> str | None:  # noqa: ARG002 - for subclasses
+        """Return a line of output as people should read it, or None to omit it. Record in `ending` what it shows."""
+        return line
+
+    def finish(self, ending: Ending) -> None:
+        """Complete `ending` after the run, with facts that are not in the output."""

@@ -1,0 +1,278 @@
+"""Runs a program for a task, and decides what its end means."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+from codecs import getincrementaldecoder
+from dataclasses import dataclass, field
+from pathlib import Path
+from time import monotonic
+from typing import TYPE_CHECKING, Any
+
+from claudebench import trace_context
+from claudebench.client.address import TOKEN_FILE_VARIABLE, TOKEN_VARIABLE
+from claudebench.errors import Conflict, LimitReached, NotFound, RateLimited, Stale, TimedOut, Unavailable
+from claudebench.machine.membership import find_membership
+from claudebench.retry import doubled_s
+from claudebench.work.programs.arguments import find_program
+from claudebench.work.programs.pool import TRY_LATER
+from claudebench.work.programs.process import run_program
+from claudebench.work.programs.program import Assignment, Ending, Unguarded, last_line
+from claudebench.worker.job import OUTPUT_MAX, AskPerson, FailTask, Job, Paused, ReleaseTask, SplitTask, to_utf8
+from claudebench.worker.outcome import log
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+
+    from claudebench.client.async_client import AsyncClient
+    from claudebench.work.programs.budgets import WorkerBudgets
+    from claudebench.work.programs.pool import ProgramPool
+    from claudebench.work.programs.program import Program
+
+END_CHARACTERS_MAX = 8_000  # up to 48,000 bytes of JSON, and a result can have 65,536
+LINE_CHARACTERS_MAX = 1_048_576  # an agent prints each event as one line
+CUT = "[ClaudeBench: the output is longer than 1 MiB; the rest is not stored]"
+RETRY_S = 1.0
+RELEASED_FIRST_S, RELEASED_MAX_S = 10.0, 3600.0
+GIVEN_BACK_MAX = 3
+PARTS_COMPLETED = "Its parts are completed."
+
+
+class ProgramOutput:
+    """The output of one program. `read` translates or omits each line, and `on_line` receives the latest one."""
+
+    def __init__(
+        self, job: Job, on_line: Callable[[Job, str], None], read: Callable[[str], str | None] = lambda line: line
+    ) -> None:
+        self._job, self._on_line, self._read = job, on_line, read
+        self._decode = getincrementaldecoder("utf-8")(errors="replace").decode
+        self._incomplete_line = ""
+        self._left = OUTPUT_MAX - len(CUT) - 1  # bytes
+        self._end = ""
+
+    def add(self, output: bytes) -> None:
+        """Add a piece, which can end within a line or a character."""
+        *lines, self._incomplete_line = (self._incomplete_line + self._decode(output)).split("\n")
+        self._store(lines)
+        if len(self._incomplete_line) > LINE_CHARACTERS_MAX:
+            self.finish()
+
+    def finish(self) -> None:
+        """Store the last line although no line break follows."""
+        if self._incomplete_line:
+            self._store([self._incomplete_line])
+            self._incomplete_line = ""
+
+    def _store(self, lines: list[str]) -> None:
+        if not (shown := [each for each in map(self._read, lines) if each is not None]):
+            return
+        text = to_utf8("\n".join(shown))
+        self._end = f"{self._end}\n{text}"[-END_CHARACTERS_MAX:]
+        if line := last_line(self._end):
+            self._on_line(self._job, line)
+        if self._left >= 0:
+            self._left -= len(text.encode()) + 1
+            self._job.log(text if self._left >= 0 else CUT)
+
+    def __str__(self) -> str:
+        """Return the end of the output, at most `END_CHARACTERS_MAX` characters."""
+        return self._end.strip()
+
+
+class ProgramNotStarted(ReleaseTask):
+    """This machine could not start the program. The task is not at fault, so it keeps its attempts."""
+
+    def __init__(self, job: Job, reason: str) -> None:
+        """Create the exception. The task waits longer each time."""
+        super().__init__(_release_delay_s(job))
+        self.reason = reason
+
+
+class TaskInterrupted(ReleaseTask):
+    """The work on a task has ended early, such as by a halt. `reason` is for the person."""
+
+    def __init__(self, reason: str, delay_s: float = 0) -> None:
+        super().__init__(delay_s)
+        self.reason = reason
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ProgramRunner:
+    """Runs a program of the pool for each task.
+
+    Args:
+        variables: environment variables of the program, besides those about its task.
+        timeout_s: the time limit of one run. That of the task is valid, too.
+        on_line: receives the latest line of output.
+        budgets: None if the programs use no model.
+    """
+
+    pool: ProgramPool
+    client: AsyncClient
+    variables: Mapping[str, str] = field(default_factory=dict)
+    timeout_s: float | None = None
+    on_line: Callable[[Job, str], None] = lambda _job, _line: None
+    budgets: WorkerBudgets | None = None
+
+    async def run(self, job: Job) -> dict[str, Any]:
+        """Do a task in the working directory. Exit code 0 completes it, with the end of the output as its result.
+
+        Raises:
+            Exception: as `run_once` and `require_success`, or `SplitTask`.
+        """
+        if job.task.get("isSplit"):
+            return {"summary": PARTS_COMPLETED}
+        while True:
+            with self.pool.use() as program:
+                try:
+                    ending = await self.run_once(job, program, Assignment(job.task, Path.cwd()), os.environ)
+                except Unguarded as error:
+                    self.pool.pause(program, str(error))
+                    continue
+                if not self.pool.record(program, job, ending):
+                    break
+        await self.require_success(job, program, ending)
+        if parts := ending.report.get("parts"):
+            raise SplitTask(parts)
+        summary = ending.report.get("summary")
+        return {"output": ending.output, "summary": summary} if summary else {"output": ending.output}
+
+    async def run_once(
+        self,
+        job: Job,
+        program: Program,
+        assignment: Assignment,
+        environment: Mapping[str, str],
+        kept_open: Sequence[int] = (),
+    ) -> Ending:
+        """Run a program until it ends, or reaches a usage limit or a budget.
+
+        Raises:
+            TaskInterrupted: `claudebench halt` stopped the agent, whose exit code then means nothing.
+            ProgramNotStarted: the program is missing, or the disk is full.
+            FailTask: it exceeded its time limit, or cannot have these arguments.
+            Unguarded: the guard would not check its calls.
+            Exception: as `WorkerBudgets.require`.
+        """
+        if self.budgets:
+            await self.budgets.require(job)
+        command, stdin, variables = program.launch(assignment)
+        ending, began_s = Ending(), monotonic()
+        if not find_program(command[0]):
+            raise ProgramNotStarted(job, f"the program {command[0]!r} was not found")
+        limit = asyncio.timeout(self.timeout_s)
+
+        def read(line: str) -> str | None:
+            text = program.read(line, ending)
+            if ending.limit_resets_at is not None and is_running and not limit.expired():
+                limit.reschedule(0)  # some agents would wait for the reset, and keep the task
+            return text
+
+        output, is_running = ProgramOutput(job, self.on_line, read), True
+        env = await self._replace_token(job, program, {**environment, **self.variables, **variables})
+        env |= _task_variables(job)
+        watcher = asyncio.create_task(self.budgets.watch(job, ending, limit) if self.budgets else asyncio.sleep(0))
+        try:
+            async with limit:
+                ending.code = await run_program(
+                    command, stdin=stdin, on_output=output.add, cwd=assignment.directory, env=env, kept_open=kept_open
+                )
+        except TimeoutError:
+            if ending.limit_resets_at is None and not ending.is_over_budget:
+                raise FailTask(f"the time limit of {self.timeout_s:g} s was exceeded", retryable=True) from None
+        except OSError as error:
+            if error.errno == errno.E2BIG:
+                raise FailTask("the text is too long for an argument; let the program read it from stdin") from None
+            raise ProgramNotStarted(job, f"{command[0]} cannot be started: {error.strerror}") from None
+        finally:
+            is_running = False
+            watcher.cancel()
+            output.finish()
+        ending.output, ending.seconds = str(output), monotonic() - began_s
+        program.finish(ending)
+        await self._read_report(job, ending)
+        return ending
+
+    async def _read_report(self, job: Job, ending: Ending) -> None:
+        ending.report = await self.call("agent.get_report", taskId=job.id, withinMs=round(ending.seconds * 1000))
+        if ending.report["halted"] and not ending.is_over_budget:
+            if not (self.budgets and await self.budgets.find_reached(taskId=job.id)):
+                raise TaskInterrupted("the agents are halted")
+            ending.is_over_budget = True
+
+    async def _replace_token(self, job: Job, program: Program, env: dict[str, str]) -> dict[str, str]:
+        """Return the environment with a token for this task instead of that of the worker."""
+        if self.client.options()["token"]:  # without one, the program is the same user for the server anyway
+            env = {name: value for name, value in env.items() if name not in {TOKEN_VARIABLE, TOKEN_FILE_VARIABLE}}
+            # After `join`, an agent has a token in its settings, and its shell may do what its tools can.
+            if not (program.agent and find_membership(self.client.url)):
+                env[TOKEN_VARIABLE] = (await self.call("task.create_token", id=job.id, epoch=job.epoch))["token"]
+        return env
+
+    async def require_success(self, job: Job, program: Program, ending: Ending) -> None:
+        """Return if the program has done or split the task. What it has reported counts before its exit code.
+
+        Raises:
+            FailTask: it has failed.
+            AskPerson: it has a question, was left without an approval, or has used up the budget of its task.
+            ReleaseTask: it gave the task back, or exited with 75.
+        """
+        outcome, summary = ending.report.get("outcome"), ending.report.get("summary", "")
+        if outcome == "failed":
+            raise FailTask(summary)
+        if outcome == "question":
+            raise AskPerson(summary)
+        if outcome == "given_back":
+            if job.task.get("releases", 0) + 1 >= GIVEN_BACK_MAX:
+                raise AskPerson(f"The agent gives this task back. What should it do? {summary}")
+            author = ending.report.get("instanceId", "worker")
+            await self.call("task.comment", id=job.id, text=summary, instanceId=author)
+            raise TaskInterrupted(f"given back: {summary}", _release_delay_s(job))
+        if outcome:
+            return
+        if self.budgets and ending.is_over_budget:
+            await self.budgets.require(job)
+            raise Paused("the budget was raised while the agent stopped")
+        if call := ending.report.get("waitedFor"):
+            raise AskPerson(f"Nobody approved this call: {call}. Answer when you can approve it, or name another way.")
+        if ending.code == TRY_LATER:
+            raise ReleaseTask(_release_delay_s(job))
+        if ending.code:
+            reason = last_line(ending.error or ending.output)
+            detail = f": {reason}" if reason else ""
+            raise FailTask(f"{program.name} exited with {ending.code}{detail}", retryable=True)
+
+    async def call(self, method: str, **params: Any) -> Any:
+        """Call a command about a task. This outlasts an outage, in which no outcome could be reported either.
+
+        Raises:
+            TaskInterrupted: the task was deleted, or has another holder.
+        """
+        is_logged = False
+        while True:
+            try:
+                return await self.client.call(method, **params)
+            except (LimitReached, RateLimited, TimedOut, Unavailable) as error:
+                if isinstance(error, LimitReached) and error.data.get("reason") not in {"disk", "memory"}:
+                    raise  # only a full store is not the fault of the task
+                if not is_logged:
+                    log.warning("%s; trying again", error)
+                is_logged = True
+                await asyncio.sleep(RETRY_S)
+            except (Conflict, NotFound, Stale) as error:
+                raise TaskInterrupted(error.message) from None
+
+
+def _task_variables(job: Job) -> dict[str, str]:
+    """Return the variables by which the program and the agents that it starts know their task and its trace."""
+    return {
+        "CLAUDEBENCH_TASK": job.id,
+        "CLAUDEBENCH_EPOCH": str(job.epoch),
+        **({trace_context.VARIABLE: job.traceparent} if job.traceparent else {}),
+    }
+
+
+def _release_delay_s(job: Job) -> float:
+    return doubled_s(RELEASED_FIRST_S, RELEASED_MAX_S, job.task.get("releases", 0) + 1)

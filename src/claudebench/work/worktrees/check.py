@@ -1,0 +1,72 @@
+"""Runs the check or the set-up. Both can run code that an agent wrote."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import re
+import socket
+from pathlib import Path
+from time import monotonic
+from typing import TYPE_CHECKING
+
+from claudebench.work.model import CHECK_BYTES_MAX, CheckResult, fit
+from claudebench.work.programs.process import run_program
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+
+COLOUR = re.compile(rb"\x1b\[[\d;]*[mK]")
+NOT_FOUND = 127
+NOT_FOUND_HINT = (
+    "a command was not found. A worktree has none of the ignored files of your checkout, such as .venv or "
+    "node_modules; create them with --setup"
+)
+
+
+class SetupFailed(Exception):
+    """The set-up failed in a worktree that has no change. `output` is the end of what it printed."""
+
+    def __init__(self, command: str, output: str) -> None:
+        super().__init__(f"the set-up `{command}` failed")
+        self.command, self.output = command, output
+
+
+async def run_shell(
+    command: str, environment: Mapping[str, str], timeout_s: float, lock: int, on_output: Callable[[bytes], None]
+) -> CheckResult:
+    """Run a command in the directory `PWD`, without the variables of ClaudeBench. All its processes end with it."""
+    end, began_s = bytearray(), monotonic()
+
+    def add(output: bytes) -> None:
+        end[:] = COLOUR.sub(b"", end + output)[-CHECK_BYTES_MAX:]
+        on_output(output)
+
+    env = {name: value for name, value in environment.items() if not name.upper().startswith("CLAUDEBENCH_")}
+    try:
+        async with asyncio.timeout(timeout_s):
+            code = await run_program(
+                ("/bin/sh", "-c", command), stdin=b"", on_output=add, cwd=Path(env["PWD"]), env=env, kept_open=(lock,)
+            )
+    except TimeoutError:
+        code = 1
+        add(f"\n[ClaudeBench: the time limit of {timeout_s:g} s was exceeded]\n".encode())
+    if code == NOT_FOUND:
+        add(f"[ClaudeBench: {NOT_FOUND_HINT}]\n".encode())
+    output = fit(end.decode(errors="replace").strip(), CHECK_BYTES_MAX, keep_end=True)
+    return CheckResult("failed" if code else "passed", command, round(monotonic() - began_s, 1), output)
+
+
+def reserve_port(preferred: int) -> socket.socket:
+    """Return a UDP socket whose port is free for TCP. While it is open, no other worktree gets this port."""
+    reservation = socket.socket(type=socket.SOCK_DGRAM)
+    while True:
+        try:
+            with socket.socket() as probe:
+                probe.bind(("127.0.0.1", preferred))
+                reservation.bind(probe.getsockname())
+                return reservation
+        except OSError as error:
+            if error.errno != errno.EADDRINUSE:
+                raise
+            preferred = 0

@@ -1,1 +1,0 @@
-"""Turns tasks into checked commits: a worktree for each task, the check, and the branch on which changes land."""

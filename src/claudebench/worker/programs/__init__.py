@@ -1,1 +1,0 @@
-"""Runs a program for each task: its arguments, its processes and its Git worktree."""

@@ -1,0 +1,150 @@
+"""The check runs on exactly one commit, without a token, and within its limits."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import sys
+from typing import TYPE_CHECKING
+from venv import EnvBuilder
+
+import psutil
+import pytest
+from tests.integration.repositories import commit_files, git, scratch_repository, write_files
+
+from claudebench.machine.project import Project
+from claudebench.work.model import CHECK_BYTES_MAX, CheckResult
+from claudebench.work.worktrees.checkout import open_checkout
+from claudebench.work.worktrees.worktrees import Worktrees
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+
+@pytest.fixture
+def shop(tmp_path: Path) -> Path:
+    """A repository with a module."""
+    return scratch_repository(tmp_path / "shop", {"src/shop.py": "print(1)\n", ".gitignore": ".env\nout/\n.venv/\n"})
+
+
+async def check(shop: Path, command: str, setup: str = "", timeout_s: float = 300) -> CheckResult:
+    """Run a check on the commit of the user."""
+    project = Project(target="main", setup=setup, check=command, timeout_s=timeout_s)
+    return await Worktrees(await open_checkout(shop), project).run_check(git(shop, "rev-parse", "HEAD"))
+
+
+async def test_without_a_check_nothing_passes(shop: Path) -> None:
+    """The result is `unchecked`, and no worktree is made."""
+    assert await check(shop, "", "false") == CheckResult("unchecked")
+    assert not shop.with_name("shop.worktrees").exists()
+
+
+async def test_the_check_gets_no_token_and_its_output_is_bounded(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The set-up gets none either. The result has the end of the output."""
+    for name in ("CLAUDEBENCH_TOKEN", "CLAUDEBENCH_TOKEN_FILE", "CLAUDEBENCH_URL", "CLAUDEBENCH_REDIS_URL"):
+        monkeypatch.setenv(name, "secret")
+
+    result = await check(shop, "head -c 100000 /dev/zero; env | cat - saved | grep -c CLAUDEBENCH_", "env > saved")
+
+    assert (result.state, result.output[-2:]) == ("failed", "\ufffd0")
+    assert len(result.output.encode()) <= CHECK_BYTES_MAX
+
+
+async def test_the_output_has_no_colours(shop: Path) -> None:
+    """Some projects force them. They would hide the text from a person, and use up the space for it."""
+    result = await check(shop, r"printf '\033[1;31m1 failed'; printf '\033[0m%.0s' $(seq 5000)")
+    assert result.output == "1 failed"
+
+
+async def test_the_processes_of_a_check_end_with_it(shop: Path) -> None:
+    """A check that exceeds its time limit has failed."""
+    left = await check(shop, "sleep 600 & echo $!")
+    late = await check(shop, "sleep 600", timeout_s=0.2)
+
+    assert not psutil.pid_exists(int(left.output))
+    assert (late.state, late.output) == ("failed", "[ClaudeBench: the time limit of 0.2 s was exceeded]")
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize(
+    "mess",
+    [
+        "mkdir out empty; touch out/x src/new; git init -q nested; echo 2 > src/shop.py; rm .gitignore",
+        "touch new; git add new; git commit -qm new",
+        "git update-index --skip-worktree src/shop.py; echo 2 > src/shop.py",
+        "echo 2 > data/db; touch data/new",
+        "rm -rf $PWD",
+    ],
+)
+async def test_a_check_leaves_nothing_for_the_next(shop: Path, mess: str) -> None:
+    """The next one finds the files of its commit and of the set-up, and no others."""
+    show, setup = "find . | sort; cat src/shop.py data/db; git rev-parse HEAD", "mkdir data; echo 1 > data/db"
+    before = await check(shop, f"{show}; ({mess})", setup)
+
+    assert (before.state, (await check(shop, show, setup)).output) == ("passed", before.output)
+
+
+async def test_stale_bytecode_does_not_decide(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Python takes a file with the same size and second for unchanged, also if the set-up has compiled it."""
+    monkeypatch.delenv("PYTHONDONTWRITEBYTECODE", raising=False)
+    command = f"cd src; touch -t 202601010000 *.py; {sys.executable} -S -c 'import shop'"
+    first = await check(shop, command, setup=command)
+    commit_files(shop, {"src/shop.py": "print(2)\n"})
+
+    assert (first.output, (await check(shop, command, setup=command)).output) == ("1", "2")
+
+
+@pytest.mark.soak
+async def test_the_setup_is_kept_until_its_input_changes(shop: Path) -> None:
+    """Its input is the manifests, the files that it names, and the included files. It then starts from nothing."""
+    write_files(shop, {".worktreeinclude": ".env", ".env": "A=1\n"})
+    setup = f"mkdir .venv; echo >> {shop.parent}/runs; true ./tools/prepare.sh"
+    runs = []
+    for name in ("README", "docs/index.md", "requirements/dev.txt", "uv.lock", "tools/prepare.sh", "src/shop.py"):
+        commit_files(shop, {name: "1"})
+        runs.append((await check(shop, f"test -d .venv && wc -l < {shop.parent}/runs", setup)).output)
+    write_files(shop, {".env": "A=22\n"})
+
+    assert runs == ["1", "1", "2", "3", "4", "4"]
+    assert (await check(shop, "cat .env", setup)).output == "A=22"
+
+
+async def test_a_failed_setup_is_a_failed_check(shop: Path) -> None:
+    """The result names the command that failed, and the next check tries it again."""
+    setup = f"ls {shop}/network"
+    failed = await check(shop, "true", setup)
+    write_files(shop, {"network": ""})
+
+    assert (failed.state, failed.command) == ("failed", setup)
+    assert (await check(shop, "true", setup)).state == "passed"
+
+
+async def test_checks_run_one_at_a_time(shop: Path) -> None:
+    """Each worker has its own `Worktrees`, and they share one worktree."""
+    command = f"mkdir {shop}/busy && sleep 0.2 && rmdir {shop}/busy"
+
+    assert [each.state for each in await asyncio.gather(check(shop, command), check(shop, command))] == ["passed"] * 2
+
+
+async def test_tools_in_the_checkout_of_the_user_are_not_used(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """They would test the user's files instead of the commit. The output explains what to do."""
+    write_files(shop, {".venv/bin/shoptest": "#!/bin/sh\n"})
+    (shop / ".venv/bin/shoptest").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{shop}/.venv/bin:{os.environ['PATH']}")
+
+    result = await check(shop, "shoptest")
+
+    assert (result.state, "create them with --setup" in result.output) == ("failed", True)
+
+
+async def test_an_editable_installation_leads_to_the_commit(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A Python outside of the checkout imports the code that is checked, although it has the user's installed."""
+    venv, record = shop.with_name("venv"), json.dumps({"dir_info": {"editable": True}, "url": shop.as_uri()})
+    packages = venv / "lib" / f"python{sys.version_info.major}.{sys.version_info.minor}" / "site-packages"
+    EnvBuilder(symlinks=True).create(venv)
+    write_files(packages, {"shop.pth": f"{shop}/src\n", "shop-1.dist-info/direct_url.json": record})
+    write_files(shop, {"src/shop.py": "print('uncommitted')"})
+    monkeypatch.setenv("PATH", f"{venv}/bin:{os.environ['PATH']}")
+
+    assert (await check(shop, "python3 -c 'import shop'")).output == "1"

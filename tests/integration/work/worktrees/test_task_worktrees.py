@@ -1,0 +1,486 @@
+"""The worktree of a task: what lands, what stays, and what a killed attempt leaves."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+import socket
+import subprocess
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import pytest
+from tests.integration.command_line import run_command
+from tests.integration.repositories import commit_files, git, scratch_repository, write_files
+
+from claudebench.errors import SettingsError
+from claudebench.machine.project import Project
+from claudebench.work.model import LANDED
+from claudebench.work.worktrees.check import SetupFailed
+from claudebench.work.worktrees.checkout import open_checkout
+from claudebench.work.worktrees.directory import ERASER, WorktreeDirectory
+from claudebench.work.worktrees.worktrees import Worktrees
+from claudebench.worker.job import FailTask
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from claudebench.testing import RawClient, Server
+    from claudebench.work.worktrees.worktrees import Worktree
+
+TASK = {"id": "t-17", "createdAt": "2026-03-01T09:00:00Z"}
+LATER_TASK = {"id": "t-17", "createdAt": "2026-04-01T09:00:00Z"}
+FILES = {"a": "a\n", "web/b": "b\n", ".gitignore": ".env\nreports/\n.claude/\n"}
+ADD_SUBMODULE = ("-c", "protocol.file.allow=always", "submodule", "--quiet", "add")
+
+rare = partial(pytest.param, marks=pytest.mark.soak)  # each example runs git about 80 times
+
+
+@pytest.fixture
+def shop(tmp_path: Path) -> Path:
+    """A repository with a few files."""
+    return scratch_repository(tmp_path / "shop", FILES)
+
+
+async def open_worktrees(directory: Path, setup: str = "", prefix: str = "") -> Worktrees:
+    """Return the worktrees of a repository, as a worker that starts in this directory has them."""
+    return Worktrees(await open_checkout(directory), Project(target="main", setup=setup), prefix)
+
+
+def check_out(worktrees: Worktrees, task: dict[str, Any] = TASK) -> Any:
+    """Check out a task at the commit of the user."""
+    return worktrees.check_out(task, git(worktrees.checkout.top, "rev-parse", "HEAD"))
+
+
+def act(worktree: Worktree, script: str) -> None:
+    """Run a shell script as the agent."""
+    subprocess.run(("sh", "-ec", script), cwd=worktree.path, env=worktree.environment, check=True)
+
+
+async def changes(worktree: Worktree) -> list[str]:
+    """Return what would land, such as `M a`."""
+    listed = git(worktree.path, "diff-tree", "-r", "--name-status", *await worktree.snapshot())
+    return listed.replace("\t", " ").splitlines()
+
+
+def land(shop: Path, files: dict[str, str | None]) -> str:
+    """Add a commit to the landing branch, and leave `main` behind."""
+    git(shop, "checkout", "-q", *((LANDED,) if git(shop, "branch", "--list", LANDED) else ("-b", LANDED)))
+    commit = commit_files(shop, files)
+    git(shop, "checkout", "-q", "main")
+    return commit
+
+
+def records(shop: Path) -> list[Path]:
+    """Return what the repository keeps about worktrees."""
+    return [*shop.glob(".git/claudebench-tasks/*"), *shop.glob(".git/worktrees/*")]
+
+
+def kill_before_cleanup(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let attempts end as if the worker were killed."""
+    monkeypatch.setattr("claudebench.work.worktrees.worktrees.Worktree.close", lambda _: asyncio.sleep(0))
+
+
+async def test_a_worktree_without_work_is_removed(shop: Path) -> None:
+    """A program runs on its own branch, in the directory that corresponds to that of the worker."""
+    async with check_out(await open_worktrees(shop / "web")) as worktree:
+        assert worktree.directory == shop.parent / "shop.worktrees" / "t-17" / "web"
+        assert git(worktree.directory, "status", "--short", "--branch") == f"## {worktree.branch}"
+        assert git(shop, "worktree", "prune", "--dry-run", "--verbose") == ""
+        assert str(worktree.path) in git(shop, "worktree", "list")
+
+    await asyncio.wrap_future(ERASER.submit(int))
+    assert not any(worktree.path.parent.iterdir())
+    assert git(shop, "branch", "--format=%(refname:short)") == "main"
+    assert records(shop) == []
+
+
+async def test_the_memory_outlasts_an_empty_worktree(shop: Path) -> None:
+    """An agent that asked a question before it changed anything can resume its conversation."""
+    worktrees = await open_worktrees(shop)
+    async with check_out(worktrees) as worktree:
+        worktree.remember(conversation="c-1")
+    newer = commit_files(shop, {"news": ""})
+
+    async with check_out(worktrees) as worktree:
+        assert (worktree.is_new, worktree.base, worktree.memory) == (True, newer, {"conversation": "c-1"})
+        assert await worktree.remove() == []
+    assert records(shop) == []
+
+
+async def test_the_worktrees_of_a_submodule_lie_next_to_it(shop: Path) -> None:
+    """They are not within the `.git` directory, where git keeps the objects of a submodule."""
+    git(shop, *ADD_SUBMODULE, str(shop), "lib")
+
+    async with check_out(await open_worktrees(shop / "lib")) as worktree:
+        assert worktree.path == shop / "lib.worktrees" / "t-17"
+        assert git(worktree.path, "rev-parse", "--show-toplevel") == str(worktree.path)
+
+
+async def test_another_task_with_the_same_id_gets_another_worktree(shop: Path) -> None:
+    """After a reset of the server, a task continues no former work, and takes no branch or folder of the user."""
+    git(shop, "branch", "claudebench/t-17-2")
+    write_files(shop.parent, {"shop.worktrees/t-17-3/mine": ""})
+    own, other, names = await open_worktrees(shop), await open_worktrees(shop, prefix="billing-"), []
+
+    for worktrees, task in ((own, TASK), (own, LATER_TASK), (other, LATER_TASK), (own, LATER_TASK)):
+        async with check_out(worktrees, task) as worktree:
+            act(worktree, "touch file")
+            names.append(worktree.path.name)
+
+    assert names == ["t-17", "t-17-4", "billing-t-17", "t-17-4"]
+
+
+async def test_two_programs_of_a_task_do_not_run_at_the_same_time(shop: Path) -> None:
+    """The second one waits for the first, whose worker can have lost the task without noticing it."""
+    worktrees = await open_worktrees(shop)
+
+    async def attempt() -> list[str]:
+        async with check_out(worktrees) as worktree:
+            return await changes(worktree)
+
+    async with check_out(worktrees) as worktree:
+        second = asyncio.create_task(attempt())
+        await asyncio.wait((second,), timeout=0.2)
+        act(worktree, "touch late")
+    assert await second == ["A late"]
+
+
+async def test_a_repository_needs_a_commit(tmp_path: Path) -> None:
+    """The error explains what to do, before any task is claimed."""
+    git(tmp_path, "init", "-q", "--bare", "shop.git")
+    for directory in (tmp_path, tmp_path / "shop.git"):
+        with pytest.raises(SettingsError, match="need a checkout of a Git repository"):
+            await open_checkout(directory)
+    git(tmp_path, "init", "-q")
+    with pytest.raises(SettingsError, match="commit first"):
+        await open_checkout(tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("script", "expected"),
+    [
+        ("echo 1 > a; git commit -qam a; git checkout -qb other; rm web/b; touch 'n ew'", ["M a", "A n ew", "D web/b"]),
+        ("git update-index --skip-worktree a; echo 1 > a", ["M a"]),
+        rare("git update-index --assume-unchanged a; echo 1 > a", ["M a"]),
+        rare("git sparse-checkout set docs; echo 1 > a", ["M a"]),
+        rare("mv web www; ln -s www web; rm a; mkdir a; touch a/c", ["D a", "A a/c", "A web", "D web/b", "A www/b"]),
+        rare("mkdir reports; touch reports/x reports/y; git add -f reports/x", ["A reports/x"]),
+        rare("echo a >> .gitignore; git rm -q --cached a", ["M .gitignore", "D a"]),
+        ("mkdir __pycache__ env; touch __pycache__/a.pyc env/pyvenv.cfg env/x; git add -A; touch .coverage", []),
+        ("git init -q empty; git clone -q . lib; git add lib 2> /dev/null; git commit -qm lib", []),
+        rare("git checkout -q --orphan new; echo 1 > a", ["M a"]),
+        rare("rm .git; git init -q; echo 1 > a", ["M a"]),
+    ],
+)  # fmt: skip
+async def test_the_change_is_what_the_agent_left(shop: Path, script: str, expected: list[str]) -> None:
+    """It has the files as they are, committed or not, but no caches and no nested repositories."""
+    async with check_out(await open_worktrees(shop)) as worktree:
+        act(worktree, script)
+        base, commit = await worktree.snapshot()
+
+        assert git(shop, "diff-tree", "-r", "--name-status", base, commit).replace("\t", " ").splitlines() == expected
+        assert (commit == base) == (not expected)
+        assert await worktree.snapshot() == (base, commit)
+
+
+async def test_a_committed_cache_is_no_cache(shop: Path) -> None:
+    """A repository can have `node_modules` as test data."""
+    commit_files(shop, {"data/node_modules/a.js": ""})
+    async with check_out(await open_worktrees(shop)) as worktree:
+        act(worktree, "echo 1 | tee data/node_modules/a.js data/node_modules/b.js")
+        assert await changes(worktree) == ["M data/node_modules/a.js", "A data/node_modules/b.js"]
+
+
+async def test_files_of_the_setup_are_no_change(shop: Path) -> None:
+    """This holds if the agent runs the set-up again and commits everything, but not for a file that it edits."""
+    setup = (
+        "echo 1 > uv.lock; echo 1 > a; mkdir -p vendor reports; test -e vendor/x || touch vendor/x; chmod 500 vendor"
+    )
+    async with check_out(await open_worktrees(shop, setup)) as worktree:
+        act(worktree, f"{setup}; git add -A; git commit -qm all")
+        assert await changes(worktree) == []
+        await worktree.update(land(shop, {"other": ""}))
+        assert (await changes(worktree), (worktree.path / "a").read_text()) == ([], "1\n")
+        act(worktree, "echo 2 > uv.lock")
+        assert await changes(worktree) == ["A uv.lock"]
+        assert await worktree.remove() == []
+    await asyncio.wrap_future(ERASER.submit(int))
+    assert not any(worktree.path.parent.iterdir())
+
+
+async def test_ignored_files_are_included_and_never_land(shop: Path) -> None:
+    """The list is the user's, names only ignored files, and a link of the agent does not lead the copy elsewhere."""
+    write_files(
+        shop, {".worktreeinclude": ".env\ndraft\nkey", ".env": "1", "draft": "", "reports/key": "", "reports/x": ""}
+    )
+    worktrees = await open_worktrees(shop)
+    async with check_out(worktrees) as worktree:
+        assert git(worktree.path, "ls-files", "--others").split() == [".env", "reports/key"]
+        act(worktree, "echo x > .worktreeinclude; echo 2 > .env; git add -f .env; rm -r reports; ln -s .. reports")
+        assert await changes(worktree) == ["A .worktreeinclude", "A reports"]
+    write_files(shop, {".env": "33"})
+
+    async with check_out(worktrees) as worktree:
+        assert not (worktree.path.parent / "key").exists()
+        assert await worktree.remove() == [".env"]
+        assert (worktree.path / ".env").read_text() == "2\n"
+
+
+@pytest.mark.parametrize(
+    ("script", "kept"),
+    [
+        ("echo only > reports/audit.md", "reports/"),
+        ("git worktree add -q .claude/helper -b helper; echo only > .claude/helper/fix.py", ".claude/"),
+        ("git init -q lib; git -C lib -c user.name=a -c user.email=a@b commit -q --allow-empty -m only", "lib/"),
+        rare("rm .git; git init -q", ".git/"),
+    ],
+)
+async def test_the_only_copy_of_a_file_stays(shop: Path, script: str, kept: str) -> None:
+    """This includes a file in a directory that the set-up made."""
+    async with check_out(await open_worktrees(shop, "mkdir reports; touch reports/empty")) as worktree:
+        act(worktree, script)
+        assert (await worktree.snapshot()).commit == worktree.base
+        assert await worktree.remove() == [kept]
+    assert (worktree.path / kept).exists()
+
+
+async def test_commits_that_the_agent_left_behind_stay(shop: Path) -> None:
+    """The branch of the task follows the agent to another branch, and its former commits get a branch."""
+    async with check_out(await open_worktrees(shop)) as worktree:
+        act(worktree, "echo 1 > a; git commit -qam first-idea; git checkout -q --detach main; touch new")
+        assert await changes(worktree) == ["A new"]
+        await worktree.remove()
+    assert "first-idea" in git(shop, "log", "--branches", "--format=%s")
+
+
+async def test_a_submodule_can_be_used_but_not_moved(shop: Path, tmp_path: Path) -> None:
+    """The set-up fills it. An edit in it is not deleted, and a new commit in it is refused."""
+    git(shop, *ADD_SUBMODULE, str(scratch_repository(tmp_path / "lib", {"x": ""})), "lib")
+    git(shop, "commit", "-qm", "lib")
+    worktrees = await open_worktrees(shop, "git -c protocol.file.allow=always submodule update --init")
+    async with check_out(worktrees) as worktree:
+        assert (worktree.path / "lib" / "x").exists()
+    assert not worktree.path.exists()
+
+    async with check_out(worktrees) as worktree:
+        act(worktree, "echo 1 > lib/x")
+        assert await worktree.remove() == ["lib"]
+        git(worktree.path / "lib", "commit", "-qam", "x")
+        with pytest.raises(FailTask, match="submodule lib cannot land"):
+            await worktree.snapshot()
+
+
+async def test_an_update_leaves_conflicts_as_markers(shop: Path) -> None:
+    """No merge is left half done, and the resolved work is a change of the new tip."""
+    async with check_out(await open_worktrees(shop)) as worktree:
+        act(worktree, "echo mine > a; touch new")
+        tip = land(shop, {"a": "theirs\n", "other": ""})
+
+        assert await worktree.update(tip) == await worktree.unresolved() == ["a"]
+        assert git(worktree.path, "status", "--short", "--branch") == f"## {worktree.branch}"
+        act(worktree, "grep -q mine a; grep -q theirs a; echo both > a")
+        assert (await changes(worktree), worktree.base, await worktree.unresolved()) == (["M a", "A new"], tip, [])
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        f"git merge -q {LANDED} || echo both > a",
+        f"git merge -q {LANDED} || echo both > a; git commit -qam merged",
+        f"git rebase -q {LANDED} || echo both > a; git add a; GIT_EDITOR=true git rebase --continue",
+    ],
+)
+async def test_an_agent_can_take_in_landed_work_itself(shop: Path, script: str) -> None:
+    """Its change is then measured from that work, so the conflict that it resolved does not return."""
+    async with check_out(await open_worktrees(shop)) as worktree:
+        tip = land(shop, {"a": "theirs\n", "other": ""})
+        act(worktree, f"echo mine > a; git commit -qam mine; {script}")
+        assert (await changes(worktree), worktree.base, await worktree.unresolved()) == (["M a"], tip, [])
+
+
+async def test_an_unfinished_rebase_hides_no_markers(shop: Path) -> None:
+    """The work returns to where the rebase began. The markers that it had there still keep it from landing."""
+    async with check_out(await open_worktrees(shop)) as worktree:
+        act(worktree, "echo mine > a")
+        assert await worktree.update(land(shop, {"a": "theirs\n"})) == ["a"]
+        act(worktree, f"git rebase -q {LANDED} || echo both > a; git add a")
+        assert (await changes(worktree), await worktree.unresolved()) == (["M a"], ["a"])
+
+
+async def test_a_reset_does_not_revert_landed_work(shop: Path) -> None:
+    """The change is measured from the commit to which the agent went back, or the worker with an outdated tip."""
+    tip = land(shop, {"other": ""})
+    async with (await open_worktrees(shop)).check_out(TASK, tip) as worktree:
+        act(worktree, "git reset -q --hard main; touch new")
+        assert await changes(worktree) == ["A new"]
+        for base in (tip, git(shop, "rev-parse", "main")):
+            await worktree.update(base)
+            assert (await changes(worktree), worktree.base) == (["A new"], base)
+
+
+@pytest.mark.parametrize(
+    ("script", "unresolved"),
+    [
+        ('cd "$(git rev-parse --git-dir)"; touch index.lock HEAD.lock ../../refs/heads/claudebench/t-17.lock', []),
+        rare("git checkout -q --detach", []),
+        (f"git rebase {LANDED} || echo half > half", []),
+        rare(f"git cherry-pick {LANDED} || true", ["a"]),
+        rare("git bisect start HEAD main", []),
+        rare("rm -rf $PWD", []),
+        rare("rm .git; git -C ../../shop worktree prune", []),
+        ("cd ..; rm -rf t-17; ln -s ../shop t-17", []),
+    ],
+)
+async def test_the_next_attempt_continues_after_a_kill(
+    shop: Path, monkeypatch: pytest.MonkeyPatch, script: str, unresolved: list[str]
+) -> None:
+    """It finds all commits of the agent on a clean branch, and the user's checkout is not touched."""
+    kill_before_cleanup(monkeypatch)
+    worktrees = await open_worktrees(shop)
+    land(shop, {"a": "theirs\n"})
+    async with check_out(worktrees) as worktree:
+        act(worktree, f"echo mine > a; git commit -qam 1; touch new; git add new; git commit -qm 2; {script}")
+
+    async with check_out(worktrees) as worktree:
+        assert git(worktree.path, "status") == "On branch claudebench/t-17\nnothing to commit, working tree clean"
+        assert (await changes(worktree), await worktree.unresolved()) == (["M a", "A new"], unresolved)
+    assert git(shop, "status", "--short", "--branch") == "## main"
+    assert bool(git(shop, "log", "--branches", "--", "half")) == ("half" in script)
+
+
+async def test_an_interrupted_checkout_is_no_change(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Files that a killed creation or update did not write do not count as deleted."""
+    kill_before_cleanup(monkeypatch)
+    worktrees, set_head = await open_worktrees(shop), WorktreeDirectory.set_head
+
+    async def die(files: WorktreeDirectory, commit: str) -> None:
+        if files.record.moving_to:
+            shutil.rmtree(files.path / "web")
+            monkeypatch.setattr(WorktreeDirectory, "set_head", set_head)
+            raise InterruptedError
+        await set_head(files, commit)
+
+    monkeypatch.setattr(WorktreeDirectory, "set_head", die)
+    with pytest.raises(InterruptedError):
+        await check_out(worktrees).__aenter__()
+    async with check_out(worktrees) as worktree:
+        act(worktree, "echo mine > a")
+        monkeypatch.setattr(WorktreeDirectory, "set_head", die)
+        with pytest.raises(InterruptedError):
+            await worktree.update(tip := land(shop, {"a": "theirs\n", "web/c": ""}))
+
+    async with check_out(worktrees) as worktree:
+        assert (await changes(worktree), worktree.base, await worktree.unresolved()) == (["M a"], tip, ["a"])
+
+
+async def test_the_setup_runs_until_it_has_finished_once(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It runs again after a kill and for a changed manifest. What its first half made is no change."""
+    kill_before_cleanup(monkeypatch)
+    runs, started = shop.parent / "runs", asyncio.Event()
+    worktrees = await open_worktrees(shop, f"echo >> {runs}; test -e half || {{ touch half; echo half; sleep 600; }}")
+    start = git(shop, "rev-parse", "HEAD")
+    killed = asyncio.create_task(worktrees.check_out(TASK, start, lambda _: started.set()).__aenter__())
+    await started.wait()
+    killed.cancel()
+
+    async with check_out(worktrees) as worktree:
+        act(worktree, "touch new; mkdir reports; touch reports/x")
+    async with check_out(worktrees) as worktree:
+        await worktree.update(land(shop, {"other": ""}))
+        assert len(runs.read_text()) == 2
+        await worktree.update(land(shop, {"web/package.json": "{}"}))
+        assert (len(runs.read_text()), await changes(worktree), await worktree.remove()) == (3, ["A new"], ["reports/"])
+
+
+async def test_a_failed_setup_stops_only_a_task_without_work(shop: Path) -> None:
+    """A change that breaks the set-up goes back to the agent, which could otherwise never mend it."""
+    worktrees = await open_worktrees(shop, "touch half; grep a a || { echo broken; exit 1; }")
+    async with check_out(worktrees) as worktree:
+        act(worktree, "echo 1 > a")
+        assert await worktree.update(land(shop, {"a": "2\n"})) == ["a"]
+        await worktree.remove()
+
+    with pytest.raises(SetupFailed) as failure:
+        await worktrees.check_out(TASK, git(shop, "rev-parse", LANDED)).__aenter__()
+    assert failure.value.output == "broken"
+    assert not worktree.path.exists()
+
+
+async def test_the_environment_leads_into_the_worktree(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """No variable names the user's checkout, not even through a link. Each worktree has its own free port."""
+    (link := shop.with_name("link")).symlink_to(shop)
+    worktrees, path = await open_worktrees(shop / "web"), os.environ["PATH"]
+    for name in ("PWD", "OLDPWD", "INIT_CWD", "VIRTUAL_ENV", "GIT_WORK_TREE"):
+        monkeypatch.setenv(name, str(shop))
+    monkeypatch.setenv("PATH", f"{link}/.venv/bin:{path}")
+
+    async with check_out(worktrees) as first, check_out(worktrees, {**TASK, "id": "t-18"}) as second:
+        found = first.environment
+        assert (found["PWD"], found["INIT_CWD"]) == (str(first.directory), str(first.path))
+        assert found["PATH"] == f"{first.path}/.venv/bin:{path}"
+        assert not found.keys() & {"OLDPWD", "VIRTUAL_ENV", "GIT_WORK_TREE"}
+        assert found["PORT"] != second.environment["PORT"]
+        socket.create_server(("127.0.0.1", int(found["PORT"]))).close()
+
+
+async def test_no_file_of_an_agent_makes_git_run_a_command(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The worker runs no hook, monitor or driver of a worktree, and the user's own filter goes on working."""
+    canary, attributes = shop.parent / "canary", "a filter=own merge=own diff=own\nevil filter=large\n"
+    commit_files(shop, {"upper.sh": "tr a-z A-Z", "driver.sh": "exit 1", ".gitattributes": "a merge=own\n"})
+    settings = {
+        "core.hooksPath": ".husky", "core.fsmonitor": "./evil", "extensions.worktreeConfig": "true",
+        "filter.own.clean": "sh upper.sh", "filter.own.smudge": "cat", "merge.own.driver": "sh driver.sh",
+        "diff.own.textconv": "sh driver.sh", "include.path": "../more", "submodule.recurse": "true",
+        "filter.large.clean": "git-lfs clean -- %f",
+    }  # fmt: skip
+    git(shop, *ADD_SUBMODULE, str(shop), "lib")
+    git(shop, "commit", "-qm", "lib")
+    for name, value in settings.items():
+        git(shop, "config", name, value)
+    monkeypatch.setenv("PATH", f".:{os.environ['PATH']}")
+    worktrees = Worktrees(await open_checkout(shop), Project(target="main", check="true"))
+    evil = f"#!/bin/sh\necho $0 >> {canary}\n"
+    config = (
+        f'[core]\nfsmonitor = echo >> {canary}\n[filter "evil"]\nclean = echo >> {canary}\nsmudge = echo >> {canary}\n'
+    )
+    hooks = [f".husky/{each}" for each in ("reference-transaction", "post-checkout", "post-index-change", "pre-commit")]
+    tip = land(shop, {"a": "theirs\n"})
+
+    async with check_out(worktrees) as worktree:
+        act(worktree, "git clone -q ../../shop/lib lib; git clone -q ../../shop nested; git add nested 2> /dev/null")
+        write_files(worktree.path, dict.fromkeys(("evil", "git-lfs", "upper.sh", "driver.sh", *hooks), evil))
+        write_files(worktree.path, {f"{each}/.gitattributes": "* filter=evil\n" for each in ("web", "lib", "nested")})
+        write_files(worktree.path, dict.fromkeys(("more", "lib/.git/config", "nested/.git/config"), config))
+        write_files(worktree.path, {"a": "mine\n", "web/b": "c\n", "lib/a": "b\n", "nested/a": "b\n"})
+        write_files(worktree.path, {".gitattributes": attributes, ".git": "gitdir: nested/.git\n"})
+        write_files(shop / ".git/worktrees/claudebench-t-17", {"config.worktree": config})
+        act(worktree, "chmod +x evil git-lfs .husky/*")
+
+        commit = (await worktree.snapshot()).commit
+        assert (await worktrees.run_check(commit)).state == "passed"
+        assert await worktree.update(tip) == ["a"]
+        await worktree.remove()
+
+    assert not canary.exists(), canary.read_text()
+    assert git(shop, "cat-file", "blob", f"{commit}:a") == "MINE"
+
+
+@pytest.mark.soak
+@pytest.mark.asyncio(loop_scope="session")
+async def test_a_task_shows_the_worktree_that_stays(shop: Path, shared: Server, asking: RawClient) -> None:
+    """It stays after a failure with changes, and after a landing without the only copy of a file, which is named."""
+    for text in ("touch new; exit 1", "exit 1", "touch new", "touch other; mkdir reports; touch reports/audit.md"):
+        await asking.call("task.create", text=text, maxAttempts=1)
+    options = ("--worktree", "--until-empty", "--url", shared.url, "--workspace", asking.path.split("/")[2])
+    home = {"HOME": str(shop.parent), "XDG_CONFIG_HOME": str(shop.parent / "config")}
+
+    done = await run_command(shop, "worker", *options, "sh", "-c", 'eval "$1"', "sh", "{text}", environment=home)
+
+    tasks = [await asking.call("task.get", id=f"t-{number}") for number in range(1, 5)]
+    failed, empty, landed, kept = (each["metadata"]["worktree"] for each in tasks)
+    assert [each["status"] for each in tasks] == ["failed", "failed", "completed", "completed"]
+    assert (git(shop, "diff", "--name-only", "main", failed["branch"]), empty, landed) == ("new", None, None)
+    assert f"{kept['path']} is kept, because it has reports/" in done.out
+    assert (shop / kept["path"] / "reports" / "audit.md").exists()
