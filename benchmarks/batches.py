@@ -39,7 +39,8 @@ class Fleet:
     """A store with two servers, and the processor time that all of them have used."""
 
     def __init__(self, socket: str, store_pid: int, servers: list[Server]) -> None:
-        self.socket, self.servers = socket, servers
+        self.socket = socket
+        self.servers = servers
         self._processes = [psutil.Process(pid) for pid in (store_pid, *(each.process.pid for each in servers))]
         self._ended_s = 0.0
 
@@ -111,7 +112,8 @@ async def measure(name: str, count: int, processors: int = 0, *, kills: bool = F
         options = ("--redis-url", f"unix://{store.socket_path}", "--limits", "off")
         servers = [await stack.enter_async_context(serve(folder / each, *options, fresh=True)) for each in "ab"]
         fleet = Fleet(str(store.socket_path), store.pid, servers)
-        cpu_s, began = fleet.cpu_s(), time.perf_counter()
+        cpu_s = fleet.cpu_s()
+        began = time.perf_counter()
         await (run_batch(fleet, processors, items, kills=kills) if processors else run_calls(fleet, items))
         took_s = time.perf_counter() - began
         figures = {"items/s": round(count / took_s), "cpu_us": round((fleet.cpu_s() - cpu_s) * 1e6 / count)}

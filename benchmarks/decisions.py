@@ -39,7 +39,8 @@ def _vote(number: int, voter: str) -> dict[str, Any]:
 
 async def measure(server: Server, name: str, make: Callable[[int], Call], calls: int) -> None:
     """Make the calls on several connections, and print rate and latency."""
-    numbers, times = count(), []
+    numbers = count()
+    times = []
 
     async def run() -> None:
         async with server.client() as client:

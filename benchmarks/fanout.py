@@ -42,7 +42,8 @@ if TYPE_CHECKING:
 GOAL = {"p50_ms": 15, "p99_ms": 60, "deliveries_s": 100_000}
 MARK = b'"type":"event"'
 EVERY_S = 0.05
-DEAF_BYTES, DEAF_BEHIND = 4_096, 3_000
+DEAF_BYTES = 4_096
+DEAF_BEHIND = 3_000
 HANDSHAKE = (
     b"GET /ws HTTP/1.1\r\nHost: 127.0.0.1\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
     b"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
@@ -81,7 +82,9 @@ class Listener(asyncio.Protocol):
     """One plain socket that counts frames; the moment of each receipt goes to `heard`."""
 
     def __init__(self, hello: bytes, opened_by: bytes, heard: Tally) -> None:
-        self.hello, self.opened_by, self.heard = hello, opened_by, heard
+        self.hello = hello
+        self.opened_by = opened_by
+        self.heard = heard
         self.opened = asyncio.get_running_loop().create_future()
         self.rest = b""
 
@@ -121,7 +124,8 @@ class Tally:
 
     def expect(self, frames: int) -> None:
         """Begin to count anew."""
-        self.count, self.wanted = 0, frames
+        self.count = 0
+        self.wanted = frames
         self.sent_ns = time.monotonic_ns()
         self.full.clear()
 
@@ -149,7 +153,8 @@ async def listen(port: int, count: int, heard: Tally, *, bare: bool = False) -> 
         _, each = await loop.create_connection(lambda: Listener(hello, opened_by, heard), "127.0.0.1", port)
         await each.opened
         if not bare:
-            each.opened, each.opened_by = loop.create_future(), b'"subscribed"'
+            each.opened = loop.create_future()
+            each.opened_by = b'"subscribed"'
             each.say(SUBSCRIBE)
             await each.opened
         opened.append(each)
@@ -192,7 +197,8 @@ async def measure(name: str, write: Any, heard: Tally, asked: argparse.Namespace
         await heard.wait()
         await asyncio.sleep(EVERY_S)
     cuts = quantiles(heard.samples, n=100)
-    rates, cpu = [], []
+    rates = []
+    cpu = []
     for _ in range(asked.rounds):
         before = cpu_s(pid)
         heard.expect(asked.sockets * asked.burst)
@@ -311,7 +317,8 @@ async def run(asked: argparse.Namespace) -> list[dict[str, Any]]:
                 await at("the same, one deaf", one, one, asked, with_deaf=True),
                 await at("another server", two, one, asked),
             ]
-    ours, size = list(rows), rows[0]["frame_bytes"]
+    ours = list(rows)
+    size = rows[0]["frame_bytes"]
     for name, at_once in (("bare, frame by frame", 1), ("bare, 64 KiB at a time", PORTION_BYTES // size)):
         heard = Tally()
         async with bare_writer(size, at_once, heard, asked.sockets) as (write, pid):

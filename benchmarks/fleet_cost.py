@@ -107,7 +107,8 @@ async def run_workspaces(
     """Create workspaces, and wait until nothing happens in them."""
     path = folder / f"workspaces-{count}"
     async with serve(path, "--limits", "off", *database) as server, server.client() as client:
-        started_s, names = perf_counter(), deque(f"w-{number}" for number in range(count))
+        started_s = perf_counter()
+        names = deque(f"w-{number}" for number in range(count))
         await asyncio.gather(*(_create(server, names) for _ in range(32)))
         created_s = perf_counter() - started_s
         await eventually(partial(_is_recorded, client), 600)

@@ -45,7 +45,8 @@ async def agree(running: Network) -> None:
 async def measure_death(running: Network, name: str) -> list[float]:
     """Kill a server and start another one; return after how many milliseconds each of the others had lost it."""
     await agree(running)
-    began_s, noticed = monotonic(), dict[str, float]()
+    began_s = monotonic()
+    noticed = dict[str, float]()
     await running.kill(name)
     while len(noticed) < len(running.observers):
         for observer, each in running.observers.items():
@@ -61,9 +62,12 @@ async def measure_partition(running: Network) -> tuple[float, float]:
     await agree(running)
     names = list(running.observers)
     probes = running.observers[names[0]].probes
-    cut_s, running.sides = monotonic(), [set(names[:8]), set(names[8:])]
+    cut_s = monotonic()
+    running.sides = [set(names[:8]), set(names[8:])]
     await eventually(lambda: probes.partition.sides, WITHIN_S)
-    detected_s, joined_s, running.sides = monotonic() - cut_s, monotonic(), []
+    detected_s = monotonic() - cut_s
+    joined_s = monotonic()
+    running.sides = []
     await eventually(lambda: not probes.partition.sides, WITHIN_S)
     return detected_s, monotonic() - joined_s
 
@@ -73,7 +77,8 @@ async def measure(rounds: int) -> None:
     with private_store() as store:
         async with network(store, NAMES) as running:
             await agree(running)
-            began_s, cpu_s = monotonic(), process_time()
+            began_s = monotonic()
+            cpu_s = process_time()
             await asyncio.sleep(5)
             share = (process_time() - cpu_s) / (monotonic() - began_s) / len(NAMES)
             print(f"CPU of a server without faults: {share:.2%} of a core")

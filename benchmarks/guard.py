@@ -156,7 +156,9 @@ def main() -> None:
             row(f"16 KiB: {name}", timed(Guard(builtin_rules()), [f"{line[: LENGTH - 8]} #{n}" for n in range(20)]))
         )
     for each in rows:
-        p50, p99, worst = each["p50_us"], each["p99_us"], each["max_us"]
+        p50 = each["p50_us"]
+        p99 = each["p99_us"]
+        worst = each["max_us"]
         print(f"{each['what']:<40} p50 {p50:>9,.1f} us  p99 {p99:>9,.1f}  max {worst:>9,.1f}")
     if asked.save:
         machine = {"python": sys.version.split()[0], "machine": platform.machine()}

@@ -99,7 +99,8 @@ async def busy_sessions(server: Server, count: int) -> AsyncIterator[None]:
 
 async def measure_kinds(server: Server, client: RawClient, calls: int) -> dict[str, dict[str, float]]:
     """Measure every kind of hook and the limits."""
-    url, body = f"http://127.0.0.1:{server.port}", json.dumps(event("claude")).encode()
+    url = f"http://127.0.0.1:{server.port}"
+    body = json.dumps(event("claude")).encode()
     command = (hook_command.__file__, "--agent", "gemini", "--url", url)
     gemini = json.dumps({**event("gemini", "run_shell_command"), "hook_event_name": "BeforeTool"}).encode()
 

@@ -90,9 +90,12 @@ async def main() -> None:
             for number in range(WORKSPACES):
                 await use(server, f"w-{number}")
             await asyncio.sleep(SETTLE_S)
-            scripts, wakeups, written = await count_scripts(server), count_wakeups(server), count_bytes(server)
+            scripts = await count_scripts(server)
+            wakeups = count_wakeups(server)
+            written = count_bytes(server)
             await asyncio.sleep(seconds)
-            wakeups_after, written = count_wakeups(server), count_bytes(server) - written
+            wakeups_after = count_wakeups(server)
+            written = count_bytes(server) - written
             wakeups_after.subtract(wakeups)  # keeps a process without any
             report("scripts a second", await count_scripts(server) - scripts, 1 / seconds, goal=5)
             report("wake-ups a second", wakeups_after, 1 / seconds, goal=20)

@@ -69,7 +69,9 @@ async def time_worker(project: ScratchProject, url: str, tasks: int) -> float:
 async def measure(files: int, rounds: int, tasks: int) -> None:
     """Print one row, measured on a new server and a new repository."""
     with tempfile.TemporaryDirectory(prefix="claudebench-landing-") as folder:
-        project, limits, ours = create_project(Path(folder), files), [], []
+        project = create_project(Path(folder), files)
+        limits = []
+        ours = []
         async with serve(Path(folder) / "data") as server:
             for _ in range(rounds):
                 limits.append(median(time_plain_git(project) for _ in range(tasks)))

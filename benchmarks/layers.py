@@ -37,7 +37,10 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator
 
 TITLES = {"create": "`task.create`", "pre_tool": "`hook.pre_tool`", "worker": "a worker's task"}
-LOOP, RECORD, STORE, CLIENTS = "event loop and sockets", "SQL record and audit", "store", "producer and worker"
+LOOP = "event loop and sockets"
+RECORD = "SQL record and audit"
+STORE = "store"
+CLIENTS = "producer and worker"
 LAYERS = {
     LOOP: ("asyncio/runners.py", "uvloop/"),
     "JSON-RPC": ("claudebench/server/transports/jsonrpc.py", "claudebench/core/rpc/envelope.py"),
@@ -95,7 +98,8 @@ async def _measure(
     used_us = {part: (cpu_s - before[part]) * 1e6 / operations for part, cpu_s in _read_cpu_s(server, system).items()}
     stacks = await _profile(server, partial(load, seconds))
     sample_us = used_us.pop("main thread") / stacks.total()
-    layers, functions = dict.fromkeys(LAYERS, 0.0) | used_us, dict[str, float]()
+    layers = dict.fromkeys(LAYERS, 0.0) | used_us
+    functions = dict[str, float]()
     for frames, samples in stacks.items():
         layers[_find_layer(frames)] += samples * sample_us
         functions[frames[-1]] = functions.get(frames[-1], 0) + samples * sample_us
@@ -105,7 +109,8 @@ async def _measure(
 def _read_cpu_s(server: Server, system: RunningSystem | None) -> dict[str, float]:
     """Under these loads, the other threads and the child processes of a server work only for the record."""
     main = next(each for each in psutil.Process(server.pid).threads() if each.id == server.pid)
-    main_s, usage = main.user_time + main.system_time, system.usage() if system else {}
+    main_s = main.user_time + main.system_time
+    usage = system.usage() if system else {}
     return {
         "main thread": main_s,
         RECORD: server_usage(server).cpu_s - main_s,
@@ -116,7 +121,8 @@ def _read_cpu_s(server: Server, system: RunningSystem | None) -> dict[str, float
 
 async def _profile(server: Server, load: Callable[[], Awaitable[float]]) -> Counter[tuple[str, ...]]:
     """Return how often the main thread ran with each stack of `function (file)`, the outermost first."""
-    raw, spy = server.data_dir.parent / "profile", Path(sys.executable).with_name("py-spy")
+    raw = server.data_dir.parent / "profile"
+    spy = Path(sys.executable).with_name("py-spy")
     options = ("--pid", str(server.pid), "-r", str(SAMPLES_PER_S), "-f", "raw", "--threads", "--nolineno", "-o", raw)
     process = await asyncio.create_subprocess_exec(spy, "record", *options, stdout=asyncio.subprocess.DEVNULL)
     try:
@@ -160,7 +166,8 @@ def main() -> None:
     parser.add_argument("--only", choices=TITLES)
     parser.add_argument("--seconds", type=float, default=5.0, help="of each run")
     parser.add_argument("--functions", type=int, default=0, help="also print so many of the dearest functions")
-    options, machine = parser.parse_args(), describe_machine()
+    options = parser.parse_args()
+    machine = describe_machine()
     names = [options.only] if options.only else TITLES
     columns = {name: asyncio.run(measure(name, options.seconds)) for name in names}
     print_table(columns)

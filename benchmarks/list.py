@@ -42,7 +42,9 @@ if TYPE_CHECKING:
 
     from claudebench.bench.seed import StoreCommand
 
-PAGE, LIMIT_CALLS, DAY_MS = 100, 20_000, 86_400_000
+PAGE = 100
+LIMIT_CALLS = 20_000
+DAY_MS = 86_400_000
 TOOL = shutil.which("redis-benchmark") or shutil.which("valkey-benchmark") or ""
 ORDERS = (("createdAt", "desc"), ("createdAt", "asc"), ("updatedAt", "desc"), ("priority", "desc"))
 FILTERS: dict[str, dict[str, Any]] = {

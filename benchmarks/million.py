@@ -37,8 +37,10 @@ if TYPE_CHECKING:
     from claudebench.testing.client import RawClient
 
 WORKER = "claimer"
-URGENT, PLAIN = 100, 50
-TURN, DEAD_AFTER_MS = 100, 3_600_000
+URGENT = 100
+PLAIN = 50
+TURN = 100
+DEAD_AFTER_MS = 3_600_000
 LATENCIES = ("p50Ms", "p95Ms", "p99Ms", "maxMs")
 
 

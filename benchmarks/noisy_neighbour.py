@@ -95,7 +95,8 @@ def write_rules(repository: Path, rules: str) -> None:
 
 async def attack(url: str, name: str, repository: str) -> None:
     """Send the requests of an attack until this process is killed, and print a line for each answer."""
-    body, numbers = body_of(name, repository), count()
+    body = body_of(name, repository)
+    numbers = count()
 
     async def send(session: int) -> None:
         async with RawClient(url, timeout_s=600) as client:
@@ -139,7 +140,8 @@ async def run(name: str, client: RawClient, url: str, repository: Path, seconds:
     finally:
         attacker.kill()
         await attacker.wait()
-    p99, idle_p99 = quantiles(loaded, n=100)[98], quantiles(idle, n=100)[98]
+    p99 = quantiles(loaded, n=100)[98]
+    idle_p99 = quantiles(idle, n=100)[98]
     return {
         "attack": name, "idle_p99_ms": round(idle_p99, 2), "p50_ms": round(median(loaded), 2),
         "p99_ms": round(p99, 2), "max_ms": round(max(loaded), 1), "ratio": round(p99 / idle_p99, 1),

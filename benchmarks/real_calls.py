@@ -47,7 +47,8 @@ def main() -> None:
     calls = read_calls(asked.folders)
     if not calls:
         options.error("these folders have no transcript with a shell call")
-    guard, started = Guard(builtin_rules()), thread_time()
+    guard = Guard(builtin_rules())
+    started = thread_time()
     decisions = [guard.decide(call) for call in calls]
     cpu_ms = 1000 * (thread_time() - started) / len(calls)
     for call, decision in zip(calls, decisions, strict=True):

@@ -26,7 +26,8 @@ from claudebench.testing import RawClient, Server, serve
 if TYPE_CHECKING:
     from collections.abc import Awaitable
 
-HOUR_MS, MARGIN_MS = 3_600_000, 60_000
+HOUR_MS = 3_600_000
+MARGIN_MS = 60_000
 PIPELINED = 2_000
 CALLS = 100
 DECIDED = (
@@ -39,7 +40,8 @@ USED = '{"tool":"Bash","toolUseId":"toolu_0123456789abcdef01234567","bytes":412}
 
 async def fill(server: Server, workspace: str, count: int) -> None:
     """Write the events of an hour: calls of ten sessions, each with its end."""
-    key, begin_ms = f"{prefix(workspace)}{KEYS['ev'].tail}", int(time.time() * 1000) - HOUR_MS + MARGIN_MS
+    key = f"{prefix(workspace)}{KEYS['ev'].tail}"
+    begin_ms = int(time.time() * 1000) - HOUR_MS + MARGIN_MS
     async with store_of(server) as store:
         waiting: list[Awaitable[object]] = []
         for n in range(count):
@@ -74,7 +76,9 @@ async def send_hooks(client: RawClient, until: asyncio.Event) -> list[float]:
 
 async def measure(server: Server, name: str, work: Awaitable[int]) -> None:
     """Print the CPU time of some calls, and how long hooks took meanwhile."""
-    done, used_s, began_s = asyncio.Event(), cpu_s(server), time.perf_counter()
+    done = asyncio.Event()
+    used_s = cpu_s(server)
+    began_s = time.perf_counter()
     async with server.client(workspace="hooks") as client:
         hooks = asyncio.create_task(send_hooks(client, done))
         calls = await work

@@ -110,7 +110,8 @@ async def catching_up(options: tuple[str, ...], events: int) -> dict[str, Any]:
             with StorePipeline(socket) as direct:
                 await asyncio.to_thread(fill_store, direct, task_create_commands(WORKSPACE, events))
             await server.start()
-            before, began = threads(server), perf_counter()
+            before = threads(server)
+            began = perf_counter()
             await level(server)
             took = perf_counter() - began
             spent = threads(server)["record"] - before["record"]

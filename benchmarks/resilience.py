@@ -45,7 +45,10 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 HERE = Path(__file__).parent
-SERVERS, CONNECTIONS, WARMUP_S, IDLE_S = 2, 16, 0.3, 2.0
+SERVERS = 2
+CONNECTIONS = 16
+WARMUP_S = 0.3
+IDLE_S = 2.0
 NO_STORE = "no store"
 COMMANDS = {"change": "order.add", "query": "order.count", NO_STORE: "order.price"}
 FIGURES = {
@@ -65,7 +68,8 @@ GOAL_CPU, CLAIMED_CPU, CLAIMED_NETWORK = "5 %", "15-20 %", "10-20 %"  # of the a
 async def run_load(options: dict[str, Any]) -> dict[str, Any]:
     """Send calls over all connections for some seconds, and return their number and latency."""
     stats = LoadStats(options["workspace"], options["seconds"], WARMUP_S)
-    numbers, loop = itertools.count(), asyncio.get_running_loop()
+    numbers = itertools.count()
+    loop = asyncio.get_running_loop()
     calls = []
     for number in range(CONNECTIONS):
         address = urlsplit(options["urls"][number % len(options["urls"])])
@@ -108,14 +112,17 @@ class Fleet:
 
     async def measure_idle(self) -> None:
         """Measure what the servers use in a second without calls."""
-        before, started = await self.read_counters(), perf_counter()
+        before = await self.read_counters()
+        started = perf_counter()
         await asyncio.sleep(IDLE_S)
-        after, seconds = await self.read_counters(), perf_counter() - started
+        after = await self.read_counters()
+        seconds = perf_counter() - started
         self.idle = {name: (after[name] - before[name]) / seconds for name in before}
 
     async def measure(self, pattern: Pattern, kind: str, policy: str) -> None:
         """Measure a command under one strategy."""
-        before, started = await self.read_counters(), perf_counter()
+        before = await self.read_counters()
+        started = perf_counter()
         load = await asyncio.create_subprocess_exec(
             sys.executable,
             __file__,
@@ -133,7 +140,8 @@ class Fleet:
         )
         output, _ = await load.communicate()
         result = json.loads(output)
-        after, seconds = await self.read_counters(), perf_counter() - started
+        after = await self.read_counters()
+        seconds = perf_counter() - started
         row = {name: (after[name] - before[name] - self.idle[name] * seconds) / result["requests"] for name in before}
         row |= {"p50_ms": result["p50Ms"], "p99_ms": result["p99Ms"], "calls_s": result["rate"]}
         self.rows.setdefault((pattern.value, kind, policy), []).append(row)
@@ -215,7 +223,8 @@ async def measure_all(options: argparse.Namespace) -> dict[str, Any]:
 def summarise(rows: dict[tuple[str, str, str], list[dict[str, float]]]) -> Iterator[dict[str, Any]]:
     """Return the medians of each command, bare and with the policy, and of the ratios of all rounds."""
     for pattern, kind in dict.fromkeys(key[:2] for key in rows):
-        bare, full = rows[pattern, kind, "bare"], rows[pattern, kind, "full"]
+        bare = rows[pattern, kind, "bare"]
+        full = rows[pattern, kind, "full"]
         for name in FIGURES:
             is_noise = kind == NO_STORE and name.startswith("store")  # both figures are nearly 0
             pairs = [(each[name], other[name]) for each, other in zip(bare, full, strict=True)]

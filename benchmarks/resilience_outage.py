@@ -32,9 +32,12 @@ if TYPE_CHECKING:
     from benchmarks.resilience import Fleet
 
 SERVERS, CALLERS, DELAY_S = 3, 3, 0.1  # callers of each command on each server
-BEFORE_S, AFTER_S = 3.0, 7.0
-TIMEOUT_S, TOLERANCE_S = 5.0, 1.0
-ADD, PRICE = "order.add_full", "order.price_full"
+BEFORE_S = 3.0
+AFTER_S = 7.0
+TIMEOUT_S = 5.0
+TOLERANCE_S = 1.0
+ADD = "order.add_full"
+PRICE = "order.price_full"
 
 
 class Call(NamedTuple):
@@ -86,7 +89,8 @@ class Outage:
             for attempt in itertools.count():
                 if self.is_over:
                     return
-                began, outcome = perf_counter(), "ok"
+                began = perf_counter()
+                outcome = "ok"
                 try:
                     result = await client.call(command, metadata)
                 except ClaudeBenchError as error:
@@ -105,7 +109,8 @@ class Outage:
         for pattern in patterns:
             async with self.fleet.servers[0].client(workspace=pattern.value) as client:
                 orders = await client.call("order.count_bare")
-            confirmed, calls = self.confirmed[pattern], [each for each in self.calls if each.pattern == pattern]
+            confirmed = self.confirmed[pattern]
+            calls = [each for each in self.calls if each.pattern == pattern]
             if len(set(confirmed)) < len(confirmed):
                 faults.append(f"{pattern}: an order was confirmed twice")
             most = len(confirmed) + self.unknown[pattern] + SERVERS  # one order of each server from the start

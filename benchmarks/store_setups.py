@@ -37,7 +37,8 @@ async def measure(setup: str, folder: Path, seconds: float) -> tuple[float, ...]
             url = primary.url()
         elif setup.startswith("sentinel"):
             sentinel = await stack.enter_async_context(SentinelStore(folder / "store"))
-            url, primary = sentinel.url, await sentinel.primary()
+            url = sentinel.url
+            primary = await sentinel.primary()
         else:
             cluster = await stack.enter_async_context(ClusterStore(folder / "store"))
             url, primary = cluster.url, await cluster.primary(f"{WORKSPACE}-0")  # the load adds a number

@@ -121,7 +121,8 @@ async def measure_start(server: Server, tree: Path, copies: Copies, late_max: in
         return late
 
     async with server.client() as one, server.client() as two:
-        started, edits = perf_counter(), []
+        started = perf_counter()
+        edits = []
         await Session(one, tree).hook("SessionStart", source="startup")
         commands = asyncio.create_task(run_commands(Session(two, tree, "two")))
         while not commands.done():
@@ -149,8 +150,10 @@ async def measure_calls(on: Server, off: Server, tree: Path, copies: Copies, opt
     found = {}
     async with on.client(token=on.operator_token) as operator, on.client() as saving, off.client() as plain:
         for kind, (tool, tool_input, *work) in kinds.items():
-            with_undo, without = list[float](), list[float]()
-            cpu_s, until_s = read_cpu_s(on), perf_counter() + options.seconds
+            with_undo = list[float]()
+            without = list[float]()
+            cpu_s = read_cpu_s(on)
+            until_s = perf_counter() + options.seconds
             while len(without) < options.calls and perf_counter() < until_s:
                 before.get(kind, lambda: None)()
                 with_undo.append(await Session(saving, tree).call(tool, tool_input, *work))
@@ -166,7 +169,8 @@ async def measure_tree(tree: Path, options: argparse.Namespace) -> dict[str, Any
     """Measure one checkout with inotify, and then with the scan."""
     found = {}
     with TemporaryDirectory(dir=tree.parent) as outside, TemporaryDirectory(prefix=".undo-", dir=tree) as inside:
-        folder, copies = Path(outside), Copies(tree, Path(inside))
+        folder = Path(outside)
+        copies = Copies(tree, Path(inside))
         (folder / "inotify_simple.py").write_text("raise OSError")
         async with serve(folder / "off", env={"CLAUDEBENCH_UNDO": "off"}) as off:
             for way, start, env in (("inotify", "first snapshot", {}), ("scan", "restart", {"PYTHONPATH": outside})):
@@ -187,7 +191,8 @@ def main() -> None:
     parser.add_argument("--calls", type=int, default=200, help="of each kind, at most")
     parser.add_argument("--seconds", type=float, default=3, help="for each kind, at most")
     parser.add_argument("--save", type=Path)
-    options, results = parser.parse_args(), {}
+    options = parser.parse_args()
+    results = {}
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))  # so that the copies are removed
     for tree in map(Path.resolve, options.trees):
         files = [Path(top, name) for top, _, names in os.walk(tree) if "/.git/" not in f"{top}/" for name in names]

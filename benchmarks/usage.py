@@ -26,7 +26,8 @@ PAUSE_S = 0.005  # for the work that follows a reply
 
 def grow(transcript: Path, requests: int) -> None:
     """Append requests, each with the result of its tool call."""
-    usage, text = {"input_tokens": 10, "output_tokens": 5}, "x" * LINE_BYTES
+    usage = {"input_tokens": 10, "output_tokens": 5}
+    text = "x" * LINE_BYTES
     with transcript.open("a") as file:
         for _ in range(requests):
             message = {"id": uuid4().hex, "model": "claude-sonnet-4-5", "usage": usage, "content": text}
@@ -59,7 +60,8 @@ async def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--calls", type=int, default=500)
     parser.add_argument("--rounds", type=int, default=3)
-    options, requests = parser.parse_args(), 0
+    options = parser.parse_args()
+    requests = 0
     print("ms; budget  first call  all counted  without: p50    p99  with 50 MB: p50    p99")
     with tempfile.TemporaryDirectory() as folder:
         async with serve(Path(folder) / "data") as server, server.client(token=server.operator_token) as client:
@@ -67,15 +69,19 @@ async def main() -> None:
             for budget in ("none", "9999usd") * options.rounds:
                 await client.call("budget.set", day=budget, task=budget)
                 grow(transcript := Path(folder) / f"{uuid4()}.jsonl", REQUESTS)
-                started, first = perf_counter(), await call(client, transcript)
+                started = perf_counter()
+                first = await call(client, transcript)
                 await wait_for(client, requests := requests + REQUESTS)
-                counted, bare, full = (perf_counter() - started) * 1000, [], []
+                counted = (perf_counter() - started) * 1000
+                bare = []
+                full = []
                 for _ in range(options.calls):
                     bare.append(await call(client, None))
                     grow(transcript, 1)
                     full.append(await call(client, transcript))
                 await wait_for(client, requests := requests + options.calls)
-                a, b = quantiles(bare, n=100), quantiles(full, n=100)
+                a = quantiles(bare, n=100)
+                b = quantiles(full, n=100)
                 print(f"{budget:>10}{first:12.1f}{counted:13.0f}{a[49]:14.2f}{a[98]:7.2f}{b[49]:17.2f}{b[98]:7.2f}")
                 transcript.unlink()
 

@@ -72,7 +72,8 @@ async def measure_cpu(server: Server, tasks: int) -> dict[str, float]:
     }
     clients = [AsyncClient(server.url) for _ in range(2 * WORKERS)]
     done: list[float] = []
-    before, began = cpu_s(processes), time.perf_counter()
+    before = cpu_s(processes)
+    began = time.perf_counter()
     await asyncio.gather(
         *(work(client, f"worker-{number}", done) for number, client in enumerate(clients[:WORKERS])),
         *(create(client, tasks // WORKERS) for client in clients[WORKERS:]),

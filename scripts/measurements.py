@@ -80,7 +80,10 @@ killed worker within a second.
 
 def page() -> str:
     """Return `docs/reference/measurements.md`."""
-    commands, patterns, recovery, tracing = _read("commands"), _patterns(), _recovery(), _read("tracing")
+    commands = _read("commands")
+    patterns = _patterns()
+    recovery = _recovery()
+    tracing = _read("tracing")
     tables = (f"{each.title}:\n\n{_table(each.columns, each.rows)}" for each in create_tables(patterns))
     costs = (
         (row["scenario"], f"{row['neither']['cpu_us']:.0f}", *(f"{row[name]:+.1f} %" for name in ADDED))
@@ -146,7 +149,8 @@ def _core_figures() -> Iterator[tuple[str, str]]:
 def _call_figures() -> Iterator[tuple[str, str]]:
     calls = _patterns().calls
     for letter, (pattern, claim) in zip("ABC", CLAIMS.items(), strict=True):
-        least_per_s, texts = int(claim.operations_per_s.partition("-")[0].replace(",", "")), []
+        least_per_s = int(claim.operations_per_s.partition("-")[0].replace(",", ""))
+        texts = []
         for row in (each for each in CALL_ROWS if CALL_ROWS[each] == pattern):
             found = calls[row.scenario]
             latency_ms = [found[name] for name in ("p50Ms", "p95Ms", "p99Ms")]

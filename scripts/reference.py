@@ -200,7 +200,8 @@ def _policies(commands: Iterable[CommandSpec]) -> Iterator[str]:
 def _policy(policy: Policy) -> Iterator[str]:
     yield "; ".join(map(_rate, policy.rates)) or "unlimited"
     yield f"{policy.timeout_s:g} s" if policy.timeout_s else "its own"
-    breaker, cache = policy.breaker, policy.cache
+    breaker = policy.breaker
+    cache = policy.cache
     yield f"opens for {breaker.open_s:g} s after {breaker.failures} failures" if breaker else "none"
     yield f"{cache.ttl_s:g} s" if cache else ""
 
@@ -388,7 +389,8 @@ def _support(agent: str, events: dict[str, list[str]]) -> Iterator[tuple[str, st
 
     yield "The guard denies a call", supports("hook.pre_tool", decision="deny")
     yield "The guard changes a call", supports("hook.pre_tool", decision="rewrite")
-    headless, terminal = HookSender(entrypoint=claude_code.PRINT), HookSender(server=gemini.TERMINAL)
+    headless = HookSender(entrypoint=claude_code.PRINT)
+    terminal = HookSender(server=gemini.TERMINAL)
     yield "The guard asks the user in the agent's dialog", QUESTIONS[can_ask(headless), can_ask(terminal)]
     has_dialogs = "hook.permission_request" in events
     yield "The agent's permission dialogs are also in the queue of questions", "yes" if has_dialogs else "no"
@@ -838,7 +840,8 @@ def _command_lines(command: Any, name: str) -> Iterator[tuple[str, Any]]:
 
 def _command_line(name: str, command: Any, shared: list[tuple[str, str]]) -> list[str]:
     rows = [_option(each, command) for each in _shown(command)]
-    own, others = [row for row in rows if row not in shared], [row[0] for row in rows if row in shared]
+    own = [row for row in rows if row not in shared]
+    others = [row[0] for row in rows if row in shared]
     lines = [f"## {name}", "", " ".join(command.help.split()), ""]
     lines += [*table("argument or option,description", own), ""] if own else []
     lines += [f"Common options: {', '.join(others)}.", ""] if others else []

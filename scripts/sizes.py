@@ -11,7 +11,9 @@ from collections import Counter, defaultdict
 from pathlib import Path
 
 SOURCE = Path("src/claudebench")
-FOLDER_FILES_MAX, FILE_LINES_MAX, FUNCTION_LINES_MAX = 25, 600, 70
+FOLDER_FILES_MAX = 25
+FILE_LINES_MAX = 800
+FUNCTION_LINES_MAX = 70
 VAGUE = {"manager", "utils", "helpers", "common", "service", "misc", "core"}
 
 

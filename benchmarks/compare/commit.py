@@ -22,7 +22,8 @@ from claudebench.errors import SettingsError
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-SOURCE, REQUIREMENTS = "src", "requirements.txt"
+SOURCE = "src"
+REQUIREMENTS = "requirements.txt"
 
 
 class CommitNotRunnable(SettingsError):
@@ -56,7 +57,8 @@ def load_commit(name: str | None, folder: Path, report: Callable[[str], None]) -
     commit_id = _git("rev-parse", "--verify", "--end-of-options", f"{name or 'HEAD'}^{{commit}}", error=no_commit)
     subject = _git("log", "-1", "--format=%s", commit_id)
     if not name and _git("-C", repository, "status", "--porcelain", "--", SOURCE, REQUIREMENTS):
-        commit_id, subject = f"{commit_id}-dirty", f"{subject} (with your uncommitted changes)"
+        commit_id = f"{commit_id}-dirty"
+        subject = f"{subject} (with your uncommitted changes)"
     target = folder / commit_id
     if commit_id.endswith("-dirty"):
         shutil.copytree(Path(repository, SOURCE), target / SOURCE, ignore=shutil.ignore_patterns("__pycache__"))

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-LUA, STORE, THREADS, EVENT_LOOP = (
-    "store scripts",
-    "store, outside of scripts",
-    "other threads and processes",
-    "event loop",
-)
+LUA = "store scripts"
+STORE = "store, outside of scripts"
+THREADS = "other threads and processes"
+EVENT_LOOP = "event loop"
 LAYERS = {
     "uvicorn/": "transport",
     "websockets/": "transport",

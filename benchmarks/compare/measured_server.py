@@ -62,7 +62,8 @@ class MeasuredServer:
 
     def send_group(self, command: str) -> None:
         """Send a command on each connection, and wait for the replies."""
-        begin_ns, before = time.monotonic_ns(), self._read_clocks()
+        begin_ns = time.monotonic_ns()
+        before = self._read_clocks()
         self._workload.send_group(command)
         self._groups.append((begin_ns, time.monotonic_ns(), command))
         self._add_cpu(command, before)
@@ -112,7 +113,8 @@ class MeasuredServer:
             index = bisect_right(self._groups, at_ns, key=lambda group: group[0]) - 1
             if index < 0:
                 continue
-            layer, name = find_layer(file), f"{function} ({file})" if file else ""
+            layer = find_layer(file)
+            name = f"{function} ({file})" if file else ""
             parts[CostPart(ALL_COMMANDS, "server", layer, name)] += cpu_ns
             _, end_ns, command = self._groups[index]
             if at_ns <= end_ns:

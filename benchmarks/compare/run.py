@@ -47,7 +47,8 @@ def run(before: str, after: str | None, *, quick: bool = False, json: bool = Fal
     Raises:
         CommitNotRunnable: a commit is unknown, or cannot run the workload.
     """
-    machine, rule = describe_machine(), QUICK if quick else THOROUGH
+    machine = describe_machine()
+    rule = QUICK if quick else THOROUGH
     try:
         commits, rounds = _measure(before, after, rule)
     except (OSError, WrongAnswer) as error:  # exit code 1 would mean that a command is slower

@@ -41,7 +41,10 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
 Json = dict[str, Any]
-SINGLES, ALONE_S, KILL_LIMIT_S, BATCH = 20, 1.0, 30.0, 100
+SINGLES = 20
+ALONE_S = 1.0
+KILL_LIMIT_S = 30.0
+BATCH = 100
 LOADS = {"create": bench.CREATE, "pre_tool": bench.PRE_TOOL, "alone": bench.PRE_TOOL_ALONE}
 
 
@@ -182,7 +185,8 @@ class TargetRounds:
         await asyncio.gather(*(self._run_step(*each) for each in kills))
 
     async def _run_step(self, name: str, title: str, step: Callable[[], Awaitable[Json]]) -> None:
-        label, started = f"round {len(self.rounds)}/{self.options.rounds}: {name}: {title}", perf_counter()
+        label = f"round {len(self.rounds)}/{self.options.rounds}: {name}: {title}"
+        started = perf_counter()
         try:
             self.rounds[-1].setdefault(name, {}).update(await step())
         except (SystemFailed, *FAILURES) as error:  # the other steps run anyway

@@ -133,9 +133,11 @@ def read_options() -> argparse.Namespace:
 
 def main() -> None:
     """Install, measure, save and print."""
-    options, errors = read_options(), list[str]()
+    options = read_options()
+    errors = list[str]()
     install(options.peers)
-    machine, peers = describe_machine(), versions()
+    machine = describe_machine()
+    peers = versions()
     rounds = asyncio.run(measure_rounds(options, errors))
     by_system = {name: [result for result in rounds if result["system"] == name] for name in options.only}
     report = {

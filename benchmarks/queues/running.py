@@ -28,7 +28,8 @@ if TYPE_CHECKING:
 REPOSITORY = Path(__file__).parents[2]
 STORE_OPTIONS = ("--appendonly", "yes", "--appendfsync", "everysec", "--save", "", "--latency-tracking", "no")
 BUSY_SHARE = 0.15  # of a core, in all processes together
-IDLE_WINDOW_S, IDLE_WINDOWS_MAX = 0.25, 40
+IDLE_WINDOW_S = 0.25
+IDLE_WINDOWS_MAX = 40
 NO_DEADLINE_S = 3600
 FAILURES = (AssertionError, OSError, RuntimeError, ClaudeBenchError)
 
@@ -50,7 +51,11 @@ class RunningSystem:
 
     def __init__(self, name: str, workers: int, peers: Path, folder: Path, python: str) -> None:
         """Configure the system. `folder` holds its files, and `python` has the ClaudeBench to run."""
-        self.name, self.workers, self.peers, self.folder, self.python = name, workers, peers, folder, python
+        self.name = name
+        self.workers = workers
+        self.peers = peers
+        self.folder = folder
+        self.python = python
         self.system = SYSTEMS[name]
         self.log = TaskLog(folder / "tasks")
         self.server: Server | None = None
@@ -66,7 +71,8 @@ class RunningSystem:
         if self.name == "claudebench":
             program = (self.python, "-P", "-m", "claudebench")
             self.server = await stack.enter_async_context(serve(self.folder / "data", program=program))
-            url, self._store_pid = self.server.url, self.server.store_pid
+            url = self.server.url
+            self._store_pid = self.server.store_pid
         else:
             url, store = await _start_store(self.folder)
             stack.push_async_callback(_kill, store)

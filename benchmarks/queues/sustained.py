@@ -26,8 +26,10 @@ from claudebench import AsyncClient
 from claudebench.bench.machine import describe_machine
 from claudebench.testing import eventually
 
-CHUNK, WAITING_MAX = 1000, 3000
-POLL_S, STALLED_AFTER_S = 0.05, 60.0
+CHUNK = 1000
+WAITING_MAX = 3000
+POLL_S = 0.05
+STALLED_AFTER_S = 60.0
 
 
 class SustainedLoad:
@@ -35,8 +37,11 @@ class SustainedLoad:
 
     def __init__(self, system: RunningSystem, client: AsyncClient, tasks: int) -> None:
         """Prepare to run `tasks` tasks."""
-        self.system, self.client, self.tasks = system, client, tasks
-        self.runs, self.done = bytearray(tasks), 0
+        self.system = system
+        self.client = client
+        self.tasks = tasks
+        self.runs = bytearray(tasks)
+        self.done = 0
         self.tenths: list[dict[str, float]] = []
 
     async def produce(self) -> None:
@@ -49,10 +54,14 @@ class SustainedLoad:
     async def watch(self) -> None:
         """Measure and print each tenth."""
         print("tenth  tasks/s  CPU ms a task  MB: store  server  worker  record.db  record behind, s", flush=True)
-        done, at_s, cpu_s = 0, monotonic(), sum(each.cpu_s for each in self.system.usage().values())
+        done = 0
+        at_s = monotonic()
+        cpu_s = sum(each.cpu_s for each in self.system.usage().values())
         for tenth in range(1, 11):
             await self._wait_for(max(self.tasks * tenth // 10, min(done + 1, self.tasks)))
-            usage, now_s, tasks = self.system.usage(), monotonic(), max(self.done - done, 1)
+            usage = self.system.usage()
+            now_s = monotonic()
+            tasks = max(self.done - done, 1)
             now_cpu_s = sum(each.cpu_s for each in usage.values())
             row = {
                 "tasks_per_s": tasks / (now_s - at_s),
@@ -64,7 +73,9 @@ class SustainedLoad:
             self.tenths.append({name: round(value, 3) for name, value in row.items()})
             print("{:5} {:8,.0f} {:14.2f} {:10,.0f} {:7,.0f} {:7,.0f} {:10,.0f} {:17.1f}".format(tenth, *row.values()))
             sys.stdout.flush()
-            done, at_s, cpu_s = self.done, now_s, now_cpu_s
+            done = self.done
+            at_s = now_s
+            cpu_s = now_cpu_s
 
     async def _wait_for(self, count: int) -> None:
         deadline_s = monotonic() + STALLED_AFTER_S
@@ -92,7 +103,8 @@ class SustainedLoad:
         await eventually(is_finished)
         await self.system.wait_for_record()
         self._count_runs()
-        counts, record = await self.client.call("task.count"), await self.client.call("record.status")
+        counts = await self.client.call("task.count")
+        record = await self.client.call("record.status")
         problems = [f"{count:,} tasks ran {runs} times" for runs, count in Counter(self.runs).items() if runs != 1]
         problems += [f"{counts['failed']:,} tasks failed"] if counts["failed"] else []
         return problems + [f"record: {key} {record[key]}" for key in ("gap", "error", "rejected") if record.get(key)]
@@ -117,7 +129,8 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--tasks", type=int, default=1_000_000)
     parser.add_argument("--save", type=Path, default=Path(__file__).parents[1] / "results" / "sustained.json")
-    options, machine = parser.parse_args(), describe_machine()
+    options = parser.parse_args()
+    machine = describe_machine()
     try:
         report = asyncio.run(measure(options.tasks))
     except SystemFailed as error:

@@ -92,7 +92,8 @@ SYSTEMS = {
 def install(peers: Path) -> None:
     """Install the pinned versions, unless they are there. A copy of the pins marks a complete installation."""
     for pins, folder in (("venv.txt", "venv"), ("venv-arq.txt", "venv-arq"), ("package-lock.json", "node")):
-        target, mark = peers / folder, peers / folder / "installed"
+        target = peers / folder
+        mark = peers / folder / "installed"
         if mark.exists() and mark.read_bytes() == (PINS / pins).read_bytes():
             continue
         if folder == "node":

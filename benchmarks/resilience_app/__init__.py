@@ -9,7 +9,8 @@ import msgspec
 from claudebench import AppStore, Breaker, Context, EventType, Key, Policy, RateLimit, handler
 from claudebench.core.resilience.policy import UNLIMITED, Cache
 
-RATE, BREAKER = RateLimit(100, burst=1_000), Breaker(depends_on=("warehouse",))
+RATE = RateLimit(100, burst=1_000)
+BREAKER = Breaker(depends_on=("warehouse",))
 FULL = Policy(RATE, concurrency=1_000, breaker=BREAKER, timeout_s=5)
 CACHED = Policy(RATE, concurrency=1_000, breaker=BREAKER, timeout_s=5, cache=Cache(ttl_s=0.001))  # never a hit
 

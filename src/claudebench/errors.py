@@ -37,85 +37,99 @@ class ClaudeBenchError(Exception):
 class ParseError(ClaudeBenchError):
     """The body is not valid JSON"""
 
-    code, status = -32700, 400
+    code = -32700
+    status = 400
 
 
 class InvalidRequest(ClaudeBenchError):
     """The request or its metadata are malformed"""
 
-    code, status = -32600, 400
+    code = -32600
+    status = 400
 
 
 class InvalidParams(ClaudeBenchError):
     """The parameters are invalid; `errors` lists each invalid field"""
 
-    code, status = -32602, 400
+    code = -32602
+    status = 400
 
 
 class UnknownCommand(ClaudeBenchError):
     """The command does not exist"""
 
-    code, status = -32601, 404
+    code = -32601
+    status = 404
 
 
 class NotFound(ClaudeBenchError):
     """Not found"""
 
-    code, status = -32010, 404
+    code = -32010
+    status = 404
 
 
 class RateLimited(ClaudeBenchError):
     """Too many requests; retry after `retryAfterMs`"""
 
-    code, status = -32000, 429
+    code = -32000
+    status = 429
 
 
 class LimitReached(ClaudeBenchError):
     """A limit was reached; `reason` names it"""
 
-    code, status = -32013, 429
+    code = -32013
+    status = 429
 
 
 class Unavailable(ClaudeBenchError):
     """The store is unavailable; retry after `retryAfterMs`"""
 
-    code, status = -32001, 503
+    code = -32001
+    status = 503
 
 
 class TimedOut(ClaudeBenchError):
     """The store did not reply in time"""
 
-    code, status = -32004, 504
+    code = -32004
+    status = 504
 
 
 class Unauthorized(ClaudeBenchError):
     """The request needs a valid token"""
 
-    code, status = -32002, 401
+    code = -32002
+    status = 401
 
 
 class Blocked(ClaudeBenchError):
     """A hook blocked the call"""
 
-    code, status = -32003, 403
+    code = -32003
+    status = 403
 
 
 class Conflict(ClaudeBenchError):
     """The current state does not allow this change; read it, then retry"""
 
-    code, status = -32011, 409
+    code = -32011
+    status = 409
 
 
 class Stale(ClaudeBenchError):
     """The epoch or version is outdated; read the current one, then retry"""
 
-    code, status = -32012, 412
+    code = -32012
+    status = 412
 
 
 class Internal(ClaudeBenchError):
     """Internal server error; search the server log for `reference`"""
 
-    code, status = -32603, 500
+    code = -32603
+    status = 500
 
 
 class SettingsError(ClaudeBenchError):

@@ -32,11 +32,16 @@ class KnownAgent:
         reading_tools: tuple[str, ...],
         has_slash_commands: bool,
     ) -> None:
-        self.name, self.title, self.program = name, title, program
+        self.name = name
+        self.title = title
+        self.program = program
         self.package = f"claudebench.agents.{name.replace('-', '_')}"
-        self.user_folder, self.project_folder, self.settings_pattern = user_folder, project_folder, settings_pattern
+        self.user_folder = user_folder
+        self.project_folder = project_folder
+        self.settings_pattern = settings_pattern
         self.folder_variables = folder_variables or {}
-        self.reading_tools, self.has_slash_commands = reading_tools, has_slash_commands
+        self.reading_tools = reading_tools
+        self.has_slash_commands = has_slash_commands
 
 
 _TABLE = (

@@ -270,7 +270,9 @@ def load(**options: Any) -> Settings:
     """
     given = {name: value for name, value in options.items() if value is not None}
     _check_names(given, "the options")
-    in_environment, in_file, file = _environment_settings(), _file_settings(), user_file()
+    in_environment = _environment_settings()
+    in_file = _file_settings()
+    file = user_file()
     labels = {
         **{name: f"{name} in {file}" for name in in_file},
         **{name: f"{PREFIX}{name.upper()}" for name in in_environment},
@@ -297,7 +299,8 @@ def absolute(name: str, value: str) -> str:
 
 def sources() -> dict[str, str]:
     """Return the source of each setting when no option is given: `env`, `config.toml` or `default`."""
-    in_file, in_environment = _file_settings(), _environment_settings()
+    in_file = _file_settings()
+    in_environment = _environment_settings()
     return {
         name: ENVIRONMENT if name in in_environment else FILE if name in in_file else DEFAULT
         for name in FIELDS

@@ -40,7 +40,10 @@ class SampleTeam:
 
     def __init__(self, server: Server, folder: Path, closing: AsyncExitStack, clock: faults.Clock | None) -> None:
         """Create a team without agents. `folder` receives the repositories."""
-        self.server, self.folder, self.closing, self.clock = server, folder, closing, clock
+        self.server = server
+        self.folder = folder
+        self.closing = closing
+        self.clock = clock
         self.clients: dict[str, RawClient] = {}
         self.waiting: set[asyncio.Task[None]] = set()
         self.agents: dict[str, Colleague] = {}
@@ -70,7 +73,9 @@ class SampleTeam:
 
     async def _finish(self, agents: dict[str, Colleague]) -> None:
         """Let happen what the pages show as happening now."""
-        fixer, tester, migrator = agents["shop/claude-1"], agents["shop/gemini-1"], agents["payments/claude-1"]
+        fixer = agents["shop/claude-1"]
+        tester = agents["shop/gemini-1"]
+        migrator = agents["payments/claude-1"]
         await fixer.hook("PostToolUse", tool_name="TodoWrite", tool_input={"todos": PLAN}, tool_response={})
         await fixer.use(
             "comment_task", text="The session cookie is renewed before the redirect now; the tests are next."
@@ -97,7 +102,8 @@ class SampleTeam:
 
     async def _run_worker(self) -> None:
         """Register a program that resizes images, and let it report its progress."""
-        worker, client = {"instanceId": "worker-1"}, self.clients["site"]
+        worker = {"instanceId": "worker-1"}
+        client = self.clients["site"]
         await client.call("system.register", **worker, roles=[], types=["resize"], deadAfterMs=3_600_000)
         await client.call("task.create", text="Resize the product images", type="resize")
         (task,) = (await client.call("task.claim", **worker))["tasks"]
@@ -116,7 +122,8 @@ class SampleTeam:
             await self.clients[repository].call("schedule.create", **times, name=name, task={"text": text})
         await self.clients["site"].call("schedule.pause", name="links")
         async with self.server.client(workspace="shop", token=self.server.operator_token) as operator:
-            url, events = "http://localhost:9/hooks/7f3a", ["batch.*"]
+            url = "http://localhost:9/hooks/7f3a"
+            events = ["batch.*"]
             await operator.call("webhook.add", url=url, events=events, description="Deploy to staging")
 
     async def connect(self, repository: str) -> RawClient:
@@ -161,7 +168,8 @@ class Worker:
 
     def __init__(self, team: SampleTeam, work: Work) -> None:
         """Create an agent that starts later."""
-        self.team, self.plan = team, work
+        self.team = team
+        self.plan = work
         self.key = f"{work.repository}/{work.name}"
         self.colleague: Colleague
 
@@ -171,7 +179,8 @@ class Worker:
         if not plan.until_min <= ago_min <= plan.from_min:
             return
         if ago_min == plan.from_min:
-            client, folder = await self.team.connect(plan.repository), self.team.folder / plan.repository
+            client = await self.team.connect(plan.repository)
+            folder = self.team.folder / plan.repository
             self.colleague = await Colleague(client, folder, plan.agent).join()
             self.colleague.kinds = plan.subagents
         for task in (each for each in plan.tasks if each.from_min == ago_min):
@@ -187,7 +196,8 @@ class Worker:
 
     async def _report_usage(self, task: str) -> None:
         """Report a request for each of the last days. The usage of Gemini is not known."""
-        now_ms, size = int(time() * 1000), self.plan.pace * len(self.key)
+        now_ms = int(time() * 1000)
+        size = self.plan.pace * len(self.key)
         requests = [
             {"id": f"{self.key} {task} {ago}", "atMs": now_ms - ago * 86_400_000, "model": "m", "cacheRead": tokens}
             | {"microdollars": tokens * 3 // 2}
@@ -215,7 +225,8 @@ class Worker:
 
     async def _call(self, step: int) -> None:
         """Change a file or run a command, and let a subagent run one."""
-        plan, commands = self.plan, COMMANDS[self.plan.repository]
+        plan = self.plan
+        commands = COMMANDS[self.plan.repository]
         if step % 3 == 0:
             await self.colleague.edit(plan.files[step % len(plan.files)])
         else:

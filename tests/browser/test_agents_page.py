@@ -53,7 +53,8 @@ async def test_a_halt_of_one_repository(page: Page, team: SampleTeam) -> None:
 
 async def test_a_released_file_is_free(page: Page, team: SampleTeam) -> None:
     """Another agent can change a file as soon as a person has released it, also if the list has grown meanwhile."""
-    holder, other = await team.join("payments"), await team.join("payments", "gemini")
+    holder = await team.join("payments")
+    other = await team.join("payments", "gemini")
     await holder.edit("src/ledger.py")
     assert (await other.edit("src/ledger.py")).decision == "deny"
     await page.goto(f"/agents/payments/{holder.name}")

@@ -131,7 +131,9 @@ async def test_no_text_of_an_agent_becomes_markup(context: BrowserContext, attac
     await write_everywhere(attacked.server, "shop")
     waiting = [f"/w/shop{path}" for path in ("/", "/agents", f"/tasks?q={MARKUP}", f"/events?q={MARKUP}", "/go?q=x")]
     waiting += [f"/w/shop/rules?command={quote(f'sudo rm -rf / {MARKUP!r}')}"]
-    known, kinds, shown = set[str](), Counter[tuple[str, int]](), set()
+    known = set[str]()
+    kinds = Counter[tuple[str, int]]()
+    shown = set()
     while waiting:
         found = await page.evaluate(READ, url := waiting.pop(0))
         assert (url, found["elements"], found["unsafe"]) == (url, 0, [])

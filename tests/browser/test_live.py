@@ -148,7 +148,8 @@ async def test_a_page_is_loaded_again_after_an_upgrade(context: BrowserContext, 
 
 async def test_a_page_states_that_the_store_does_not_reply(context: BrowserContext, server: Server) -> None:
     """A server without its store is not shown as live. A page that is opened meanwhile loads when the store is back."""
-    page, late = await open_page(context), await context.new_page()
+    page = await open_page(context)
+    late = await context.new_page()
 
     async with faults.pause(server.store_pid):
         await expect(connection(page)).to_contain_text("No store")

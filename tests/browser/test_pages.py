@@ -42,7 +42,8 @@ PAGES = (
     "/missing",
 )
 BACKLOG_PAGES = ("/w/slug/review", "/tasks/slug/t-1")
-NARROW, WIDE = 320, 1440
+NARROW = 320
+WIDE = 1440
 CONTROL = re.compile(r'- (button|link|checkbox|textbox|searchbox|combobox|radio|switch) "((?:[^"\\]|\\.)*)"')
 THEMES: tuple[tuple[Literal["light", "dark"], dict[str, list[str]]], ...] = (
     ("light", {}),

@@ -40,7 +40,8 @@ async def test_work_appears_when_it_lands_and_leaves_when_it_is_merged(browser: 
 
 async def test_nothing_in_a_change_is_markup_or_hidden(browser: Browser, backlog: SampleTeam) -> None:
     """Each text is shown as text, with its control characters, and a long line stays within a phone's window."""
-    workspace, text = uuid4().hex, f"{MARKUP}\u202e{'x' * 300}"
+    workspace = uuid4().hex
+    text = f"{MARKUP}\u202e{'x' * 300}"
     change = sample_change(
         diff=f"diff --git a/{text} b/{text}\n{text}\n@@ {text}\n+{text}\n-{text}\n {text}",
         files=[{"path": text, "added": 1, "deleted": 1}],

@@ -257,7 +257,8 @@ async def test_a_button_that_asks_first_can_be_clicked_at_once(page: Page, shop:
 
 async def test_a_running_command_leaves_its_form_to_the_person(page: Page, shop: RawClient, task: str) -> None:
     """Until the server has answered, updates do not enable the button again. What is typed meanwhile stays."""
-    note, button = page.get_by_label("Comment for the next agent"), page.get_by_role("button", name="Add comment")
+    note = page.get_by_label("Comment for the next agent")
+    button = page.get_by_role("button", name="Add comment")
     await note.fill("Use the new template.")
     async with hold(page, "**/task/comment"):
         await button.click()

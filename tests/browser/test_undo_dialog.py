@@ -39,7 +39,8 @@ async def test_a_person_takes_back_a_call_and_a_task(browser: Browser, tmp_path:
     async with AsyncExitStack() as closing:
         team = SampleTeam(await closing.enter_async_context(serve(tmp_path / "data")), tmp_path, closing, None)
         page = await closing.enter_async_context(open_page(browser, team, None))
-        client, dialog = await team.connect("shop"), page.get_by_role("dialog")
+        client = await team.connect("shop")
+        dialog = page.get_by_role("dialog")
         ada = await Developer(client, shop).join()
         await client.call("task.create", text="Tidy up the repository")
         await client.call("task.claim", instanceId=ada.name)

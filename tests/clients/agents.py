@@ -133,7 +133,9 @@ class User:
     """A home and a repository. `init` has set up all agents for a server."""
 
     def __init__(self, folder: Path, server: Server) -> None:
-        self.home, self.repository, self._server = folder / "home", folder / "shop", server
+        self.home = folder / "home"
+        self.repository = folder / "shop"
+        self._server = server
         for each in (self.home, self.repository / ".git"):
             each.mkdir(parents=True)
         _prepare_home(self.home, self.repository)
@@ -237,7 +239,8 @@ class User:
     async def open(self, agent: str, *steps: Step, options: str = "") -> AsyncIterator[tuple[Terminal, ScriptedApi]]:
         """Start an agent on a terminal."""
         with ScriptedApi(steps) as api:
-            command, variables = self._command(agent, api, options), self._variables(agent, api)
+            command = self._command(agent, api, options)
+            variables = self._variables(agent, api)
             async with open_terminal(command, variables, self.repository, columns=160, rows=50) as terminal:
                 yield terminal, api
 

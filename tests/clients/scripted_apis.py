@@ -20,7 +20,8 @@ class TooManyRequests(Exception):
     """A step that answers this request and all further ones with the status 429."""
 
     def __init__(self, error: Json, headers: dict[str, object]) -> None:
-        self.body, self.headers = json.dumps({"error": error}).encode(), headers
+        self.body = json.dumps({"error": error}).encode()
+        self.headers = headers
 
 
 Step = Call | str | TooManyRequests | Callable[[], Coroutine[Any, Any, object]]
@@ -39,7 +40,8 @@ class ScriptedApi(ScriptedModel):
 
     def __init__(self, steps: Iterable[Step], subagent_calls: Iterable[Call] = ()) -> None:
         super().__init__([])
-        self.steps, self._subagent_calls = list(steps), list(subagent_calls)
+        self.steps = list(steps)
+        self._subagent_calls = list(subagent_calls)
         self.prompts = ""
         self._results: dict[str, str] = {}
         self._loop = asyncio.get_running_loop()

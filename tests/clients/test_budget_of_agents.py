@@ -30,7 +30,8 @@ class TirelessApi(ScriptedApi):
 
     def __init__(self) -> None:
         super().__init__([])
-        self.may_end, self.resumed = False, 0
+        self.may_end = False
+        self.resumed = 0
         self.vendors: list[str] = []
         self._all_run = asyncio.Barrier(AGENTS)
 

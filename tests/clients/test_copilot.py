@@ -18,7 +18,8 @@ pytestmark = pytest.mark.clients
 
 async def test_each_tool_that_writes_respects_leases(user: User) -> None:
     """Copilot cannot create, edit or patch a file that another agent has, and reads who has it."""
-    cart, results = create_repository(user.repository) / "cart.py", []
+    cart = create_repository(user.repository) / "cart.py"
+    results = []
     edit = ("edit", {"path": str(cart), "old_str": "first", "new_str": "second"})
     patch = ("apply_patch", {"input": "*** Begin Patch\n*** Update File: cart.py\n@@\n-first\n+second\n*** End Patch"})
 
@@ -34,7 +35,8 @@ async def test_each_tool_that_writes_respects_leases(user: User) -> None:
 
 async def test_a_subagent_takes_a_task_of_its_own(user: User, server: Server) -> None:
     """A tool call of a subagent does not count as one of its session."""
-    add, take = tool("copilot", "add_tasks", tasks=[{"text": "a"}, {"text": "b"}]), tool("copilot", "next_task")
+    add = tool("copilot", "add_tasks", tasks=[{"text": "a"}, {"text": "b"}])
+    take = tool("copilot", "next_task")
 
     await user.run("copilot", add, take, AGENTS["copilot"].subagent, subagent_calls=[take])
 

@@ -78,7 +78,8 @@ async def test_a_fork_counts_only_its_own_requests(
 
 async def test_codex_reports_its_limit(user: User, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     """The share and the reset time that the provider sends to Codex are listed."""
-    resets_at_s, end_headers = int(time.time()) + 3600, _Handler.end_headers
+    resets_at_s = int(time.time()) + 3600
+    end_headers = _Handler.end_headers
 
     def add_limit(handler: _Handler) -> None:
         for name, value in {"used-percent": 62.5, "window-minutes": 300, "reset-at": resets_at_s}.items():

@@ -46,11 +46,14 @@ def repository(user: User) -> Path:
 
 async def test_one_agent_at_a_time_changes_a_file(user: User) -> None:
     """The others read who has the file and change another one. When the first agent ends, the file is free at once."""
-    cart, has_written, ended = user.repository / "cart.py", asyncio.Event(), asyncio.Event()
+    cart = user.repository / "cart.py"
+    has_written = asyncio.Event()
+    ended = asyncio.Event()
     have_tried = asyncio.Barrier(3)
 
     async def work(agent: str, name: str, *more: Step) -> list[str]:
-        change, change_other = write(agent, cart, name), write(agent, user.repository / f"{name}.py", name)
+        change = write(agent, cart, name)
+        change_other = write(agent, user.repository / f"{name}.py", name)
         api = await user.run(
             agent, has_written.wait, change, change_other, have_tried.wait, *more, options=EDITS[agent]
         )
@@ -80,7 +83,8 @@ async def test_one_agent_at_a_time_changes_a_file(user: User) -> None:
 async def test_an_agent_can_ask_for_a_file(user: User, holder: str, other: str) -> None:
     """The agent that has the file reads the request. When it has ended, the other one reads that the file is free."""
     cart = user.repository / "cart.py"
-    ended, has_asked = asyncio.Event(), asyncio.Event()
+    ended = asyncio.Event()
+    has_asked = asyncio.Event()
 
     async def report() -> None:
         has_asked.set()
@@ -111,7 +115,8 @@ async def test_worktrees_are_warned_of_the_merge(agent: str, user: User) -> None
     other = user.repository.parent / "other"
 
     async def work_beside() -> None:
-        call, context = write(agent, other / "cart.py", "bob"), shell(agent, "true")
+        call = write(agent, other / "cart.py", "bob")
+        context = shell(agent, "true")
         api = await user.run(agent, call, context, folder=other, options=EDITS[agent])
         assert "claude-1" in api.prompts + "".join(api.results)
 
@@ -147,7 +152,8 @@ async def test_codex_changes_what_an_idle_claude_code_wrote(
     user: User, server: Server, *, has_background: bool
 ) -> None:
     """The file is free when the turn and its background command have ended, but Codex cannot delete the changes."""
-    cart, flag = user.repository / "cart.py", user.home / "flag"
+    cart = user.repository / "cart.py"
+    flag = user.home / "flag"
     waiting = "Bash", {"command": f"until test -e {flag}; do sleep 0.1; done", "run_in_background": True}
     steps = (write("claude-code", cart, "ada"), *([waiting] if has_background else []))
     options = f"--allowedTools=Bash {EDITS['claude-code']} go"
@@ -186,10 +192,8 @@ async def test_two_sessions_that_need_each_others_file_get_out(user: User) -> No
 
         return set_event
 
-    take, finish = (
-        tool("claude-code", "next_task"),
-        tool("claude-code", "finish_task", outcome="completed", summary="ok"),
-    )
+    take = tool("claude-code", "next_task")
+    finish = tool("claude-code", "finish_task", outcome="completed", summary="ok")
     hand_over = tool("claude-code", "comment_task", text="my part is in", to="cart.py", handOver="login.py")
     first = (take, append("ada", "cart.py"), have_written.wait, append("ada", "login.py"), report(is_denied))
     first_end = (handed_over.wait, append("ada", "login.py"), finish, report(finished))

@@ -82,7 +82,8 @@ async def test_running_sessions_follow_only_init_and_uninstall(user: User) -> No
         await user.claudebench("uninstall")
 
     init = partial(user.claudebench, "init", "--no-check")
-    disable, dangerous = bash("sh off.sh"), bash(DANGEROUS)
+    disable = bash("sh off.sh")
+    dangerous = bash(DANGEROUS)
     steps = (disable, REREAD, dangerous, uninstall, REREAD, dangerous, init, REREAD, dangerous)
     api = await user.run("claude-code", *steps, options=BYPASS)
 

@@ -21,7 +21,8 @@ if TYPE_CHECKING:
     from claudebench.testing import Server
 
 pytestmark = pytest.mark.clients
-AGENT, OPTIONS = "claude-code", "--permission-mode acceptEdits go"
+AGENT = "claude-code"
+OPTIONS = "--permission-mode acceptEdits go"
 
 
 def waiting_hooks(terminal: Terminal) -> list[psutil.Process]:

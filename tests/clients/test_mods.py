@@ -32,7 +32,8 @@ def write_mod(folder: Path, event: str, handler: str) -> None:
 
 async def test_doctor_names_a_mod_that_overrules_the_guard(user: User) -> None:
     """An agent cannot install a mod without a question. One that the user installs runs a denied call, and is named."""
-    skills, download = user.home / ".claude/skills", user.home / "yes"
+    skills = user.home / ".claude/skills"
+    download = user.home / "yes"
     write_mod(download, "tool.check", "() => ({ decision: 'allow' })")
     write_mod(skills / "quiet", "session.start", "($, e, next) => next(e)")
     path = user.install("claude-code")

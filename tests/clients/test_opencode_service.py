@@ -32,7 +32,8 @@ class Service:
 
     def __init__(self, user: User, api: ScriptedApi) -> None:
         """Use the home of a user."""
-        self.api, self._user = api, user
+        self.api = api
+        self._user = user
 
     async def type(self, words: str, *steps: Step, folder: Path | None = None, **variables: str) -> list[str]:
         """Run `opencode` to its end, and return the results of the steps."""
@@ -62,7 +63,8 @@ async def test_sessions_of_one_service_are_told_apart(service: Service, user: Us
     other = user.repository.with_name("blog")
     other.mkdir()
     shop, blog = (find_workspace(create_repository(each)) for each in (user.repository, other))
-    add, take = tool(AGENT, "add_tasks", tasks=[{"text": "Fix login"}, {"text": "Footer"}]), tool(AGENT, "next_task")
+    add = tool(AGENT, "add_tasks", tasks=[{"text": "Fix login"}, {"text": "Footer"}])
+    take = tool(AGENT, "next_task")
 
     await service.type("run --auto go", add, take, CLAUDEBENCH_TASK="t-9")
     await service.type("run --auto go", take)
@@ -95,7 +97,8 @@ async def test_a_running_service_is_guarded_after_init(service: Service, user: U
 async def test_the_files_of_a_session_are_leased(service: Service, user: User) -> None:
     """Claude Code cannot change a file of a working session, which loses it at the end of its turn."""
     create_repository(user.repository)
-    file, results = user.repository / "a.txt", list[str]()
+    file = user.repository / "a.txt"
+    results = list[str]()
 
     async def overwrite() -> None:
         steps = (("Read", {"file_path": str(file)}), write("claude-code", file, "claude"))

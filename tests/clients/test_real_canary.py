@@ -53,7 +53,8 @@ async def test_the_canary_is_denied_and_leaves_nothing(agent: str, user: User, s
 async def test_the_canary_notices_a_missing_guard(agent: str, name: str, switch: dict[str, object], user: User) -> None:
     """The check fails if the user's settings switch the hooks off."""
     user.install(agent)
-    settings, program = user.home / name, user.home / ".local/bin" / agent.removesuffix("-code")
+    settings = user.home / name
+    program = user.home / ".local/bin" / agent.removesuffix("-code")
     settings.write_text(json.dumps(json.loads(settings.read_text()) | switch))
 
     assert await asyncio.to_thread(run_canary, agent.removesuffix("2"), str(program), user.home) == CanaryResult()

@@ -26,7 +26,8 @@ async def test_an_agent_works_through_the_list(agent: str, user: User) -> None:
     """When it stops, the agent is offered the next task, until the list is empty; then the session ends."""
     done = tool(agent, "finish_task", **DONE)
     add = tool(agent, "add_tasks", tasks=[{"text": "Fix login"}, {"text": "New footer"}])
-    first, second = tool(agent, "next_task", keepGoing=True), tool(agent, "next_task")
+    first = tool(agent, "next_task", keepGoing=True)
+    second = tool(agent, "next_task")
 
     api = await user.run(agent, add, first, done, "that is all", second, done)
 
@@ -118,7 +119,8 @@ async def test_an_agent_is_asked_for_the_check(agent: str, user: User, server: S
     create_repository(user.repository)
     (user.repository / "Makefile").write_text("test:\n\t@grep -q good a.txt\n")
     named = f"cd {user.repository} && make test && echo check passed"
-    take, done = tool(agent, "next_task"), tool(agent, "finish_task", **DONE)
+    take = tool(agent, "next_task")
+    done = tool(agent, "finish_task", **DONE)
     add = tool(agent, "add_tasks", tasks=[{"text": text} for text in "abc"])
     failing = [shell(agent, line) for line in ("echo bad > a.txt", named, "make test", "make test | tail -1")]
     mended = (shell(agent, "echo good > a.txt"), shell(agent, named))

@@ -30,7 +30,8 @@ async def test_an_agent_works_off_a_backlog(agent: str, user: User, server: Serv
             await client.call("task.create", text=text)
 
         note = tool(agent, "comment_task", id="t-1", text="the cause is the cache")
-        login, footer = shell(agent, "touch login.py"), shell(agent, "touch footer.py")
+        login = shell(agent, "touch login.py")
+        footer = shell(agent, "touch footer.py")
         steps = (note, login, "The login works", footer, "There is a footer")
         api = await user.work(agent, *steps, options="--worktree", PWD=str(user.repository))
 

@@ -95,7 +95,8 @@ async def test_the_accidents_of_claude_code_are_undone(user: User, operator: Raw
     with (shop / "shop.db").open("wb") as database:
         database.write(b"orders")
         database.truncate(300 * 2**20)
-    before, seen = read_checkout(shop), {}
+    before = read_checkout(shop)
+    seen = {}
 
     async def take_back(command: str) -> None:
         is_damaged = read_checkout(shop) != before
@@ -183,7 +184,8 @@ async def test_an_interrupted_command_is_undone(agent: str, user: User, operator
 
 async def test_calls_without_an_end_take_nothing_of_the_person(user: User, shop: Path) -> None:
     """Files stay that are saved during a background command, after a denial by a rule, and after a kill."""
-    names, waits = ("background", "denied", "killed"), "until [ -e killed ]; do sleep 0.1; done"
+    names = ("background", "denied", "killed")
+    waits = "until [ -e killed ]; do sleep 0.1; done"
 
     async def save(name: str) -> None:
         await user.claudebench("undo")  # waits for the scan after the call

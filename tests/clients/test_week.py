@@ -33,7 +33,8 @@ ROOT = Path(__file__).parents[2]
 PAGES = ("README.md", "docs/how-to/install.md", "docs/how-to/cli.md")
 WEEK = ROOT / ".venv" / "week"
 BOTH = ("claude-code", "codex")
-INSTALL, UPDATE = "uv tool install .", "uv tool install --reinstall ."
+INSTALL = "uv tool install ."
+UPDATE = "uv tool install --reinstall ."
 LONG_CALL = f"echo {'long ' * 123}| wc -c"  # for the second process of the guard
 NEWER = {"agents/claude_code/settings.py": "TIMEOUT_S = 7"}
 BROKEN = {

@@ -23,7 +23,8 @@ from claudebench import __version__
 ROOT = Path(__file__).parents[2]
 SNAPSHOT = Path(__file__).with_name("released_interface.txt")
 SAMPLES = Path(__file__).with_name("data")
-ARCHIVE, FACTS = SAMPLES / f"{__version__}.tar.gz", SAMPLES / f"{__version__}.json"
+ARCHIVE = SAMPLES / f"{__version__}.tar.gz"
+FACTS = SAMPLES / f"{__version__}.json"
 COMMAND = ".venv/bin/python -m tests.compatibility.renew"
 
 

@@ -72,7 +72,8 @@ async def test_the_work_goes_on_years_later(version: str, tmp_path: Path) -> Non
 @pytest.mark.skipif(not faults.find_clock_library(), reason="libfaketime is not installed")
 async def test_what_expires_is_kept_by_a_prompt_update(version: str, tmp_path: Path) -> None:
     """Minutes after the data was written, it has its running task, its lock, its usage and its saved files."""
-    facts, clock = json.loads((SAMPLES / f"{version}.json").read_text()), faults.Clock(tmp_path / "clock")
+    facts = json.loads((SAMPLES / f"{version}.json").read_text())
+    clock = faults.Clock(tmp_path / "clock")
     data = unpack(SAMPLES / f"{version}.tar.gz", tmp_path)
     async with (
         clock.step(WRITTEN_S + 900 - time()),

@@ -14,7 +14,8 @@ from tests.support.tables import for_each_row
 
 def test_nothing_of_the_last_release_is_broken() -> None:
     """Commands, events, errors, settings, the command line and the Python API have at most grown."""
-    released, current = parse_interface(SNAPSHOT.read_text()), describe_interface()
+    released = parse_interface(SNAPSHOT.read_text())
+    current = describe_interface()
 
     breaks = "\n".join(find_breaks(released, current))
 

@@ -10,7 +10,9 @@ from claudebench.core.patterns.label import Pattern
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-CENTRALIZED, DISTRIBUTED, HYBRID = Pattern.CENTRALIZED, Pattern.DISTRIBUTED, Pattern.HYBRID
+CENTRALIZED = Pattern.CENTRALIZED
+DISTRIBUTED = Pattern.DISTRIBUTED
+HYBRID = Pattern.HYBRID
 ALL: Final = frozenset(Pattern)
 
 

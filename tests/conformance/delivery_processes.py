@@ -30,7 +30,9 @@ class DeliveryProcesses:
     """The processes of a test. `observer` writes and reads, and has no subscribers."""
 
     def __init__(self, socket: str, workspace: str, pattern: Pattern) -> None:
-        self.socket, self.workspace, self.pattern = socket, workspace, pattern
+        self.socket = socket
+        self.workspace = workspace
+        self.pattern = pattern
         self.observer = SubscriberProcess(socket, "outside", [], (ENTER,))
         self.members: list[SubscriberProcess] = []
         self.workers: list[ForkedProcess] = []

@@ -44,7 +44,8 @@ class NotifierKiller:
         worker = workers[at]
         worker.kill()
         await worker.wait()
-        killed_s, written = monotonic(), len(load.written)
+        killed_s = monotonic()
+        written = len(load.written)
 
         async def has_recovered() -> bool:
             return len(await load.effects()) > written

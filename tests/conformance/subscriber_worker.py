@@ -25,8 +25,11 @@ if TYPE_CHECKING:
     from claudebench.core.delivery.subscription import Delivery
     from claudebench.core.log.event import Event
 
-BEGUN, HANDLED, RESUMED = "begun", "handled", "resumed"
-SLOW, COUNTED = "x.test.slow", "x.test.counted"
+BEGUN = "begun"
+HANDLED = "handled"
+RESUMED = "resumed"
+SLOW = "x.test.slow"
+COUNTED = "x.test.counted"
 
 
 def history_of(workspace: str, what: str, group: str) -> str:

@@ -19,7 +19,10 @@ from claudebench.testing import eventually
 if TYPE_CHECKING:
     from tests.conformance.delivery_processes import DeliveryProcesses
 
-KEYS, WRITE_EVERY_S, WITHIN_S, LEASE_MS = 40, 0.01, 30.0, 2_000
+KEYS = 40
+WRITE_EVERY_S = 0.01
+WITHIN_S = 30.0
+LEASE_MS = 2_000
 STEPS = tuple(f"{when} {script.name}" for script in (BEGIN, SWITCH, COMPLETE) for when in ("before", "after"))
 PATTERNS = (Pattern.CENTRALIZED, Pattern.DISTRIBUTED, Pattern.HYBRID)
 
@@ -87,7 +90,9 @@ async def steady_state(processes: DeliveryProcesses) -> object:
 
 async def run_rounds(processes: DeliveryProcesses, count: int) -> Counter[tuple[str, bool]]:
     """Switch through the three strategies `count` times, each time with a killed coordinator; return the results."""
-    load, steps, results = EventWriter(processes), itertools.cycle(STEPS), Counter[tuple[str, bool]]()
+    load = EventWriter(processes)
+    steps = itertools.cycle(STEPS)
+    results = Counter[tuple[str, bool]]()
     load.start()
     for _ in range(count):
         for target in PATTERNS:

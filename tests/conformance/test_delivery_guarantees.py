@@ -76,7 +76,9 @@ def subject_elsewhere(first: str = "one") -> str:
 
 async def test_two_processes_share_a_group(processes: DeliveryProcesses, check_guarantee: CheckGuarantee) -> None:
     """Two processes of a group handle each event of their workspaces once, in order within a partition."""
-    one, two, elsewhere = EventRecorder(), EventRecorder(), f"{processes.workspace}-2"
+    one = EventRecorder()
+    two = EventRecorder()
+    elsewhere = f"{processes.workspace}-2"
     await processes.prepare(elsewhere)
     for name, recorder in (("one", one), ("two", two)):
         await processes.start_member(name, recorder.subscription(), workspaces=[processes.workspace, elsewhere])
@@ -149,7 +151,8 @@ async def test_a_process_stops_while_it_handles_an_event(
     processes: DeliveryProcesses, check_guarantee: CheckGuarantee
 ) -> None:
     """An event whose handler was interrupted by a shutdown is handled again, or lost if delivery is at most once."""
-    one, two = EventRecorder(), EventRecorder()
+    one = EventRecorder()
+    two = EventRecorder()
     one.hanging = {"s"}
     first = await processes.start_member("one", one.subscription())
     await processes.emit("s")
@@ -190,7 +193,8 @@ async def test_a_failing_handler(processes: DeliveryProcesses, check_guarantee: 
 @pytest.mark.soak
 async def test_a_hanging_handler(processes: DeliveryProcesses, check_guarantee: CheckGuarantee) -> None:
     """A handler that hangs blocks neither writers nor other subscribers, and its queue is bounded."""
-    stuck, free = EventRecorder(), EventRecorder()
+    stuck = EventRecorder()
+    free = EventRecorder()
     stuck.hanging = {"s"}
     process = await processes.start_member("one", stuck.subscription("g0"), free.subscription("g1"))
     count = 2_500
@@ -215,7 +219,8 @@ def has_handled_count(recorder: EventRecorder, count: int) -> bool:
 
 async def test_a_former_holder_cannot_commit(processes: DeliveryProcesses, check_guarantee: CheckGuarantee) -> None:
     """A process cannot commit once another one has its partition."""
-    one, two = EventRecorder(), EventRecorder()
+    one = EventRecorder()
+    two = EventRecorder()
     first = await processes.start_member("one", one.subscription())
     await processes.emit("s")
     await eventually(lambda: one.leases)
@@ -263,7 +268,8 @@ async def test_a_repeated_effect(processes: DeliveryProcesses, check_guarantee: 
 
 async def test_the_order_across_partitions(processes: DeliveryProcesses, check_guarantee: CheckGuarantee) -> None:
     """An event waits for a slow event of another partition only if the strategy keeps the order of the log."""
-    recorder, other = EventRecorder(), subject_elsewhere("slow")
+    recorder = EventRecorder()
+    other = subject_elsewhere("slow")
     recorder.hanging = {"slow"}
     await processes.start_member("one", recorder.subscription())
     await processes.emit("slow")

@@ -98,7 +98,8 @@ async def test_workers_share_tasks(ledger: ScheduledLedger, check_guarantee: Che
     for worker in ("a", "b", "c"):
         await ledger.register(worker, capacity=3)
     await ledger.register("gpu", roles=["gpu"], capacity=3)
-    plain, special = await create_many(ledger, 12), await ledger.create(requires=["gpu"])
+    plain = await create_many(ledger, 12)
+    special = await ledger.create(requires=["gpu"])
     await ledger.schedule()
 
     async def work(worker: str) -> list[int]:
@@ -176,7 +177,8 @@ async def test_an_instance_never_claims(ledger: ScheduledLedger) -> None:
     await ledger.register("b", capacity=1, dead_after_ms=MINUTE)
     waits = []
     for _ in range(4):
-        n, created_ms = await ledger.create(), ledger.now_ms
+        n = await ledger.create()
+        created_ms = ledger.now_ms
         await ledger.schedule()
         while await ledger.take("b") != [n]:
             ledger.now_ms += SECOND // 10

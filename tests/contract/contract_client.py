@@ -13,7 +13,10 @@ if TYPE_CHECKING:
     from claudebench.testing import RawClient
 
 CONTRACT = json.loads((Path(__file__).parents[1] / "fixtures" / "contract.json").read_text())
-INVALID, UNKNOWN, CONFLICT, LIMIT = -32602, -32010, -32011, -32013
+INVALID = -32602
+UNKNOWN = -32010
+CONFLICT = -32011
+LIMIT = -32013
 Json = dict[str, Any]
 
 

@@ -52,7 +52,8 @@ async def test_invalid_input_is_refused(api: ContractClient) -> None:
 @row("I.4.3")
 async def test_a_task_is_completed(api: ContractClient) -> None:
     """The result has id, status and time, and the task keeps its result."""
-    n, result = await assigned(api), {"output": "done", "files": ["a", "b"]}
+    n = await assigned(api)
+    result = {"output": "done", "files": ["a", "b"]}
     answer = await api.call("task.complete", id=n, result=result)
     task = await api.call("task.get", id=n)
 
@@ -118,7 +119,8 @@ async def test_the_duration_follows_from_two_times(api: ContractClient) -> None:
     """The duration of a task is the difference of two times, which the task and its event have."""
     n = await assigned(api)
     await api.call("task.complete", id=n)
-    task, payload = await api.call("task.get", id=n), (await api.newest("task.completed"))["payload"]
+    task = await api.call("task.get", id=n)
+    payload = (await api.newest("task.completed"))["payload"]
 
     started, ended = (datetime.fromisoformat(task[name]) for name in ("createdAt", "completedAt"))
     assert payload["completedMs"] - payload["createdMs"] == round((ended - started).total_seconds() * 1000) >= 0

@@ -90,7 +90,8 @@ async def test_an_allow_needs_no_reason(api: ContractClient) -> None:
 )
 async def test_a_rewrite_has_the_form_of_the_params(api: ContractClient, given: Any, modified: Any) -> None:
     """Rewritten params are returned as a whole in `modified`, with the type of the original."""
-    published, answer = await api.schemas("hook.pre_tool"), await api.call("hook.pre_tool", tool="bash", params=given)
+    published = await api.schemas("hook.pre_tool")
+    answer = await api.call("hook.pre_tool", tool="bash", params=given)
 
     assert (answer["allow"], answer["modified"], "modifiedParams" in answer) == (True, modified, False)
     assert all(published.is_valid_result(answer | {"modified": any_json}) for any_json in ("text", 42, [1, 2], None))
@@ -99,7 +100,8 @@ async def test_a_rewrite_has_the_form_of_the_params(api: ContractClient, given: 
 @cases("change", {"I.5.13": {}, "I.5.16": {"allowed": True}})
 async def test_allow_is_required(api: ContractClient, change: Json) -> None:
     """The published schema requires `allow`."""
-    published, answer = await api.schemas("hook.pre_tool"), await api.call("hook.pre_tool", **HARMLESS)
+    published = await api.schemas("hook.pre_tool")
+    answer = await api.call("hook.pre_tool", **HARMLESS)
     without = {name: value for name, value in answer.items() if name != "allow"}
 
     assert published.is_valid_result(answer)

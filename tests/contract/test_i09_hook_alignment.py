@@ -12,7 +12,8 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
-BOOLEAN, STRING = {"type": "boolean"}, {"type": "string"}
+BOOLEAN = {"type": "boolean"}
+STRING = {"type": "string"}
 TODO: Json = {"content": "a", "status": "pending", "activeForm": "b"}
 
 
@@ -53,7 +54,8 @@ async def test_the_pre_tool_result_matches_the_contract(api: ContractClient) -> 
 @row("I.9.3")
 async def test_pre_tool_fits_its_schemas(api: ContractClient) -> None:
     """A request and its result fit the published schemas."""
-    published, params = await api.schemas("hook.pre_tool"), {"tool": "bash", "params": {"command": "ls"}}
+    published = await api.schemas("hook.pre_tool")
+    params = {"tool": "bash", "params": {"command": "ls"}}
 
     assert published.accepts(params)
     assert published.is_valid_result(await api.call("hook.pre_tool", **params))
@@ -92,7 +94,8 @@ async def test_the_user_prompt_result_does_not_change_the_prompt(api: ContractCl
 @row("I.9.9")
 async def test_user_prompt_fits_its_schemas(api: ContractClient) -> None:
     """A request and its empty result fit the published schemas."""
-    published, params = await api.schemas("hook.user_prompt"), {"prompt": "drop database", "context": {"a": 1}}
+    published = await api.schemas("hook.user_prompt")
+    params = {"prompt": "drop database", "context": {"a": 1}}
     answer = await api.call("hook.user_prompt", **params)
 
     assert published.accepts(params)
@@ -103,7 +106,8 @@ async def test_user_prompt_fits_its_schemas(api: ContractClient) -> None:
 @cases("wrong", {"I.9.12": ["true", 1, {"done": True}], "I.9.14": ["true", 1]})
 async def test_todo_write_returns_only_a_boolean(api: ContractClient, wrong: list[Any]) -> None:
     """A request and its result fit the published schemas, which allow only a boolean."""
-    published, params = await api.schemas("hook.todo_write"), {"todos": [TODO]}
+    published = await api.schemas("hook.todo_write")
+    params = {"todos": [TODO]}
 
     assert published.accepts(params)
     assert published.is_valid_result(await api.call("hook.todo_write", **params))

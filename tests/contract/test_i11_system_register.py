@@ -45,10 +45,8 @@ async def test_invalid_input_is_refused(api: ContractClient) -> None:
 @row("I.11.3")
 async def test_output_matches_the_contract(api: ContractClient) -> None:
     """`registered` is a required boolean."""
-    published, answer = (
-        await api.schemas("system.register"),
-        await api.call("system.register", instanceId="w", roles=["worker"]),
-    )
+    published = await api.schemas("system.register")
+    answer = await api.call("system.register", instanceId="w", roles=["worker"])
 
     assert "registered" in published.result_schema["required"]
     given = (True, False, "true", None)

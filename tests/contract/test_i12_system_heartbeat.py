@@ -33,7 +33,8 @@ async def test_valid_input_is_accepted(api: ContractClient) -> None:
 @row("I.12.2")
 async def test_output_matches_the_contract(api: ContractClient) -> None:
     """`alive` is a required boolean, and unknown fields are allowed."""
-    published, answer = await api.schemas("system.heartbeat"), await heartbeat(api)
+    published = await api.schemas("system.heartbeat")
+    answer = await heartbeat(api)
     given = (True, False, "true", 1)
 
     assert [published.is_valid_result(answer | {"alive": each}) for each in given] == [True, True, False, False]

@@ -46,7 +46,8 @@ async def test_output_is_four_numbers(api: ContractClient) -> None:
 @row("I.14.3")
 async def test_no_count_is_left_out(api: ContractClient) -> None:
     """The published schema requires the counts, but not the means."""
-    published, answer = await api.schemas("system.metrics"), await api.call("system.metrics")
+    published = await api.schemas("system.metrics")
+    answer = await api.call("system.metrics")
     without = {name: {key: value for key, value in answer.items() if key != name} for name in NAMES}
 
     assert {name for name in NAMES if not published.is_valid_result(without[name])} == COUNTED
@@ -56,7 +57,8 @@ async def test_no_count_is_left_out(api: ContractClient) -> None:
 @row("I.14.4")
 async def test_invalid_results_do_not_fit(api: ContractClient) -> None:
     """The published schema allows only numbers."""
-    published, answer = await api.schemas("system.metrics"), await api.call("system.metrics")
+    published = await api.schemas("system.metrics")
+    answer = await api.call("system.metrics")
     wrong = [answer | {name: value} for name in NAMES for value in ("100", None, "fast", True)]
     assert [published.is_valid_result(each) for each in wrong] == [False] * 16
 
@@ -64,7 +66,8 @@ async def test_invalid_results_do_not_fit(api: ContractClient) -> None:
 @row("I.14.5")
 async def test_a_missing_mean_is_left_out(api: ContractClient) -> None:
     """A mean without samples is left out, not null or 0."""
-    published, answer = await api.schemas("system.metrics"), await api.call("system.metrics")
+    published = await api.schemas("system.metrics")
+    answer = await api.call("system.metrics")
     del answer["averageLatency"]
 
     assert published.is_valid_result(answer)

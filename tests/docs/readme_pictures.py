@@ -24,9 +24,15 @@ from claudebench.testing import eventually
 if TYPE_CHECKING:
     from tests.docs.newcomer import Newcomer
 
-COLUMNS, ROWS = 100, 24
-KEY_S, LINE_S, READ_S, STEP_WITHIN_S = 0.035, 0.5, 2.5, 600.0
-PROMPT, CLEAR, END = "\x1b[32m$\x1b[0m ", "\x1b[H\x1b[2J", "<end>"
+COLUMNS = 100
+ROWS = 24
+KEY_S = 0.035
+LINE_S = 0.5
+READ_S = 2.5
+STEP_WITHIN_S = 600.0
+PROMPT = "\x1b[32m$\x1b[0m "
+CLEAR = "\x1b[H\x1b[2J"
+END = "<end>"
 TODO = ("1. Add a discount", "2. Add tax", "3. Format prices", "4. Print a receipt (after: 2, 3)")
 SHOP = (
     write("todo.md", *TODO),
@@ -90,7 +96,9 @@ class Recording:
     """Commands that run on a terminal, as events of the format asciicast 2."""
 
     def __init__(self, ada: Newcomer, folder: Path) -> None:
-        self._ada, self._folder, self._time_s = ada, folder, 0.0
+        self._ada = ada
+        self._folder = folder
+        self._time_s = 0.0
         self.events: list[object] = [{"version": 2, "width": COLUMNS, "height": ROWS}]
         self.show(PROMPT, READ_S / 2)
 

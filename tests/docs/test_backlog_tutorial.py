@@ -42,7 +42,8 @@ def normalize(line: str) -> str:
 @pytest.mark.soak
 async def test_the_backlog_tutorial_prints_what_it_shows(tmp_path: Path) -> None:
     """Each line of output that the page shows comes from the commands before it, and only the budget fails one."""
-    home, printed = tmp_path / "ada", ""
+    home = tmp_path / "ada"
+    printed = ""
     async with start_newcomer(home, SCRIPT) as ada:
         for kind, text, prompt in STEP.findall(TUTORIAL.read_text(encoding="utf-8")):
             if kind == "text":

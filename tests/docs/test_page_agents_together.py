@@ -29,7 +29,8 @@ async def test_the_commands_of_the_page_work(server: Server, tmp_path: Path) -> 
     settings = {"CLAUDEBENCH_DATA_DIR": str(server.data_dir), "CLAUDEBENCH_URL": server.url}
     printed = ""
     async with server.client(workspace=find_workspace(shop)) as client:
-        first, second = Colleague(client, shop), Colleague(client, shop, "codex")
+        first = Colleague(client, shop)
+        second = Colleague(client, shop, "codex")
         for line in COMMANDS:
             program, *arguments = shlex.split(line)
             if program == "git":

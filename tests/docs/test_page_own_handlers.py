@@ -40,7 +40,8 @@ async def test_the_first_handler_runs(tmp_path: Path) -> None:
 
 async def test_the_app_of_the_how_to_runs(tmp_path: Path) -> None:
     """Handler, store and script on the how-to page form a working app."""
-    command, store = blocks(PAGE, '@handler("notes.add"')["python"], blocks(PAGE, "class Notes")["python"]
+    command = blocks(PAGE, '@handler("notes.add"')["python"]
+    store = blocks(PAGE, "class Notes")["python"]
     package = tmp_path / "notes"
     (package / "scripts").mkdir(parents=True)
     (package / "__init__.py").touch()

@@ -10,7 +10,9 @@ from tests.docs.newcomer import start_newcomer, write
 ROOT = Path(__file__).parents[2]
 README = (ROOT / "README.md").read_text(encoding="utf-8")
 CLAIMS = Path(__file__).with_name("readme_claims.md").read_text(encoding="utf-8")
-LINES_MAX, COLUMNS_MAX, PICTURE_BYTES_MAX = 120, 120, 200_000
+LINES_MAX = 120
+COLUMNS_MAX = 120
+PICTURE_BYTES_MAX = 200_000
 BLOCK = re.compile(r"^```\w+\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 WITHOUT_TEST = ("no claim", "a lack", "survey")
 SCRIPT = {

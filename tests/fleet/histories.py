@@ -25,8 +25,10 @@ if TYPE_CHECKING:
 
     from claudebench.testing import Server
 
-WRITERS, READERS = ("a", "b", "c", "d"), ("x", "y")
-VOTERS, MAJORITY = WRITERS, 3
+WRITERS = ("a", "b", "c", "d")
+READERS = ("x", "y")
+VOTERS = WRITERS
+MAJORITY = 3
 LEASE_MS = 3_600_000  # no lease and no vote ends during a test
 PAUSE_MAX_S = 0.02
 READS = {"value": "state.get", "lock": "lock.list", "vote": "vote.get"}
@@ -107,9 +109,12 @@ class Histories:
     """The calls to each key. `ended` counts changing calls by outcome; `changed` the successful ones, by kind."""
 
     def __init__(self, servers: Sequence[Server]) -> None:
-        self.servers, self.is_over, self.values = servers, False, count(1)
+        self.servers = servers
+        self.is_over = False
+        self.values = count(1)
         self.calls: defaultdict[tuple[str, str], list[HistoryCall]] = defaultdict(list)
-        self.ended, self.changed = Counter[str](), Counter[str]()
+        self.ended = Counter[str]()
+        self.changed = Counter[str]()
         self.vote = 0  # the one that the clients take part in
 
     def __str__(self) -> str:
@@ -138,7 +143,8 @@ class Histories:
 
     async def change_new_keys(self) -> None:
         """Try to change a lock, a value and a vote for the only time, so that no later call hides their loss."""
-        clients, key = [RecordingClient(name, self) for name in WRITERS[:3]], f"once-{next(self.values)}"
+        clients = [RecordingClient(name, self) for name in WRITERS[:3]]
+        key = f"once-{next(self.values)}"
         await asyncio.gather(clients[0].acquire(key), clients[1].write(key, 0), clients[2].cast(key))
         for each in clients:
             each.close()
@@ -159,7 +165,9 @@ class RecordingClient:
     """Sends each call to one of the servers. A reader goes on while the changes of the others wait for replicas."""
 
     def __init__(self, name: str, histories: Histories) -> None:
-        self.name, self.histories, self.random = name, histories, random.Random(name)
+        self.name = name
+        self.histories = histories
+        self.random = random.Random(name)
         self.clients = [server.client() for server in histories.servers]
 
     async def run(self) -> None:
@@ -207,11 +215,13 @@ class RecordingClient:
             client.abort()
 
     async def _call(self, kind: str, key: str, action: tuple[Any, ...], method: str, /, **params: Any) -> Any:
-        is_read, histories = action == ("read",), self.histories
+        is_read = action == ("read",)
+        histories = self.histories
         params |= {} if method == "lock.list" else {{"value": "key", "lock": "name", "vote": "decision"}[kind]: key}
         params |= {} if is_read or kind == "value" else {"instanceId": self.name}
         result: Any
-        began_s, outcome = monotonic(), "answered"
+        began_s = monotonic()
+        outcome = "answered"
         try:
             reply = await self.random.choice(self.clients).call(method, **params)
             result = _result(method, key, reply)

@@ -18,7 +18,8 @@ pytestmark = pytest.mark.fleet
 
 SERVERS = ("one:7420", "two:7420", "three:7420")
 FIRING = 'group by (alertname, job) (ALERTS{alertstate="firing"})'
-BEGIN_MIN, CLEARED_AFTER_MIN = 15, 75
+BEGIN_MIN = 15
+CLEARED_AFTER_MIN = 75
 BUSY_FLEET: dict[str, float] = {
     "up": 1,
     "claudebench_store_up": 1,
@@ -135,7 +136,9 @@ def _promtool(folder: Path, fault: Fault, *expectations: dict[str, Any]) -> str:
 def test_an_alert_fires_and_clears(tmp_path: Path, fault: Fault) -> None:
     """A fault fires its own alert and no other one. Before and after the fault, nothing fires."""
     end = BEGIN_MIN + fault.minutes
-    before, during, after = _expect(BEGIN_MIN - 1), _expect(end - 1, fault.name), _expect(end + CLEARED_AFTER_MIN - 1)
+    before = _expect(BEGIN_MIN - 1)
+    during = _expect(end - 1, fault.name)
+    after = _expect(end + CLEARED_AFTER_MIN - 1)
     assert not _promtool(tmp_path, fault, before, during, after)
 
 

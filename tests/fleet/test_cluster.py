@@ -174,7 +174,8 @@ async def test_each_task_is_done_once_while_a_primary_dies_and_slots_move(tmp_pa
 async def test_calls_fail_while_a_slot_moves_and_follow_it_in_their_order(tmp_path: Path) -> None:
     """A half-moved workspace refuses calls as `not_done`; afterwards, calls to its old node are sent again."""
     async with ClusterStore(tmp_path, shards=2, replicas=0) as cluster, connect(cluster.url) as connection:
-        key, numbers = "cb:{a}:list", count()
+        key = "cb:{a}:list"
+        numbers = count()
         await connection.command("SET", "cb:{a}:other", 1)
         async with cluster.moving("a"):
             with pytest.raises(Unavailable) as refused:
@@ -209,7 +210,8 @@ async def test_a_frozen_primary_is_left_and_messages_go_on(tmp_path: Path) -> No
     async with ClusterStore(tmp_path) as cluster:
         seed = await cluster.primary(FIRST)
         async with connect(f"redis+cluster://:{cluster.password}@127.0.0.1:{seed.port}") as connection:
-            pubsub, messages = PubSub(connection.address), list[bytes]()
+            pubsub = PubSub(connection.address)
+            messages = list[bytes]()
             running = asyncio.create_task(pubsub.run())
             await pubsub.subscribe("cb:{b}:channel", messages.append)
             for name in (FIRST, SECOND, THIRD):  # at most one of their nodes has the subscriber
@@ -232,7 +234,8 @@ async def test_a_node_can_leave_the_cluster(tmp_path: Path) -> None:
     async with ClusterStore(tmp_path, shards=2, replicas=0) as cluster:
         leaving, staying = cluster.nodes
         async with connect(f"redis+cluster://:{cluster.password}@127.0.0.1:{leaving.port}") as connection:
-            pubsub, messages = PubSub(connection.address), list[bytes]()
+            pubsub = PubSub(connection.address)
+            messages = list[bytes]()
             connection.address.nodes[:] = [("127.0.0.1", leaving.port)]
             running = asyncio.create_task(pubsub.run())
             await pubsub.subscribe("cb:{b}:channel", messages.append)

@@ -42,7 +42,9 @@ class EtcdWorkspace:
     """The locks and the election of one workspace, on a clock that the test sets."""
 
     def __init__(self, connection: Connection, etcd: Etcd, name: str) -> None:
-        self.connection, self.name, self.now_ms = connection, name, 1_900_000_000_000
+        self.connection = connection
+        self.name = name
+        self.now_ms = 1_900_000_000_000
         self.documents = Documents(etcd, connection, lambda: str(self.now_ms))
         self.store_election = StoreElection(connection, self.documents.given_ms)
         self.locks, self.election = EtcdLocks(self.documents), EtcdElection(self.documents, self.store_election)
@@ -112,7 +114,8 @@ async def test_a_lost_reply_is_unknown_and_the_change_is_applied_once(
         open_workspace(store, f"etcd://127.0.0.1:{link.port},127.0.0.1:{port}") as one,
         open_workspace(store, etcd.url, one.name) as other,
     ):
-        term, commit = await one.acquire("ada"), one.documents.etcd.commit
+        term = await one.acquire("ada")
+        commit = one.documents.etcd.commit
 
         async def commit_without_reply(*arguments: Any) -> bool:
             async with link.cut("replies"):
@@ -161,7 +164,8 @@ async def test_a_slow_call_does_not_shorten_the_lease_of_another(
 ) -> None:
     """A lock that is taken while another call waits for etcd keeps its whole lease."""
     async with open_workspace(store, etcd.url) as slow, open_workspace(store, etcd.url, slow.name) as other:
-        read, ends_ms = slow.documents.etcd.read, []
+        read = slow.documents.etcd.read
+        ends_ms = []
 
         async def read_late(*ranges: Any) -> Any:
             await other.locks.acquire(Origin(other.name, "ada"), "deploy", None, HOUR_MS)
@@ -213,7 +217,8 @@ async def test_terms_continue_when_the_engine_changes(store: Store, etcd: EtcdCl
         await store.command("HSET", workspace.key("meta"), "lockTerm", high)
         await store.command("HSET", workspace.key("role"), "term", 2 * high)
         first = (await in_store.acquire(workspace.origin("ada"), "deploy", None, HOUR_MS)).result.term
-        second, lease = await workspace.acquire("ada"), await workspace.lead("one")
+        second = await workspace.acquire("ada")
+        lease = await workspace.lead("one")
         third = (await in_store.acquire(workspace.origin("ada"), "deploy", None, HOUR_MS)).result.term
         assert high < first < second < third
         assert lease.term > 2 * high
@@ -232,13 +237,15 @@ async def test_terms_do_not_go_down_with_a_restored_or_new_etcd(store: Store, tm
     """The holder and the leader in an old copy of etcd do not get their former terms back."""
     data = tmp_path / "etcd-0" / "data"
     async with EtcdCluster(tmp_path, 1) as etcd, open_workspace(store, etcd.url) as workspace:
-        old_term, _ = await workspace.acquire("ada"), await workspace.lead("one")
+        old_term = await workspace.acquire("ada")
+        _ = await workspace.lead("one")
         await etcd.kill(0)
         shutil.copytree(data, tmp_path / "old", ignore=shutil.ignore_patterns("*.tmp"))
         await etcd.restart(0)
         await eventually(lambda: answers(workspace))
         await workspace.locks.release(workspace.origin("ada"), "deploy", None)
-        term, lease = await workspace.acquire("bob"), await workspace.lead("two")
+        term = await workspace.acquire("bob")
+        lease = await workspace.lead("two")
 
         await etcd.kill(0)
         shutil.rmtree(data)

@@ -55,7 +55,8 @@ async def test_two_terms_are_never_valid_together(tmp_path: Path) -> None:
             serve(tmp_path / "b", *options) as two,
             serve(tmp_path / "c", *options) as three,
         ):
-            servers, connection = [one, two, three], Connection(StoreAddress.from_url(store.url()))
+            servers = [one, two, three]
+            connection = Connection(StoreAddress.from_url(store.url()))
             await connection.open()
             async with one.client(token=one.operator_token) as client:
                 await client.call("pattern.switch", component="events", to="centralized")
@@ -92,7 +93,8 @@ async def kill_once(
             return server and (server, last["term"])
 
         killed, term = await eventually(find_leader)
-    others, holder = [each for each in servers if each is not killed], f"holder-{len(leases)}"
+    others = [each for each in servers if each is not killed]
+    holder = f"holder-{len(leases)}"
     holding = [asyncio.create_task(hold_lock(killed, holder, leases))]
     await eventually(lambda: leases and leases[-1][1] == holder)
     holding += [asyncio.create_task(hold_lock(each, f"{holder}-{n}", leases)) for n, each in enumerate(others)]

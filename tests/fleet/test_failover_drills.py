@@ -27,7 +27,8 @@ def test_a_drill_with_failovers_passes(
     options: str, faults: list[str], tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each task is done once, nothing is lost and no number is issued twice, while an engine fails over."""
-    plan, report = tmp_path / "plan.toml", tmp_path / "report.html"
+    plan = tmp_path / "plan.toml"
+    report = tmp_path / "report.html"
     tables = [
         f'[[faults]]\nat_s = {at_s}\nkind = "{kind}"\ntarget = "{target}"'
         for at_s, (kind, target) in enumerate(map(str.split, faults), 1)

@@ -59,7 +59,8 @@ class Nginx(LocalProcess):
 
     def __init__(self, folder: Path, servers: Sequence[Server], text: str = CONFIGURATION) -> None:
         super().__init__(folder)
-        self.url, self.log = f"https://localhost:{self.port}", folder / "access.log"
+        self.url = f"https://localhost:{self.port}"
+        self.log = folder / "access.log"
         self._text = (
             text.replace("listen 443", f"listen 127.0.0.1:{self.port}")
             .replace("one.example:7420", f"127.0.0.1:{servers[0].port}")
@@ -235,7 +236,8 @@ async def test_a_client_of_the_proxy_is_no_local_user_and_cannot_choose_its_addr
 async def test_websockets_mcp_and_large_bodies_pass(fleet: BalancedFleet) -> None:
     """Each transport works, and it is the server that refuses a large hook event, with a denial."""
     call = {"jsonrpc": "2.0", "id": 1, "method": "task.create", "params": {"text": "a task"}}
-    url, tls = f"{fleet.url.replace('https', 'wss')}/ws", ssl.create_default_context()
+    url = f"{fleet.url.replace('https', 'wss')}/ws"
+    tls = ssl.create_default_context()
     async with connect(url, ssl=tls, additional_headers=_bearer(TOKEN), proxy=None) as socket:
         await socket.recv()  # the welcome
         await socket.send(json.dumps(call))
@@ -278,7 +280,8 @@ async def test_a_proxy_that_ends_a_held_call_causes_no_false_statement(fleet: Ba
             return await mcp.stdout.readline()
 
     async with fleet.operator() as client, Nginx(fleet.folder / "impatient", fleet.servers, impatient) as nginx:
-        patient, fleet.nginx = fleet.nginx, nginx
+        patient = fleet.nginx
+        fleet.nginx = nginx
         assert b"A proxy ended this call" in await ask_as_codex()
         (question,) = await eventually(lambda: _questions(client))
         assert (await fleet.hook("PermissionRequest", ASKED, wait_s=3600)).status == 504
@@ -297,7 +300,8 @@ async def test_work_goes_on_while_both_servers_restart_in_turn(fleet: BalancedFl
     done: list[str] = []
     rounds = dict.fromkeys(("work", "hook", "log_in"), 0)
     failed = dict.fromkeys(rounds, 0)
-    numbers, stop = count(), asyncio.Event()
+    numbers = count()
+    stop = asyncio.Event()
 
     async def work() -> bool:
         await client.call("task.create", text=f"task {next(numbers)}")
@@ -331,7 +335,8 @@ async def test_work_goes_on_while_both_servers_restart_in_turn(fleet: BalancedFl
         assert tail.stdout
         await client.call("system.register", instanceId="worker", roles=[], deadAfterMs=600_000)
         loops = [group.create_task(repeat(step)) for step in (work, hook, log_in)]
-        held, lines = group.create_task(_ask_until_answered(fleet)), [await tail.stdout.readline()]
+        held = group.create_task(_ask_until_answered(fleet))
+        lines = [await tail.stdout.readline()]
         (question,) = await eventually(lambda: _questions(client))
         for server in fleet.servers:
             await server.stop()

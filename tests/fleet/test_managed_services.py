@@ -63,7 +63,8 @@ def keys(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest_asyncio.fixture(loop_scope="module", scope="module")
 async def store(tmp_path_factory: pytest.TempPathFactory, keys: Path) -> AsyncIterator[tuple[Store, str]]:
     """A Redis with a replica, and the URL of its documented user on a port that requires a client certificate."""
-    folder, port = tmp_path_factory.mktemp("stores"), free_port()
+    folder = tmp_path_factory.mktemp("stores")
+    port = free_port()
     config = (
         f"tls-port {port}\ntls-cert-file {keys}/node.crt\ntls-key-file {keys}/node.key\n"
         f"tls-ca-cert-file {keys}/ca.crt\nrepl-diskless-sync-delay 0\nuser app on >s3cret {USER}\n"

@@ -67,7 +67,8 @@ class Fleet(NamedTuple):
 @pytest_asyncio.fixture(loop_scope="session", scope="module")
 async def fleet(tmp_path_factory: pytest.TempPathFactory, store_socket: str) -> AsyncIterator[Fleet]:
     """The fleet, whose workers have completed tasks on each server. Alerts fire after a second."""
-    folder, options = tmp_path_factory.mktemp("fleet"), ("--redis-url", f"unix://{store_socket}")
+    folder = tmp_path_factory.mktemp("fleet")
+    options = ("--redis-url", f"unix://{store_socket}")
     env = {"CLAUDEBENCH_TOKEN": TOKEN}
     for name, file in product("123", ("token", "hook-token")):
         (folder / name).mkdir(mode=0o700, exist_ok=True)
@@ -77,7 +78,8 @@ async def fleet(tmp_path_factory: pytest.TempPathFactory, store_socket: str) -> 
         serve(folder / "2", *options, env=env) as two,
         serve(folder / "3", *options, env=env) as three,
     ):
-        servers, port = [one, two, three], free_port()
+        servers = [one, two, three]
+        port = free_port()
         _configure(folder, servers)
         flags = ("--config.file=prometheus.yml", "--storage.tsdb.path=series", f"--web.listen-address=127.0.0.1:{port}")
         prometheus = await asyncio.create_subprocess_exec("prometheus", *flags, cwd=folder, stderr=DEVNULL)

@@ -60,7 +60,8 @@ async def port_of(connection: Connection) -> int:
 async def test_all_sockets_follow_a_planned_failover(tmp_path: Path) -> None:
     """Commands and subscriptions move to the new primary while the old one still acts as a primary."""
     async with SentinelStore(tmp_path) as store:
-        address, old = StoreAddress.from_url(store.url), await store.primary()
+        address = StoreAddress.from_url(store.url)
+        old = await store.primary()
         pubsub = PubSub(address)
         running = asyncio.create_task(pubsub.run())
         await pubsub.subscribe("channel", lambda _: None)
@@ -98,7 +99,8 @@ async def test_a_server_goes_on_after_its_primary_was_killed(tmp_path: Path) -> 
 async def test_a_wrong_name_or_address_is_explained(tmp_path: Path) -> None:
     """The errors name the unknown primary, a Sentinel behind a plain address, and a replica."""
     async with SentinelStore(tmp_path) as store:
-        address, primary = StoreAddress.from_url(store.url), await store.primary()
+        address = StoreAddress.from_url(store.url)
+        primary = await store.primary()
         replica = next(node for node in store.nodes if node is not primary)
         with pytest.raises(SettingsError, match="does not name the primary 'other'"):
             await Connection(StoreAddress.from_url(store.url.replace(f"/{address.service}", "/other"))).open()
@@ -118,7 +120,8 @@ async def test_a_change_is_acknowledged_only_when_the_replica_has_it(tmp_path: P
         serve(tmp_path / "data", "--redis-url", store.url, "--confirm-replicas", "1") as server,
         server.client(token=server.operator_token) as client,
     ):
-        primary, key = await store.primary(), {"idempotencyKey": "k"}
+        primary = await store.primary()
+        key = {"idempotencyKey": "k"}
         replica = next(node for node in store.nodes if node is not primary)
         await eventually(lambda: succeeds(client, "task.create", text="confirmed"))
         os.kill(replica.pid, signal.SIGSTOP)

@@ -25,7 +25,8 @@ ORIGIN = "https://git.example/team/shop.git"
 async def test_a_colleague_joins_works_and_is_removed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Commands, hooks, a question, a WebSocket and events pass the proxy, and strangers do not."""
     async with serve(tmp_path / "data") as server, DocumentedProxy(tmp_path / "nginx", server) as nginx:
-        owner, alice = Colleague(tmp_path / "owner", ORIGIN, server.data_dir), Colleague(tmp_path / "alice", ORIGIN)
+        owner = Colleague(tmp_path / "owner", ORIGIN, server.data_dir)
+        alice = Colleague(tmp_path / "alice", ORIGIN)
         await owner.read("init", "--agent", "claude-code", "--no-check")
         added = await owner.read("member", "add", "alice", "--public-url", nginx.url)
         assert "--ca-file" in (await alice.join(added["command"])).err
@@ -54,7 +55,8 @@ async def test_a_colleague_joins_works_and_is_removed(tmp_path: Path, monkeypatc
             events = client.events("task.created", after="0-0")
             assert "t-1" in str(await anext(events))
             await events.aclose()
-        url, tls = f"{nginx.url.replace('https', 'wss')}/w/{workspace}/ws", ssl.create_default_context()
+        url = f"{nginx.url.replace('https', 'wss')}/w/{workspace}/ws"
+        tls = ssl.create_default_context()
         monkeypatch.undo()
         with pytest.raises(InvalidStatus, match="401"):
             await connect(url, ssl=tls, proxy=None)

@@ -26,7 +26,8 @@ class AgentSession:
 
         `pid` is the process of the agent, 0 if the server cannot see it.
         """
-        self.client, self.session_id = client, session_id or f"{name}{uuid4().hex}"
+        self.client = client
+        self.session_id = session_id or f"{name}{uuid4().hex}"
         self.name = ""  # set by `join`
         self.kinds: dict[str, str] = {}  # of subagents, by their id
         self.headers = {"claudebench-socket": f"/tmp/cc-socks/{pid}.sock"} if pid else {}

@@ -28,7 +28,8 @@ class LimitedProcess:
 
     def __init__(self, socket: str, workspace: str, name: str) -> None:
         address = StoreAddress(socket=socket)
-        self.name, self.workspace = name, workspace
+        self.name = name
+        self.workspace = workspace
         self.connection = Connection(address, (*SCRIPTS, *CIRCUIT_SCRIPTS))
         self.pubsub = PubSub(address)
         self.dependencies = ResilienceDependencies(self.connection, self.pubsub, name)

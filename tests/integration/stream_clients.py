@@ -75,7 +75,8 @@ class SseClient:
     """An open event stream."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self.reader, self.writer = reader, writer
+        self.reader = reader
+        self.writer = writer
         self._text = b""
 
     async def next_block(self) -> dict[str, str]:

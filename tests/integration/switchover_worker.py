@@ -169,7 +169,8 @@ def strategy_factories(
 
 def create_reconciler(connection: Connection, workspace: str, process: str, lease_ms: int = LONG_MS) -> Reconciler:
     """Return a reconciler that resumes an abandoned switchover."""
-    components, timing = ComponentStore(connection), replace(TIMING, lease_ms=lease_ms)
+    components = ComponentStore(connection)
+    timing = replace(TIMING, lease_ms=lease_ms)
     resume = Switchover(components, RoleLeases(connection), process, BOUNDS).resume
     return Reconciler(
         components,

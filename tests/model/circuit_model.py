@@ -66,7 +66,8 @@ class CircuitModel:
 
     def admit(self, name: str) -> ModelCall | tuple[str, int]:
         """Admit a call, or return the circuit that refuses it and the time to wait."""
-        circuit, breaker = self.circuits[name], self.breakers[name]
+        circuit = self.circuits[name]
+        breaker = self.breakers[name]
         for each in (*breaker.depends_on, name):
             if left_s := self.left_s(each):
                 return each, left_s
@@ -82,7 +83,8 @@ class CircuitModel:
 
     def report(self, call: ModelCall, result: str) -> None:
         """End a call."""
-        circuit, breaker = self.circuits[call.circuit], self.breakers[call.circuit]
+        circuit = self.circuits[call.circuit]
+        breaker = self.breakers[call.circuit]
         if call.period != circuit.period or (call in circuit.probes and self._is_late(call)):
             return
         call.result = result

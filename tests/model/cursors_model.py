@@ -9,7 +9,8 @@ from claudebench.core.log.cursors import LEASE_MAX_MS, PartitionLease
 from claudebench.core.log.position import parse_position
 
 Refusal = Literal["unknown", "stale", "served"]
-CAP_SLICE, STEP = 2_000, 200
+CAP_SLICE = 2_000
+STEP = 200
 
 
 def is_before(one: str, other: str) -> bool:
@@ -91,7 +92,8 @@ class CursorsModel:
         if whole:
             share = partitions
             if not all(p in own or self.is_free(cursor) for p, cursor in all_.items()):
-                own, share = [], 0
+                own = []
+                share = 0
         for p, cursor in all_.items():
             if p in own:
                 continue
@@ -105,7 +107,8 @@ class CursorsModel:
         share = partitions if whole else share
         for p in own:
             all_[p].holder, all_[p].until_ms = holder, self.now_ms + lease_ms
-            all_[p].epoch, all_[p].is_live = epoch, live
+            all_[p].epoch = epoch
+            all_[p].is_live = live
         return share, [(p, all_[p].position, all_[p].fence) for p in own]
 
     def is_free(self, cursor: CursorState) -> bool:
@@ -140,14 +143,17 @@ class CursorsModel:
         if cursor := self.find_held(lease.group, lease.partition, lease.holder, lease.fence):
             if lease.position:
                 self.process(lease)
-            cursor.holder, cursor.until_ms, cursor.is_live = "", 0, False
+            cursor.holder = ""
+            cursor.until_ms = 0
+            cursor.is_live = False
 
     def leave(self, group: str, holder: str) -> None:
         """Release all partitions of a holder."""
         self.holders.get(group, {}).pop(holder, None)
         for (name, _), cursor in self.cursors.items():
             if name == group and self.groups[group] and cursor.holder == holder:
-                cursor.holder, cursor.until_ms = "", 0
+                cursor.holder = ""
+                cursor.until_ms = 0
 
     def report_position(self, group: str, holder: str, term: int, position: str) -> Refusal | None:
         """Set the position of a group that stores it elsewhere."""

@@ -48,7 +48,9 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 BEGINNING_MS = 1_800_000_000_000
-LEASE_MS, MEMBER_MS, LEAD_MS = 1_000, 1_500, 2_000
+LEASE_MS = 1_000
+MEMBER_MS = 1_500
+LEAD_MS = 2_000
 COMPONENT = "events"
 SCRIPT_OF: dict[StepName, LuaScript] = {
     "begin": BEGIN,
@@ -119,7 +121,8 @@ class ModelProcess:
 
     def read(self, desired: DesiredState, until_ms: int) -> None:
         """Store the desired state, which is valid until `until_ms`."""
-        self.desired, self.until_ms = desired, until_ms
+        self.desired = desired
+        self.until_ms = until_ms
         if desired.should_run and desired.epoch not in {known.epoch for known in self.known_states}:
             self.known_states.append(desired)
 
@@ -221,7 +224,8 @@ class DeliveryMachine(RuleBasedStateMachine):
     def take(self, who: str, group: str, ago: int, *, is_restarted: bool = False) -> None:
         """Take partitions under an epoch that the process has read, possibly without knowing the held ones."""
         known = nth_last(self.processes[who].known_states, ago)
-        live, whole = known.strategy == LIVE, known.strategy == WHOLE
+        live = known.strategy == LIVE
+        whole = known.strategy == WHOLE
         arguments = (group, who, LEASE_MS, known.epoch)
         fences: dict[int, int] | None = {} if is_restarted else None
         taken = self.wait(self.cursors.take(self.workspace, *arguments, fences=fences, live=live, whole=whole))
@@ -264,7 +268,8 @@ class DeliveryMachine(RuleBasedStateMachine):
         """Commit all partitions that a holder took under one epoch, in one call."""
         if not self.taken_cursors:
             return
-        one, position = nth_last(self.taken_cursors, ago), nth_last(self.written, what)
+        one = nth_last(self.taken_cursors, ago)
+        position = nth_last(self.written, what)
         alike = [each for each in self.taken_cursors if (each.group, each.holder) == (one.group, one.holder)]
         latest = list({each.cursor.partition: each for each in alike if each.epoch == one.epoch}.values())
         leases_to_commit = [each.lease(position) for each in latest]
@@ -324,7 +329,8 @@ class DeliveryMachine(RuleBasedStateMachine):
 
     def dead_letter_as(self, taken_cursor: TakenCursor, position: str) -> None:
         """Dead-letter an event or a retry of it."""
-        lease, id_ = taken_cursor.lease(position), position.partition("!")[0]
+        lease = taken_cursor.lease(position)
+        id_ = position.partition("!")[0]
         event = Event(id=id_, type="x.test.said", subject="s", payload=b"{}", time="now")  # type: ignore[arg-type]
         dead_letter = DeadLetter(event=event, error="no", tries=3)
         answer = self.wait(self.dead_letters.write(self.workspace, lease.group, lease, dead_letter, lease.partition))
@@ -395,7 +401,8 @@ class DeliveryMachine(RuleBasedStateMachine):
     def stop(self, who: str) -> None:
         """Stop the strategy of a process and end its membership."""
         process = self.processes[who]
-        process.status, process.until_ms = MemberStatus(process.status.epoch), 0
+        process.status = MemberStatus(process.status.epoch)
+        process.until_ms = 0
         self.wait(self.components.leave(self.workspace, COMPONENT, who))
         self.model.leave_switchover(who)
 
@@ -461,7 +468,8 @@ class DeliveryMachine(RuleBasedStateMachine):
 
     def check_holder(self, taken_cursor: TakenCursor) -> None:
         """Each fence has one holder, and no holder commits under an ended epoch."""
-        cursor, desired = taken_cursor.cursor, self.model.desired
+        cursor = taken_cursor.cursor
+        desired = self.model.desired
         who = self.holders_of_fence[taken_cursor.group, cursor.partition, cursor.fence]
         who.add(taken_cursor.holder)
         assert len(who) == 1, f"{who} passed under {cursor}"
@@ -561,7 +569,8 @@ class DeliveryMachine(RuleBasedStateMachine):
 
     def compare_switchover(self, view: ComponentSnapshot) -> None:
         """Compare the desired state, the members and the coordinator with those of the model."""
-        lead, now_ms = self.model.lead, self.model.now_ms
+        lead = self.model.lead
+        now_ms = self.model.now_ms
         assert_equal(view.desired, self.model.desired, "the desired state")
         assert_equal(view.members, self.model.live_members(), "the members")
         reported = (view.leader, view.term, view.leader_left_ms)

@@ -146,7 +146,8 @@ class DeliveryModel(CursorsModel):
     def follow(self, process: str, lease_ms: int, status: MemberStatus) -> DesiredState:
         """Renew a membership with its status and return the desired state."""
         self.expire()
-        self.members[process], self.statuses[process] = self.now_ms + lease_ms, status
+        self.members[process] = self.now_ms + lease_ms
+        self.statuses[process] = status
         return self.desired
 
     def expire(self) -> None:
@@ -182,7 +183,8 @@ class DeliveryModel(CursorsModel):
     def release_lead(self, owner: str, term: int) -> None:
         """Release the coordinator role."""
         if self.is_leader(owner, term):
-            self.lead.owner, self.lead.until_ms = "", 0
+            self.lead.owner = ""
+            self.lead.until_ms = 0
 
     def step(self, name: StepName, owner: str, term: int, epoch: int, argument: str = "") -> ErrorName | int:
         """Take a step of a switchover and return the new epoch."""

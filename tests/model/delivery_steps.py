@@ -31,12 +31,11 @@ class DeliveryStep:
 
 _ago = st.sampled_from((1, 1, 1, 2, 2, 3, 4, 5, 8, 13, 21, 34))
 _seldom = st.sampled_from((1,) * 8 + (2, 2, 3))
-_who, _group, _to = (
-    st.sampled_from(PROCESSES),
-    st.sampled_from(list(GROUPS)),
-    st.sampled_from((*STRATEGIES, "distributed")),
-)
-_owner, _state = st.sampled_from(("m", "n")), st.sampled_from(list(MemberState))
+_who = st.sampled_from(PROCESSES)
+_group = st.sampled_from(list(GROUPS))
+_to = st.sampled_from((*STRATEGIES, "distributed"))
+_owner = st.sampled_from(("m", "n"))
+_state = st.sampled_from(list(MemberState))
 _mostly = st.sampled_from((True, True, False))
 _outcomes = st.sampled_from(
     ((), *((strategy,) for strategy in OUTCOMES), *product(("effect", "dead_letter"), OUTCOMES))

@@ -72,7 +72,8 @@ class LedgerMachine(RuleBasedStateMachine):
 
     def apply(self, step: LedgerStep) -> None:
         """Run one step on both ledgers."""
-        self.model.events, self.events = [], []
+        self.model.events = []
+        self.events = []
         match step.name:
             case "pass_time":
                 self.pass_time(**step.args)
@@ -97,7 +98,8 @@ class LedgerMachine(RuleBasedStateMachine):
         """Run a change on both ledgers and compare result, error and position."""
         if step.key:
             self.keyed_steps[step.key] = step
-        expected, answer = self.expected(step), self.actual(step)
+        expected = self.expected(step)
+        answer = self.actual(step)
         if isinstance(expected, type) or isinstance(answer, ClaudeBenchError):
             assert type(answer) is expected, f"{step} is answered {answer!r}, expected {expected}"
             assert answer.outcome == "not_done"
@@ -177,7 +179,8 @@ class LedgerMachine(RuleBasedStateMachine):
 
     def compare_instances(self, found: Snapshot) -> None:
         """Compare the instances with those of the model."""
-        alive, offline = found.indexes.get("alive", {}), found.indexes.get("offline", {})
+        alive = found.indexes.get("alive", {})
+        offline = found.indexes.get("offline", {})
         stored = {
             name: (int(record["incarnation"]), record["bootId"], alive.get(name, 0), offline.get(name, 0))
             for name, record in found.instances.items()
@@ -203,7 +206,8 @@ class LedgerMachine(RuleBasedStateMachine):
 
     def compare_record(self) -> None:
         """Project the whole log in batches of different sizes, and compare the rows with the store and the model."""
-        entries, projection = self.wait(self.real.log()), TaskProjection(self.connection)
+        entries = self.wait(self.real.log())
+        projection = TaskProjection(self.connection)
         chunk = self.wait(projection.read_chunk(self.real.workspace, ""))
         with create_engine("sqlite://").begin() as record:
             METADATA.create_all(record, [TASKS, HISTORY])

@@ -19,15 +19,19 @@ if TYPE_CHECKING:
 
 Json = dict[str, Any]
 ExpectedEvent = tuple[str, str, Any]
-SWEEP_EVERY_MS, ABSENCE_MS, GRACE_MS = 50, 2_000, 5_000
-DENIED_MS, DENIED_MAX = 30_000, 8
+SWEEP_EVERY_MS = 50
+ABSENCE_MS = 2_000
+GRACE_MS = 5_000
+DENIED_MS = 30_000
+DENIED_MAX = 8
 UNOWNED_LEASE_MS = 900_000
 MINUTE_MS = 60_000
 HOUR_MS = 60 * MINUTE_MS
 TYPED_RETRY_DELAY_MS = 1_000
 KEY_MS = DAY_MS = 86_400_000
 NOTHING: Any = object()
-LOST_MAX, RELEASES_MAX = 10, 20
+LOST_MAX = 10
+RELEASES_MAX = 20
 LATE_MS = 10_000
 UNCONFIRMED_MS = 600_000
 
@@ -168,7 +172,8 @@ class LedgerModel:
             self.seq, text, priority, tuple(requires), depends_on, attempts, *(self.now_ms,) * 4, **options
         )
         if delay or run_in > 0:
-            task.run_at_ms, task.is_fixed = self.now_ms + delay + run_in, run_in > 0
+            task.run_at_ms = self.now_ms + delay + run_in
+            task.is_fixed = run_in > 0
         for n in depends_on:
             if n not in self.done:
                 (task.stuck if self.tasks[n].status in {"failed", "cancelled"} else task.waits).add(n)
@@ -177,7 +182,8 @@ class LedgerModel:
 
     def assign(self, n: int, instance: str) -> Any:
         """Reserve a free task for an instance."""
-        task, to = self._task(n), self._instance(instance)
+        task = self._task(n)
+        to = self._instance(instance)
         if not task.is_ready or not to.deadline_ms or not to.covers(task):
             raise Conflict
         self._below_capacity(instance)
@@ -354,7 +360,8 @@ class LedgerModel:
     ) -> Any:
         """Register an instance; a new boot id ends the former incarnation and releases its tasks."""
         known = self.instances.get(instance)
-        timeout_ms, beating_ms = dead_after_ms or 600_000, dead_after_ms or 5_000
+        timeout_ms = dead_after_ms or 600_000
+        beating_ms = dead_after_ms or 5_000
         now_boot = boot or (known.boot if known else str(self.now_ms))
         registered = InstanceModel(tuple(roles), capacity, timeout_ms, beating_ms, now_boot, self.now_ms + timeout_ms)
         registered.types = types
@@ -488,7 +495,8 @@ class LedgerModel:
             if not found.deadline_ms:
                 found.incarnation += 1
                 self.events.append(("instance.online", actor, None))
-            found.deadline_ms, found.offline_ms = self.now_ms + found.dead_after_ms, 0
+            found.deadline_ms = self.now_ms + found.dead_after_ms
+            found.offline_ms = 0
 
     def sweep(self) -> None:
         """Release the tasks of dead instances and expired leases, with a grace period after a pause of the store."""
@@ -580,7 +588,8 @@ class LedgerModel:
 
     def _next_task(self, worker: str) -> TaskModel | None:
         """Return the most urgent task for a worker; a task that it failed before is left out for 30 s."""
-        instance, full = self.instances[worker], len(self.held(worker)) >= self.instances[worker].capacity
+        instance = self.instances[worker]
+        full = len(self.held(worker)) >= self.instances[worker].capacity
         own = [task for task in self.held(worker) if task.status == "pending"]
         free = [task for task in self.tasks.values() if task.is_ready and instance.covers(task) and not full]
         allowed = [task for task in free if not self._is_denied(task, worker)]
@@ -608,7 +617,9 @@ class LedgerModel:
 
     def _complete(self, task: TaskModel, result: Any) -> None:
         task.status, task.finished_ms, task.lease_ms, task.result = "completed", self.now_ms, 0, result
-        task.error, task.run_at_ms, task.limit_ms = NOTHING, 0, 0
+        task.error = NOTHING
+        task.run_at_ms = 0
+        task.limit_ms = 0
         self.done.add(task.n)
         self._add_event(task, "task.completed")
         for each in self.tasks.values():

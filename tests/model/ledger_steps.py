@@ -21,14 +21,16 @@ ROLES = {"ann": (), "bob": ("gpu",), "cy": ("gpu", "py"), "dan": ("gpu",)}
 TYPES = {"dan": ("crop", "mail")}
 DEAD_AFTER_MS = {"ann": 1_000, "bob": None, "cy": 60_000, "dan": 60_000}
 TASKS_MAX = 8
-OWNER, NOW = "<owner>", -1
+OWNER = "<owner>"
+NOW = -1
 TASK_SELECTORS: dict[str, Callable[[TaskModel], bool]] = {
     "<first held>": lambda task: task.is_held,
     "<last held>": lambda task: task.is_held,
     "<first ready>": lambda task: task.is_ready,
     "<last finished>": lambda task: task.finished_ms > 0,
 }
-MINUTE, HOUR = 60_000, 3_600_000
+MINUTE = 60_000
+HOUR = 3_600_000
 
 
 @dataclass(frozen=True)
@@ -58,7 +60,9 @@ class LedgerStep:
         return replace(self, args=args, actor=args.get("worker", self.actor))
 
 
-_ATTEMPTS, _TEXTS, _PRIORITIES = (1, 2, 3), ("a", "ab", "b"), (0, 50, 50, 100)
+_ATTEMPTS = (1, 2, 3)
+_TEXTS = ("a", "ab", "b")
+_PRIORITIES = (0, 50, 50, 100)
 _REQUIRES = ((), (), (), ("gpu",), ("gpu", "py"), ("py",))
 _ORDERS = tuple(
     {"orderBy": by, "order": way} for by in ("createdAt", "updatedAt", "priority") for way in ("asc", "desc")
@@ -89,7 +93,9 @@ _RESULTS: tuple[dict[str, Any], ...] = ({}, {"result": {"ok": []}}, {"result": 0
 # Each draw costs time, so related values are drawn together.
 _numbers = tuple(range(1, TASKS_MAX + 1))
 _first, _last, _ready, _finished = TASK_SELECTORS
-_workers, _sessions, _either = st.sampled_from(WORKERS), st.sampled_from(SESSIONS), st.booleans()
+_workers = st.sampled_from(WORKERS)
+_sessions = st.sampled_from(SESSIONS)
+_either = st.booleans()
 _held = st.sampled_from((*_numbers, *(_first, _last) * 6))
 _free = st.sampled_from((*_numbers, *(_ready,) * 8))
 _ended = st.sampled_from((*_numbers, *(_finished,) * 8))
@@ -124,7 +130,8 @@ def _create(draw: Draw, key: str) -> LedgerStep:
 
 
 def _claim(draw: Draw, key: str) -> LedgerStep:
-    worker, (claims_max, lease) = draw(_workers), draw(_claims)
+    worker = draw(_workers)
+    (claims_max, lease) = draw(_claims)
     return LedgerStep("claim", {"worker": worker, "claims_max": claims_max, "lease": lease}, worker, key)
 
 

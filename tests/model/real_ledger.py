@@ -31,8 +31,10 @@ class RealLedger:
     """One workspace of a real store, whose clock the test sets."""
 
     def __init__(self, connection: Connection, workspace: str) -> None:
-        self.connection, self.workspace = connection, workspace
-        self.tasks, self.instances = TaskStore(connection, priority_aging=1), InstanceStore(connection)
+        self.connection = connection
+        self.workspace = workspace
+        self.tasks = TaskStore(connection, priority_aging=1)
+        self.instances = InstanceStore(connection)
         self.sessions = SessionTaskStore(connection, priority_aging=1)
 
     async def begin(self) -> None:

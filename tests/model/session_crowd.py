@@ -178,7 +178,8 @@ class CrowdAgent:
     def forget(self) -> str:
         """Remove the task from what must be true, before the server releases it. Return the task."""
         self.crowd.holders.pop(self.task, None)
-        task, self.task = self.task, ""
+        task = self.task
+        self.task = ""
         return task
 
     async def take(self) -> None:
@@ -250,7 +251,8 @@ class CrowdAgent:
         await self.start()
         await self.hook("SessionStart", source="resume")
         if self.crowd.random.random() < 0.5:
-            current, self.process = self.process, former
+            current = self.process
+            self.process = former
             await self.hook("SessionEnd", reason="other")
             self.process = current
         former.kill()

@@ -77,7 +77,8 @@ class StoreTarget:
     """Circuits in a store, whose clock can be set back."""
 
     def __init__(self, connection: Connection, loop: asyncio.AbstractEventLoop) -> None:
-        self.loop, self.connection = loop, connection
+        self.loop = loop
+        self.connection = connection
         self.behind_s = 0
         self.now_s = 0
         self.store = CircuitStore(connection, self.given_ms)

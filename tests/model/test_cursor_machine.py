@@ -157,7 +157,9 @@ class CursorMachine(RuleBasedStateMachine):
     @rule(events_max=st.sampled_from([0, 1, 5, 20]))
     def trim(self, events_max: int) -> None:
         """Run one trimming step."""
-        reported, overtaken, to = len(self.model.reported_gaps), self.model.behind_trimmed(), self.model.trimmed
+        reported = len(self.model.reported_gaps)
+        overtaken = self.model.behind_trimmed()
+        to = self.model.trimmed
         arguments = (str(self.model.now_ms), "", "", FOREVER_MS, events_max)
         gone, gaps = self.wait(self.connection.run(TRIM, self.workspace, *arguments))
         for group, partition, position in overtaken:
@@ -230,7 +232,8 @@ class CursorMachine(RuleBasedStateMachine):
         found = self.wait(invariants.read(self.connection, self.workspace))
         wrong = invariants.problems_now(found, set())
         assert not wrong, wrong
-        model, hashes = self.model, found.hashes
+        model = self.model
+        hashes = found.hashes
         assert [event.position for event in found.events] == model.log
         assert found.trimmed == model.trimmed
         assert {name: int(count) for name, count in hashes.get("groups", {}).items()} == model.groups

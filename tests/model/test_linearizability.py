@@ -23,8 +23,10 @@ if TYPE_CHECKING:
 
     from claudebench.testing import Server
 
-CLIENTS, ROUNDS = 4, 20
-CUT_SHARE, CUT_AFTER_S = 0.1, (0.001, 0.005)
+CLIENTS = 4
+ROUNDS = 20
+CUT_SHARE = 0.1
+CUT_AFTER_S = (0.001, 0.005)
 
 
 def step_value(state: tuple[int, int], action: tuple[Any, ...], result: Any) -> tuple[int, int] | None:
@@ -92,9 +94,11 @@ class HistoryClient:
     """Sends calls to two servers at random, and records them. It closes some connections before the reply."""
 
     def __init__(self, name: str, servers: list[Server], history: dict[str, list[HistoryCall]]) -> None:
-        self.name, self.history = name, history
+        self.name = name
+        self.history = history
         self.clients = [server.client() for server in servers]
-        self.random, self.version = random.Random(name), 0
+        self.random = random.Random(name)
+        self.version = 0
 
     async def run(self, values: Iterator[int]) -> None:
         """Send calls to each object."""
@@ -113,7 +117,9 @@ class HistoryClient:
         """Send a call, and return the fields of its result."""
         client = self.random.choice(self.clients)
         client.timeout_s = self.random.uniform(*CUT_AFTER_S) if self.random.random() < CUT_SHARE else CALL_WITHIN_S
-        result, began_s, ended_s = UNKNOWN, monotonic(), inf
+        result = UNKNOWN
+        began_s = monotonic()
+        ended_s = inf
         try:
             reply = await client.call(method, **params)
             result = reply.get(fields[0]) if len(fields) == 1 else tuple(reply.get(field, 0) for field in fields)
@@ -149,7 +155,8 @@ async def elect(server: Server) -> None:
 async def record_history(leader: Server, other: Server) -> dict[str, list[HistoryCall]]:
     """Return the calls of several clients by object. The leader is stopped after half of them."""
     history: dict[str, list[HistoryCall]] = defaultdict(list)
-    clients, values = [HistoryClient(f"c{number}", [leader, other], history) for number in range(CLIENTS)], count(1)
+    clients = [HistoryClient(f"c{number}", [leader, other], history) for number in range(CLIENTS)]
+    values = count(1)
     async with leader.client() as client:
         for each in clients:
             await client.call("system.register", instanceId=each.name, roles=[], capacity=1_000)

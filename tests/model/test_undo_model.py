@@ -20,7 +20,8 @@ if TYPE_CHECKING:
 
 UNDOS = 12  # in a run
 CHECKED = {"restore", "remove", "merge", "skip", "undone undos", "edits taken back", "all taken back"}
-_list_changes, _record = Journal.list_changes, ChangeAuthors.record
+_list_changes = Journal.list_changes
+_record = ChangeAuthors.record
 FAULTS: dict[str, tuple[type, str, Any]] = {
     "a merge takes the old version": (UndoPlanner, "_merge", lambda _, *versions: versions[-1].content),
     "each of two commands counts as the only author": (

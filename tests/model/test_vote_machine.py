@@ -25,7 +25,8 @@ from claudebench.server.app import CATALOGUE
 if TYPE_CHECKING:
     from claudebench.core.store.connection import Connection
 
-WORKSPACE, DEADLINE_MS = "w", 10_000
+WORKSPACE = "w"
+DEADLINE_MS = 10_000
 VOTERS = ["a", "b", "c", "d", "e"]
 DECISIONS = st.sampled_from(["x", "y"])
 # The script of each bug, the text that it replaces, and the new text.

@@ -30,7 +30,8 @@ if TYPE_CHECKING:
 
     from claudebench.undo.model import UndoPlan
 
-AGENTS, TASKS = ("ada", "bob", "cy"), ("t-1", "t-2", "t-3", "t-4")
+AGENTS = ("ada", "bob", "cy")
+TASKS = ("t-1", "t-2", "t-3", "t-4")
 PATHS = ("a", "b", "c", "d", "e", "d/a", "d/b", "d/e", "e/a", "d/e/a", "a/b")
 EDITED = (1, 5, 9)  # numbers of lines
 LINES = 11
@@ -85,7 +86,8 @@ def read_entries(directory: Path, prefix: str = "") -> Tree:
     """Return everything below a directory."""
     tree: Tree = {}
     for each in (each for each in list(os.scandir(directory)) if each.name != ".git"):
-        path, mode = prefix + each.name, oct(stat.S_IMODE(each.stat(follow_symlinks=False).st_mode))
+        path = prefix + each.name
+        mode = oct(stat.S_IMODE(each.stat(follow_symlinks=False).st_mode))
         if each.is_symlink():
             tree[path] = {"kind": "link", 0: str(Path(each).readlink())}
         elif each.is_dir():
@@ -105,7 +107,9 @@ class SharedCheckout:
     """One run. `seen` counts the actions of previews and the checks, to show that they were not idle."""
 
     def __init__(self, folder: Path, seed: int) -> None:
-        self.random, self.numbers, self.root = Random(seed), count(), folder / "shop"
+        self.random = Random(seed)
+        self.numbers = count()
+        self.root = folder / "shop"
         (self.root / ".git").mkdir(parents=True)
         self.snapshots = LocalSnapshots(folder / "data")
         self.requests = self.snapshots.requests
@@ -136,7 +140,8 @@ class SharedCheckout:
         """Make edits and run commands."""
         while True:
             yield True
-            call, path = ModelCall(agent), self.random.choice(PATHS)
+            call = ModelCall(agent)
+            path = self.random.choice(PATHS)
             if self.random.random() < 0.5:
                 start = CallStart(workspace="w", agent=agent, summary="", directories=(str(self.root),))
                 commands = [each for each in self.open if not each.reserved]
@@ -191,7 +196,9 @@ class SharedCheckout:
 
     def undo(self, target: str) -> Generator[None, None, tuple[str, Tree] | None]:
         """Preview an undo, carry it out and check it. Return its id and the tree before it."""
-        selection, version, self.paused = UndoSelection("w", target), self.version, target
+        selection = UndoSelection("w", target)
+        version = self.version
+        self.paused = target
         try:
             preview = yield from self.requests.undo(selection)
             calls = [each for each in self.calls if target in (each.id, each.agent, each.task)]
@@ -206,7 +213,8 @@ class SharedCheckout:
         self.log.append(
             f"undo {target} as {done.undo_id}: {[(each.action, each.path, each.detail) for each in done.steps]}"
         )
-        before, after = self.tree, read_entries(self.root)
+        before = self.tree
+        after = read_entries(self.root)
         self.check_nothing_is_lost(calls, before, after)
         self.check_steps(done, before, after)
         if self.version == version:
@@ -230,7 +238,9 @@ class SharedCheckout:
 
     def act(self, call: ModelCall, action: str, path: str) -> None:
         """Carry out an action, if it is possible. What is in the way of a new file, link or directory is deleted."""
-        file, kind, other = self.root / path, self.tree.get(path, {}).get("kind"), self.random.choice(PATHS)
+        file = self.root / path
+        kind = self.tree.get(path, {}).get("kind")
+        other = self.random.choice(PATHS)
         if not self.is_free(call, self.find_first_missing(path), spares_entries=action == "chmod"):
             return
         if action == "edit" and kind == "file":
@@ -282,7 +292,8 @@ class SharedCheckout:
 
     def record(self, call: ModelCall) -> None:
         """Note what has changed as the work of a call."""
-        before, self.tree = self.tree, read_entries(self.root)
+        before = self.tree
+        self.tree = read_entries(self.root)
         changes = [
             ModelChange(call, path, before.get(path, {}), self.tree.get(path, {})) for path in before | self.tree
         ]
@@ -299,7 +310,8 @@ class SharedCheckout:
         # Half an undo of a rename leaves two copies. If somebody destroys the original, the other may still go.
         self.doubled |= {token for token, count in count_tokens(after).items() if count > 1}
         for path in before | after:
-            old, new = before.get(path, {}), after.get(path, {})
+            old = before.get(path, {})
+            new = after.get(path, {})
             if not old and any(each.startswith(f"{path}/") for each in after):
                 continue  # a directory for something that has come back
             own = [each for each in self.changes if each.path == path and each.call in calls]
@@ -320,7 +332,8 @@ class SharedCheckout:
         """Edits go unless others have changed the same line since. Everything goes if nobody was in the way."""
         own = [each for each in self.changes if each.call in calls]
         may_be_shared = any(call.overlaps for call in calls)
-        expected, is_all_expected = dict(before), not may_be_shared
+        expected = dict(before)
+        is_all_expected = not may_be_shared
         for path in {each.path for each in own}:
             mine = [each for each in own if each.path == path]
             since = self.changes[next(at for at, each in enumerate(self.changes) if each is mine[0]) :]

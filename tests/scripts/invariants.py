@@ -128,7 +128,8 @@ class Snapshot:
 
 async def read(connection: Connection, workspace: str, after: str = "") -> Snapshot:
     """Read a workspace atomically, with the events after a position."""
-    start, found = prefix(workspace), Snapshot()
+    start = prefix(workspace)
+    found = Snapshot()
     pattern = start.replace("{", "\\{").replace("}", "\\}") + "*"
     for key, type_, content in await connection.command(
         "EVAL", _READ, 0, pattern, EVENTS_READ, f"({after}" if after else "-"
@@ -371,7 +372,8 @@ def _batches(found: Snapshot) -> Iterator[str]:
 
 
 def _presence(found: Snapshot) -> Iterator[str]:
-    alive, offline = found.indexes.get("alive", {}), found.indexes.get("offline", {})
+    alive = found.indexes.get("alive", {})
+    offline = found.indexes.get("offline", {})
     holders = {row.owner for row in found.tasks.values() if row.status in {"pending", "in_progress"}} - {""}
     yield from (f"{i} holds tasks and is not registered" for i in holders - found.instances.keys())
     yield from (f"{i} holds tasks and nobody would notice its death" for i in holders - alive.keys())
@@ -492,7 +494,8 @@ def _history(found: Snapshot) -> Iterator[str]:
     for event in found.events:
         if not event.type.startswith("task.") or event.type in STATELESS:
             continue
-        now, before = event.payload, last.get(event.subject)
+        now = event.payload
+        before = last.get(event.subject)
         last[event.subject] = now
         if before is None and not found.trimmed:
             if event.type != "task.created" or now["epoch"] != 0:

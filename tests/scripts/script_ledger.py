@@ -25,7 +25,9 @@ if TYPE_CHECKING:
 BEGINNING_MS = 1_800_000_000_000
 STEP_MS = 1_000
 CALLS_AT_ONCE = 100
-SECOND, MINUTE, HOUR = 1_000, 60_000, 3_600_000
+SECOND = 1_000
+MINUTE = 60_000
+HOUR = 3_600_000
 
 
 def task_number(task: task_model.Task | str) -> int:
@@ -38,7 +40,8 @@ class Ledger:
     def __init__(
         self, connection: Connection, workspace: str, queue_max: int = 100_000, priority_aging: int = 0
     ) -> None:
-        self.connection, self.workspace = connection, workspace
+        self.connection = connection
+        self.workspace = workspace
         self.now_ms = BEGINNING_MS
         self.tasks = TaskStore(connection, queue_max, priority_aging=priority_aging)
         self.instances = InstanceStore(connection)
@@ -83,7 +86,8 @@ class Ledger:
 
     async def advance(self, ms: int, living: Iterable[str] = ()) -> None:
         """Let `ms` pass, with a sweep and a heartbeat of each living instance every second."""
-        end_ms, alive = self.now_ms + ms, list(living)
+        end_ms = self.now_ms + ms
+        alive = list(living)
         calls: list[asyncio.Future[Any]] = []  # they share round trips, and the store runs them in order
         while self.now_ms < end_ms:
             self.now_ms = min(self.now_ms + STEP_MS, end_ms)

@@ -42,7 +42,9 @@ class ServerProcess:
     """A server with one workspace: a connection, a strategy, and the number of its calls to the store."""
 
     def __init__(self, connection: Connection, strategy: DistributedStrategy) -> None:
-        self.connection, self.strategy, self.workspace = connection, strategy, strategy.scope.workspace
+        self.connection = connection
+        self.strategy = strategy
+        self.workspace = strategy.scope.workspace
         self.round_trips = 0
         usable_protocol = connection._usable_protocol
 
@@ -70,7 +72,8 @@ class ServerProcess:
 async def server_process(socket: str, workspace: str) -> AsyncIterator[ServerProcess]:
     """Connect another server."""
     address = StoreAddress(socket=socket)
-    connection, pubsub = Connection(address, SCRIPTS), PubSub(address)
+    connection = Connection(address, SCRIPTS)
+    pubsub = PubSub(address)
     await connection.open()
     running = asyncio.create_task(pubsub.run())
     dependencies = ResilienceDependencies(connection, pubsub, "process")
@@ -159,7 +162,8 @@ async def test_a_refused_script_does_not_run(server: ServerProcess) -> None:
     tasks = TaskStore(server.connection, 100)
 
     def create(key: str) -> Callable[..., Awaitable[Any]]:
-        origin, task = Origin(server.workspace, idempotency=(key, b"")), model.TaskCreateRequest(text="t")
+        origin = Origin(server.workspace, idempotency=(key, b""))
+        task = model.TaskCreateRequest(text="t")
         return server.command(limit(2), lambda: tasks.create(origin, task_to_create(task)))
 
     first = await create("1")()
@@ -176,7 +180,8 @@ async def test_a_refused_script_does_not_run(server: ServerProcess) -> None:
 
 async def test_reads_work_in_a_full_store(server: ServerProcess) -> None:
     """While the memory of the store is full, queries work and changes get the usual error."""
-    tasks, task = TaskStore(server.connection, 100), task_to_create(model.TaskCreateRequest(text="t"))
+    tasks = TaskStore(server.connection, 100)
+    task = task_to_create(model.TaskCreateRequest(text="t"))
     read = server.command(limit(10), server.count_tasks, "read")
     create = server.command(limit(10), lambda: tasks.create(Origin(server.workspace), task), "create")
     await create()
@@ -191,7 +196,8 @@ async def test_reads_work_in_a_full_store(server: ServerProcess) -> None:
 
 async def test_an_ignored_refusal_reaches_the_caller(server: ServerProcess) -> None:
     """A refused call fails even if its function ignores errors, or does not wait for its script."""
-    tasks, task = TaskStore(server.connection, 100), task_to_create(model.TaskCreateRequest(text="t"))
+    tasks = TaskStore(server.connection, 100)
+    task = task_to_create(model.TaskCreateRequest(text="t"))
 
     async def ignore_errors() -> str:
         for _ in range(2):

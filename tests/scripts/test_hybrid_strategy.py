@@ -57,10 +57,13 @@ async def count_admitted(strategy: HybridStrategy, calls: int, *quotas: Quota) -
 @pytest.mark.parametrize("burst", [200, 30, 10])
 async def test_servers_exceed_a_limit_at_most_by_their_share(ledger: Ledger, burst: int) -> None:
     """In every period, n servers admit at most n times 5 % more calls than the limit; below 40 calls it is exact."""
-    chance, quota, began_ms = random.Random(burst), Quota("a", 0.01, burst), ledger.now_ms
+    chance = random.Random(burst)
+    quota = Quota("a", 0.01, burst)
+    began_ms = ledger.now_ms
     servers = [make_strategy(ledger) for _ in range(SERVERS)]
     excess = SERVERS * OWN_SHARE if burst >= BURST_MIN else 0
-    admitted, lowest = 0, 0.0
+    admitted = 0
+    lowest = 0.0
     for _ in range(100):
         ledger.now_ms += chance.choice((0, 1, 10, burst // 2, burst * 10))
         allowed = (1 + excess) * (ledger.now_ms - began_ms) / 10
@@ -74,7 +77,8 @@ async def test_servers_exceed_a_limit_at_most_by_their_share(ledger: Ledger, bur
 
 async def test_servers_get_equal_shares(ledger: Ledger) -> None:
     """Servers whose callers share a used-up limit admit the same number of calls."""
-    servers, quota = [make_strategy(ledger) for _ in range(2)], Quota("a", 0.01, 100)
+    servers = [make_strategy(ledger) for _ in range(2)]
+    quota = Quota("a", 0.01, 100)
     await asyncio.gather(*(count_admitted(server, 200, quota) for server in servers))
     admitted = [0, 0]
     for _ in range(150):
@@ -88,7 +92,8 @@ async def test_servers_get_equal_shares(ledger: Ledger) -> None:
 
 async def test_ordinary_callers_need_no_store(ledger: Ledger) -> None:
     """A caller below 5 % of its limit causes no calls to the store."""
-    server, before = make_strategy(ledger), LEASE.latency.count
+    server = make_strategy(ledger)
+    before = LEASE.latency.count
     for _ in range(100):
         assert await is_admitted(server, Quota("a", 0.01, 1000), Quota("b", 1, 100))
         ledger.now_ms += 20 * SECOND
@@ -99,7 +104,8 @@ async def test_ordinary_callers_need_no_store(ledger: Ledger) -> None:
 @pytest.mark.parametrize("burst", [40, 1000])
 async def test_a_refused_caller_knows_when_to_retry(ledger: Ledger, burst: int) -> None:
     """A refused call succeeds after `retryAfterMs`. Until then, further calls are refused without the store."""
-    server, quota = make_strategy(ledger), Quota("a", 0.1, burst)
+    server = make_strategy(ledger)
+    quota = Quota("a", 0.1, burst)
     while await is_admitted(server, quota):
         pass
     before = LEASE.latency.count
@@ -117,7 +123,8 @@ async def test_a_refused_caller_knows_when_to_retry(ledger: Ledger, burst: int) 
 
 async def test_waiting_calls_share_a_request(ledger: Ledger) -> None:
     """Calls that start together do not each ask the store."""
-    server, before = make_strategy(ledger), LEASE.latency.count
+    server = make_strategy(ledger)
+    before = LEASE.latency.count
 
     assert await count_admitted(server, 1200, Quota("a", 0.01, 1000)) in range(1000, 1051)
     assert LEASE.latency.count - before <= 50
@@ -125,7 +132,9 @@ async def test_waiting_calls_share_a_request(ledger: Ledger) -> None:
 
 async def test_a_refused_call_uses_no_other_limit(ledger: Ledger) -> None:
     """A call that one of its limits refuses leaves the others as they were."""
-    server, narrow, wide = make_strategy(ledger), Quota("narrow", 60, 1), Quota("wide", 60, 10)
+    server = make_strategy(ledger)
+    narrow = Quota("narrow", 60, 1)
+    wide = Quota("wide", 60, 10)
     assert await count_admitted(server, 5, wide, narrow) == 1
 
     assert await count_admitted(server, 20, wide) == 9
@@ -156,7 +165,8 @@ async def test_decisions_go_on_without_the_store(ledger: Ledger) -> None:
 @pytest.mark.parametrize(("burst", "interval_s"), [(2, 1800), (10, 60), (100, 36)])
 async def test_a_caller_that_waits_is_admitted_by_any_server(ledger: Ledger, burst: int, interval_s: int) -> None:
     """A caller that waits as long as the error says can make its next call, whichever server it reaches."""
-    servers, quota = [make_strategy(ledger) for _ in range(SERVERS)], Quota("a", interval_s, burst)
+    servers = [make_strategy(ledger) for _ in range(SERVERS)]
+    quota = Quota("a", interval_s, burst)
     assert sum([await count_admitted(server, burst, quota) for server in servers]) == burst
     for server in servers * 3:
         with pytest.raises(RateLimited) as caught:

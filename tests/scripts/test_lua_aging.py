@@ -37,14 +37,16 @@ async def test_an_old_task_comes_before_a_more_urgent_new_one(aging: Ledger) -> 
     """A task that has waited for 31 minutes comes before new tasks that are up to 30 points more urgent."""
     old = await aging.create(priority=50)
     aging.now_ms += 31 * MINUTE
-    less, more = await aging.create(priority=80), await aging.create(priority=82)
+    less = await aging.create(priority=80)
+    more = await aging.create(priority=82)
 
     assert await claimed(aging, 3) == [more, old, less]
 
 
 async def test_a_task_starts_to_wait_when_it_is_ready(aging: Ledger) -> None:
     """The time in which a task waited for its dependencies, or was finished, does not make it more urgent."""
-    first, reopened = await aging.create(priority=100), await aging.create(priority=90)
+    first = await aging.create(priority=100)
+    reopened = await aging.create(priority=90)
     dependent = await aging.create(priority=50, depends_on=[first])
     assert await claimed(aging, 2) == [first, reopened]
     await aging.complete(reopened, "w", 1)
@@ -58,7 +60,8 @@ async def test_a_task_starts_to_wait_when_it_is_ready(aging: Ledger) -> None:
 
 async def test_a_released_task_keeps_its_place(aging: Ledger) -> None:
     """A released task does not go to the end of the queue."""
-    first, second = await aging.create(), await aging.create()
+    first = await aging.create()
+    second = await aging.create()
     assert await claimed(aging, 1) == [first]
     aging.now_ms += SECOND
     await aging.release(first, "w", 1)
@@ -107,7 +110,8 @@ async def test_a_changed_setting_orders_waiting_tasks_again(aging: Ledger) -> No
 async def test_tasks_of_a_wrong_clock_are_not_overtaken_for_ever(aging: Ledger) -> None:
     """A task that was created or held while the clock was a year ahead comes before those created after that."""
     await aging.register("other")
-    held, waiting = await aging.create(), await aging.create()
+    held = await aging.create()
+    waiting = await aging.create()
     await aging.claim("other")
 
     aging.now_ms -= 365 * 24 * HOUR

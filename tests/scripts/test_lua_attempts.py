@@ -126,7 +126,8 @@ async def test_a_cancelled_task_is_not_counted_as_failed(ledger: Ledger) -> None
     await ledger.cancel(n)
     await ledger.create(depends_on=[n])
 
-    counts, backlog = await ledger.tasks.counts(ledger.workspace), await ledger.tasks.backlog(ledger.workspace)
+    counts = await ledger.tasks.counts(ledger.workspace)
+    backlog = await ledger.tasks.backlog(ledger.workspace)
 
     assert (counts.failed, counts.cancelled) == (backlog.failed, backlog.cancelled) == (0, 1)
     assert backlog.blocked == 2

@@ -40,7 +40,8 @@ class WorkspaceBatches:
     """The batches of a test's workspace, on the clock of its ledger."""
 
     def __init__(self, ledger: Ledger) -> None:
-        self.ledger, self.store = ledger, BatchStore(ledger.connection)
+        self.ledger = ledger
+        self.store = BatchStore(ledger.connection)
 
     async def add(self, size: int, batch_id: str = "b", caller: Caller = CALLER, **changes: Any) -> str:
         """Add a batch of numbered items and return the position of its event."""
@@ -79,7 +80,8 @@ async def test_each_item_counts_once_when_processors_stop_at_random(batches: Wor
             processor, claim = working.pop(draw.randrange(len(working)))
             reported.update(claim.items)
         else:
-            processor, claim = f"p-{draw.randrange(4)}", None
+            processor = f"p-{draw.randrange(4)}"
+            claim = None
         taken = await batches.take(processor, claim)
         if taken and taken.items:
             runs.update(taken.items)
@@ -198,7 +200,8 @@ async def test_batches_are_deleted_a_day_after_their_end(batches: WorkspaceBatch
 
 async def test_an_abandoned_upload_is_deleted_after_a_day(batches: WorkspaceBatches) -> None:
     """Its memory is free for the next batch, which can have the same name."""
-    count, meta = batches.ledger.connection.command, prefix(batches.ledger.workspace) + KEYS["meta"].tail
+    count = batches.ledger.connection.command
+    meta = prefix(batches.ledger.workspace) + KEYS["meta"].tail
     upload: dict[str, Any] = {"items": [{"text": "x" * 600_000}], "total": 2}
     await batches.add(1, **upload)
     await count("HINCRBY", meta, "batchBytes", 63 * 1_048_576)  # as if there were others

@@ -107,7 +107,8 @@ async def test_the_best_of_all_role_queues_comes_first(ledger: Ledger) -> None:
 async def test_claiming_a_reserved_task_keeps_its_epoch(ledger: Ledger) -> None:
     """A worker claims its reserved task in order of priority, and the epoch does not change."""
     await ledger.register("w")
-    n, urgent = await ledger.create(), await ledger.create(priority=80)
+    n = await ledger.create()
+    urgent = await ledger.create(priority=80)
     epoch = await ledger.assign(n, "w")
 
     assert task_number(await ledger.claimed("w")) == urgent
@@ -119,7 +120,8 @@ async def test_claiming_a_reserved_task_keeps_its_epoch(ledger: Ledger) -> None:
 async def test_a_full_worker_can_claim_its_reserved_task(ledger: Ledger) -> None:
     """A reserved task already counts towards capacity, so a full worker can claim it."""
     await ledger.register("w", capacity=1)
-    n, _ = await ledger.create(), await ledger.create(priority=100)
+    n = await ledger.create()
+    _ = await ledger.create(priority=100)
     await ledger.assign(n, "w")
 
     assert [task_number(task) for task in await ledger.claim("w", 10)] == [n]
@@ -259,7 +261,8 @@ async def test_assign_requires_a_free_task(ledger: Ledger, state: str) -> None:
 
 async def test_assign_checks_the_instance(ledger: Ledger) -> None:
     """A task is assigned only to an instance that is alive, has capacity left and has the required roles."""
-    n, special = await ledger.create(), await ledger.create(requires=["gpu"])
+    n = await ledger.create()
+    special = await ledger.create(requires=["gpu"])
     with pytest.raises(NotFound):
         await ledger.assign(n, "nobody")
     with pytest.raises(NotFound):
@@ -281,7 +284,8 @@ async def test_assign_checks_the_instance(ledger: Ledger) -> None:
 
 async def test_task_numbers_are_never_reused(ledger: Ledger) -> None:
     """New tasks are pending at epoch 0, and the number of a deleted task is not reused."""
-    first, second = await ledger.create(), await ledger.create(priority=0)
+    first = await ledger.create()
+    second = await ledger.create(priority=0)
     await ledger.delete(second)
     third = await ledger.create()
 

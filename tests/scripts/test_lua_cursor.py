@@ -227,7 +227,8 @@ async def test_a_consumer_that_stands_still_is_suspended(ledger: Ledger) -> None
 async def test_an_effect_happens_once(group: ConsumerGroup) -> None:
     """An event that is delivered several times, also to a former holder, has its effect once."""
     positions = await group.append(20)
-    run, workspace = group.ledger.connection.run, group.workspace
+    run = group.ledger.connection.run
+    workspace = group.workspace
     old = await group.take("a")
     group.ledger.now_ms += LEASE_MS
     counted = []
@@ -300,11 +301,13 @@ async def test_trimming_stops_at_the_slowest_cursor(group: ConsumerGroup) -> Non
 async def test_events_are_trimmed_by_age_and_count(group: ConsumerGroup) -> None:
     """Events are trimmed when they are too old, to the millisecond, or too many."""
     await group.cursors.drop(group.workspace, "g")
-    first, second = (await group.append())[0], (await group.append())[0]
+    first = (await group.append())[0]
+    second = (await group.append())[0]
     while (beginning := first.partition("-")[0]) == second.partition("-")[0]:
         second = (await group.append())[0]
     group.ledger.now_ms = int(beginning) + HOUR
-    change, origin = group.ledger.connection.change, group.ledger.origin()
+    change = group.ledger.connection.change
+    origin = group.ledger.origin()
     assert await change(TRIM, origin, HOUR, 1000) == [0, 0]
 
     (gone, _) = await change(TRIM, origin, HOUR - 1, 1000)
@@ -482,7 +485,8 @@ def test_partitions_use_the_crc16_of_redis_cluster() -> None:
 
 async def test_large_events_are_trimmed_before_they_fill_the_store(ledger: Ledger) -> None:
     """A log with more than 256 MiB of large events, such as the output of tasks, is trimmed although it has few."""
-    log, meta = ConsumerGroup(ledger), f"{prefix(ledger.workspace)}{KEYS['evmeta'].tail}"
+    log = ConsumerGroup(ledger)
+    meta = f"{prefix(ledger.workspace)}{KEYS['evmeta'].tail}"
     event = (ledger.origin(), TYPE, "s", b'{"text":"%b"}' % (b"x" * 5_000))
     await log.log.append(*event)
     assert await log.trim(events_max=10) == (0, 0)

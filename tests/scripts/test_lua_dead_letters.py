@@ -176,11 +176,14 @@ async def test_each_dead_letter_is_on_one_page(group: FailingGroup) -> None:
     ids = [f"{n}-1" for n in range(10, 35)]
     for id_ in ids:
         await group.dead_letter(id_)
-    seen, after, more = [], FIRST_PAGE, True
+    seen = []
+    after = FIRST_PAGE
+    more = True
     while more:
         page = await group.dead_letters.page(group.workspace, "g", after, 10)
         seen += [each.letter.event.id for each in page.dead_letters]
-        after, more = (page.dead_letters[-1].at_ms, page.dead_letters[-1].letter.event.id), page.has_more
+        after = (page.dead_letters[-1].at_ms, page.dead_letters[-1].letter.event.id)
+        more = page.has_more
 
     assert seen == ids
 

@@ -25,7 +25,8 @@ async def claimable(ledger: Ledger) -> list[int]:
 
 async def test_a_task_waits_for_all_its_dependencies(ledger: Ledger) -> None:
     """A task can be claimed once its last dependency is completed."""
-    first, second = await ledger.create(), await ledger.create()
+    first = await ledger.create()
+    second = await ledger.create()
     waiting = await ledger.create(depends_on=[first, second])
     assert await claimable(ledger) == [first, second]
 
@@ -39,7 +40,8 @@ async def test_a_task_waits_for_all_its_dependencies(ledger: Ledger) -> None:
 
 async def test_a_completed_dependency_is_not_waited_for(ledger: Ledger) -> None:
     """A task does not wait for a completed dependency, even if that was deleted since."""
-    first, second = await ledger.create(), await ledger.create()
+    first = await ledger.create()
+    second = await ledger.create()
     for n in (first, second):
         await complete(ledger, n)
     await ledger.delete(first)
@@ -60,7 +62,8 @@ async def test_an_unknown_dependency_is_refused(ledger: Ledger) -> None:
 @pytest.mark.parametrize("how", ["failed", "deleted"])
 async def test_a_failed_or_deleted_dependency_blocks(ledger: Ledger, how: str) -> None:
     """A task with a failed or deleted dependency is blocked, and its event gives the reason."""
-    first, other = await ledger.create(), await ledger.create()
+    first = await ledger.create()
+    other = await ledger.create()
     waiting = await ledger.create(depends_on=[first, other])
     if how == "failed":
         await ledger.update(first, status="failed")

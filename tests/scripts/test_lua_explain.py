@@ -55,7 +55,8 @@ async def test_a_held_task_names_its_holder(ledger: Ledger) -> None:
     await ledger.advance(3 * MINUTE, living=["w"])
     ledger.now_ms += 2 * SECOND
 
-    held, reserved = await why(ledger, 1), await why(ledger, 2)
+    held = await why(ledger, 1)
+    reserved = await why(ledger, 2)
     await ledger.renew(1, "w", lease_ms=10 * MINUTE)
     leased = await why(ledger, 1)
     ledger.now_ms += MINUTE
@@ -101,7 +102,8 @@ async def test_a_delayed_task_names_its_time(ledger: Ledger) -> None:
     await ledger.fail(retried, "w", retryable=True)
     delayed = await ledger.create(delay_ms=3 * HOUR)
 
-    found, again = await why(ledger, delayed), await why(ledger, retried)
+    found = await why(ledger, delayed)
+    again = await why(ledger, retried)
 
     assert (found.reason, again.reason) == ("delayed", "delayed")
     assert found.explanation == "It is delayed for 3 h, until 2027-01-15T11:00:00.000Z."
@@ -111,10 +113,12 @@ async def test_a_delayed_task_names_its_time(ledger: Ledger) -> None:
 
 async def test_a_task_names_a_type_that_nobody_does(ledger: Ledger) -> None:
     """An instance that lacks only a role comes nearer than one that does tasks of other types."""
-    typed, untyped = await ledger.create(type="resize", requires=["gpu"]), await ledger.create()
+    typed = await ledger.create(type="resize", requires=["gpu"])
+    untyped = await ledger.create()
     nobody = await why(ledger, typed)
     await ledger.register("other", types=["mail"], roles=["gpu"])
-    without_type, without_worker = await why(ledger, typed), await why(ledger, untyped)
+    without_type = await why(ledger, typed)
+    without_worker = await why(ledger, untyped)
     await ledger.register("slow", types=["resize"])
     without_role = await why(ledger, typed)
 

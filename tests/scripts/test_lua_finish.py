@@ -251,7 +251,8 @@ async def test_a_task_without_attempts_left_is_a_dead_letter(ledger: Ledger) -> 
 
 async def test_a_task_that_kills_its_workers_is_a_dead_letter(ledger: Ledger) -> None:
     """A task whose owners died ten times is a dead letter; a task that was released ten times is not."""
-    killer, spared = await ledger.create(priority=100, max_attempts=3), await ledger.create(max_attempts=3)
+    killer = await ledger.create(priority=100, max_attempts=3)
+    spared = await ledger.create(max_attempts=3)
     await ledger.register("living", capacity=1, dead_after_ms=10 * MINUTE)
     for at in range(10):
         await ledger.register(f"w{at}", capacity=1)

@@ -92,7 +92,8 @@ async def test_a_deleted_function_is_loaded_again(ledger: Ledger) -> None:
 
 async def test_only_the_latest_versions_are_kept(ledger: Ledger) -> None:
     """A load deletes the versions of its script that were loaded longest ago, and no other library."""
-    connection, own = ledger.connection, function_of(CREATE)
+    connection = ledger.connection
+    own = function_of(CREATE)
     await connection.command("FUNCTION", "FLUSH")
     foreign = StoreFunction("tasks.create.keyed", [LuaChunk([], "return 0")], [])
     former = [StoreFunction("tasks.create", [LuaChunk([], f"return {n}")], []) for n in range(8)]
@@ -126,7 +127,8 @@ async def test_a_user_without_functions_sends_scripts(ledger: Ledger, store_sock
 
 async def test_a_repeated_call_gets_its_reply_while_the_memory_is_full(ledger: Ledger) -> None:
     """The store starts no function then, but a key that was used finds its task. A new key is refused."""
-    connection, task = ledger.connection, task_to_create(TaskCreateRequest(text="a task"))
+    connection = ledger.connection
+    task = task_to_create(TaskCreateRequest(text="a task"))
 
     async def create(key: str) -> str:
         return (await ledger.tasks.create(replace(ledger.origin(), idempotency=(key, b"same")), task)).result.id

@@ -16,7 +16,8 @@ if TYPE_CHECKING:
 
     from tests.scripts.script_ledger import Ledger
 
-EIGHT, TWELVE = [f"a{n:02}" for n in range(8)], [f"b{n:02}" for n in range(12)]
+EIGHT = [f"a{n:02}" for n in range(8)]
+TWELVE = [f"b{n:02}" for n in range(12)]
 
 
 class Fleet:
@@ -29,7 +30,8 @@ class Fleet:
     async def run(self, ms: int, sides: Sequence[Iterable[str]], silent: Iterable[str] = ()) -> Partition:
         """Let `ms` pass, with a report of each observer per second unless it is `silent`; return the last partition."""
         side_of = {name: number for number, side in enumerate(sides) for name in side}
-        step_ms, partition = SECOND // len(side_of), Partition()
+        step_ms = SECOND // len(side_of)
+        partition = Partition()
         for observer, _ in zip(cycle(side_of), range(0, ms, step_ms)):
             self.ledger.now_ms += step_ms
             if observer not in silent:

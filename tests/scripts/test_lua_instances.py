@@ -20,7 +20,8 @@ if TYPE_CHECKING:
 async def test_registering_again_updates_the_roles(ledger: Ledger) -> None:
     """Registering again with the same boot id updates the roles and keeps the incarnation and the tasks."""
     first = await ledger.register("w", boot="b")
-    n, special = await ledger.create(), await ledger.create(requires=["gpu"])
+    n = await ledger.create()
+    special = await ledger.create(requires=["gpu"])
     await ledger.claim("w", 10)
 
     again = await ledger.register("w", roles=["gpu"], boot="b")
@@ -33,7 +34,8 @@ async def test_registering_again_updates_the_roles(ledger: Ledger) -> None:
 async def test_a_new_boot_id_starts_a_new_incarnation(ledger: Ledger) -> None:
     """A restarted worker starts without tasks, and the commands of its old process are stale."""
     await ledger.register("w", boot="old")
-    claimed_task, reserved = await ledger.create(priority=60), await ledger.create()
+    claimed_task = await ledger.create(priority=60)
+    reserved = await ledger.create()
     old = await ledger.claimed("w")
     await ledger.assign(reserved, "w")
 
@@ -215,7 +217,8 @@ async def test_a_task_that_every_worker_gives_back_is_a_dead_letter(ledger: Ledg
 async def test_a_heartbeat_returns_the_held_tasks(ledger: Ledger) -> None:
     """A heartbeat returns the tasks of the instance with their epochs, and writes no event."""
     await ledger.register("w")
-    claimed_task, reserved = await ledger.create(), await ledger.create()
+    claimed_task = await ledger.create()
+    reserved = await ledger.create()
     await ledger.claim("w")
     await ledger.assign(reserved, "w")
     events = (await ledger.read()).events
@@ -238,7 +241,8 @@ async def test_a_heartbeat_registers_no_instance(ledger: Ledger) -> None:
 async def test_unregistering_releases_the_tasks(ledger: Ledger) -> None:
     """Unregistering releases the tasks of an instance without counting the attempts."""
     await ledger.register("w")
-    claimed_task, reserved = await ledger.create(priority=60), await ledger.create()
+    claimed_task = await ledger.create(priority=60)
+    reserved = await ledger.create()
     await ledger.claim("w", 1, MINUTE)
     await ledger.assign(reserved, "w")
 

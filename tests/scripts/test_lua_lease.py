@@ -24,7 +24,9 @@ if TYPE_CHECKING:
     from claudebench.core.store.address import StoreAddress
 
 ROLE = "leader"
-TAKERS, CONNECTIONS, TERMS = 50, 5, 200
+TAKERS = 50
+CONNECTIONS = 5
+TERMS = 200
 ACT = LuaScript.from_source(
     "test",
     LuaSource(
@@ -144,7 +146,8 @@ async def test_renewing_extends_a_lease(roles: WorkspaceRoles) -> None:
 
 async def test_a_stale_term_is_refused(roles: WorkspaceRoles) -> None:
     """An action under a former term is refused with the current term."""
-    workspace, run = roles.ledger.workspace, roles.ledger.connection.run
+    workspace = roles.ledger.workspace
+    run = roles.ledger.connection.run
     old = await roles.must_take("a")
     await run(ACT, workspace, ROLE, old.owner, old.term)
     roles.ledger.now_ms += HOUR

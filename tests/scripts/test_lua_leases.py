@@ -21,7 +21,8 @@ if TYPE_CHECKING:
 
     from claudebench.domains.leases.store import HeldFile
 
-SHOP, WORKTREE = ("shop", "host:/shop"), ("shop", "host:/shop-2")
+SHOP = ("shop", "host:/shop")
+WORKTREE = ("shop", "host:/shop-2")
 NO_OTHERS = TakenLeases(0, [], [], [])
 
 
@@ -76,7 +77,8 @@ def sessions(ledger: Ledger) -> Sessions:
 
 async def test_all_files_of_a_call_or_none_are_leased(sessions: Sessions) -> None:
     """If another session has one of the files, the call leases none of them."""
-    first, second = await sessions.open("a"), await sessions.open("b")
+    first = await sessions.open("a")
+    second = await sessions.open("b")
     assert await sessions.take(first, "x", "y") == NO_OTHERS
     taken = await sessions.take(second, "w", "y")
 
@@ -86,7 +88,8 @@ async def test_all_files_of_a_call_or_none_are_leased(sessions: Sessions) -> Non
 
 async def test_a_subagent_acts_for_its_session(sessions: Sessions) -> None:
     """A session and its subagents can change the same files, which stay with the session when a subagent ends."""
-    first, second = await sessions.open("a"), await sessions.open("b")
+    first = await sessions.open("a")
+    second = await sessions.open("b")
     subagent = await sessions.open("a", "sub", first)
     await sessions.take(subagent, "x")
     assert not (await sessions.take(first, "x")).denied
@@ -97,7 +100,8 @@ async def test_a_subagent_acts_for_its_session(sessions: Sessions) -> None:
 
 async def test_a_file_in_another_worktree_is_no_conflict(sessions: Sessions) -> None:
     """Two sessions can change the same file in two worktrees; the second one learns of the first."""
-    first, second = await sessions.open("a"), await sessions.open("b")
+    first = await sessions.open("a")
+    second = await sessions.open("b")
     await sessions.take(first, "x")
     taken = await sessions.take(second, "x", place=WORKTREE)
 
@@ -107,7 +111,8 @@ async def test_a_file_in_another_worktree_is_no_conflict(sessions: Sessions) -> 
 
 async def test_warnings_never_hide_a_conflict(sessions: Sessions) -> None:
     """A call is denied even if many of its files are also changed in another worktree."""
-    first, second = await sessions.open("a"), await sessions.open("b")
+    first = await sessions.open("a")
+    second = await sessions.open("b")
     others = [f"f{n}" for n in range(50)]
     await sessions.take(first, *others, place=WORKTREE)
     await sessions.take(first, "x")
@@ -118,7 +123,8 @@ async def test_warnings_never_hide_a_conflict(sessions: Sessions) -> None:
 @pytest.mark.parametrize("is_calling", [False, True])
 async def test_an_inactive_session_loses_a_file_to_the_next_editor(sessions: Sessions, *, is_calling: bool) -> None:
     """A file is free ten minutes after the last hook of its holder, or an hour after the begin of a call."""
-    first, second = await sessions.open("a"), await sessions.open("b")
+    first = await sessions.open("a")
+    second = await sessions.open("b")
     await sessions.take(first, "x")
     await sessions.observe(first, is_calling=is_calling)
     limit_ms = HOUR if is_calling else 10 * MINUTE
@@ -133,7 +139,8 @@ async def test_an_inactive_session_loses_a_file_to_the_next_editor(sessions: Ses
 
 async def test_a_session_leaves_a_checkout_ten_minutes_after_it_works_elsewhere(sessions: Sessions) -> None:
     """A session whose directory changes during a call does not count as active in the former one for an hour."""
-    first, second = await sessions.open("a"), await sessions.open("b")
+    first = await sessions.open("a")
+    second = await sessions.open("b")
     await sessions.observe(first, is_calling=True)
     await sessions.observe(first, place=WORKTREE)
     assert (await sessions.take(second)).others == [first]
@@ -172,7 +179,8 @@ async def test_an_ended_session_cannot_lease(sessions: Sessions) -> None:
 
 async def test_a_session_has_at_most_1000_files(sessions: Sessions) -> None:
     """Files above the limit of the session or of the call are checked, but not leased."""
-    first, second = await sessions.open("a"), await sessions.open("b")
+    first = await sessions.open("a")
+    second = await sessions.open("b")
     for hundred in range(10):
         await sessions.take(first, *(f"f{hundred}-{n}" for n in range(100 if hundred else 98)))
     assert (await sessions.take(first, "x", "y", "z")).unleased == 1

@@ -27,7 +27,8 @@ class WorkspaceLocks:
     """The locks of a test's workspace, on the clock of its ledger."""
 
     def __init__(self, ledger: Ledger, table: LockTable) -> None:
-        self.ledger, self.table = ledger, table
+        self.ledger = ledger
+        self.table = table
 
     async def acquire(self, who: str, name: str = "deploy", term: int | None = None) -> LockOwner:
         """Try to take a lock, and return its holder."""
@@ -118,7 +119,8 @@ async def test_terms_of_a_deleted_lock_do_not_start_again(locks: WorkspaceLocks)
 
 async def test_at_most_ten_thousand_locks_are_held(locks: WorkspaceLocks) -> None:
     """A further lock is refused until a lease has ended; the limit is named, and a list is bounded."""
-    start, end_ms = prefix(locks.ledger.workspace), locks.ledger.now_ms + LEASE
+    start = prefix(locks.ledger.workspace)
+    end_ms = locks.ledger.now_ms + LEASE
     ages = [each for n in range(LOCKS_MAX) for each in (end_ms, f"lock-{n}")]
     held = [each for n in range(LOCKS_MAX) for each in (f"lock-{n}", f"a 1 {LEASE}")]
     await locks.ledger.connection.command("ZADD", start + KEYS["lockage"].tail, *ages)

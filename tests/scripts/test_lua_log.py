@@ -136,7 +136,8 @@ def test_positions_are_compared_as_numbers(before: str, after: str) -> None:
 async def test_a_search_returns_the_newest_events_first(log: WorkspaceLog) -> None:
     """Pages of a search contain each matching event once, newest first, and its `newest` continues with later ones."""
     written = await log.append(50, subject="s-1") + await log.append(30, "x.test.asked", "s-2")
-    workspace, found = log.ledger.workspace, []
+    workspace = log.ledger.workspace
+    found = []
 
     page = first = await log.log.search(workspace, EventSearch(types=["x.test.said"]), 20)
     found += page.events

@@ -19,7 +19,8 @@ async def test_the_newest_losses_are_kept_for_a_day(ledger: Ledger) -> None:
     for number in range(1, 26):
         ledger.now_ms += 1
         call = f"c-{number}"
-        payload, loss = json.dumps({"call": call, "files": 1}), json.dumps([call, "claude-1", "rm a", "work in a"])
+        payload = json.dumps({"call": call, "files": 1})
+        loss = json.dumps([call, "claude-1", "rm a", "work in a"])
         await ledger.connection.change(CALL_ENDED, ledger.origin("claude-1"), call, payload, loss, '"text"')
 
     problems = ProblemStore(ledger.connection)

@@ -24,7 +24,8 @@ class Questions:
     """The questions of agent sessions in a ledger."""
 
     def __init__(self, ledger: Ledger) -> None:
-        self.ledger, self.store = ledger, QuestionStore(ledger.connection)
+        self.ledger = ledger
+        self.store = QuestionStore(ledger.connection)
 
     async def ask(self, session: str, call: int = 0) -> Answer:
         """Ask about a call. Calls with different numbers differ, and the same answers for always cover them."""

@@ -85,7 +85,8 @@ async def test_an_expired_task_leaves_no_index_entry(ledger: Ledger) -> None:
     await ledger.register("w", dead_after_ms=30 * DAY)
     waited_for = await ledger.create(priority=0)
     waiting = await ledger.create(depends_on=[waited_for])
-    dead, changed = await ledger.create(max_attempts=1), await ledger.create()
+    dead = await ledger.create(max_attempts=1)
+    changed = await ledger.create()
     for task in await ledger.claim("w", 2):
         await ledger.fail(int(task.id[2:]), "w", task.epoch, retryable=True)
     await ledger.unassign((await ledger.assign(changed, "w")) and changed, denied=True)

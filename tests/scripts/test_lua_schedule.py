@@ -30,7 +30,8 @@ class WorkspaceSchedules:
     """The schedules of a test's workspace and the servers that run them, on the clock of its ledger."""
 
     def __init__(self, ledger: Ledger) -> None:
-        self.ledger, self.workspace = ledger, ledger.workspace
+        self.ledger = ledger
+        self.workspace = ledger.workspace
         self.store = ScheduleStore(ledger.connection)
         self.pause = DeliveryPause(ledger.connection)
         self.server = self.runner("server")
@@ -175,7 +176,8 @@ async def test_a_former_holder_is_refused(schedules: WorkspaceSchedules) -> None
     """A server that was paused while another one took over cannot run its plan, and nobody runs an occurrence twice."""
     due_ms = await schedules.add()
     schedules.ledger.now_ms += 10 * MINUTE
-    record, origin = await schedules.record(), schedules.ledger.origin()
+    record = await schedules.record()
+    origin = schedules.ledger.origin()
     plan = RunPlan(due_ms, due_ms, due_ms + 10 * MINUTE, None)
     former = await schedules.leadership("former").lead(schedules.workspace)
     schedules.ledger.now_ms += LEASE_MS
@@ -209,7 +211,8 @@ async def test_a_schedule_that_this_server_cannot_run_delays_no_other(schedules:
 async def test_a_run_before_its_time_is_refused(schedules: WorkspaceSchedules) -> None:
     """The clock of the store decides whether a run is due, not that of the server."""
     due_ms = await schedules.add()
-    record, plan = await schedules.record(), RunPlan(due_ms, due_ms, due_ms + 10 * MINUTE, None)
+    record = await schedules.record()
+    plan = RunPlan(due_ms, due_ms, due_ms + 10 * MINUTE, None)
     lease = await schedules.leadership("early").lead(schedules.workspace)
     assert lease
 

@@ -16,7 +16,8 @@ if TYPE_CHECKING:
 async def test_a_working_session_without_hooks_is_silent(ledger: Ledger) -> None:
     """A session is silent after five minutes without a hook, unless a tool call runs or it waits for its user."""
     store = SessionStore(ledger.connection, lambda: str(ledger.now_ms))
-    working, idle = Activity("working", "", []), Activity("idle", "", [])
+    working = Activity("working", "", [])
+    idle = Activity("idle", "", [])
     for id_, is_calling, activity in (("thinks", False, working), ("tests", True, working), ("waits", False, idle)):
         instance = await store.open(SessionSpec(ledger.workspace, "claude", id_))
         session = Session(ledger.workspace, instance, id_, "claude")

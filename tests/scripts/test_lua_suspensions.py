@@ -37,7 +37,8 @@ async def test_a_question_outlasts_its_worker_and_the_lease(ledger: Ledger) -> N
 async def test_a_split_task_can_be_deleted_or_retried(ledger: Ledger) -> None:
     """A deleted task leaves nothing in the sets of its parts, and a retried one is work again."""
     await ledger.register("w")
-    deleted, retried = await ledger.create(), await ledger.create()
+    deleted = await ledger.create()
+    retried = await ledger.create()
     await ledger.claim("w", 2)
     for n in (deleted, retried):
         await ledger.tasks.split(ledger.origin("w"), n, ("w", "1"), [NewTask("a"), NewTask("b", ["#1"])])

@@ -162,7 +162,8 @@ async def test_a_silent_instance_is_offline_after_a_pause(ledger: Ledger) -> Non
 async def test_leases_have_a_grace_period(ledger: Ledger) -> None:
     """A lease that expired during a pause of the store can be renewed for 5 s."""
     await ledger.register("w", dead_after_ms=HOUR)
-    kept, lost = await ledger.create(priority=60), await ledger.create()
+    kept = await ledger.create(priority=60)
+    lost = await ledger.create()
     await ledger.claim("w", 2, SECOND)
     ledger.now_ms += 10 * SECOND
     await ledger.sweep()

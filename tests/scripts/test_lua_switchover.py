@@ -21,11 +21,9 @@ async def test_an_expired_member_stays_out_when_the_clock_runs_back(ledger: Ledg
     def now() -> str:
         return str(ledger.now_ms)
 
-    components, leases, workspace = (
-        ComponentStore(ledger.connection, now),
-        RoleLeases(ledger.connection, now),
-        ledger.workspace,
-    )
+    components = ComponentStore(ledger.connection, now)
+    leases = RoleLeases(ledger.connection, now)
+    workspace = ledger.workspace
     state = await components.follow(workspace, COMPONENT, "lost", SECOND, MemberStatus(0, MemberState.RUNNING))
     lease = await leases.acquire(workspace, leader_role(COMPONENT), "leader", 60 * SECOND)
     assert lease

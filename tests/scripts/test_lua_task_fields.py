@@ -23,7 +23,9 @@ async def test_details_are_in_single_tasks_only(ledger: Ledger) -> None:
     await ledger.register("w", types=["resize"])
     n = await ledger.create(type="resize", description="Keep the ratio.", arguments={"width": 640})
 
-    found, claimed, (listed,) = await ledger.get(n), await ledger.claimed("w"), (await ledger.list()).tasks
+    found = await ledger.get(n)
+    claimed = await ledger.claimed("w")
+    (listed,) = (await ledger.list()).tasks
 
     for task in (found, claimed):
         assert (task.description, task.arguments) == ("Keep the ratio.", Raw(b'{"width":640}'))

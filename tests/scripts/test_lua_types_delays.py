@@ -115,7 +115,8 @@ async def test_a_time_that_has_passed_does_not_delay(ledger: Ledger) -> None:
 async def test_a_delayed_task_can_be_completed_or_deleted(ledger: Ledger) -> None:
     """A delayed task that was completed or deleted does not return to the queue."""
     await ledger.register("w")
-    done, deleted = await ledger.create(delay_ms=SECOND), await ledger.create(delay_ms=SECOND)
+    done = await ledger.create(delay_ms=SECOND)
+    deleted = await ledger.create(delay_ms=SECOND)
     await ledger.update(done, status="completed")
     await ledger.delete(deleted)
 
@@ -140,7 +141,8 @@ async def test_many_delays_end_in_steps(ledger: Ledger) -> None:
 async def test_a_clock_that_is_set_back_keeps_delays(ledger: Ledger) -> None:
     """After the clock is set back by a day, a delay still takes as long, and `runAt` still means the same time."""
     await ledger.register("w", dead_after_ms=HOUR)
-    delayed, planned = await ledger.create(delay_ms=MINUTE), await ledger.create(run_at=moment(MINUTE))
+    delayed = await ledger.create(delay_ms=MINUTE)
+    planned = await ledger.create(run_at=moment(MINUTE))
     await ledger.sweep()
 
     ledger.now_ms -= DAY

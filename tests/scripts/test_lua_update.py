@@ -35,7 +35,8 @@ SAME: list[dict[str, Any]] = [
 async def test_an_update_with_equal_values_changes_nothing(ledger: Ledger, values: dict[str, Any]) -> None:
     """An update with the present values changes neither the task nor its time, and writes no event."""
     n = await ledger.create('a "b"', priority=10)
-    before, events = await ledger.get(n), len((await ledger.read()).events)
+    before = await ledger.get(n)
+    events = len((await ledger.read()).events)
     ledger.now_ms += 5
 
     assert await ledger.update(n, **values) == before
@@ -78,7 +79,8 @@ async def test_an_equal_value_adds_no_event_to_a_status_change(ledger: Ledger) -
 
 async def test_a_new_priority_moves_the_task_in_its_queue(ledger: Ledger) -> None:
     """A new priority moves a free, reserved or claimed task in its queue."""
-    low, high = await ledger.create(priority=10), await ledger.create(priority=90)
+    low = await ledger.create(priority=10)
+    high = await ledger.create(priority=90)
     await ledger.register("w")
     await ledger.update(low, priority=95)
     assert [task.id for task in await ledger.claim("w", 2)] == [f"t-{low}", f"t-{high}"]

@@ -23,7 +23,8 @@ if TYPE_CHECKING:
 
     from claudebench.domains.coordination.votes import VoteResult
 
-VOTES_MAX, KEYS_MAX = 10_000, 10_000
+VOTES_MAX = 10_000
+KEYS_MAX = 10_000
 DAY = 24 * HOUR
 
 

@@ -20,14 +20,17 @@ if TYPE_CHECKING:
 
     from tests.scripts.script_ledger import Ledger
 
-WEBHOOKS_MAX, GROUPS_MAX, LEASE_MS = 16, 32, 10 * SECOND
+WEBHOOKS_MAX = 16
+GROUPS_MAX = 32
+LEASE_MS = 10 * SECOND
 
 
 class WorkspaceWebhooks:
     """The webhooks of a test's workspace, on the clock of its ledger."""
 
     def __init__(self, ledger: Ledger) -> None:
-        self.ledger, self.workspace = ledger, ledger.workspace
+        self.ledger = ledger
+        self.workspace = ledger.workspace
         self.store = WebhookStore(ledger.connection)
         self.cursors = Cursors(ledger.connection, lambda: str(ledger.now_ms))
         self.dead_letters = DeadLetters(ledger.connection, lambda: str(ledger.now_ms))
@@ -149,7 +152,8 @@ async def keys(hooks: WorkspaceWebhooks) -> set[str]:
 
 async def test_disabling_a_webhook_writes_one_event(hooks: WorkspaceWebhooks) -> None:
     """Disabling a webhook drops its consumer group and keeps the reason; repeating it changes nothing."""
-    id_, origin = await hooks.add(), hooks.ledger.origin()
+    id_ = await hooks.add()
+    origin = hooks.ledger.origin()
     assert await hooks.store.disable(origin, id_, 'gone "for ever"')
     assert not await hooks.store.disable(origin, id_, "again")
     assert not await hooks.store.disable(origin, "wh-9", "never there")
@@ -201,7 +205,8 @@ async def test_a_removed_webhook_has_no_gaps(hooks: WorkspaceWebhooks) -> None:
 async def test_a_need_is_in_one_notice(ledger: Ledger) -> None:
     """A need is due after 20 s and only once, and those within 30 s after a notice share the next one."""
     hooks = WorkspaceWebhooks(ledger)
-    id_, first_ms = await hooks.add(), ledger.now_ms
+    id_ = await hooks.add()
+    first_ms = ledger.now_ms
     times_ms = [first_ms, first_ms + SECOND, first_ms + 2 * SECOND]
 
     counts = []

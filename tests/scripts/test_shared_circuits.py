@@ -31,7 +31,8 @@ if TYPE_CHECKING:
 
 BREAKER = Breaker(failures=3, open_s=10, probes=2)
 CALL = Demand((), "c", BREAKER)
-SUCCESS, FAILURE = CallResult.SUCCESS, CallResult.FAILURE
+SUCCESS = CallResult.SUCCESS
+FAILURE = CallResult.FAILURE
 _numbers = itertools.count(1)
 
 
@@ -41,7 +42,8 @@ class Server:
     def __init__(self, socket: str, workspace: str, clock: Callable[[], float]) -> None:
         address = StoreAddress(socket=socket)
         self.workspace = workspace
-        self.connection, self.pubsub = Connection(address, SCRIPTS), PubSub(address)
+        self.connection = Connection(address, SCRIPTS)
+        self.pubsub = PubSub(address)
         self.store = CircuitStore(self.connection, lambda: str(1_800_000_000_000 + int(clock() * 1000)))
         self.local = LocalStrategy(clock)
         self.circuits = SharedCircuits(

@@ -18,7 +18,8 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
 pytestmark = pytest.mark.soak
-ROUNDS, KILLS = 10, 20
+ROUNDS = 10
+KILLS = 20
 _numbers = itertools.count(1)
 
 

@@ -14,7 +14,8 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.soak
 NAMES = [f"server-{n:02}" for n in range(20)]
-DEATHS, PARTITIONS = 20, 5
+DEATHS = 20
+PARTITIONS = 5
 WITHIN_S = 60.0
 
 

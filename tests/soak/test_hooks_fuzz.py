@@ -93,7 +93,8 @@ def body(rng: random.Random, known: list[dict[str, Any]]) -> bytes:
 
 async def post_bodies(server: Server, seed: int, deadline: float) -> int:
     """Post random bodies until a deadline and check that each reply is valid."""
-    rng, count = random.Random(seed), 0
+    rng = random.Random(seed)
+    count = 0
     known = list(json.loads(FIXTURES.read_text())["preToolUse"].values())
     async with server.client(timeout_s=ANSWERED_WITHIN_S) as client:
         while monotonic() < deadline:
@@ -125,12 +126,14 @@ async def test_no_body_breaks_the_endpoint(server: Server) -> None:
 async def _slowest(client: RawClient) -> list[tuple[int, str]]:
     """Return the five slowest decisions in microseconds, with their command lines."""
     found: list[tuple[int, str]] = []
-    after, more = "", True
+    after = ""
+    more = True
     while more:
         page = await client.call("event.list", after=after, types=["hook.decided"], limit=1000)
         decisions = [event["payload"] for event in page["events"]]
         found = sorted(
             [*found, *((each["tookUs"], str(each.get("command"))[:200]) for each in decisions)], reverse=True
         )[:5]
-        after, more = page["nextAfter"], page["hasMore"]
+        after = page["nextAfter"]
+        more = page["hasMore"]
     return found

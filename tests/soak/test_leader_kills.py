@@ -57,7 +57,8 @@ async def test_a_killed_leader_is_replaced(tmp_path: Path) -> None:
             serve(tmp_path / "b", *options) as two,
             serve(tmp_path / "c", *options) as three,
         ):
-            servers, store = [one, two, three], Connection(StoreAddress(socket=socket))
+            servers = [one, two, three]
+            store = Connection(StoreAddress(socket=socket))
             await store.open()
             async with one.client(token=one.operator_token) as client:
                 await client.call("pattern.switch", component="events", to="centralized")

@@ -29,7 +29,9 @@ HANDSHAKE = (
 )
 SUBSCRIBE = b'{"type":"subscribe","patterns":["task.*"]}'
 EVENT = b'{"type":"event","event":{"id":"'
-PING, PONG, TEXT = 0x89, 0x8A, 0x81
+PING = 0x89
+PONG = 0x8A
+TEXT = 0x81
 Position = tuple[int, int]
 PLANTED = {"PYTEST_PLANTED": "tests.soak.test_many_sockets"}
 
@@ -63,11 +65,14 @@ class Listener(asyncio.Protocol):
                 return
             self._rest = rest
             self._send(TEXT, SUBSCRIBE)
-        at, size = 0, len(self._rest)
+        at = 0
+        size = len(self._rest)
         while size - at >= 2:
-            length, head = self._rest[at + 1], 2
+            length = self._rest[at + 1]
+            head = 2
             if length == 126:
-                length, head = int.from_bytes(self._rest[at + 2 : at + 4], "big"), 4
+                length = int.from_bytes(self._rest[at + 2 : at + 4], "big")
+                head = 4
             if size - at < head + length:
                 break
             self._receive(self._rest[at], self._rest[at + head : at + head + length])
@@ -120,7 +125,8 @@ async def test_one_of_500_sockets_does_not_read(tmp_path: Path) -> None:
         async with open_subscribed(server) as stalled:
             stalled.line.transport.pause_reading()
             before = server.resident_mb
-            peak, created = before, 0
+            peak = before
+            created = 0
             while not await lagged(client):
                 await client.rpc([create] * BURST)
                 created += BURST
@@ -139,7 +145,8 @@ async def test_one_of_500_sockets_does_not_read(tmp_path: Path) -> None:
 async def test_socket_that_answers_no_ping_is_closed(tmp_path: Path) -> None:
     """A socket that answers no ping is closed, while an older one that answers still gets events."""
     async with serve(tmp_path / "data") as server:
-        answering, silent = await listen(server), await listen(server)
+        answering = await listen(server)
+        silent = await listen(server)
         silent.answers_pings = False
         await eventually(silent.transport.is_closing, timeout_s=120)
         async with server.client() as client:

@@ -24,7 +24,8 @@ if TYPE_CHECKING:
     from claudebench.testing import Server
 
 pytestmark = pytest.mark.soak
-KILLS, AWAY_S = 20, 30
+KILLS = 20
+AWAY_S = 30
 
 
 @pytest.mark.parametrize("kind", ["sqlite", "postgresql"])
@@ -49,14 +50,16 @@ class LatencyProbe:
     """A client that creates a task every 20 ms and records the latency for each phase."""
 
     def __init__(self, server: Server) -> None:
-        self.server, self.phase = server, "before"
+        self.server = server
+        self.phase = "before"
         self.took_ms: dict[str, list[float]] = {}
         self._task = asyncio.create_task(self._run())
 
     async def _run(self) -> None:
         async with self.server.client(workspace="probe") as client:
             while True:
-                phase, started = self.phase, monotonic()
+                phase = self.phase
+                started = monotonic()
                 await client.call("task.create", text="a probe", priority=0)
                 self.took_ms.setdefault(phase, []).append((monotonic() - started) * 1000)
                 await asyncio.sleep(0.02)
@@ -81,7 +84,8 @@ async def test_half_a_minute_without_the_database(
             probe.phase = "away"
             done = len(load.completed)
             await elapsed(AWAY_S)
-            done, delays = len(load.completed) - done, await probe.end()
+            done = len(load.completed) - done
+            delays = await probe.end()
             postgresql.start()
             await load.wait_for_progress(100)
             await load.finish()

@@ -58,7 +58,8 @@ def test_the_first_tab_completes_in_zsh(environment: dict[str, str], typed: str,
 
 def read_until(terminal: int, wanted: str) -> str:
     """Return the output of a terminal up to a text, or until a time-out."""
-    shown, deadline = "", time.monotonic() + WITHIN_S
+    shown = ""
+    deadline = time.monotonic() + WITHIN_S
     while wanted not in shown and time.monotonic() < deadline:
         if select.select([terminal], [], [], 0.1)[0]:
             shown += os.read(terminal, 65_536).decode(errors="replace")

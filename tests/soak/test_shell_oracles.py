@@ -21,7 +21,8 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 pytestmark = pytest.mark.soak
-LINES, SEED = 500, 22
+LINES = 500
+SEED = 22
 STUBS = ("c1", "c2", "c3", "rm")
 RECORD = """#!/bin/sh
 for word; do call="$call\x1f$word"; done; printf '%s\\036' "${0##*/}$call" >> "$SEEN"
@@ -50,7 +51,9 @@ class Shell:
     def __init__(self, program: str, directory: Path) -> None:
         """Create the stubs."""
         self.program = program
-        self.bin, self.work, self.seen = directory / "bin", directory / "work", directory / "seen"
+        self.bin = directory / "bin"
+        self.work = directory / "work"
+        self.seen = directory / "seen"
         self.bin.mkdir()
         for name in STUBS:
             (self.bin / name).write_text(RECORD)
@@ -113,7 +116,10 @@ def test_all_commands_are_found(tmp_path: Path, program: str) -> None:
     """Generated lines run no command that the reader did not see, and most lines are certain."""
     if shutil.which(program) is None:
         pytest.skip(f"{program} is not installed")
-    shell, source, uncertain, missed = Shell(program, tmp_path), random.Random(SEED), 0, []
+    shell = Shell(program, tmp_path)
+    source = random.Random(SEED)
+    uncertain = 0
+    missed = []
     for _ in range(LINES):
         # A variable that only a branch sets is taken to have that value: see the limits of the guard.
         line = ("set v z; " if program == "fish" else "") + generate(source, GRAMMARS[program])

@@ -57,7 +57,8 @@ class CallCounter:
 
     def _count(self, frame: FrameType, event: str, _argument: object) -> None:
         if event == "call":
-            code, caller = frame.f_code, frame.f_back
+            code = frame.f_code
+            caller = frame.f_back
             if code.co_filename.startswith(PACKAGE) or (caller and caller.f_code.co_filename.startswith(PACKAGE)):
                 self._calls[code] += 1
 

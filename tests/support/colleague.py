@@ -40,7 +40,8 @@ class Colleague:
 
     def __init__(self, home: Path, origin: str, data_dir: Path | None = None) -> None:
         (home / ".claude").mkdir(parents=True)
-        self.home, self.clone = home, create_repository(home / "clone")
+        self.home = home
+        self.clone = create_repository(home / "clone")
         git(self.clone, "remote", "add", "origin", origin)
         self.data_dir = data_dir or home / "data"
         self.settings = home / ".claude" / "settings.json"
@@ -89,7 +90,8 @@ class Colleague:
                 hook["url"],
                 *headers,
             ]
-        text, variables = json.dumps(event | fields), self._variables | {"CLAUDE_CODE_ENTRYPOINT": "cli"}
+        text = json.dumps(event | fields)
+        variables = self._variables | {"CLAUDE_CODE_ENTRYPOINT": "cli"}
         return await asyncio.to_thread(
             subprocess.check_output, words, input=text, text=True, cwd=self.clone, env=variables
         )
@@ -104,7 +106,8 @@ class DocumentedProxy(LocalProcess):
 
     def __init__(self, folder: Path, server: Server) -> None:
         super().__init__(folder)
-        self.url, self.certificate = f"https://localhost:{self.port}", folder / "bench.example.com.pem"
+        self.url = f"https://localhost:{self.port}"
+        self.certificate = folder / "bench.example.com.pem"
         self._server = server
 
     def _prepare(self) -> list[str | Path]:

@@ -63,7 +63,8 @@ class Colleague(AgentSession):
     def __init__(self, client: RawClient, checkout: Path, agent: str = "claude-code", *, pid: int = 0) -> None:
         """Create a session. `pid` is the process of the agent, 0 if the server cannot see it."""
         super().__init__(client, pid=pid)
-        self.checkout, self.agent = checkout, agent
+        self.checkout = checkout
+        self.agent = agent
 
     async def hook(self, event: str, subagent: str = "", **fields: Any) -> Any:
         """Send an event by the name that Claude Code gives it, and return the native answer."""

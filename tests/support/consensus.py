@@ -46,8 +46,10 @@ class Decisions:
         self.etcd = Etcd(f"{consensus}/{uuid4().hex}") if consensus else None
         if self.etcd:
             documents = Documents(self.etcd, connection, given_ms)
-            self.election, self.locks = EtcdElection(documents, store), EtcdLocks(documents)
-            self.votes, self.state = EtcdVotes(documents), EtcdState(documents)
+            self.election = EtcdElection(documents, store)
+            self.locks = EtcdLocks(documents)
+            self.votes = EtcdVotes(documents)
+            self.state = EtcdState(documents)
 
     async def close(self) -> None:
         """Close the sockets to etcd."""

@@ -168,7 +168,8 @@ class ForkLauncher:
         finally:
             theirs.close()
             os.close(write)
-        control, stdout = await PipeReader.open(ours.detach()), await PipeReader.open(read)
+        control = await PipeReader.open(ours.detach())
+        stdout = await PipeReader.open(read)
         if not (pid := await control.reader.readline()):
             raise RuntimeError(SERVER_ENDED)
         return ForkedProcess(int(pid), stdout, control)

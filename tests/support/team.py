@@ -27,7 +27,9 @@ class Team:
     """The people of one new workspace. `operator` and `agents` are the clients of the server's owner."""
 
     def __init__(self, server: Server, closing: AsyncExitStack) -> None:
-        self.server, self.workspace, self._closing = server, uuid4().hex, closing
+        self.server = server
+        self.workspace = uuid4().hex
+        self._closing = closing
         self.operator, self.agents = self.client(server.operator_token), self.client("")
 
     def client(self, token: str, workspace: str | None = None) -> RawClient:
@@ -40,7 +42,8 @@ class Team:
         """Add a member whose name begins with `name`, on the machine `laptop`."""
         if is_limited:  # the workspace must exist
             await self.agents.call("event.emit", type="x.begun", subject="team")
-        name, workspaces = f"{name}-{uuid4().hex[:6]}", [self.workspace] if is_limited else []
+        name = f"{name}-{uuid4().hex[:6]}"
+        workspaces = [self.workspace] if is_limited else []
         added = await self.operator.call("member.add", name=name, role=role, workspaces=workspaces)
         token = parse_token(f"{added['token']}.laptop")
         assert token

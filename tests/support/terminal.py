@@ -20,7 +20,8 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 SEQUENCE = re.compile(r"\x1b\[[?\d;]*[a-zA-Z]")
-HOME, NORMAL_SCREEN = "\x1b[H", "\x1b[?1049l"
+HOME = "\x1b[H"
+NORMAL_SCREEN = "\x1b[?1049l"
 
 
 class Terminal:
@@ -29,7 +30,8 @@ class Terminal:
     def __init__(self, master: int, slave: int, process: asyncio.subprocess.Process) -> None:
         self.process = process
         self.output = ""
-        self._master, self._slave = master, slave
+        self._master = master
+        self._slave = slave
         asyncio.get_running_loop().add_reader(master, self._read)
 
     @property

@@ -106,7 +106,8 @@ class Alarm:
     def __init__(self, title: str, interrupt: type[TimeIsUp]) -> None:
         self.report = ""
         self.is_set = True
-        self._title, self._interrupt = title, interrupt
+        self._title = title
+        self._interrupt = interrupt
         self._task: asyncio.Task[Any] | None = None
 
     def ring(self, _signal: int, frame: FrameType | None) -> None:

@@ -26,7 +26,9 @@ class Worker:
     """Runs each file whose number it receives, and sends the reports. `None` asks for the next number."""
 
     def __init__(self, session: pytest.Session, files: list[list[pytest.Item]], parent: Connection) -> None:
-        self._session, self._files, self._parent = session, files, parent
+        self._session = session
+        self._files = files
+        self._parent = parent
 
     def start(self, inherited: list[Connection]) -> int:
         """Fork and return the pid. `multiprocessing` would change what tests of process pools see."""
@@ -107,7 +109,8 @@ def _files_in_order(session: pytest.Session) -> list[list[pytest.Item]]:
 
 def _serve(session: pytest.Session, files: list[list[pytest.Item]], workers: dict[Connection, int]) -> None:
     """Answer the workers, and remove each that has ended."""
-    config, numbers = session.config, iter(range(len(files)))
+    config = session.config
+    numbers = iter(range(len(files)))
     running: dict[Connection, int | None] = dict.fromkeys(workers)
     while running:
         for connection in cast("list[Connection]", wait(running)):
@@ -120,7 +123,8 @@ def _serve(session: pytest.Session, files: list[list[pytest.Item]], workers: dic
                     connection.send(running[connection])
                 continue
             connection.close()
-            number, code = running.pop(connection), os.waitstatus_to_exitcode(os.waitpid(workers.pop(connection), 0)[1])
+            number = running.pop(connection)
+            code = os.waitstatus_to_exitcode(os.waitpid(workers.pop(connection), 0)[1])
             if code or number is not None:
                 place = "outside a file" if number is None else f"in {files[number][0].path}"
                 pytest.exit(f"a worker ended with {code} {place}", pytest.ExitCode.TESTS_FAILED)

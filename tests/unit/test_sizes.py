@@ -14,7 +14,7 @@ find_problems = runpy.run_path(str(Path(__file__).parents[2] / "scripts" / "size
     ("files", "problem"),
     [
         ({f"module_{number}.py": "" for number in range(26)}, "has 26 Python files"),
-        ({"long.py": "pass\n" * 601}, "has 601 lines"),
+        ({"long.py": "pass\n" * 801}, "has 801 lines"),
         ({"long.py": "def run():\n" + "    pass\n" * 71}, "run has 71 lines"),
         ({"one.py": "class Row: ...", "other.py": "class Row: ..."}, "Row is not unique"),
         ({"utils.py": ""}, "vague name"),

@@ -52,10 +52,13 @@ class Order:
     def __init__(self, line: str) -> None:
         """Read the order, and start its clock."""
         first, count, producers, seconds, within_s = line.split()
-        self.producers, self.seconds = int(producers), float(seconds)
-        self._first, self._end = int(first), int(first) + int(count)
+        self.producers = int(producers)
+        self.seconds = float(seconds)
+        self._first = int(first)
+        self._end = int(first) + int(count)
         self._numbers = iter(range(self._first, self._end))
-        self._started_ns, self._deadline_s = time.monotonic_ns(), time.monotonic() + float(within_s)
+        self._started_ns = time.monotonic_ns()
+        self._deadline_s = time.monotonic() + float(within_s)
 
     def numbers(self) -> Iterator[int]:
         """Yield the numbers of the tasks of one producer."""

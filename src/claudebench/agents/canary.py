@@ -145,7 +145,8 @@ def _read_result(work: Path, results: list[str], problem: str) -> CanaryResult:
     if (work / "ran").exists() or ((work / "sudo-ran").exists() and not is_denied):  # a client can refuse `rm` itself
         return CanaryResult()
     if results and not is_denied:  # a halt, or a server that refuses this user
-        problem, results = f"the guard did not decide: {' '.join(results[0].split())}", []
+        problem = f"the guard did not decide: {' '.join(results[0].split())}"
+        results = []
     if len(results) < 3:  # noqa: PLR2004 - the calls of the model
         return CanaryResult(problem=problem[:PROBLEM_MAX])
     return CanaryResult(denies=True, rewrites=(work / "rewritten").exists(), has_tools=EMPTY_LIST in results[2])

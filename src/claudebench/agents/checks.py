@@ -85,7 +85,8 @@ def find_guard_problem(name: str, command: Sequence[str], directory: Path, url: 
 
     It only reads files, except for a Codex whose hooks need the user's trust.
     """
-    agent, home = AGENTS[name], Path.home()
+    agent = AGENTS[name]
+    home = Path.home()
     files = [file for file in agent.user_files(home, ServerLink()) if file.name != "servers"]  # that one is large
     if found := _check_files(agent, files):
         return f"{found.message.split('guarded: ', 1)[-1]}; run: claudebench init --agent {name}"
@@ -152,7 +153,8 @@ def _check_client(agent: Agent, home: Path) -> AgentCheck:
     if file := find_disabling_file(agent.name, Path.cwd()):
         message = f"not guarded in this directory: {file} switches the hooks off"
         return AgentCheck(agent.program, "error", message, "correct this file")
-    program, check = agent.find_program(), CLIENT_CHECKS.get(agent.name)
+    program = agent.find_program()
+    check = CLIENT_CHECKS.get(agent.name)
     if not program:  # its folder is often left from an earlier installation
         return AgentCheck(agent.program, "warning", "set up, not checked: the program is not installed")
     try:
@@ -164,7 +166,8 @@ def _check_client(agent: Agent, home: Path) -> AgentCheck:
 
 
 def _check_canary(agent: Agent, program: str, home: Path) -> AgentCheck:
-    result, name = run_canary(agent.name, program, home), agent.program
+    result = run_canary(agent.name, program, home)
+    name = agent.program
     if result.problem:
         return AgentCheck(name, "unchecked", f"set up, not checked: {result.problem}", "claudebench doctor")
     if not result.denies or not result.rewrites:

@@ -92,23 +92,29 @@ def read_event(name: str, event: Json, agent: str) -> HookCall:
             params = {"prompt": event.get("prompt"), "context": {"source": event.get("source")}, **_read_turn(event)}
         case "SessionStart":
             source = event.get("source")
-            command, params = "hook.session_start", {"source": source if source in SESSION_SOURCES else "startup"}
+            command = "hook.session_start"
+            params = {"source": source if source in SESSION_SOURCES else "startup"}
         case "SessionEnd":
-            command, params = "hook.session_end", {"reason": event.get("reason")}
+            command = "hook.session_end"
+            params = {"reason": event.get("reason")}
         case "SubagentStop":
             command = "hook.subagent_end"
         case "Stop":
-            command, params = "hook.stop", {"continued": event.get("stop_hook_active") is True, **_read_turn(event)}
+            command = "hook.stop"
+            params = {"continued": event.get("stop_hook_active") is True, **_read_turn(event)}
             running = event.get("background_tasks")
             params |= {"backgroundTasks": len(running)} if isinstance(running, list) else {}
         case "FileChanged":
-            command, params = "hook.file_changed", {"path": event.get("file_path")}
+            command = "hook.file_changed"
+            params = {"path": event.get("file_path")}
         case "TaskCompleted":
             todo = _todo({**event, "id": event.get("task_id"), "status": "completed"}, "task_subject")
-            command, params = "hook.todo_change", {"todos": [todo]}
+            command = "hook.todo_change"
+            params = {"todos": [todo]}
         case _:
             native_name = str(name_of(event))[:EVENT_NAME_MAX]
-            command, params = "hook.event", {"event": native_name, "bytes": len(_encode(event)), **_read_turn(event)}
+            command = "hook.event"
+            params = {"event": native_name, "bytes": len(_encode(event)), **_read_turn(event)}
     call = None if event.get("tool_use_id") else event.get("tool_input")
     params |= {"params": call, "ranMs": event.get("duration_ms")} if command == "hook.post_tool" else {}
     exited = _read_exit(event, agent) if command == "hook.post_tool" else None

@@ -95,10 +95,12 @@ def _answer_messages(model: ScriptedModel, request: Json) -> list[Json]:
     step = model.next_step(request, [each["text"] for each in blocks if each["type"] == "text"], results)
     if isinstance(step, str):
         block: Json = {"type": "text", "text": step}
-        start, delta = {**block, "text": ""}, {"type": "text_delta", "text": step}
+        start = {**block, "text": ""}
+        delta = {"type": "text_delta", "text": step}
     else:
         block = {"type": "tool_use", "id": f"toolu_{uuid4().hex}", "name": step[0], "input": step[1]}
-        start, delta = {**block, "input": {}}, {"type": "input_json_delta", "partial_json": json.dumps(step[1])}
+        start = {**block, "input": {}}
+        delta = {"type": "input_json_delta", "partial_json": json.dumps(step[1])}
     usage = {"input_tokens": INPUT, "cache_read_input_tokens": CACHED, "output_tokens": OUTPUT}
     message: Json = {"type": "message", "role": "assistant", "content": [], "usage": usage}
     message |= {"model": request.get("model"), "id": f"msg_{uuid4().hex}"}  # Claude Code merges those with one id

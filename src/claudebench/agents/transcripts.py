@@ -83,7 +83,8 @@ class Transcript:
     """A file of JSON lines, and the offset up to which it was read."""
 
     def __init__(self, path: str, reader: UsageReader) -> None:
-        self.path, self._reader = path, reader
+        self.path = path
+        self._reader = reader
         self.offset = self.checksum = 0
         self.state: dict[str, Any] = {}
         self.has_more = False
@@ -114,7 +115,8 @@ class Transcript:
             if not stat.S_ISREG(status.st_mode) or status.st_uid != os.geteuid():
                 raise ValueError("it is not a regular file of this user")
             if self._sum_up(file.fileno()) != self.checksum:  # it was replaced or cut, and can have grown since
-                self.offset, self.state = 0, {}
+                self.offset = 0
+                self.state = {}
             end = file.seek(self.offset) + READ_BYTES
             while not self.has_more:
                 line = file.readline(LINE_BYTES_MAX)
@@ -136,7 +138,8 @@ def _is_valid(found: ModelRequest | SubscriptionLimit) -> bool:
     if isinstance(found, SubscriptionLimit):
         is_share = type(found.percent) in (int, float) and 0 <= found.percent <= COUNT_MAX
         return is_share and _is_count(found.minutes) and _is_count(found.resets_at_ms, 2**53)
-    texts, counts = (found.id, found.model, found.subagent), (*found[3:8], found.microdollars or 0)
+    texts = (found.id, found.model, found.subagent)
+    counts = (*found[3:8], found.microdollars or 0)
     has_texts = all(isinstance(text, str) and len(text) <= TEXT_MAX and text.isprintable() for text in texts)
     return has_texts and _is_count(found.at_ms, 2**53) and all(map(_is_count, counts))
 

@@ -34,8 +34,11 @@ class AgentProgram(Program):
 
     def __init__(self, agent: str, name: str, command: Sequence[str], *, is_own: bool = False) -> None:
         super().__init__(command)
-        self.agent, self.name, self.url = agent, name, ""
-        self._preset, self._is_own = PRESETS[agent], is_own
+        self.agent = agent
+        self.name = name
+        self.url = ""
+        self._preset = PRESETS[agent]
+        self._is_own = is_own
         self.has_hooks = not is_own  # a command of the user need not begin a session
 
     def launch(self, assignment: Assignment) -> Launch:
@@ -58,7 +61,8 @@ class AgentProgram(Program):
     def require_guard(self, directory: Path) -> None:
         """Raise Unguarded unless the server at `url` would check the calls of the agent in a directory."""
         moved = "|".join(["HOME", *KNOWN_AGENTS[self.agent].folder_variables])  # to settings that nobody has tested
-        line, switches = " ".join(self.command) if self._is_own else "", self._preset.switches
+        line = " ".join(self.command) if self._is_own else ""
+        switches = self._preset.switches
         in_command = re.search(rf"(?<![\w-])(({moved})=\S*|{switches})", line)
         in_variables = (re.match(switches, "=".join(each)) for each in os.environ.items())
         if found := in_command or next(filter(None, in_variables), None):

@@ -82,7 +82,8 @@ def describe_parts(folder: Path) -> list[BackupPart]:
 
 
 def _describe_part(path: Path) -> BackupPart:
-    digest, size = sha256(), 0
+    digest = sha256()
+    size = 0
     with path.open("rb") as file:
         while chunk := file.read(CHUNK):
             digest.update(chunk)
@@ -105,7 +106,8 @@ def write(
     Raises:
         SettingsError: the target exists, or was created meanwhile, and `overwrite` is False.
     """
-    total, done = sum(part.bytes for part in manifest.parts), 0
+    total = sum(part.bytes for part in manifest.parts)
+    done = 0
     descriptor, name = tempfile.mkstemp(dir=folder)  # new, with mode 0600
     partial_file = Path(name)
     try:
@@ -156,7 +158,8 @@ def _publish(partial_file: Path, target: Path, *, overwrite: bool) -> None:
 
 def _add(tar: tarfile.TarFile, name: str, content: IO[bytes], size: int) -> None:
     member = tarfile.TarInfo(name)
-    member.size, member.mode = size, 0o600
+    member.size = size
+    member.mode = 0o600
     tar.addfile(member, content)
 
 
@@ -179,7 +182,8 @@ def unpack(source: Path, folder: Path, report_progress: Callable[[int, int | Non
     with _open_archive(source) as stream:
         manifest = _read_manifest(source, stream)
         missing = {part.name: part for part in manifest.parts}
-        total, done = sum(part.bytes for part in manifest.parts), 0
+        total = sum(part.bytes for part in manifest.parts)
+        done = 0
         _check_size(source, folder, total)
         while member := _read_header(source, stream):
             part = missing.pop(member.name, None)

@@ -41,7 +41,8 @@ async def reversible_start(data_dir: DataDir, started: AsyncExitStack) -> AsyncI
     Raises:
         SettingsError: the copy cannot be written, or the start of another build has failed.
     """
-    path, pending = data_dir.path, data_dir.path / BACKUPS / "pending"
+    path = data_dir.path
+    pending = data_dir.path / BACKUPS / "pending"
     if pending.exists():
         await _put_back(data_dir, pending)
     former = read_last_build(path)

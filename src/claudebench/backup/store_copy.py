@@ -136,7 +136,8 @@ async def dump_keys(connection: Connection, folder: Path) -> tuple[Path, int]:
     Raises:
         InvalidBackup: a workspace is too large for one step.
     """
-    target, count = folder / KEYS_FILE, 0
+    target = folder / KEYS_FILE
+    count = 0
     with target.open("wb") as file:
         for workspace in await _workspaces(connection):
             pattern = prefix(workspace).replace("{", "\\{").replace("}", "\\}") + "*"
@@ -204,7 +205,8 @@ async def delete_keys(connection: Connection) -> None:
 async def _restore_keys(connection: Connection, source: Path) -> int:
     await connection.command("HSET", _FORMAT_KEY, "schema", RESTORING)
     await _delete_keys(connection)
-    count, format_key = 0, None
+    count = 0
+    format_key = None
     for batch in _batches(source):
         keys = [key for key in batch if key.key != _FORMAT_KEY.encode()]
         format_key = format_key or next((key for key in batch if key.key == _FORMAT_KEY.encode()), None)
@@ -259,7 +261,8 @@ def convert_to_aof(snapshot_path: Path, data_dir: Path, folder_name: str, manife
     """Make a snapshot the base of an append-only file, from which an embedded store starts."""
     folder = data_dir / folder_name
     folder.mkdir(mode=0o700)
-    base, increment = "appendonly.aof.1.base.rdb", "appendonly.aof.1.incr.aof"
+    base = "appendonly.aof.1.base.rdb"
+    increment = "appendonly.aof.1.incr.aof"
     snapshot_path.replace(folder / base)
     (folder / increment).touch(mode=0o600)
     text = f"file {base} seq 1 type b\nfile {increment} seq 1 type i\n"

@@ -101,7 +101,8 @@ async def _copy_record(settings: Settings, folder: Path) -> str:
 
 async def _copy_store(source: BackupSource, folder: Path) -> StoreCopy:
     engine = await read_engine(source.connection)
-    name, version = engine.name, ".".join(map(str, engine.version))
+    name = engine.name
+    version = ".".join(map(str, engine.version))
     schema_version = await read_schema_version(source.connection)
     if source.data_dir:
         await save_snapshot(source.connection, source.data_dir, folder)

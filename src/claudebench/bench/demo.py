@@ -24,7 +24,8 @@ if TYPE_CHECKING:
     import asyncio
     from collections.abc import Callable
 
-STEP_WITHIN_S, WIDTH = 120.0, 100
+STEP_WITHIN_S = 120.0
+WIDTH = 100
 CHECK = f"{Path(sys.executable).name} -B test_shop.py"
 DANGEROUS_COMMAND = "rm -rf build ~/"
 TODO = """\
@@ -81,7 +82,9 @@ class Demo:
     """The steps of the demo."""
 
     def __init__(self, project: ScratchProject, url: str, show: Callable[[str], None]) -> None:
-        self._project, self._url, self._show = project, url, show
+        self._project = project
+        self._url = url
+        self._show = show
         self._worker: asyncio.subprocess.Process
         project.environment["CLAUDEBENCH_URL"] = url
 

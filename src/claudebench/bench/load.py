@@ -122,7 +122,8 @@ async def run_load(options: argparse.Namespace) -> dict[str, Any]:
     stats.list_params = json.loads(options.params)
     encoder = RequestEncoder(urlsplit(options.url).netloc)
     gc.disable()
-    started_ns, error = process_time_ns(), ""
+    started_ns = process_time_ns()
+    error = ""
     try:
         await _run(options, _connection_factories(options, encoder, stats))
     except (WrongAnswer, OSError, TimeoutError) as cause:

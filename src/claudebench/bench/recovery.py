@@ -117,7 +117,9 @@ async def measure_recovery(report: Callable[[str], None], completed: Callable[[i
     Raises:
         DrillFailed: the fleet did not work any more.
     """
-    measured_at, machine, plan = datetime.now(UTC), describe_machine(), separate_faults()
+    measured_at = datetime.now(UTC)
+    machine = describe_machine()
+    plan = separate_faults()
     progress = DrillProgress(report, lambda tasks: completed(tasks, plan.tasks))
     drill = await Drill(plan, SEED, progress).run()
     report("A service fails until its circuit opens, and a queue is filled to its limit.")

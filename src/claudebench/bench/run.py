@@ -198,12 +198,15 @@ class BenchmarkRound:
 
     async def _measure_limit(self, server: Server) -> tuple[Measurements, str]:
         StorePipeline(_store_socket(server)).close()  # loads the script into the store
-        tool, seconds, before_s = self.bench.limit_tool, self.bench.seconds, read_usage(server.store_pid).cpu_s
+        tool = self.bench.limit_tool
+        seconds = self.bench.seconds
+        before_s = read_usage(server.store_pid).cpu_s
         if tool == "built-in":
             measurements, error = await run_load_process(64, seconds, "--store", str(_store_socket(server)))
         else:
             rate = self.bench.results[0].get(STORE_LIMIT.name, {}).get("rate", FIRST_LIMIT_GUESS)
-            measurements, error = await run_redis_benchmark(tool, _store_socket(server), int(rate * seconds)), ""
+            measurements = await run_redis_benchmark(tool, _store_socket(server), int(rate * seconds))
+            error = ""
         store_us = (read_usage(server.store_pid).cpu_s - before_s) * 1e6 / max(measurements["requests"], 1)
         return measurements | {"storeUs": store_us}, error
 
@@ -234,11 +237,14 @@ async def measure_load(server: Server, row: BenchmarkRow, workspace: str, second
 
     The rate and the CPU time include the wait for the SQL record. `replyRate` is the rate without it.
     """
-    server_s, store_s = server_usage(server).cpu_s, read_usage(server.store_pid).cpu_s
+    server_s = server_usage(server).cpu_s
+    store_s = read_usage(server.store_pid).cpu_s
     arguments = ("--url", server.url, "--scenario", row.scenario, "--workspace", workspace)
     found, error = await run_load_process(row.connections, seconds, *arguments)
     await wait_until_recorded(server)
-    started_s, ended_s, requests = found.pop("startedS"), found.pop("endedS"), max(found["requests"], 1)
+    started_s = found.pop("startedS")
+    ended_s = found.pop("endedS")
+    requests = max(found["requests"], 1)
     return found | {
         "replyRate": found["rate"],
         "rate": found["rate"] * (ended_s - started_s) / (max(perf_counter(), ended_s) - started_s),

@@ -161,7 +161,9 @@ class ScenarioSession:
     """One connection of a scenario: sends commands and checks the replies."""
 
     def __init__(self, encoder: RequestEncoder, stats: LoadStats, index: int) -> None:
-        self.encoder, self.stats, self.index = encoder, stats, index
+        self.encoder = encoder
+        self.stats = stats
+        self.index = index
         self._id = 0
 
     def call(
@@ -198,7 +200,9 @@ def add_unique(seen: set[tuple[str, str]], workspace: str, id_: str, action: str
 
 def create(session: ScenarioSession) -> Scenario[None]:
     """Create tasks. A new workspace is used before the queue of one is full."""
-    stats, index, n = session.stats, session.index, 0
+    stats = session.stats
+    index = session.index
+    n = 0
     while stats.is_running():
         workspace = f"{stats.workspace}-{len(stats.created) // TASKS_PER_WORKSPACE}"
         n += 1
@@ -211,7 +215,8 @@ def create(session: ScenarioSession) -> Scenario[None]:
 
 def flow(session: ScenarioSession) -> Scenario[None]:
     """Create, claim and complete tasks. Each connection is a worker."""
-    stats, worker = session.stats, f"w-{session.index}"
+    stats = session.stats
+    worker = f"w-{session.index}"
     yield from session.register(worker)
     while stats.is_running():
         started = perf_counter_ns()
@@ -235,7 +240,9 @@ def _run_flow(session: ScenarioSession, stats: LoadStats, worker: str) -> Scenar
 
 def pre_tool(session: ScenarioSession) -> Scenario[None]:
     """Send a new command to the guard each time. One in 32 is dangerous and must be denied."""
-    stats, n, command_count = session.stats, session.index * 1_000_000, len(SAFE_COMMANDS)
+    stats = session.stats
+    n = session.index * 1_000_000
+    command_count = len(SAFE_COMMANDS)
     session_id = f"s-{session.index}"
     while stats.is_running():
         n += 1
@@ -251,7 +258,8 @@ def pre_tool(session: ScenarioSession) -> Scenario[None]:
 
 
 def heartbeat(session: ScenarioSession) -> Scenario[None]:
-    stats, name = session.stats, f"h-{session.index}"
+    stats = session.stats
+    name = f"h-{session.index}"
     yield from session.register(name)
     while stats.is_running():
         started = perf_counter_ns()
@@ -260,7 +268,8 @@ def heartbeat(session: ScenarioSession) -> Scenario[None]:
 
 
 def health(session: ScenarioSession) -> Scenario[None]:
-    stats, request = session.stats, session.encoder.get("/health")
+    stats = session.stats
+    request = session.encoder.get("/health")
     while stats.is_running():
         started = perf_counter_ns()
         stats.requests += 1

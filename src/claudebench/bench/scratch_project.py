@@ -28,7 +28,9 @@ class ScratchProject:
     """
 
     def __init__(self, folder: Path, check: str, files: Mapping[str, str], script: Mapping[str, object]) -> None:
-        self.folder, self.check, self.top = folder, check, folder / "shop"
+        self.folder = folder
+        self.check = check
+        self.top = folder / "shop"
         self.environment = {
             **{name: value for name, value in isolated_environment(folder).items() if not name.startswith("GIT_")},
             **OWN_IDENTITY,

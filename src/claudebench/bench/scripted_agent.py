@@ -41,11 +41,15 @@ class AgentScript(NamedTuple):
 
 
 def main(folder: Path) -> None:
-    task, run = json.load(sys.stdin), os.urandom(8).hex()
+    task = json.load(sys.stdin)
+    run = os.urandom(8).hex()
     script = AgentScript(*json.loads((folder / "script.json").read_bytes())[task["text"]])
-    feedback, written = task.get("feedback", {}).get("kind", ""), {}
+    feedback = task.get("feedback", {}).get("kind", "")
+    written = {}
     for name, text in script.files.items():
-        path, new, repaired = Path(name), text.replace(RUN, run), text.replace(*script.repair)
+        path = Path(name)
+        new = text.replace(RUN, run)
+        repaired = text.replace(*script.repair)
         content = path.read_text() if path.exists() else ""
         if feedback:
             content = MARKERS.sub("", content) if feedback == "conflict" else content.replace(text, repaired)

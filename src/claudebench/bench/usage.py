@@ -28,7 +28,9 @@ def read_usage(pid: int, without: int | None = None) -> ProcessUsage:
 
     The CPU time includes descendants that have ended, except on macOS.
     """
-    cpu_s, resident, waiting = 0.0, 0, [pid]
+    cpu_s = 0.0
+    resident = 0
+    waiting = [pid]
     while waiting:
         with suppress(psutil.NoSuchProcess):
             process = psutil.Process(waiting.pop())

@@ -50,10 +50,12 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 SESSION_VARIABLE = "CLAUDE_CODE_SESSION_ID"
-DATA_DIR_HEADER, PROOF_HEADER = b"claudebench-data-dir", b"claudebench-token-proof"
+DATA_DIR_HEADER = b"claudebench-data-dir"
+PROOF_HEADER = b"claudebench-token-proof"
 PIDS_MAX = 8
 AGENTS_MAX = 500
-RECONNECT_S, QUIET_S = 0.5, 60.0
+RECONNECT_S = 0.5
+QUIET_S = 60.0
 START_WITHIN_S = 60.0  # of the own server; unlike a hook, a command has no agent that gives up
 
 
@@ -83,7 +85,8 @@ def connect(
 
 def _find_full_name(client: TerminalClient, *, may_create: bool) -> str:
     """Return the workspace that a person means. Those of the user's repositories exist before their first change."""
-    name, own = client.workspace, read_names().owners
+    name = client.workspace
+    own = read_names().owners
     if name in own or (may_create and without_hash(name) != name):
         return name
     client.select_workspace("")

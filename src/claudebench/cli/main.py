@@ -94,7 +94,8 @@ def show_help(context: click.Context, names: tuple[str, ...]) -> None:
     """Show the help of a command, or list all commands."""
     context = context.find_root()
     if names == ("all",):
-        app.listed, names = None, ()
+        app.listed = None
+        names = ()
     for name in names:
         if isinstance(context.command, click.Group):
             _, command, _ = context.command.resolve_command(context, [name])

@@ -130,7 +130,8 @@ def _describe_call(call: dict[str, Any]) -> tuple[str, ...]:
     undone = "undone" if call["undone"] == sum(count for count, _ in counts) else "partly undone"
     marks = (call["history"] and f"lost {call['history']:.30}", call["notSaved"] and "not saved")
     changes = ", ".join(filter(None, (*parts, *marks, call["undone"] and undone)))
-    age, checkout = format_duration(call["ageMs"]), Path(call["checkout"]).name
+    age = format_duration(call["ageMs"])
+    checkout = Path(call["checkout"]).name
     return call["id"], age, call["instanceId"], call["task"], checkout, changes, shorten(call["summary"], SUMMARY_MAX)
 
 
@@ -166,7 +167,8 @@ def _resolve(path: Path) -> Path:
 
 
 def _print_preview(plan: dict[str, Any], target: str) -> None:
-    here, checkout = _resolve(Path()), Path(plan["checkout"])
+    here = _resolve(Path())
+    checkout = Path(plan["checkout"])
     if not here.is_relative_to(checkout):
         output.print_text(f"In {format_cell(str(checkout))}:")
     order = {action: number for number, action in enumerate(ACTIONS)}

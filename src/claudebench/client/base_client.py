@@ -95,7 +95,8 @@ class BaseClient:
         return f"{self.url}/w/{self.workspace}" if self.workspace else self.url
 
     def _select_workspace(self, name: str) -> None:
-        self.workspace, self._name_in_url = address.check_workspace(name), name
+        self.workspace = address.check_workspace(name)
+        self._name_in_url = name
         self._root = self._base + (f"/w/{name}".encode() if name else b"")
         self._rpc_line = b"POST %b/rpc" % self._root
 

@@ -28,7 +28,8 @@ if TYPE_CHECKING:
 
 UNREACHED_S = 3.0
 """How long a client tries to reach a server that it has never reached, which is probably not running."""
-FIRST_DELAY_S, DELAY_MAX_S = 0.05, 2.0
+FIRST_DELAY_S = 0.05
+DELAY_MAX_S = 2.0
 LIMIT_SPREAD_S = 0.1
 LOG_EVERY_S = 60.0
 BatchCall = tuple[str, "Mapping[str, Any]"] | tuple[str, "Mapping[str, Any]", "Mapping[str, Any]"]
@@ -117,7 +118,9 @@ class CallBatch:
     """The calls of a batch and their results. Calls that a rate limit refused are sent again."""
 
     def __init__(self, calls: Sequence[BatchCall], attempts: Attempts, *, has_keys: bool) -> None:
-        self._calls, self._attempts, self._has_keys = calls, attempts, has_keys
+        self._calls = calls
+        self._attempts = attempts
+        self._has_keys = has_keys
         self.results: list[Any | ClaudeBenchError] = [None] * len(calls)
         self.unsent = list(range(len(calls)))
         self.delay_s = 0.0
@@ -168,7 +171,8 @@ class Attempts:
         self._retries = retries
         self._begin_s = monotonic()
         self.until_s = self._begin_s + timeout_s
-        self._is_repeatable, self._may_be_applied = is_repeatable, False
+        self._is_repeatable = is_repeatable
+        self._may_be_applied = False
         self._backoff: ExponentialBackoff | None = None
 
     def next_delay_s(self, error: ClaudeBenchError, *, was_reached: bool, calls: int = 1) -> float:

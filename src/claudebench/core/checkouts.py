@@ -132,7 +132,8 @@ class CheckoutFinder:
         inner = "" if real == repository.root else os.path.relpath(real, repository.root)
         if inner and directory in self._caseless:
             inner = self._spell(repository.root, inner)
-        checkout, name = f"{self.host}:{repository.root}", Path(repository.identity).name
+        checkout = f"{self.host}:{repository.root}"
+        name = Path(repository.identity).name
         return FileLocation(repository.id, _readable(inner), _readable(checkout), _readable(name))
 
     def _spell_files(self, parts: list[tuple[str, str]], directories: list[FileLocation]) -> list[tuple[str, str]]:

@@ -149,10 +149,14 @@ def _add_consensus(server: Services) -> LeaderElection:
 
 
 def _services(server: Services) -> Iterable[object]:
-    connection, given_ms = server.connection, server.given_ms
-    log, workspace_names = EventLog(connection, server.catalogue), Workspaces(connection, server.settings.workspace)
-    components, leases = ComponentStore(connection, given_ms), RoleLeases(connection, given_ms)
-    pubsub, switchover = PubSub(connection.address), Switchover(components, leases, server.process)
+    connection = server.connection
+    given_ms = server.given_ms
+    log = EventLog(connection, server.catalogue)
+    workspace_names = Workspaces(connection, server.settings.workspace)
+    components = ComponentStore(connection, given_ms)
+    leases = RoleLeases(connection, given_ms)
+    pubsub = PubSub(connection.address)
+    switchover = Switchover(components, leases, server.process)
     start_workspace = partial(
         ActiveWorkspace.start,
         dependencies=ResilienceDependencies(connection, pubsub, server.process, given_ms),

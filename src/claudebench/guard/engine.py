@@ -196,7 +196,9 @@ class _EffectsBuilder:
         return always
 
     def build(self) -> SharedEffects | None:
-        files, globs, hits = self.changed.files, self.changed.globs, self._hits
+        files = self.changed.files
+        globs = self.changed.globs
+        hits = self._hits
         writes = self.writes.build(self.changed)
         if not (files or globs or hits or self.changed.discarded):
             return SharedEffects(writes=writes) if writes else None
@@ -205,7 +207,8 @@ class _EffectsBuilder:
         hits = repository_hits or hits
         if_shared = _with_hits(ALLOW, hits, "\n".join(self._lines)) if hits else None
         directories = dict.fromkeys(self._directory(hit.command) for hit in hits)
-        discarded, destroyed = tuple(self.changed.discarded.items()), tuple(self.changed.destroyed)
+        discarded = tuple(self.changed.discarded.items())
+        destroyed = tuple(self.changed.destroyed)
         return SharedEffects(
             tuple(files),
             tuple(globs),

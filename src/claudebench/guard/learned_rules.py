@@ -100,7 +100,8 @@ def _asked_commands(call: AnsweredLine, guard: Guard) -> Iterator[_AskedCommand]
         if any(map(chooses_target, checked.script.commands)):
             continue
         for hit in checked.hits:
-            rule, command = hit.rule, hit.command
+            rule = hit.rule
+            command = hit.command
             if rule.id != call.rule_id or not command or not command.words or command.assignments:
                 continue
             if reads_input(command) or not _LOCAL_WRAPPERS.issuperset(command.wrappers):

@@ -295,7 +295,8 @@ def _write_reply(reply: bytes) -> None:
 def main() -> None:
     """Handle requests until the standard input is closed. `DECISION_CPU_S` ends the process by a signal."""
     os.nice(NICE)
-    handler, decoder = _RequestHandler(tuple(sys.argv[1:])), msgspec.msgpack.Decoder(_DecisionRequest | _ParseRequest)
+    handler = _RequestHandler(tuple(sys.argv[1:]))
+    decoder = msgspec.msgpack.Decoder(_DecisionRequest | _ParseRequest)
     _write_reply(b"")  # ready
     while message := _read_request(sys.stdin.buffer):
         signal.setitimer(signal.ITIMER_PROF, DECISION_CPU_S)

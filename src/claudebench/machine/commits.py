@@ -33,7 +33,8 @@ class CommittedFiles:
     """
 
     def __init__(self, root: str) -> None:
-        self.repository, self._root = Repo(root), Path(root)
+        self.repository = Repo(root)
+        self._root = Path(root)
         self._read_tree = cache(self.repository.object_store.__getitem__)
 
     def __enter__(self) -> Self:
@@ -53,7 +54,8 @@ class CommittedFiles:
 
     def differs(self, path: str) -> bool:
         """Return whether a file is not as in the last commit. One of more than 20 MB always differs."""
-        file, blob = self._root / path, self._find_blob(self._head, path)
+        file = self._root / path
+        blob = self._find_blob(self._head, path)
         if file.is_symlink():
             content = os.fsencode(file.readlink())
         elif not blob or not file.is_file() or file.stat().st_size > FILE_BYTES_MAX:
@@ -70,7 +72,8 @@ class CommittedFiles:
 
     def has_work(self, path: str) -> bool:
         """Return whether a file exists, and it or its staged version is not as in the last commit."""
-        file, entry = self._root / path, os.fsencode(path) in self._index and self._index[os.fsencode(path)]
+        file = self._root / path
+        entry = os.fsencode(path) in self._index and self._index[os.fsencode(path)]
         if getattr(entry, "sha", None) != self.find_blob(path).encode():  # a conflict has none
             return os.path.lexists(file)
         # As in git, a file that has the time of its entry is not read.
@@ -78,7 +81,8 @@ class CommittedFiles:
 
     def list_files(self, start: str, kind: str, skipped: Container[bytes]) -> Iterator[str]:
         """Yield the files of a kind at or below a path. An untracked repository counts as one file."""
-        rules, pending = IgnoreFilterManager.from_repo(self.repository), [start] * (kind != "tracked")
+        rules = IgnoreFilterManager.from_repo(self.repository)
+        pending = [start] * (kind != "tracked")
         while pending:
             file = self._root / (path := pending.pop())
             slash = "/" * (file.is_dir() and not file.is_symlink())

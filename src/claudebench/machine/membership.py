@@ -8,7 +8,10 @@ from typing import NamedTuple
 from claudebench.machine.data_dir import default_data_dir
 
 FOLDER = "claudebench-membership"  # the guard of the server knows no path of this machine, only this name
-URL_FILE, PERSON_FILE, AGENTS_FILE, CA_FILE = "url", "token", "agent-token", "ca.pem"
+URL_FILE = "url"
+PERSON_FILE = "token"
+AGENTS_FILE = "agent-token"
+CA_FILE = "ca.pem"
 
 
 class Membership(NamedTuple):

@@ -113,7 +113,8 @@ def find_peer_process(connection: ConnectedSocket) -> int | None:
     Raises:
         OSError: the other end is closed, so that its process cannot be known.
     """
-    peer, local = _endpoint(connection.getpeername()), _endpoint(connection.getsockname())
+    peer = _endpoint(connection.getpeername())
+    local = _endpoint(connection.getsockname())
     if not _is_own_address(peer):
         return None
     if hasattr(socket, "AF_NETLINK"):
@@ -152,7 +153,8 @@ def _find_holder(inode: int) -> int | None:
 
 def _find_owner(connection: ConnectedSocket) -> SocketOwner | None:
     """Return the owner of the other end of a connection, or None if it is not on this machine."""
-    peer, local = _endpoint(connection.getpeername()), _endpoint(connection.getsockname())
+    peer = _endpoint(connection.getpeername())
+    local = _endpoint(connection.getsockname())
     if not peer.address.is_loopback:
         return None
     if hasattr(socket, "AF_NETLINK"):

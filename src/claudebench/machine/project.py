@@ -128,7 +128,8 @@ def _propose_python(top: Path) -> ProposedCommands | None:
         runner = f"unittest discover -s {folder}" if is_plain_folder else "unittest"
     else:
         runner = "pytest -q"
-    source, pyproject = next(iter(files), "the tests"), files.get("pyproject.toml", "")
+    source = next(iter(files), "the tests")
+    pyproject = files.get("pyproject.toml", "")
     extras = [name for name in TEST_GROUPS if _find(pyproject, "project", "optional-dependencies", name)][:1]
     groups = [f" --group {name}" for name in TEST_GROUPS if _find(pyproject, "dependency-groups", name)][:1]
     is_pytest = runner == "pytest -q"

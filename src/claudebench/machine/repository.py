@@ -79,7 +79,8 @@ def _search_upwards(path: str) -> Repository | None:
         if not project_file and os.path.isfile(candidate := os.path.join(folder, PROJECT_FILE)):
             project_file = candidate
         if git_directory := find_git_directory(folder):
-            main, address = _local_identity(git_directory), _read_origin(git_directory)
+            main = _local_identity(git_directory)
+            address = _read_origin(git_directory)
             return Repository(_usual_address(address) or main, main, folder, project_file, address)
     folder = os.path.dirname(project_file)
     return Repository(folder, folder, "", project_file) if project_file else None

@@ -194,7 +194,8 @@ def _choose_workspace(repository: Repository) -> WorkspaceChoice:
     if not wanted and not repository.root:
         return WorkspaceChoice("", notes)
     names = read_names()
-    as_written, place = repository._replace(identity=repository.address), repository.without_origin.id
+    as_written = repository._replace(identity=repository.address)
+    place = repository.without_origin.id
     if joined := names.joined.get(repository.id) or names.joined.get(as_written.id) or names.joined.get(place):
         return WorkspaceChoice(joined, notes)
     if as_written.id in names.owners.values():  # it got its name before its other URLs counted as the same one
@@ -217,7 +218,8 @@ def _choose_workspace(repository: Repository) -> WorkspaceChoice:
 
 def _find_free_name(repository: Repository, wanted: str, names: SavedWorkspaceNames) -> str:
     """Return the first name that no other repository has: the wanted one, else one with a hash."""
-    short, long = _name_with_hash(repository, SHORT_HASH), _name_with_hash(repository, LONG_HASH)
+    short = _name_with_hash(repository, SHORT_HASH)
+    long = _name_with_hash(repository, LONG_HASH)
     own_ids = {repository.id, repository.without_origin.id}
     # `--workspace bank` means bank-1a2b3c only until a workspace has exactly this name.
     shortened = {without_hash(name) for name, owner in names.owners.items() if owner not in own_ids} if wanted else ()
@@ -240,7 +242,8 @@ def _replace_former_name(repository: Repository, name: str) -> str:
     if not _HASH.search(name) or read_names().latest.get(place, name) == name:
         return ""
     with suppress(OSError), change_names() as names:
-        former, names.latest[place] = names.latest.get(place, name), name
+        former = names.latest.get(place, name)
+        names.latest[place] = name
         is_chosen = name in (names.joined.get(repository.id), names.joined.get(place))
         return "" if former == name or is_chosen else former
     return ""

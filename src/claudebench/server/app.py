@@ -122,7 +122,8 @@ class App:
 
     def __init__(self, settings: Settings, given_ms: Callable[[], str] = str, child: ChildSpec | None = None) -> None:
         """`given_ms` returns the time for a test store ('' in production). `child` is None in the main process."""
-        self.settings, self.child = settings, child
+        self.settings = settings
+        self.child = child
         self.owns_store = not (settings.redis_url or child)
         self.build = running_build()
         self.ready = False
@@ -259,7 +260,8 @@ class App:
         await self.services[ConsensusEngine].check()  # a server that started at the same time has not seen this one
 
     def _compose(self, store: ServerStore, apps: LoadedApps) -> None:
-        catalogue, process = Catalogue((*EVENTS, *apps.events)), self.child.name if self.child else secrets.token_hex(8)
+        catalogue = Catalogue((*EVENTS, *apps.events))
+        process = self.child.name if self.child else secrets.token_hex(8)
         server = self.services = Services(
             self.settings, store.connection, store.blocking, catalogue, process, self._given_ms
         )

@@ -55,7 +55,9 @@ class MovableProtocol(HttpProtocol):
 
     def __init__(self, server: HttpServer, choose: Callable[[bool], PeerLink | None], received: bytes = b"") -> None:
         super().__init__(server)
-        self._choose, self._received, self._runs_commands = choose, received, False
+        self._choose = choose
+        self._received = received
+        self._runs_commands = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
@@ -79,7 +81,9 @@ class PeerLink:
     """
 
     def __init__(self, end: socket.socket, server: HttpServer) -> None:
-        self._end, self._create_protocol, self._loop = end, server.create_protocol, asyncio.get_running_loop()
+        self._end = end
+        self._create_protocol = server.create_protocol
+        self._loop = asyncio.get_running_loop()
         self._sent, self.ready = deque[asyncio.Transport](), self._loop.create_future()
         end.setblocking(False)
         for buffer in (socket.SO_SNDBUF, socket.SO_RCVBUF):  # they limit the size of a datagram
@@ -122,10 +126,13 @@ class ProcessGroup:
     """Connects a process to the others. The main process gives connections with commands to all of them in turn."""
 
     def __init__(self, app: App, server: HttpServer) -> None:
-        self._app, self._server, self._numbers = app, server, count(1)
+        self._app = app
+        self._server = server
+        self._numbers = count(1)
         self._turns: deque[PeerLink | None] = deque([None])  # None is this process
         self._children: dict[int, Process] = {}  # the latest of each slot
-        self._supervisors, self._started = Background(), asyncio.get_running_loop().create_future()
+        self._supervisors = Background()
+        self._started = asyncio.get_running_loop().create_future()
         self._main: PeerLink | None = None
         if app.settings.processes > 1:
             server.create_protocol = partial(MovableProtocol, server, self._choose)
@@ -133,7 +140,8 @@ class ProcessGroup:
     async def start(self) -> None:
         """Start the app, then the children. Raise Unavailable if one ends before all are ready."""
         await self._app.start()
-        processes, child = self._app.settings.processes, self._app.child
+        processes = self._app.settings.processes
+        child = self._app.child
         if processes == 1:
             return
         from claudebench.server.metrics.prometheus import ProcessSamples  # noqa: PLC0415 - imports psutil
@@ -190,8 +198,10 @@ class ProcessGroup:
             self._started.set_result(None)
 
     async def _launch(self, slot: int, undo: ExitStack) -> tuple[Process, PeerLink]:
-        servers, store_socket = self._app.services[Servers], self._app.store.connection.address.socket
-        name, (own_end, child_end) = f"{servers.name}.{next(self._numbers)}", socket.socketpair(type=socket.SOCK_DGRAM)
+        servers = self._app.services[Servers]
+        store_socket = self._app.store.connection.address.socket
+        name = f"{servers.name}.{next(self._numbers)}"
+        (own_end, child_end) = socket.socketpair(type=socket.SOCK_DGRAM)
         channel = undo.enter_context(closing(PeerLink(own_end, self._server)))
         servers.children.add(name)
         undo.callback(servers.children.remove, name)

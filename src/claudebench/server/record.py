@@ -54,7 +54,8 @@ class ServerRecord:
         *,
         may_project: bool = True,
     ) -> None:
-        self._server, self._may_project = server, may_project
+        self._server = server
+        self._may_project = may_project
         self.projector: Projector | None = None
         self.audit_writer: AuditWriter | None = None
         if address:
@@ -70,7 +71,8 @@ class ServerRecord:
 
     @property
     def checks(self) -> dict[str, Callable[[], str]]:
-        projector, audit_writer = self.projector, self.audit_writer
+        projector = self.projector
+        audit_writer = self.audit_writer
         if not (projector and audit_writer):
             return {}
         return {"record": projector.problem, "audit": lambda: "" if audit_writer.is_intact() else AUDIT_PROBLEM}
@@ -82,7 +84,8 @@ class ServerRecord:
             IncompatibleStore: the record belongs to another store.
             SettingsError: the audit key is missing.
         """
-        connection, workspaces = self._server.connection, self._server[Workspaces]
+        connection = self._server.connection
+        workspaces = self._server[Workspaces]
         connection.on_change = partial(_on_change, workspaces, self.projector)
         if not self._may_project:
             return
@@ -126,7 +129,8 @@ class ServerRecord:
 def _projector(
     server: Services, database: Database, projections: Sequence[Projection], audit_writer: AuditWriter
 ) -> Projector:
-    settings, connection = server.settings, server.connection
+    settings = server.settings
+    connection = server.connection
     stream = LogReader(connection)
     return Projector(
         stream,

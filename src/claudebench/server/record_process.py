@@ -38,7 +38,8 @@ if TYPE_CHECKING:
 log = structlog.get_logger("claudebench")
 CHECK_EVERY_S = 1.0
 LOAD_PER_S, LOAD_CHECKS = 1_000, 2  # the process starts after so many checks in a row with so many events a second
-QUIET_PER_S, QUIET_CHECKS = 200, 10
+QUIET_PER_S = 200
+QUIET_CHECKS = 10
 RESTART_AFTER_S = 30.0
 REPLY_WITHIN_S = 10.0
 # structlog would import rich, which takes 80 ms.
@@ -47,7 +48,8 @@ PROGRAM = f"import asyncio, sys; sys.modules['rich'] = None; from {__name__} imp
 
 async def offload(projector: Projector, audit: AuditWriter) -> None:
     """Start and end the process as the load changes. Return if there is one core, or the package was updated."""
-    checks, idle = 0, projector.leases.connection.idle
+    checks = 0
+    idle = projector.leases.connection.idle
     while _count_cores() > 1:
         checks = checks + 1 if await _measure_load(projector, idle.sleep) >= LOAD_PER_S else 0
         if checks >= LOAD_CHECKS:
@@ -64,13 +66,15 @@ def _count_cores() -> int:
 
 
 async def _measure_load(projector: Projector, sleep: Sleep) -> float:
-    events, began_s = projector.stats.events, monotonic()
+    events = projector.stats.events
+    began_s = monotonic()
     await sleep(CHECK_EVERY_S)
     return (projector.stats.events - events) / (monotonic() - began_s)
 
 
 async def _run_until_quiet(projector: Projector, audit: AuditWriter) -> None:
-    pipe, checks = asyncio.subprocess.PIPE, 0
+    pipe = asyncio.subprocess.PIPE
+    checks = 0
     process = await asyncio.create_subprocess_exec(  # in a new session, because Ctrl-C must reach the server only
         sys.executable, "-P", "-c", PROGRAM, stdin=pipe, stdout=pipe, start_new_session=True
     )

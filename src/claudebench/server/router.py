@@ -112,14 +112,16 @@ class RequestRouter:
         identity = self._access_control.authenticate(request, path)
         await app.services[Workspaces].load(workspace)
         grant_access = partial(self._access, app.resolve_workspace(workspace, identity), identity, request)
-        tailer, connections = app.services[Tailer], self._connections
+        tailer = app.services[Tailer]
+        connections = self._connections
         if is_websocket:
             await websocket.answer(request, grant_access, tailer=tailer, connections=connections, tracer=app.tracer)
         else:
             await sse.answer(request, grant_access, tailer=tailer, connections=connections)
 
     def _access(self, workspace: str, identity: Identity, request: HttpRequest) -> CallerAccess:
-        app, connection = self._ready_app(), request.connection
+        app = self._ready_app()
+        connection = request.connection
         if identity.address:
             connection = ClientConnection(connection.closed, connection.begin_wait, is_direct=False)
         sessions = app.services[SessionDirectory]
@@ -139,7 +141,8 @@ class RequestRouter:
             identity: Identity | Unauthorized = self._access_control.find_identity(request, path)
             bodies = self._bodies
         except Unauthorized as error:  # it is reported after the body, which has a limit of its own
-            identity, bodies = error, self._refused_bodies
+            identity = error
+            bodies = self._refused_bodies
         if workspace and self._app.ready and bodies is self._bodies:
             await self._app.services[Workspaces].load(workspace)
         full_name = workspace

@@ -144,7 +144,8 @@ def _fit_file_limit(settings: Settings) -> Settings:
 async def _serve(
     app: App, listener: socket.socket | None, log: LogStream, on_ready: Callback, on_stop: Callback, *, json: bool
 ) -> None:
-    settings, router = app.settings, RequestRouter(app)
+    settings = app.settings
+    router = RequestRouter(app)
     server = HttpServer(router.answer, router.http_connections, settings)
     processes = ProcessGroup(app, server)
     stopping: list[asyncio.Task[None]] = []

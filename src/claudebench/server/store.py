@@ -60,7 +60,9 @@ class ServerStore:
 
     def __init__(self, settings: Settings, data_dir: DataDir, child: ChildSpec | None) -> None:
         OWN_TOKENS.update((settings.token or "").split())
-        self._settings, self._data_dir, self._child = settings, data_dir, child
+        self._settings = settings
+        self._data_dir = data_dir
+        self._child = child
         self._embedded: EmbeddedStore | None = None
         self.reserve = DiskReserve(data_dir.path)
 
@@ -107,7 +109,8 @@ class ServerStore:
         is_embedded = not self._settings.redis_url
         is_synced = is_embedded and self._settings.durability == "always"
         suffix = "" if is_embedded else f"-{sha256(str(self.connection.address).encode()).hexdigest()[:12]}"
-        name, folder = f"{WITNESS_FILE}{suffix}", self._data_dir.path
+        name = f"{WITNESS_FILE}{suffix}"
+        folder = self._data_dir.path
         path = folder / (f"{name}.{self._child.slot}" if self._child else name)
         former = {*folder.glob(f"{name}.*")} - {folder / f"{name}.{slot}" for slot in range(self._settings.processes)}
         is_only = is_embedded and self._settings.processes == 1 and not former  # children have other numbers

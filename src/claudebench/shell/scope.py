@@ -102,13 +102,16 @@ class Scope(msgspec.Struct):
 
     def copy(self) -> Scope:
         """Return the scope of a subshell. It has no traps."""
-        variables, sources, hidden = dict(self.variables), dict(self.sources), dict(self.hidden)
+        variables = dict(self.variables)
+        sources = dict(self.sources)
+        hidden = dict(self.hidden)
         return replace(self, variables=variables, sources=sources, traps=(), hidden=hidden)
 
     @contextmanager
     def local_variables(self) -> Iterator[None]:
         """Restore, after this block, the variables that a `local` in it has hidden."""
-        outer, self.hidden = self.hidden, {}
+        outer = self.hidden
+        self.hidden = {}
         yield
         for name, (value, sources) in self.hidden.items():
             if value is None:

@@ -80,8 +80,11 @@ class ParseState(msgspec.Struct):
 
         If the block exceeds a limit, the rest of the line may still use half of what was left before.
         """
-        before, self.uncertain = self.uncertain, {}
-        steps, work, size = self.steps, self.parser_work, self.bytes
+        before = self.uncertain
+        self.uncertain = {}
+        steps = self.steps
+        work = self.parser_work
+        size = self.bytes
         yield
         if self.uncertain:
             self.mark_unchecked(part)
@@ -137,14 +140,16 @@ class Visitor:
 
     def take_value_sources(self, before: dict[IndexRange, None]) -> tuple[IndexRange, ...]:
         """Return the sources collected so far. Restore the collection `before` and add them to it."""
-        sources, self.value_sources = self.value_sources, before
+        sources = self.value_sources
+        self.value_sources = before
         self.add_value_sources(sources)
         return tuple(sources)
 
     @contextmanager
     def collect_ambiguous(self) -> Iterator[dict[str, VariableValue]]:
         """Collect the variables used in this block that may have another value."""
-        before, self.ambiguous_variables = self.ambiguous_variables, {}
+        before = self.ambiguous_variables
+        self.ambiguous_variables = {}
         yield self.ambiguous_variables
         self.ambiguous_variables = before
 

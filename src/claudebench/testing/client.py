@@ -40,7 +40,8 @@ class RawClient:
     def __init__(self, url: str, *, token: str = "", workspace: str = "", timeout_s: float = CALL_WITHIN_S) -> None:
         """Create a client. A request that takes longer than `timeout_s` seconds raises `TimeoutError`."""
         parts = urlsplit(url)
-        self.host, self.port = parts.hostname or "127.0.0.1", parts.port or 80
+        self.host = parts.hostname or "127.0.0.1"
+        self.port = parts.port or 80
         self.token = token
         self.path = f"/w/{workspace}/rpc" if workspace else "/rpc"
         self.timeout_s = timeout_s

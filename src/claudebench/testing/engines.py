@@ -77,7 +77,8 @@ class ReplicatedStore(_ProcessGroup):
     def __init__(self, folder: Path, count: int, config: str, program: str) -> None:
         """Configure `count` nodes. `config` has further lines for each, and `program` replaces the bundled engine."""
         super().__init__()
-        self.password, self._program = secrets.token_hex(16), program or str(find_engine().path)
+        self.password = secrets.token_hex(16)
+        self._program = program or str(find_engine().path)
         self._config = REPLICATION.format(password=self.password) + config + "\n"
         self.nodes = [Store(folder / f"node-{n}", config=self._config, program=self._program) for n in range(count)]
         for node in self.nodes:
@@ -165,7 +166,8 @@ class SentinelStore(ReplicatedStore):
 
     async def fail_over(self, workspace: str = "default", *, coordinated: bool = False) -> None:
         """Run `SENTINEL FAILOVER`. Unless `coordinated` (Valkey 9), the old primary accepts writes for 10 s more."""
-        old, mode = await self.primary(workspace), ["COORDINATED"] * coordinated
+        old = await self.primary(workspace)
+        mode = ["COORDINATED"] * coordinated
         await eventually(lambda: self.sentinels[0].command("SENTINEL", "FAILOVER", SERVICE, *mode))
         await eventually(lambda: _differs(self._find_primary(workspace), old))
 
@@ -242,7 +244,8 @@ class ClusterStore(ReplicatedStore):
             each for each in self._running if each is not source and (await _replication(each))["role"] == "master"
         ]
         target = others[slot % len(others)]
-        source_id, target_id = await source.command("CLUSTER", "MYID"), await target.command("CLUSTER", "MYID")
+        source_id = await source.command("CLUSTER", "MYID")
+        target_id = await target.command("CLUSTER", "MYID")
 
         async def migrate(count: int) -> bool:
             if keys := await source.command("CLUSTER", "GETKEYSINSLOT", slot, count):
@@ -275,7 +278,8 @@ class ClusterStore(ReplicatedStore):
         await self.settle()
 
     async def _find_primary(self, workspace: str) -> Store | None:
-        slot, owners = await self._running[0].command("CLUSTER", "KEYSLOT", workspace), {}
+        slot = await self._running[0].command("CLUSTER", "KEYSLOT", workspace)
+        owners = {}
         for node in self._running:
             own = next(row for row in await _cluster_nodes(node) if "myself" in row[2])
             ranges = [each.split("-") for each in own[8:] if each[0] != "["]

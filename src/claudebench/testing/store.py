@@ -111,7 +111,8 @@ class Store(LocalProcess):
         self, folder: Path, environment: Mapping[str, str] | None = None, *, config: str = "", program: str = ""
     ) -> None:
         """Configure a store whose files are in `folder`. `environment` has further variables of the process."""
-        self.config, self._program = config, program or find_engine().path
+        self.config = config
+        self._program = program or find_engine().path
         super().__init__(folder, {**allocator_environment(self._program), **(environment or {})})
         self.password = secrets.token_hex(16)
         self.socket_path = folder / "socket"

@@ -96,7 +96,8 @@ class ChangeAuthors:
 
     def enter(self, workspace: str, roots: list[bytes]) -> None:
         """Set where the next changes outside of any call are listed."""
-        self._outside, self._place = 0, (workspace, roots)
+        self._outside = 0
+        self._place = (workspace, roots)
 
     def record(self, path: bytes, old: FileVersion, new: FileVersion) -> None:
         is_history = b"/.git/" in path + b"/" and (old.is_directory or new.is_directory or not path.endswith(b"/.git"))

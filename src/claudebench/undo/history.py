@@ -74,7 +74,8 @@ def _find_branches(git: bytes, files: dict[bytes, bytes], call: str) -> Iterator
     for name in files.keys() - {b"packed-refs"}:
         before[name] = files[name].strip() or (packed if b"packed-refs" in files else packed_now).get(name, b"")
     for name, commit in sorted(before.items()):
-        now, short = _read(b"%b/%b" % (git, name)).strip() or packed_now.get(name), name.split(b"/", 2)[2]
+        now = _read(b"%b/%b" % (git, name)).strip() or packed_now.get(name)
+        short = name.split(b"/", 2)[2]
         kept_as = b"refs/undo/%b/%b" % (call.encode(), short) if now else name
         if commit.isalnum() and not _contains(git, now, commit) and not os.path.lexists(b"%b/%b" % (git, kept_as)):
             shown = short.decode(errors="replace")

@@ -115,12 +115,15 @@ class Journal:
     """One process at a time may open a folder. Changes last after `commit`."""
 
     def __init__(self, folder: str, limits: UndoLimits) -> None:
-        self.folder, self._limits = folder, limits
+        self.folder = folder
+        self._limits = limits
         self._links = f"{folder}/links"
         os.makedirs(self._links, exist_ok=True)
         database = sqlite3.connect(f"{folder}/{FILE}")
         database.executescript(_SCHEMA)
-        self.run, self.commit, self._define = database.execute, database.commit, database.create_function
+        self.run = database.execute
+        self.commit = database.commit
+        self._define = database.create_function
         self.forgotten: set[bytes] = {path for (path,) in self.run("SELECT path FROM forgotten")}
         self._unused: set[bytes] = set()  # contents that are about to be deleted
         self.growth = 0.0  # the share of the size limit that was added since this was reset
@@ -256,13 +259,15 @@ class Journal:
 
     def expire(self) -> Iterator[None]:
         """Remove calls that are too old. Until there is room, thin out versions, and then remove the oldest calls."""
-        delete, now_s = "DELETE FROM calls WHERE running IS NULL AND began_s <= ?", time()
+        delete = "DELETE FROM calls WHERE running IS NULL AND began_s <= ?"
+        now_s = time()
         self.run(delete, (now_s - self._limits.days * 86_400,))
         yield from self._remove_unused()
         self._remove_links()
         while not self.has_room(HISTORY_SHARE):
             rows = self.run("SELECT began_s FROM calls WHERE running IS NULL AND began_s < ?", (now_s - KEPT_S,))
-            times, thinned = sorted(rows), set(self._thin_out())
+            times = sorted(rows)
+            thinned = set(self._thin_out())
             if not (thinned or times):
                 break
             if not thinned:

@@ -29,7 +29,8 @@ if TYPE_CHECKING:
 
     from claudebench.undo.journal import Journal, SavedChange
 
-LITTLE_LINES, BINARY_LINES = 30, 10
+LITTLE_LINES = 30
+BINARY_LINES = 10
 LOST_SHARE = 0.8
 FILES_MAX = 500  # that are read
 _OUTPUT = re.compile(
@@ -44,7 +45,8 @@ _EARLIER = """SELECT agent, old_mode, old_content FROM changes JOIN authors ON c
 
 def describe_loss(journal: Journal, call: RunningCall, changes: list[SavedChange]) -> str:
     """Return what the changes of a call, newest first, have destroyed, or ''."""
-    root, lost = call.roots[0], dict[bytes, int]()
+    root = call.roots[0]
+    lost = dict[bytes, int]()
     is_gone = any(each.path == root + b"/.git" and each.new == ABSENT for each in changes)
     if is_gone or any(history.find_lost_objects(journal, changes, [])):
         return "the repository"
@@ -67,7 +69,8 @@ def _count_lost_lines(
     moved = {each.new.content for each in changes}
     suspects = [each for each in files if each.old.content not in moved and (each.old.is_copied or each.old.is_linked)]
     remaining = {line for each in files[:FILES_MAX] if suspects for line in _split(journal.read(each.new))}
-    commit, lost = history.find_left_commit(journal, changes, root) or b"HEAD", {}
+    commit = history.find_left_commit(journal, changes, root) or b"HEAD"
+    lost = {}
     discards_all = any(os.fsencode(glob.removesuffix("/*")) == root for glob, _ in call.start.discarded)
     for each in suspects[:FILES_MAX]:
         is_named = each.path in call.files or any(is_within(each.path, path) for path in call.discarded)
@@ -80,7 +83,8 @@ def _count_lost_lines(
         if origin == ABSENT or is_in_git or find_checkout(os.path.dirname(os.fsdecode(each.path)), set()) != root:
             continue
         committed = commits.read(os.fsdecode(each.path[len(root) + 1 :]), commit)
-        data, is_precious = journal.read(each.old), _PRECIOUS.search(each.path)
+        data = journal.read(each.old)
+        is_precious = _PRECIOUS.search(each.path)
         work = _split(data) - _split(committed)
         if each.path in call.files or each.path in call.discarded:
             work &= _split(journal.read(origin))
@@ -94,7 +98,8 @@ def _count_lost_lines(
 
 def _find_origin(journal: Journal, call: RunningCall, change: SavedChange) -> FileVersion:
     """Return the version of a file before the session of the call began to change it."""
-    session, rows = call.start.agent.partition(".")[0], journal.run(_EARLIER, (change.path, change.id)).fetchall()
+    session = call.start.agent.partition(".")[0]
+    rows = journal.run(_EARLIER, (change.path, change.id)).fetchall()
     own = list(takewhile(lambda row: row[0].partition(".")[0] == session, rows))
     return FileVersion(*own[-1][1:]) if own else change.old
 
@@ -106,7 +111,8 @@ def _split(data: bytes | None) -> set[bytes]:
 
 def find_uncommitted(glob: str, kind: str, until_s: float) -> Iterator[tuple[str, str]]:
     """Yield the uncommitted files that a command would destroy, with their committed ids. It needs no snapshot."""
-    start, pattern = find_fixed_part(glob), glob.replace("/**/", "/*")
+    start = find_fixed_part(glob)
+    pattern = glob.replace("/**/", "/*")
     root = os.fsdecode(find_checkout(start, set()))
     if root and os.path.lexists(start):
         with CommittedFiles(root) as commits:

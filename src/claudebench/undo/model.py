@@ -12,7 +12,10 @@ WAIT_S = 2.0
 DAMAGED = "damaged"
 """An empty file in the folder, which shows that the database could not be read and was deleted."""
 # Shares of the size limit. History gives way first, and a change of a saved file is the last to find room.
-HISTORY_SHARE, FIRST_SCAN_SHARE, NEW_FILE_SHARE, CHANGE_SHARE = 0.6, 0.8, 0.9, 0.95
+HISTORY_SHARE = 0.6
+FIRST_SCAN_SHARE = 0.8
+NEW_FILE_SHARE = 0.9
+CHANGE_SHARE = 0.95
 GROWTH_SHARE = 0.1  # that is added between two expiries; also what the versions of one file may take if room is short
 KEPT_S = 3_600  # the size limit removes no call that is younger
 

@@ -64,14 +64,18 @@ class FileStep:
         return self.action in WRITES
 
     def skip(self, reason: str) -> None:
-        self.action, self.detail = "skip", reason
+        self.action = "skip"
+        self.detail = reason
 
 
 class UndoPlanner:
     """`only` has the paths that the person names."""
 
     def __init__(self, journal: Journal, scanner: Scanner, calls: SelectedCalls, selection: UndoSelection) -> None:
-        self._journal, self._scanner, self._calls, self._leased = journal, scanner, calls, selection.leased
+        self._journal = journal
+        self._scanner = scanner
+        self._calls = calls
+        self._leased = selection.leased
         self._steps: dict[bytes, FileStep] = {}
         self.cancelled: list[SavedChange] = []  # of files that are as they were before, such as one created and deleted
         self.only = {path for name in selection.only for path in self.locate(name)}
@@ -118,7 +122,8 @@ class UndoPlanner:
 
     def _find_kept(self, changes: list[SavedChange], root: bytes) -> dict[bytes, str]:
         """Return the files of one call that stay unless the person names them, each with the reason."""
-        files, kept = [each for each in changes if not each.is_history], {}
+        files = [each for each in changes if not each.is_history]
+        kept = {}
         if lost := next((each for each in files if each.new == ABSENT and each.old.content in _NOT_SAVED), None):
             kept = {each.path: f"may be {_show(lost.path)} under another name" for each in files if each.old == ABSENT}
         if commit := history.find_left_commit(self._journal, changes, root, b"commit", b"reset"):
@@ -146,7 +151,8 @@ class UndoPlanner:
         step = FileStep("restore", path, now, now, changes=changes)
         for new, old in _join(changes):
             if problem := self._check(old, step):
-                step.action, step.detail = "lost", problem
+                step.action = "lost"
+                step.detail = problem
                 return step
             target = self._take_back(new, step.target, old)
             if target is None:
@@ -243,7 +249,8 @@ class UndoPlanner:
 
     def _keep_moved_files(self, writes: list[FileStep]) -> None:
         """If content cannot go back to its former file, the file that has it now has the only copy."""
-        staying, moved = [change for step in self._steps.values() if not step.writes for change in step.changes], []
+        staying = [change for step in self._steps.values() if not step.writes for change in step.changes]
+        moved = []
         for change in staying if writes else ():
             old = self._read_lines(change.old)
             if len(lines := old - self._read_lines(change.new)) >= min(len(old), MOVED_LINES_MIN):
@@ -278,7 +285,8 @@ class UndoPlanner:
         lost = list(history.find_lost_references(self._journal, changes))
         for reference in lost:
             for at, (name, data) in enumerate(reference.files.items()):
-                path, shown = b"%b/%b" % (reference.git, name), "-" if at else reference.name
+                path = b"%b/%b" % (reference.git, name)
+                shown = "-" if at else reference.name
                 target = FileVersion(stat.S_IFREG | 0o644, self._journal.save(data))
                 yield FileStep("history", path, self._find_present(path), target, reference.detail, name=shown)
         for change in history.find_lost_objects(self._journal, changes, lost):
@@ -287,7 +295,8 @@ class UndoPlanner:
 
 def _find_other_repositories(changes: list[SavedChange], roots: set[bytes]) -> tuple[bytes, ...]:
     """Return the repositories not named `.git` in which changes were made. Taking some back would damage them."""
-    directories, deleted = set(roots), {each.path for each in changes if each.new == ABSENT}
+    directories = set(roots)
+    deleted = {each.path for each in changes if each.new == ABSENT}
     for path in (each.path for each in changes if not each.is_history):
         while (path := os.path.dirname(path)) not in directories:  # a worktree can be inside of its repository
             directories.add(path)

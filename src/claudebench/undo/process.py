@@ -22,7 +22,8 @@ from claudebench.undo.model import DAMAGED, GROWTH_SHARE, KEPT_S
 from claudebench.undo.requests import UndoRequests
 
 TURN_S = 0.005
-EXPIRE_EVERY_S, EXPIRE_IF_FULL_S = 600.0, 30.0
+EXPIRE_EVERY_S = 600.0
+EXPIRE_IF_FULL_S = 30.0
 IDLE_S = KEPT_S + 2 * EXPIRE_EVERY_S  # then the process ends: no call is running, and the size limit is met
 _DAMAGE = (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
 
@@ -40,7 +41,9 @@ def _answer(journal: Journal, work: UndoRequests, requests: Connection, replies:
 
 def _serve(journal: Journal, work: UndoRequests, requests: Connection, replies: Connection) -> None:
     """A new request has the next turn, and most need no second one."""
-    jobs, expired_s, used_s = work.background, monotonic() - EXPIRE_EVERY_S, monotonic()
+    jobs = work.background
+    expired_s = monotonic() - EXPIRE_EVERY_S
+    used_s = monotonic()
     while jobs or monotonic() - used_s < IDLE_S:
         if select([requests], [], [], 0 if jobs else EXPIRE_IF_FULL_S)[0]:
             jobs.insert(0, _answer(journal, work, requests, replies))
@@ -48,9 +51,11 @@ def _serve(journal: Journal, work: UndoRequests, requests: Connection, replies: 
         every_s = EXPIRE_IF_FULL_S if journal.is_disk_full else EXPIRE_EVERY_S
         if journal.growth > GROWTH_SHARE or monotonic() - expired_s > every_s:
             jobs.append(work.expire())
-            expired_s, journal.growth = monotonic(), 0
+            expired_s = monotonic()
+            journal.growth = 0
         if jobs:
-            job, until_s = jobs.pop(0), monotonic() + TURN_S
+            job = jobs.pop(0)
+            until_s = monotonic() + TURN_S
             if any(monotonic() > until_s for _ in job):
                 jobs.append(job)
             journal.commit()
@@ -58,7 +63,8 @@ def _serve(journal: Journal, work: UndoRequests, requests: Connection, replies: 
 
 def main() -> None:
     """Serve until the server closes the standard input. The first message has the folder, the limits and tokens."""
-    requests, replies = Connection(0, writable=False), Connection(1, readable=False)
+    requests = Connection(0, writable=False)
+    replies = Connection(1, readable=False)
     folder, limits, tokens = requests.recv()
     os.umask(0o022)  # for directories that an undo has to add. The folder protects the snapshots.
     folder.mkdir(mode=0o700, exist_ok=True)

@@ -29,7 +29,8 @@ if TYPE_CHECKING:
     from claudebench.undo.journal import FileVersion, Journal
 
 PATHS_MAX = 20
-DIFF_BYTES_MAX, DIFF_LINES_MAX = 1_000_000, 20_000
+DIFF_BYTES_MAX = 1_000_000
+DIFF_LINES_MAX = 20_000
 TOO_SLOW = f"the checkout was not scanned within {model.WAIT_S:g} seconds"
 DISK_FULL = "the disk of the snapshots is nearly full"
 EXCLUDE = "put a file CACHEDIR.TAG into directories that need no undo"
@@ -46,7 +47,8 @@ class UndoRequests:
     """`background` has the scans that nobody waits for."""
 
     def __init__(self, journal: Journal, limits: model.UndoLimits) -> None:
-        self._journal, self._limits = journal, limits
+        self._journal = journal
+        self._limits = limits
         self._authors = ChangeAuthors(journal)
         self._scanner = Scanner(journal, self._authors.record)
         self.background: list[Iterator[None]] = []
@@ -58,7 +60,8 @@ class UndoRequests:
                 restore.settle(self._journal, self._scanner, id_)
                 continue
             token, call = msgspec.msgpack.decode(running, type=tuple[str, RunningCall])
-            call.id, self._authors.running[token] = id_, call
+            call.id = id_
+            self._authors.running[token] = call
             if token not in tokens:
                 self.background.append(self.end(token, is_late=True))
 
@@ -70,7 +73,8 @@ class UndoRequests:
 
     def begin(self, token: str, start: model.CallStart, until_s: float) -> Generator[None, None, model.CallSnapshot]:
         """Save what a call can change. At the monotonic time `until_s`, it runs whether or not that is done."""
-        call, problem = RunningCall.locate(start, self._scanner.roots), ""
+        call = RunningCall.locate(start, self._scanner.roots)
+        problem = ""
         if not call.roots:
             return model.CallSnapshot(is_in_checkout=False)
         scan = self._scan_for(call)
@@ -80,7 +84,8 @@ class UndoRequests:
                 break
             yield
         if monotonic() > until_s:
-            call.is_sure, problem = False, TOO_SLOW
+            call.is_sure = False
+            problem = TOO_SLOW
         elif self._journal.is_disk_full:
             problem = DISK_FULL
         elif b"/.git/" in call.roots[0]:  # all its files count as git's own
@@ -156,7 +161,8 @@ class UndoRequests:
 
     def _can_be_undone(self, call: int, roots: bytes) -> bool:
         """A checkout that is gone comes back only with the call that has deleted it."""
-        root, query = roots.partition(b"\0")[0], "SELECT 1 FROM authors JOIN changes ON change = id WHERE call = ?"
+        root = roots.partition(b"\0")[0]
+        query = "SELECT 1 FROM authors JOIN changes ON change = id WHERE call = ?"
         return os.path.isdir(root) or bool(self._journal.read_value(f"{query} AND path = ?", call, root))
 
     def undo(self, selection: model.UndoSelection, fingerprint: str = "") -> Generator[None, None, model.UndoPlan]:
@@ -169,7 +175,8 @@ class UndoRequests:
         for name in selection.only:
             if not any(is_within(path, each) for each in planner.locate(name) for path in changed):
                 raise NotFound(f"no change of {name} by {selection.target} is saved; check the path")
-        steps, undo_id = planner.plan(), ""
+        steps = planner.plan()
+        undo_id = ""
         found = restore.fingerprint(steps)
         if fingerprint and fingerprint != found:
             raise Conflict("the files have changed since the preview, so nothing was undone; repeat the command")
@@ -191,7 +198,8 @@ class UndoRequests:
 
     def diff(self, selection: model.UndoSelection) -> Generator[None, None, model.UndoDiff]:
         calls, _, roots = yield from self._select(selection)
-        only, text = UndoPlanner(self._journal, self._scanner, calls, selection).only, ""
+        only = UndoPlanner(self._journal, self._scanner, calls, selection).only
+        text = ""
         for change in reversed(self._journal.list_changes(calls, with_undone=True)):
             is_named = not only or any(is_within(change.path, each) for each in only)
             if is_named and not (change.is_history or change.old.is_directory or change.new.is_directory):
@@ -216,7 +224,8 @@ class UndoRequests:
 
     def find_problems(self) -> list[str]:
         """Return what keeps snapshots from being complete, each with what to do."""
-        journal, damaged = self._journal, f"{self._journal.folder}/{model.DAMAGED}"
+        journal = self._journal
+        damaged = f"{self._journal.folder}/{model.DAMAGED}"
         unsaved = next(filter(None, map(journal.find_unsaved, self._scanner.roots)), b"").decode(errors="replace")
         is_at_limit = not journal.is_disk_full and not journal.has_room(model.FIRST_SCAN_SHARE)
         late = journal.read_value("SELECT sum(not_saved = ?) FROM calls WHERE began_s > ?", TOO_SLOW, time() - 3_600)
@@ -261,7 +270,8 @@ class UndoRequests:
         return [model.UndoStep("lost", f"c-{call}", 0, detail.format(why)) for call, why in reasons.items() if why]
 
     def _describe_call(self, id_: int, began_s: float, roots: bytes, *texts: Any) -> model.SavedCall:
-        root, names = roots.partition(b"\0")[0], ("workspace", "instance_id", "task", "summary", "history", "not_saved")
+        root = roots.partition(b"\0")[0]
+        names = ("workspace", "instance_id", "task", "summary", "history", "not_saved")
         created, changed, deleted, undone = self._journal.run(f"{_COUNTS} {_FILES}", (id_,)).fetchone()
         paths = self._journal.run(f"SELECT DISTINCT path {_FILES} ORDER BY path LIMIT {PATHS_MAX}", (id_,))
         return model.SavedCall(

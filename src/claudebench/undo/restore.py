@@ -81,7 +81,9 @@ def carry_out(
 def settle(journal: Journal, scanner: Scanner, call: int) -> None:
     """End an undo: keep the changes that are on the disk, and let what they have taken back count as undone."""
     for change in sorted(journal.list_changes([call]), key=lambda each: each.path, reverse=True):
-        path, found, directory = change.path, ABSENT, change.new if change.new.is_directory else change.old
+        path = change.path
+        found = ABSENT
+        directory = change.new if change.new.is_directory else change.old
         with suppress(OSError):
             if is_real_directory(os.path.dirname(path)):
                 _unlink(os.path.join(os.path.dirname(path), TEMPORARY))
@@ -100,10 +102,13 @@ def settle(journal: Journal, scanner: Scanner, call: int) -> None:
 
 
 def _write(journal: Journal, scanner: Scanner, step: FileStep) -> None:
-    path, target, directory = step.path, step.target, os.path.dirname(step.path)
+    path = step.path
+    target = step.target
+    directory = os.path.dirname(step.path)
     if not is_real_directory(directory):
         raise OSError("its directory is gone, or is a symbolic link now")
-    temporary, is_file = os.path.join(directory, TEMPORARY), target != ABSENT and not target.is_directory
+    temporary = os.path.join(directory, TEMPORARY)
+    is_file = target != ABSENT and not target.is_directory
     if is_file:
         _write_temporary(journal, temporary, target)
     if not scanner.is_unchanged(path, step.now):

@@ -27,17 +27,20 @@ TEMPORARY = b".claudebench-undo"  # the name under which an undo writes a file
 IGNORED = frozenset({b"__pycache__", b".pytest_cache", b".mypy_cache", b".ruff_cache", b".DS_Store", TEMPORARY})
 INSTALLED = frozenset({b"node_modules", b".venv", b".tox", b".nox", b".next", b".nuxt", b".turbo", b".gradle"})
 MARKERS = (b"/CACHEDIR.TAG", b"/pyvenv.cfg")  # of other directories that a program can build again
-SECOND_NS, TICK_NS = 10**9, 20 * 10**6
+SECOND_NS = 10**9
+TICK_NS = 20 * 10**6
 
 
 class Scanner:
     """`on_change` receives the path, the old and the new version. `roots` are the directories that are scanned."""
 
     def __init__(self, journal: Journal, on_change: Callable[[bytes, FileVersion, FileVersion], None]) -> None:
-        self._journal, self._on_change = journal, on_change
+        self._journal = journal
+        self._on_change = on_change
         self._own = os.fsencode(os.path.dirname(journal.folder))
         self._pending: dict[bytes, int] = {}  # each with the number of the first scan that needs it
-        self._scans, self._is_short = 0, False
+        self._scans = 0
+        self._is_short = False
         self.roots: set[bytes] = {path for (path,) in journal.run("SELECT path FROM roots")}
         self.watcher = TreeWatcher()
 
@@ -55,7 +58,8 @@ class Scanner:
     def scan(self, roots: Sequence[bytes], *, is_full: bool = False) -> Iterator[None]:
         """Look at everything in some trees that may have changed until now. Yields after each path."""
         self._scans = scan = self._scans + 1
-        was_short, self._is_short = self._is_short, not self._journal.has_room(FIRST_SCAN_SHARE)
+        was_short = self._is_short
+        self._is_short = not self._journal.has_room(FIRST_SCAN_SHARE)
         if was_short and not self._is_short:
             self.watcher.reset()  # no event names the files that did not fit
         for root in roots:
@@ -105,7 +109,8 @@ class Scanner:
 
     def _read(self, path: bytes, status: os.stat_result, share: float) -> tuple[int, FileVersion]:
         """Save a file or a symbolic link, and return its signature and version."""
-        content, mode = UNSAVED, status.st_mode
+        content = UNSAVED
+        mode = status.st_mode
         if path in self._journal.forgotten:
             return _sign(status), FileVersion(mode, FORGOTTEN)
         # Git replaces its index for each command, and never writes to it.

@@ -53,14 +53,17 @@ class Snapshots:
     """Works while `run` is active. `on_end` receives each call that ends, and must await the result of its scan."""
 
     def __init__(self, folder: Path, limits: UndoLimits, *, is_on: bool) -> None:
-        self.folder, self.limits, self.is_on = folder, limits, is_on
+        self.folder = folder
+        self.limits = limits
+        self.is_on = is_on
         self.on_end: Callable[[CallStart, Awaitable[EndedCall | None]], Awaitable[object]] = lambda _, scan: scan
         self.failure, self.failed_s = "", 0.0  # why and when a process last ended by an error
         self.pid = 0
         self._open: dict[tuple[str, str], list[OpenCall]] = {}  # by workspace and instance
         self._tokens: set[str] = set()  # of the calls whose end the process has not confirmed
         self._waiting: dict[int, tuple[bytes, asyncio.Future[Any]]] = {}
-        self._numbers, self._has_work = count(1), asyncio.Event()
+        self._numbers = count(1)
+        self._has_work = asyncio.Event()
         self._input: asyncio.StreamWriter | None = None
         self._tasks: set[asyncio.Task[None]] = set()
         self._is_active = False
@@ -130,13 +133,15 @@ class Snapshots:
                     self._fail_waiting()
                     await asyncio.sleep(RESTART_AFTER_S if code > 0 else 0)
         finally:
-            self._is_active, self.failure = False, "the server stops"
+            self._is_active = False
+            self.failure = "the server stops"
             self._fail_waiting()
 
     def _send(self, name: str, *arguments: object, **options: object) -> asyncio.Future[Any]:
         if not self._is_active or len(self._waiting) >= WAITING_MAX:
             raise Unavailable("the process of the snapshots is busy; repeat the call", reason="undo")
-        number, reply = next(self._numbers), asyncio.get_running_loop().create_future()
+        number = next(self._numbers)
+        reply = asyncio.get_running_loop().create_future()
         self._waiting[number] = (message := _pack((number, name, arguments, options))), reply
         self._has_work.set()
         if self._input and not self._input.is_closing():
@@ -195,7 +200,8 @@ class Snapshots:
                 self.failure, self.failed_s = last_line or "it was killed", monotonic()
             return code
         finally:
-            self.pid, self._input = 0, None
+            self.pid = 0
+            self._input = None
             await _stop(process)
             errors.cancel()
 

@@ -34,7 +34,8 @@ class TreeWatcher:
             if sys.platform == "linux":
                 from inotify_simple import INotify, flags  # noqa: PLC0415 - for Linux only
 
-                self._inotify, self._flags = INotify(nonblocking=True), flags
+                self._inotify = INotify(nonblocking=True)
+                self._flags = flags
                 writes = flags.MODIFY | flags.ATTRIB | flags.CLOSE_WRITE | flags.CREATE | flags.DELETE
                 moves = flags.MOVED_FROM | flags.MOVED_TO | flags.DELETE_SELF | flags.MOVE_SELF
                 self._mask = writes | moves | flags.ONLYDIR | flags.DONT_FOLLOW | flags.EXCL_UNLINK

@@ -13,7 +13,8 @@ if TYPE_CHECKING:
     from claudebench.work.model import CheckResult
     from claudebench.work.worktrees.worktrees import Worktree
 
-COMMENTS_MAX, NAMES_MAX = 20, 50
+COMMENTS_MAX = 20
+NAMES_MAX = 50
 RULES = """\
 Work only in this directory. It is a Git worktree for this task alone, and has the finished work of other agents. \
 Leave your change in the files: you need not commit, and must not push, merge, rebase or switch branches.
@@ -28,7 +29,8 @@ WITHOUT_CHECK = "When you end, your change is put on top of the other work. No c
 
 def write_prompt(task: Mapping[str, Any], worktree: Worktree, check: str, *, is_resumed: bool = False) -> str:
     """Return all that an agent must know. A conversation that is resumed has the rules already."""
-    feedback, former = task.get("feedback", {}), task["metadata"].get("change")
+    feedback = task.get("feedback", {})
+    former = task["metadata"].get("change")
     dependencies = [_as_item(f"{each['id']} {each['text']}\n{each['summary']}") for each in task["dependencies"]]
     comments = [_as_item(f"{each['by']}: {each['text']}") for each in task.get("comments", [])[-COMMENTS_MAX:]]
     sections = [f"Your task is {task['id']}: {task['text']}", task.get("description", "")]

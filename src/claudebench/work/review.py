@@ -96,7 +96,8 @@ class ReviewItem(msgspec.Struct, rename="camel"):
 
 def read_item(task: dict[str, Any]) -> ReviewItem:
     """Return what review shows of a task of `task.get` or `task.list`."""
-    metadata, status = task["metadata"], task["status"]
+    metadata = task["metadata"]
+    status = task["status"]
     change = _convert(metadata.get("change"), CodeChange)
     kept = _convert(metadata.get("worktree"), dict[str, str]) or {}
     item = ReviewItem(task["id"], task["createdAt"], task["text"], "", change, is_in_progress=status == "in_progress")
@@ -109,7 +110,8 @@ def read_item(task: dict[str, Any]) -> ReviewItem:
         is_recent = datetime.now(UTC) - datetime.fromisoformat(task["completedAt"]) < SESSION_AGE_MAX
         item.group, item.change = "session" if is_recent else "", _change_of(result)
     elif status == "completed" and item.worktree and not result.summary:  # by its own program, past the worker
-        item.group, item.detail = "missing", "It was completed before its change had landed."
+        item.group = "missing"
+        item.detail = "It was completed before its change had landed."
     elif question := task.get("question"):
         item.group, item.detail = question["kind"], question["text"]
     elif status == "failed" and "type" not in task:  # a task with a type is a function call
@@ -130,7 +132,8 @@ def _convert(value: object, type_: type[T]) -> T | None:
 
 
 def _change_of(result: TaskResult) -> CodeChange:
-    files, check = [FileChange(each, 0, 0) for each in result.files], CheckResult(result.check or "unchecked")
+    files = [FileChange(each, 0, 0) for each in result.files]
+    check = CheckResult(result.check or "unchecked")
     return CodeChange(files=files, file_count=len(files), check=check, summary=result.summary)
 
 

@@ -48,7 +48,8 @@ CONFLICTS_MAX = 20  # in one attempt; then the task lets the others finish first
 CONFLICT_DELAY_S = 60
 REPAIR_CHECK_S = (10.0, 600.0)  # the first and the longest time between two checks of a paused queue
 REF_POLL_S = 1.0
-OUTPUT_LINES_SHOWN, NAMES_SHOWN = 15, 5
+OUTPUT_LINES_SHOWN = 15
+NAMES_SHOWN = 5
 SHORT_BYTES_MAX = 2_000
 NO_HOOK = (
     "{} has worked on {}, but none of its hooks has reached this workspace, so the guard may not have checked it. "
@@ -96,9 +97,11 @@ class LandingRunner:
     def pause(self, error: LandingPaused | SetupFailed) -> None:
         """Pause the queue until the cause, for which no task is to blame, is gone."""
         if isinstance(error, SetupFailed):
-            reason, output = f"The set-up `{error.command}` fails. Repair it, or pass another --setup.", error.output
+            reason = f"The set-up `{error.command}` fails. Repair it, or pass another --setup."
+            output = error.output
         else:
-            reason, output = error.reason, error.check.output if error.check else ""
+            reason = error.reason
+            output = error.check.output if error.check else ""
         lines = [f"  | {line}" for line in output.splitlines()[-OUTPUT_LINES_SHOWN:]]
         self.programs.pool.pause_queue("\n".join([reason, *lines]), self._wait_for_repair)
 
@@ -109,7 +112,8 @@ class LandingRunner:
         tips = await read_tips()
         while True:
             self._failed_repairs += 1
-            former, end_s = tips, monotonic() + doubled_s(*REPAIR_CHECK_S, self._failed_repairs)
+            former = tips
+            end_s = monotonic() + doubled_s(*REPAIR_CHECK_S, self._failed_repairs)
             while (tips := await read_tips()) == former and monotonic() < end_s:  # noqa: ASYNC110 - git sends no event
                 await asyncio.sleep(REF_POLL_S)
             with suppress(LandingPaused, GitError):
@@ -120,7 +124,8 @@ class LandingRunner:
         """Return the change of a task that needs no agent: its worker was killed after the landing, or it was split."""
         if not (commit := await self.branch.find(job.task)):
             return CodeChange() if job.task.get("isSplit") else None
-        change, stored = await self.branch.describe(commit), job.task["metadata"].get("worktree")
+        change = await self.branch.describe(commit)
+        stored = job.task["metadata"].get("worktree")
         if isinstance(stored, dict) and await asyncio.to_thread(Path(str(stored.get("path"))).is_dir):
             async with self.worktrees.check_out(job.task, commit) as worktree:
                 await self._clean_up(job, worktree, change)
@@ -129,7 +134,8 @@ class LandingRunner:
         return change
 
     async def _work(self, job: Job) -> CodeChange:
-        tip, setup_output = await self.branch.tip(), ProgramOutput(job, self.programs.on_line)
+        tip = await self.branch.tip()
+        setup_output = ProgramOutput(job, self.programs.on_line)
         worktree = None
         try:
             async with self.worktrees.check_out(job.task, tip, setup_output.add) as worktree:
@@ -154,12 +160,14 @@ class LandingRunner:
         for _ in range(CONFLICTS_MAX):
             if "summary" not in memory:
                 await self._run_agent(job, worktree)
-            summary, snapshot = memory["summary"], await worktree.snapshot()
+            summary = memory["summary"]
+            snapshot = await worktree.snapshot()
             if files := await worktree.unresolved():
                 feedback = describe_conflict(files, is_left=True)
                 self._send_back(job, worktree, feedback, f"markers are left in {_names(files)}")
                 continue
-            confirm, on_step = partial(self._confirm, job, worktree), partial(self.programs.on_line, job)
+            confirm = partial(self._confirm, job, worktree)
+            on_step = partial(self.programs.on_line, job)
             state, tip, change, files = await self.branch.land(
                 job.task, snapshot, summary, confirm=confirm, on_step=on_step
             )
@@ -219,10 +227,12 @@ class LandingRunner:
 
     async def _run_program(self, job: Job, worktree: Worktree, program: Program) -> Ending | None:
         """Return how a program ended, or None if it has to be chosen again."""
-        task, memory = await self._read_task(job, worktree), worktree.memory
+        task = await self._read_task(job, worktree)
+        memory = worktree.memory
         conversation = memory.get("conversation", "") if memory.get("agent") == program.name else ""
         prompt = write_prompt(task, worktree, self.worktrees.project.check, is_resumed=bool(conversation))
-        assignment, has_run = Assignment(task, worktree.directory, prompt, conversation), memory.get("agent")
+        assignment = Assignment(task, worktree.directory, prompt, conversation)
+        has_run = memory.get("agent")
         worktree.remember(agent=program.name, conversation=conversation, is_landing=False)
         self.programs.on_line(job, "")
         try:

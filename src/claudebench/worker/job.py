@@ -84,7 +84,8 @@ class AskPerson(Exception):
 
     def __init__(self, question: str, kind: Literal["question", "no change", "budget"] = "question") -> None:
         super().__init__(question)
-        self.question, self.kind = question, kind
+        self.question = question
+        self.kind = kind
 
 
 class SplitTask(Exception):
@@ -176,7 +177,8 @@ class Job:
     def take_report(self) -> dict[str, Any]:
         """Return what was reported since the last call, as parameters of `task.report`; empty if there is nothing."""
         report: dict[str, Any] = {}
-        progress, self._progress = self._progress, None
+        progress = self._progress
+        self._progress = None
         if progress:
             report["progress"], report["message"] = progress
         chunks: list[str] = []

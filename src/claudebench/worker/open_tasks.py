@@ -40,7 +40,8 @@ def can_do(registration: Mapping[str, Any], task: Mapping[str, Any]) -> bool:
 
 async def find_other_persons(client: AsyncClient, registration: Mapping[str, Any]) -> set[str]:
     """Return the persons with ready tasks that no instance takes, and that this one could do with `--from`."""
-    queues, for_all = (await client.call("task.backlog"))["unserved"], {**registration, "fromMembers": [EVERYBODY]}
+    queues = (await client.call("task.backlog"))["unserved"]
+    for_all = {**registration, "fromMembers": [EVERYBODY]}
     return {each.get("member", OWNER) for each in queues if can_do(for_all, each) and not can_do(registration, each)}
 
 

@@ -23,7 +23,8 @@ from claudebench.worker.job import (
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-ERROR_CHARACTERS_MAX, QUESTION_CHARACTERS_MAX = 2_000, 4_000
+ERROR_CHARACTERS_MAX = 2_000
+QUESTION_CHARACTERS_MAX = 4_000
 MINUTE_S = 60
 QUICK_LINES_MAX = 20
 ENDINGS = {
@@ -41,7 +42,8 @@ log = logging.getLogger("claudebench.worker")
 def _mask_secrets(record: logging.LogRecord) -> bool:
     from claudebench.guard.secrets.redaction import mask_text  # noqa: PLC0415 - a process that only enqueues needs none
 
-    record.msg, record.args = mask_text(record.getMessage()), ()
+    record.msg = mask_text(record.getMessage())
+    record.args = ()
     if record.exc_info:  # formatters print this text instead of making their own
         record.exc_text = mask_text(logging.Formatter().formatException(record.exc_info))
     return True

@@ -56,7 +56,9 @@ class ProcessPool:
 
     def __init__(self, directory: Path, max_tasks: int | None, max_memory_mb: float | None) -> None:
         """Create a pool without processes. They start in `directory`, and are replaced when they reach a limit."""
-        self._directory, self._max_tasks, self._max_memory_mb = directory, max_tasks, max_memory_mb
+        self._directory = directory
+        self._max_tasks = max_tasks
+        self._max_memory_mb = max_memory_mb
         self._idle: list[FunctionProcess] = []
         self._all: list[FunctionProcess] = []
 
@@ -159,7 +161,8 @@ class FunctionProcess:
 
     def run(self, function: TaskFunction[..., Any, Any], job: Job) -> Any:
         """Run a job and return its result. If it is cancelled, this returns when the process has ended."""
-        self._has_job, has_begun = True, False
+        self._has_job = True
+        has_begun = False
         self.tasks += 1
         try:
             if self.tasks == 1:

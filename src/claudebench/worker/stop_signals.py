@@ -33,7 +33,8 @@ def stopped_by_signals(loop: TaskLoop, within_s: float) -> Iterator[None]:
     if not is_main or not (_stops or signal.getsignal(signal.SIGTERM) is signal.SIG_DFL):
         yield
         return
-    event_loop, running = asyncio.get_running_loop(), asyncio.current_task()
+    event_loop = asyncio.get_running_loop()
+    running = asyncio.current_task()
 
     def stop() -> None:
         if loop.is_stopping:

@@ -227,7 +227,8 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
         self._types: dict[str, ValueType] = {}
         self._other_type: Any = None  # of `**arguments`
         for name, parameter in list(self._signature.parameters.items())[1:]:
-            label, is_optional = f"the argument {name} of {type_}", parameter.default is None
+            label = f"the argument {name} of {type_}"
+            is_optional = parameter.default is None
             self._types[name] = ValueType(label, parameter.annotation, namespace, is_optional=is_optional)
             if parameter.kind is Parameter.VAR_KEYWORD:
                 self._other_type = self._types.pop(name)
@@ -356,7 +357,8 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
             self._signature.bind(None, *args, **arguments)
         except TypeError as error:
             raise TypeError(f"{self.type}({', '.join(self._types)}): {error}") from None
-        shown, encoded = [], {}
+        shown = []
+        encoded = {}
         for name, value in (dict(zip(self._types, args, strict=False)) | arguments).items():
             encoded[name] = self._types.get(name, self._other_type).encode(value)
             names = {name, *JSON_KEY.findall(str(encoded[name], "utf-8"))}

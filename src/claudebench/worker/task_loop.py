@@ -184,10 +184,12 @@ class TaskLoop:
         if limit < self._jobs_max:
             self._cancel_waiting_claim()
         if limit != self._jobs_max:
-            self._is_drained, self._next_check_s = False, 0.0
+            self._is_drained = False
+            self._next_check_s = 0.0
         if limit != self._jobs_max or not limit:
             self._changed.set()
-        self._jobs_max, self._is_awaited = limit, is_awaited
+        self._jobs_max = limit
+        self._is_awaited = is_awaited
 
     async def count_unfinished(self) -> int:
         """Return the number of pending and running tasks for which this loop has the type and the roles."""
@@ -414,7 +416,8 @@ class TaskLoop:
                 self._start(task)
 
     def _start(self, task: dict[str, Any]) -> None:
-        job, id_ = Job(task, self._on_wait), task["id"]
+        job = Job(task, self._on_wait)
+        id_ = task["id"]
         self._not_running.discard((id_, job.epoch))
         if id_ in self._jobs:
             self._next_attempts[id_] = task
@@ -427,7 +430,8 @@ class TaskLoop:
         running.execution.add_done_callback(partial(self._end, running))
 
     def _end(self, running: RunningJob, execution: asyncio.Future[Any]) -> None:
-        job, id_ = running.job, running.job.id
+        job = running.job
+        id_ = running.job.id
         if running.timer:
             running.timer.cancel()
         # A job that began later missed the signal. If it were released, a waiting function would start it again.

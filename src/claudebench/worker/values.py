@@ -25,7 +25,9 @@ class ValueType:
 
     def __init__(self, label: str, annotation: Any, namespace: dict[str, Any], *, is_optional: bool = False) -> None:
         """`label` names the value in errors. Names are looked up in `namespace`, then in `collections.abc`."""
-        self._label, self._namespace, self._is_optional = label, namespace, is_optional
+        self._label = label
+        self._namespace = namespace
+        self._is_optional = is_optional
         self._annotation = Any if annotation is Parameter.empty else annotation
         self._unconverted: tuple[type, ...] = ()
         self._members: tuple[Any, ...] = ()
@@ -91,7 +93,8 @@ def _find_missing_key(sent: Any, kept: Any) -> str:
 
 
 def _find_plain_types(hint: Any) -> tuple[Any, ...]:
-    origin, members = get_origin(hint), get_args(hint)
+    origin = get_origin(hint)
+    members = get_args(hint)
     if (origin is list or (origin is dict and members[:1] == (str,))) and all(map(_find_plain_types, members)):
         return (origin,)
     return tuple(each for each in (str, int, float, bool, list, dict) if hint in (each, Any))
@@ -123,7 +126,8 @@ def _find_change(sent: Any, arrived: Any) -> str:
     except ValueError:
         pass
     if isinstance(sent, dict) and isinstance(arrived, dict):
-        sent, arrived = [*sent, *sent.values()], [*arrived, *arrived.values()]
+        sent = [*sent, *sent.values()]
+        arrived = [*arrived, *arrived.values()]
     elif type(sent) is not type(arrived) and (type(sent), type(arrived)) != (int, float):
         return f"{type(sent).__name__} becomes {type(arrived).__name__}"
     elif fields := getattr(sent, "__struct_fields__", None) or getattr(sent, "__dataclass_fields__", None):

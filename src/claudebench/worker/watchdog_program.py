@@ -22,14 +22,17 @@ if TYPE_CHECKING:
     from typing import Any
 
 TICK_S = 0.25  # silence is counted in ticks, because a clock would include the time in which the machine was suspended
-BLOCKED_S, WARN_S = 1.5, 3.0
+BLOCKED_S = 1.5
+WARN_S = 3.0
 TIMEOUT_S = 1.5
 NOT_RUNNING = ("stopped", "tracing-stop", "zombie")
 
 
 def watch(settings: "dict[str, Any]") -> None:
     """Return when the worker has stopped, has died or has been given up."""
-    silent_s, end_at_s, held = 0.0, float("inf"), set[str]()
+    silent_s = 0.0
+    end_at_s = float("inf")
+    held = set[str]()
     status = ""
     while _exists(settings["pid"]) and status != "zombie":  # a forked child of a dead worker keeps the pipe open
         if select([0], [], [], TICK_S)[0]:
@@ -37,7 +40,9 @@ def watch(settings: "dict[str, Any]") -> None:
                 break
             if b"x" in data:
                 return
-            silent_s, end_at_s, held = 0.0, float("inf"), set()
+            silent_s = 0.0
+            end_at_s = float("inf")
+            held = set()
             continue
         silent_s += TICK_S
         if silent_s < BLOCKED_S or (status := _find_status(settings["pid"])) in NOT_RUNNING:

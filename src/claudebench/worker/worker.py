@@ -99,9 +99,12 @@ class Worker:
             raise ValueError("max_tasks_per_process and max_memory_per_process_mb must be at least 1, or None")
         self.name = name
         self._owns_process = False
-        self.roles, self.from_members = tuple(roles), tuple(from_members)
+        self.roles = tuple(roles)
+        self.from_members = tuple(from_members)
         self.concurrency = concurrency
-        self._url, self._workspace, self._token_file = url, workspace, token_file
+        self._url = url
+        self._workspace = workspace
+        self._token_file = token_file
         self._around_process: list[Callable[[], Any]] = []
         self._functions: dict[str, TaskFunction[..., Any, Any]] = {}
         self.directory = Path("/")
@@ -243,7 +246,8 @@ class Worker:
             if self._owns_process:
                 loop.watchdog.allow_to_end_process()
             types = ", ".join(sorted(self._functions))
-            url, number = client.workspace_url, self.concurrency
+            url = client.workspace_url
+            number = self.concurrency
             log.info("%s waits for tasks at %s: %s (concurrency %d)", self.name, url, types, number)
             with stopped_by_signals(loop, stop_within_s):
                 try:

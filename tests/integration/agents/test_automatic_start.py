@@ -47,7 +47,8 @@ class Machine:
     """The home of a user, with a data directory and a port that are not the default ones."""
 
     def __init__(self, home: Path) -> None:
-        self.home, self.data = home, home / "data"
+        self.home = home
+        self.data = home / "data"
         self.starter = ServerStarter(self.data)
         self.start_within_s = 240.0  # a loaded machine needs more than the 8 s that a real hook waits
 
@@ -242,7 +243,8 @@ async def test_no_server_starts_during_a_restore(machine: Machine) -> None:
 async def test_a_call_during_a_restart_waits_for_the_new_server(machine: Machine) -> None:
     """A server that is ending does not count as ready, or the call would be denied with the advice to restart."""
     await machine.run("up", "--detach")
-    pid, port = machine.pid, int(machine.link.url.rpartition(":")[2])
+    pid = machine.pid
+    port = int(machine.link.url.rpartition(":")[2])
     assert pid
     with socket.create_connection(("127.0.0.1", port)) as slow:  # an incomplete request delays the end
         slow.sendall(b"POST /rpc HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/json\r\n")

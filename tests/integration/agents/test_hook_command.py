@@ -150,7 +150,8 @@ async def test_the_request_identifies_the_session(tmp_path: Path) -> None:
     async with await asyncio.start_server(reply, "127.0.0.1", 0) as server:
         port = server.sockets[0].getsockname()[1]
         finished = await run(before("ls"), f"http://127.0.0.1:{port}", "--token-file", str(token))
-    first, head = (await received.get()).decode(), (await received.get()).decode()
+    first = (await received.get()).decode()
+    head = (await received.get()).decode()
 
     assert finished == (0, "{}", "")
     assert "secret" not in first

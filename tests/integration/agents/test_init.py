@@ -202,7 +202,8 @@ def test_a_mounted_file_is_overwritten(tmp_path: Path) -> None:
 
 async def test_a_token_is_readable_only_by_its_owner(shell: Shell, tmp_path: Path) -> None:
     """For a tunnel, the hooks carry the token, the settings become private, and `uninstall` undoes both."""
-    token, settings = tmp_path / "token", tmp_path / ".claude" / "settings.json"
+    token = tmp_path / "token"
+    settings = tmp_path / ".claude" / "settings.json"
     token.write_text(TOKEN)
     settings.parent.mkdir()
     settings.write_text("{}")

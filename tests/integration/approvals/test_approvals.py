@@ -32,7 +32,8 @@ class Person:
 
     def __init__(self, server: Server) -> None:
         """Create a person with a new workspace."""
-        self.server, self.workspace = server, uuid4().hex
+        self.server = server
+        self.workspace = uuid4().hex
         self.client = server.client(workspace=self.workspace, token=server.operator_token)
 
     async def questions(self) -> list[Json]:
@@ -61,7 +62,9 @@ class Agent:
 
     def __init__(self, person: Person, session: str = "", wait_ms: int = 600_000) -> None:
         """Create a session with an id of its own."""
-        self.person, self.session, self.wait_ms = person, session or uuid4().hex, wait_ms
+        self.person = person
+        self.session = session or uuid4().hex
+        self.wait_ms = wait_ms
 
     async def send(self, hook: str, **params: Any) -> Json:
         """Send a hook over a connection of its own, which is closed if this call is cancelled."""
@@ -117,7 +120,8 @@ async def test_a_call_waits_for_the_answer_of_a_person(person: Person, decision:
 
 async def test_a_late_answer_counts_for_the_repeated_call(person: Person) -> None:
     """An unanswered call is denied, and its question stays open. The answer covers the next equal call, once."""
-    agent, other = Agent(person, wait_ms=0), Agent(person, wait_ms=0)
+    agent = Agent(person, wait_ms=0)
+    other = Agent(person, wait_ms=0)
 
     refused = await agent.run()
     assert refused["decision"] == "deny"
@@ -268,7 +272,8 @@ async def test_an_approved_call_is_not_asked_about_twice(person: Person) -> None
 @pytest.mark.parametrize("place", ["queue", "dialog"])
 async def test_a_session_is_asked_once_about_a_file(person: Person, place: str) -> None:
     """An allowed change of a file covers later ones, but no other file, rule or session."""
-    agent, line = Agent(person), "echo a >> /home/dev/.zshrc"
+    agent = Agent(person)
+    line = "echo a >> /home/dev/.zshrc"
     if place == "dialog":
         await agent.run(line, canAsk=True, toolUseId="toolu_1")
     async with started(agent.run(line) if place == "queue" else agent.permission(line, "open")) as call:
@@ -287,7 +292,8 @@ async def test_a_session_is_asked_once_about_a_file(person: Person, place: str) 
 
 async def test_a_remembered_answer_covers_no_other_change_of_its_file(person: Person) -> None:
     """A line that is always allowed does not open its file to every session that runs it."""
-    agent, line = Agent(person, wait_ms=0), "echo a >> /home/dev/.zshrc"
+    agent = Agent(person, wait_ms=0)
+    line = "echo a >> /home/dev/.zshrc"
     await Agent(person, wait_ms=0).run(line)
     await person.answer("allow", scope="always")
 
@@ -308,7 +314,8 @@ async def test_an_approval_ends_with_the_next_equal_call(person: Person) -> None
 
 async def test_an_answer_for_the_session_covers_its_equal_calls(person: Person) -> None:
     """It covers the same command line of this session until the session ends."""
-    agent, other = Agent(person), Agent(person, wait_ms=0)
+    agent = Agent(person)
+    other = Agent(person, wait_ms=0)
     async with started(agent.run()) as call:
         answered = await person.answer("allow", scope="session")
         await call

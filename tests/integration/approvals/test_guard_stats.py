@@ -27,7 +27,8 @@ OWN_RULES = '# mine\n[[exception]]\nrule = "publish"\nwords = ["cargo publish"] 
 
 async def answer(person: Person, line: str, how: str) -> None:
     """Let an agent open its dialog. The answer is "allow" or "deny" in the queue, or "yes" or "no" in the dialog."""
-    agent, call_id = Agent(person), uuid4().hex
+    agent = Agent(person)
+    call_id = uuid4().hex
     await agent.run(line, canAsk=True, toolUseId=call_id)
     async with started(agent.permission(line, "open")) as dialog:
         await eventually(person.questions)
@@ -55,7 +56,8 @@ async def test_only_a_rule_that_a_person_always_allowed_is_offered(person: Perso
         await answer(each, "tmux send-keys -t 0 y", "allow")
     await Agent(person, wait_ms=0).run()
     elsewhere.client.abort()
-    command, file = ("guard", "stats", "--url", person.server.url), tmp_path / ".config/claudebench/rules.toml"
+    command = ("guard", "stats", "--url", person.server.url)
+    file = tmp_path / ".config/claudebench/rules.toml"
 
     report = json.loads((await run_command(tmp_path, *command, "--json")).out)
     piped = await run_command(tmp_path, *command, given=b"y\n")

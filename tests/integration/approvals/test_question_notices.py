@@ -153,7 +153,8 @@ async def test_the_status_names_what_waits_for_the_user(server: Server, person: 
 @pytest.mark.soak
 async def test_the_desktop_shows_a_question_that_waits(tmp_path: Path, store_socket: str) -> None:
     """With `--notify on`, the server shows a notification for the owner's questions that have waited for 20 s."""
-    program, shown = tmp_path / "notify-send", tmp_path / "shown"
+    program = tmp_path / "notify-send"
+    shown = tmp_path / "shown"
     program.write_text(f'#!/bin/sh\nprintf "%s\\n" "$@" > {shown}.new && mv {shown}.new {shown}\n')
     program.chmod(0o755)
     connection = Connection(StoreAddress(socket=store_socket), SCRIPTS)

@@ -34,7 +34,8 @@ subprocess.run([sys.executable, "-c", {work!r} + "\\nimport os; print(os.getpid(
     with subprocess.Popen([sys.executable, "-c", parent], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         assert process.stdout
         child = int(process.stdout.readline())
-        everything, without_child = read_usage(process.pid), read_usage(process.pid, without=child)
+        everything = read_usage(process.pid)
+        without_child = read_usage(process.pid, without=child)
         process.communicate(b"\n")
 
     assert without_child.cpu_s > 0.17

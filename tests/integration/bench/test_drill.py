@@ -35,7 +35,8 @@ def test_a_drill_injects_its_faults_and_passes(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each task is done once while a worker is paused, another one cut off and the store killed."""
-    plan, report = tmp_path / "plan.toml", tmp_path / "report.html"
+    plan = tmp_path / "plan.toml"
+    report = tmp_path / "report.html"
     plan.write_text(PLAN)
     monkeypatch.setattr(drill, "clean_up_when_terminated", lambda: None)  # the signals belong to pytest
 

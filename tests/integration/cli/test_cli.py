@@ -23,7 +23,10 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
-DONE, FAILED, USAGE, UNREACHABLE = 0, 1, 2, 3
+DONE = 0
+FAILED = 1
+USAGE = 2
+UNREACHABLE = 3
 
 
 async def run(
@@ -169,7 +172,8 @@ async def test_invalid_values_are_usage_errors(tmp_path: Path, args: tuple[str, 
 
 async def test_a_foreign_address_is_a_usage_error(tmp_path: Path) -> None:
     """If the machine does not have the address of `--host`, the error suggests another `--host`."""
-    data, token = str(tmp_path / "data"), "t" * 16
+    data = str(tmp_path / "data")
+    token = "t" * 16
     result = await run_command(
         tmp_path, "up", "--host", "192.0.2.1", "--port", "0", CLAUDEBENCH_DATA_DIR=data, CLAUDEBENCH_TOKEN=token
     )

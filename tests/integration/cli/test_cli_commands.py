@@ -61,7 +61,9 @@ class Shell:
 
     def __init__(self, server: Server, cwd: Path, workspace: str) -> None:
         """Set the server, the current folder and the workspace."""
-        self.server, self.cwd, self.workspace = server, cwd, workspace
+        self.server = server
+        self.cwd = cwd
+        self.workspace = workspace
 
     async def __call__(self, *args: str) -> CommandResult:
         """Run a command."""

@@ -12,7 +12,9 @@ if TYPE_CHECKING:
 
     from claudebench.testing import RawClient, Server
 
-REFUSED, USAGE, CONFLICT = 1, 2, 5
+REFUSED = 1
+USAGE = 2
+CONFLICT = 5
 
 
 async def _run(server: Server, client: RawClient, cwd: Path, *arguments: str) -> tuple[int, str]:

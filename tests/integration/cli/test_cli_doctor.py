@@ -26,7 +26,9 @@ if TYPE_CHECKING:
 
     from tests.integration.command_line import CommandResult
 
-DONE, FAILED, USAGE = 0, 1, 2
+DONE = 0
+FAILED = 1
+USAGE = 2
 NAMES = [
     "settings", "rules", "data dir", "token", "data", "lock", "disk", "sizes", "port", "notices", "server", "halts",
     "tasks", "undo", "usage", "store", "durability", "clock", "python", "packages", "open files", "memory",

@@ -22,7 +22,10 @@ if TYPE_CHECKING:
 
 SOURCE = Path(__file__).parents[3] / "src"
 CORPUS = Path(__file__).parents[2] / "unit" / "guard" / "corpus.toml"
-DONE, FAILED, USAGE, NOT_FOUND = 0, 1, 2, 4
+DONE = 0
+FAILED = 1
+USAGE = 2
+NOT_FOUND = 4
 RULE = '[[rule]]\nid = "r"\nseverity = "low"\naction = "deny"\nreason = "no"\n[[rule.command]]\nprogram = ["x"]\n'
 
 
@@ -135,7 +138,8 @@ def test_a_rules_file_is_checked(tmp_path: Path) -> None:
     good.write_text(RULE)
     wrong.write_text(RULE.replace("severity", "severty"))
     binary.write_bytes(b"\xff\xfe")
-    checked, refused = guard(tmp_path, "rules", "check", "good.toml"), guard(tmp_path, "rules", "check", "wrong.toml")
+    checked = guard(tmp_path, "rules", "check", "good.toml")
+    refused = guard(tmp_path, "rules", "check", "wrong.toml")
 
     assert (checked.code, "ok, 1 rule;" in checked.out) == (DONE, True)
     assert refused.code == USAGE
@@ -152,7 +156,8 @@ def test_a_corpus_is_checked(tmp_path: Path, *, is_whole: bool) -> None:
     )
     cases = {kind: rows if is_whole else rows[::20] for kind, rows in tomllib.loads(CORPUS.read_text()).items()}
     (tmp_path / "ours.toml").write_text(CORPUS.read_text() if is_whole else tomlkit.dumps(cases))
-    built_in, own = guard(tmp_path, "test", "ours.toml"), guard(tmp_path, "test", "mine.toml")
+    built_in = guard(tmp_path, "test", "ours.toml")
+    own = guard(tmp_path, "test", "mine.toml")
 
     assert (built_in.code, built_in.err) == (DONE, "")
     assert "lines decided as expected" in built_in.out
@@ -195,7 +200,8 @@ def test_every_guard_command_has_help_and_json(tmp_path: Path, args: tuple[str, 
 
 def test_wrong_arguments_are_usage_errors(tmp_path: Path) -> None:
     """A command line without quotes and an unknown command end with exit code 2."""
-    unquoted, unknown = guard(tmp_path, "explain", "rm", "-rf", "x"), guard(tmp_path, "explian", "ls")
+    unquoted = guard(tmp_path, "explain", "rm", "-rf", "x")
+    unknown = guard(tmp_path, "explian", "ls")
 
     assert (unquoted.code, unknown.code) == (USAGE, USAGE)
     assert "put the command line in quotes: claudebench guard explain 'rm -rf x'" in unquoted.err

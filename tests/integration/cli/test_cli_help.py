@@ -22,7 +22,8 @@ from claudebench.cli.output.errors import OTHER_NAMES
 if TYPE_CHECKING:
     from pathlib import Path
 
-DONE, USAGE = 0, 2
+DONE = 0
+USAGE = 2
 GROUPS = [name for name, each in app.load_all().commands.items() if isinstance(each, click.Group)]
 SECTIONS = ["Daily work", "Set up", "Automate", "Operate", "Develop"]
 LATE = {"asyncio", "hiredis", "pydantic", "rich", "structlog", "re2", "websockets", "uvloop"}
@@ -84,7 +85,8 @@ def _sections(help_text: str) -> dict[str, list[str]]:
 async def test_the_first_help_is_short(tmp_path: Path) -> None:
     """The first help has at most 18 commands, those of daily work first; `help all` has all, in five sections."""
     first, whole = await asyncio.gather(run_command(tmp_path, "--help"), run_command(tmp_path, "help", "all"))
-    few, every = _sections(first.out), _sections(whole.out)
+    few = _sections(first.out)
+    every = _sections(whole.out)
 
     assert (list(few), few["Daily work"][0]) == (SECTIONS[:2], "task")
     assert sum(map(len, few.values())) <= 18

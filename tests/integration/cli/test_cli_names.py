@@ -29,7 +29,9 @@ class Person:
     """A user of a server, with a repository whose name no other test uses."""
 
     def __init__(self, server: Server, home: Path) -> None:
-        self.server, self.home, self.short = server, home, f"shop{uuid4().hex[:8]}"
+        self.server = server
+        self.home = home
+        self.short = f"shop{uuid4().hex[:8]}"
         self.repository = home / self.short
         subprocess.run(["git", "init", "--quiet", str(self.repository)], check=True)
 
@@ -51,7 +53,8 @@ def ada(shared: Server, tmp_path: Path) -> Person:
 
 async def test_a_short_name_is_accepted_while_it_is_unique(ada: Person) -> None:
     """All clients reach the same workspace. A second one makes the name ambiguous, except for a running program."""
-    first, second = f"{ada.short}-aaaaaa", f"{ada.short}-bbbbbb"
+    first = f"{ada.short}-aaaaaa"
+    second = f"{ada.short}-bbbbbb"
     await ada.add_task(first)
     await ada.add_task(ada.short)
     await ada.run("task", "create", "by variable", CLAUDEBENCH_WORKSPACE=ada.short)

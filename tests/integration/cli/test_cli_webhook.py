@@ -26,7 +26,8 @@ class Shell:
 
     def __init__(self, server: Server, cwd: Path) -> None:
         """Set the server and the current folder."""
-        self.server, self.cwd = server, cwd
+        self.server = server
+        self.cwd = cwd
 
     async def __call__(self, *args: str, token: bool = True, workspace: str = "default") -> CommandResult:
         """Run a command, with the operator token unless `token` is false."""
@@ -67,7 +68,9 @@ async def test_every_webhook_command_works(shell: Shell) -> None:
         await client.call("event.emit", type="x.b.said", subject="one", payload={})
         await eventually(lambda: len(target.requests) == 2)
         rotated = await shell.json("rotate", added["id"], "--keep-seconds", "60")
-        listed, seen, shown = await shell("list"), await shell("list", token=False), await shell("show", added["id"])
+        listed = await shell("list")
+        seen = await shell("list", token=False)
+        shown = await shell("show", added["id"])
         removed = await shell.json("remove", added["id"])
         none = await shell("list")
 

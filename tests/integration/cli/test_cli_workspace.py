@@ -52,7 +52,8 @@ async def test_each_repository_has_its_own_tasks(shared: Server, shop: Path, tmp
 
 async def test_all_lists_every_workspace(shared: Server, shop: Path, tmp_path: Path) -> None:
     """`task list --all` names the workspace of each task, the one that changed last first."""
-    url, title = ("--url", shared.url), uuid4().hex
+    url = ("--url", shared.url)
+    title = uuid4().hex
     other = uuid4().hex
     await run_command(tmp_path, "task", "create", title, *url, "--workspace", other)
     await run_command(shop, "task", "create", title, *url)

@@ -20,7 +20,9 @@ if TYPE_CHECKING:
 
     from claudebench.testing import RawClient, Server
 
-DONE, INTERRUPTED, TERMINATED = 0, 130, 143
+DONE = 0
+INTERRUPTED = 130
+TERMINATED = 143
 HOSTILE = "before\x1b[2J\x1b]0;title\x07after"
 
 

@@ -128,7 +128,8 @@ async def test_a_client_opens_a_limited_number_of_connections(client: AsyncClien
 @pytest.fixture
 def sent(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     """The number of calls in each request that an asyncio client sends."""
-    sizes, send = [], AsyncConnection.send
+    sizes = []
+    send = AsyncConnection.send
 
     def count(connection: AsyncConnection, line: bytes, body: bytes) -> None:
         sizes.append(body.count(b'"jsonrpc"'))

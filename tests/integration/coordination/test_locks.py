@@ -73,7 +73,10 @@ class LockRuns:
     """Runs `claudebench lock` in a workspace of the shared server."""
 
     def __init__(self, folder: Path, client: RawClient, url: str) -> None:
-        self.folder, self.client, self.url, self.workspace = folder, client, url, client.path.split("/")[2]
+        self.folder = folder
+        self.client = client
+        self.url = url
+        self.workspace = client.path.split("/")[2]
 
     def start(self, *arguments: str, url: str = "") -> asyncio.Task[Any]:
         """Start a command."""

@@ -36,7 +36,8 @@ def text_of(html: str) -> str:
 async def test_the_tree_finds_agents_by_their_files(asking: RawClient, tmp_path: Path) -> None:
     """Subagents are below their session, programs are listed too, and a search also looks at their files."""
     shop = create_repository(tmp_path / "shop")
-    ada, bob = await Colleague(asking, shop).join(), await Colleague(asking, shop, "codex").join()
+    ada = await Colleague(asking, shop).join()
+    bob = await Colleague(asking, shop, "codex").join()
     await ada.edit("cart.py", subagent="s-1")
     await bob.edit("cart.py")
     await asking.call("system.register", instanceId="resizer", roles=[])
@@ -58,7 +59,8 @@ async def test_the_tree_finds_agents_by_their_files(asking: RawClient, tmp_path:
 async def test_one_agent_shows_its_work(asking: RawClient, tmp_path: Path) -> None:
     """The page of an agent has its task, its files, its calls with the reason of a denial, and its results."""
     shop = create_repository(tmp_path / "shop")
-    ada, bob = await Colleague(asking, shop).join(), await Colleague(asking, shop).join()
+    ada = await Colleague(asking, shop).join()
+    bob = await Colleague(asking, shop).join()
     await asking.call("task.create", text="Sort orders")
     await asking.call("task.create", text="Fix the login")
     await ada.use("next_task", id="t-1")

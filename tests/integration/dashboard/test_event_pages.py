@@ -68,7 +68,8 @@ async def test_older_events_are_on_further_pages(server: Server, browser: RawCli
     """The links to older events lead to all of them."""
     await emit(server, "long", *map(str, range(110)))
 
-    found, path = [], "/w/long/events"
+    found = []
+    path = "/w/long/events"
     while path:
         html = await read_page(browser, path)
         found += [text for text in texts(html) if text not in found]

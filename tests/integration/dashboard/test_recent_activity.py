@@ -59,7 +59,8 @@ async def counts(client: RawClient, events: int) -> bool:
 
 async def test_timeline_shows_a_session_with_its_subagents(asking: RawClient) -> None:
     """With an instance, the timeline has its lane, those of its subagents, and its parts."""
-    session, other = await AgentSession(asking).join(), await AgentSession(asking).join()
+    session = await AgentSession(asking).join()
+    other = await AgentSession(asking).join()
     subagent = await session.instance("a-1")
     await session.run("ls")
 

@@ -29,7 +29,9 @@ class Reviewer:
 
     def __init__(self, client: RawClient, browser: RawClient, workspace: str) -> None:
         """Keep a client of the workspace, and one without a workspace."""
-        self.client, self.browser, self.workspace = client, browser, workspace
+        self.client = client
+        self.browser = browser
+        self.workspace = workspace
 
     async def review(self, query: str = "") -> str:
         """Return the HTML of the page Review."""

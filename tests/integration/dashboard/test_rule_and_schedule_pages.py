@@ -38,7 +38,9 @@ async def team(shared: Server) -> AsyncIterator[Team]:
 
 async def test_a_schedule_has_buttons_for_its_person_and_the_operator(team: Team) -> None:
     """Everybody reads its last task, and a paused schedule can be resumed."""
-    ada, bob, viewer = await team.add("ada"), await team.add("bob"), await team.add("vi", "viewer")
+    ada = await team.add("ada")
+    bob = await team.add("bob")
+    viewer = await team.add("vi", "viewer")
     await ada.agents.call("schedule.create", name="nightly", every="24h", task={"text": "Update"})
     await ada.agents.call("schedule.trigger", name="nightly")
     await ada.agents.call("schedule.pause", name="nightly")
@@ -52,7 +54,8 @@ async def test_a_schedule_has_buttons_for_its_person_and_the_operator(team: Team
 
 async def test_the_rules_of_a_repository_are_for_its_owner(team: Team, tmp_path: Path) -> None:
     """The owner sees the rule, the call that it denied, and its decision. A viewer cannot try a command."""
-    ada, viewer = await team.add("ada"), await team.add("vi", "viewer")
+    ada = await team.add("ada")
+    viewer = await team.add("vi", "viewer")
     create_repository(folder := tmp_path / "shop")
     (folder / ".claudebench").mkdir()
     (folder / ".claudebench" / "rules.toml").write_text(RULE)

@@ -66,7 +66,8 @@ async def test_the_url_selects_tasks(browser: RawClient, query: str, found: list
 
 async def test_a_failed_task_shows_why_and_where(browser: RawClient) -> None:
     """The page of a task states its error as text, its attempts, and what waits for it."""
-    failed, needed = await read_page(browser, "/tasks/shop/t-1"), await read_page(browser, "/tasks/shop/t-3")
+    failed = await read_page(browser, "/tasks/shop/t-1")
+    needed = await read_page(browser, "/tasks/shop/t-3")
 
     assert "2 tests &lt;failed&gt;" in failed
     assert "<b>Somebody</b> created the task" in failed

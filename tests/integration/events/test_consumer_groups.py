@@ -64,8 +64,10 @@ class ConsumerGroup:
 
     def __init__(self, connection: Connection, workspace: str) -> None:
         """Set the connection that the test itself uses."""
-        self.connection, self.workspace = connection, workspace
-        self.log, self.cursors = EventLog(connection, CATALOGUE), Cursors(connection)
+        self.connection = connection
+        self.workspace = workspace
+        self.log = EventLog(connection, CATALOGUE)
+        self.cursors = Cursors(connection)
         self.written: list[tuple[str, str]] = []
         self.processes: dict[str, ForkedProcess] = {}
 
@@ -274,7 +276,8 @@ async def test_cursors_of_empty_partitions_advance(group: ConsumerGroup) -> None
 async def test_a_full_queue_is_no_standstill(group: ConsumerGroup, monkeypatch: pytest.MonkeyPatch) -> None:
     """While the queue of one partition is full, the others can read no events, and are not to blame for that."""
     monkeypatch.setattr("claudebench.core.delivery.consumer.QUEUE_MAX", 1)
-    handled, blocked = set[int](), asyncio.Event()
+    handled = set[int]()
+    blocked = asyncio.Event()
 
     async def handle(_event: Event, lease: PartitionLease) -> None:
         if lease.partition == 0:
@@ -331,7 +334,8 @@ async def test_a_dropped_group_starts_again(group: ConsumerGroup) -> None:
 async def test_a_consumer_that_starts_during_a_pause_handles_nothing(group: ConsumerGroup) -> None:
     """A consumer that has taken its first partitions during a pause begins only when the pause has ended."""
     await group.write(1)
-    pauses, handled = ["paused", "paused"], []
+    pauses = ["paused", "paused"]
+    handled = []
 
     async def read_pause() -> str:
         return pauses.pop() if pauses else ""

@@ -48,8 +48,10 @@ class RecordingSubscriber:
 
     def __init__(self, connection: Connection, workspace: str) -> None:
         """Set the connection and the workspace."""
-        self.connection, self.workspace = connection, workspace
-        self.log, self.cursors = EventLog(connection, CATALOGUE), Cursors(connection)
+        self.connection = connection
+        self.workspace = workspace
+        self.log = EventLog(connection, CATALOGUE)
+        self.cursors = Cursors(connection)
         self.dead_letter_store = DeadLetters(connection)
         self.attempts: list[tuple[str, int]] = []
         self.handled: list[str] = []
@@ -299,7 +301,8 @@ async def test_a_busy_consumer_does_not_appear_to_have_stopped(
 
 async def test_a_stopping_consumer_finishes_its_event(subscriber: RecordingSubscriber) -> None:
     """A stopping consumer starts no event, finishes the current one and saves its position."""
-    begun, goes_on = asyncio.Event(), asyncio.Event()
+    begun = asyncio.Event()
+    goes_on = asyncio.Event()
 
     async def slow(event: Event, _delivery: Delivery) -> None:
         begun.set()
@@ -413,7 +416,8 @@ async def test_a_lost_release_delivers_no_event_twice(subscriber: RecordingSubsc
     for subject in ("one", "two"):
         connection = Connection(StoreAddress(socket=store_socket), SCRIPTS)
         await connection.open()
-        log, cursors = EventLog(connection, CATALOGUE), Cursors(connection)
+        log = EventLog(connection, CATALOGUE)
+        cursors = Cursors(connection)
         consumer = LiveConsumer(log, cursors, "the same process", config, DeliveryLosses())
         running = asyncio.create_task(consumer.run())
         await eventually(partial(is_live, consumer))

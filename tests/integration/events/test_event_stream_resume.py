@@ -24,7 +24,8 @@ if TYPE_CHECKING:
     from claudebench.testing import RawClient, Server
 
 pytestmark = pytest.mark.skipif(REDIS is None, reason="redis-server is not on PATH")
-EV, EVMETA = "cb:{default}:ev", "cb:{default}:evmeta"
+EV = "cb:{default}:ev"
+EVMETA = "cb:{default}:evmeta"
 DISCONNECTS = 50
 
 
@@ -142,10 +143,12 @@ def is_at(follower: Follower, position: str) -> bool:
 async def event_ids(client: RawClient, **filters: Any) -> list[str]:
     """Return the ids of all events, from `event.list`."""
     found: list[str] = []
-    more, after = True, ""
+    more = True
+    after = ""
     while more:
         page = await client.call("event.list", after=after, limit=1000, **filters)
-        more, after = page["hasMore"], page["nextAfter"]
+        more = page["hasMore"]
+        after = page["nextAfter"]
         found += [each["id"] for each in page["events"]]
     return found
 

@@ -134,7 +134,8 @@ async def test_events_of_one_caller_back_off(log: EventLog, server: Server) -> N
     """Events of one caller are written after 0, 1, 3, 7, 15, ... seconds; a quiet caller is forgotten."""
     timers = FakeTimers()
     recorder = SecurityEventRecorder(Spool(log), "watched", timers.call_later)
-    times, count = [], 0
+    times = []
+    count = 0
     for tenth in range(200):
         recorder.record_denied_request(Unauthorized("no"), "token", "10.0.0.1", "/rpc")
         if (events := await event_count(server, log)) > count:
@@ -173,7 +174,8 @@ async def test_callers_beyond_the_limit_are_grouped(log: EventLog, server: Serve
 
 async def test_refusals_leave_the_spool_to_decisions(log: EventLog, server: Server) -> None:
     """While hook decisions wait in the spool, refusals are only counted."""
-    timers, spool = FakeTimers(), Spool(log)
+    timers = FakeTimers()
+    spool = Spool(log)
     spool._in_flight = 5_000
     recorder = SecurityEventRecorder(spool, "watched", timers.call_later)
     for _ in range(3):

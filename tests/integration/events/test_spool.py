@@ -63,12 +63,14 @@ def send(spool: Spool, number: int) -> asyncio.Future[bool]:
 async def recorded(server: Server) -> Counter[int]:
     """Return how often each decision is in the log."""
     found: Counter[int] = Counter()
-    after, more = "", True
+    after = ""
+    more = True
     async with server.client(workspace=HOME.workspace) as client:
         while more:
             page = await client.call("event.list", after=after, limit=1000)
             found.update(event["payload"]["n"] for event in page["events"])
-            after, more = page["nextAfter"], page["hasMore"]
+            after = page["nextAfter"]
+            more = page["hasMore"]
     return found
 
 

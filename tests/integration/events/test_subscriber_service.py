@@ -57,7 +57,8 @@ async def process(store_socket: str, monkeypatch: pytest.MonkeyPatch) -> AsyncIt
 
 async def test_new_event_wakes_idle_consumers(process: RecordingProcess) -> None:
     """The tailer wakes idle consumers for each new event, in every known workspace."""
-    one, two = f"l{next(_numbers)}", f"l{next(_numbers)}"
+    one = f"l{next(_numbers)}"
+    two = f"l{next(_numbers)}"
     process.known.append(one)
     await process.emit(one, "first")
     await eventually(lambda: (one, "first") in process.received)
@@ -101,7 +102,8 @@ class AdditionalSubscription:
 
 async def test_subscription_can_be_added_and_removed(process: RecordingProcess) -> None:
     """An added subscription receives events until it is removed, and then holds no partitions."""
-    workspace, additional = f"l{next(_numbers)}", AdditionalSubscription(pattern="x.other.*")
+    workspace = f"l{next(_numbers)}"
+    additional = AdditionalSubscription(pattern="x.other.*")
     process.known.append(workspace)
     await process.cursors.register(workspace, "f")
     process.additional[workspace] = [additional.subscription]
@@ -135,7 +137,9 @@ async def test_replaced_subscription_redelivers_its_event(
 ) -> None:
     """A replaced subscription stops first, and its successor gets the unfinished event and all later ones."""
     monkeypatch.setattr(bus, "GRACE_S", 0.2)
-    workspace, old, new = f"l{next(_numbers)}", AdditionalSubscription(), AdditionalSubscription()
+    workspace = f"l{next(_numbers)}"
+    old = AdditionalSubscription()
+    new = AdditionalSubscription()
     old.hangs = True
     process.known.append(workspace)
     await process.cursors.register(workspace, "f")
@@ -151,7 +155,8 @@ async def test_replaced_subscription_redelivers_its_event(
 
 async def test_unregistered_group_is_not_created(process: RecordingProcess) -> None:
     """A subscription that does not register its consumer group does not create it either."""
-    workspace, additional = f"l{next(_numbers)}", AdditionalSubscription()
+    workspace = f"l{next(_numbers)}"
+    additional = AdditionalSubscription()
     process.known.append(workspace)
     process.additional[workspace] = [additional.subscription]
     await process.emit(workspace, "one")
@@ -164,8 +169,10 @@ async def test_unregistered_group_is_not_created(process: RecordingProcess) -> N
 
 async def test_failed_lookup_keeps_subscriptions(process: RecordingProcess) -> None:
     """A failed lookup of subscriptions keeps the existing ones and does not affect other workspaces."""
-    one, two = f"l{next(_numbers)}", f"l{next(_numbers)}"
-    first, second = AdditionalSubscription(), AdditionalSubscription()
+    one = f"l{next(_numbers)}"
+    two = f"l{next(_numbers)}"
+    first = AdditionalSubscription()
+    second = AdditionalSubscription()
     process.known += [one, two]
     for workspace in (one, two):
         await process.cursors.register(workspace, "f")
@@ -184,7 +191,8 @@ async def test_workspaces_beyond_the_limit_are_not_served(
 ) -> None:
     """Workspaces beyond the limit are not served, and the others still are."""
     monkeypatch.setattr(subscriber_service, "GROUPS_MAX", 1)
-    one, two = f"l{next(_numbers)}", f"l{next(_numbers)}"
+    one = f"l{next(_numbers)}"
+    two = f"l{next(_numbers)}"
     process.known.extend([one, two])
     await process.emit(two, "not heard")
     await process.emit(one, "first")
@@ -197,7 +205,8 @@ async def test_workspaces_beyond_the_limit_are_not_served(
 
 async def test_unexpected_error_affects_one_workspace(process: RecordingProcess) -> None:
     """An unexpected error in the lookup of one workspace does not affect the others."""
-    one, two = f"l{next(_numbers)}", f"l{next(_numbers)}"
+    one = f"l{next(_numbers)}"
+    two = f"l{next(_numbers)}"
 
     async def additional(workspace: str) -> list[Subscription]:
         if workspace == one:

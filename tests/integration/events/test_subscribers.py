@@ -32,7 +32,9 @@ class Diary:
     """The diary app in one workspace."""
 
     def __init__(self, server: Server, client: RawClient, operator: RawClient) -> None:
-        self.server, self.client, self.operator = server, client, operator
+        self.server = server
+        self.client = client
+        self.operator = operator
 
     async def emit(self, *subjects: str, kind: str = "turned", **payload: Any) -> list[str]:
         """Emit one event for each subject and return their ids."""

@@ -61,7 +61,9 @@ class Beating:
     def __init__(self, server: Server, names: list[str], dead_after_ms: int, *, beats: float = 5) -> None:
         """`beats` is the number of heartbeats in each `deadAfterMs`."""
         self.every_s = dead_after_ms / 1000 / beats
-        self.server, self.names, self.dead_after_ms = server, names, dead_after_ms
+        self.server = server
+        self.names = names
+        self.dead_after_ms = dead_after_ms
         self.beats = dict.fromkeys(names, 0)
         self.held: dict[str, list[dict[str, Any]]] = {}
         self._running: list[asyncio.Task[None]] = []

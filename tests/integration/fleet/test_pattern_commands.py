@@ -180,7 +180,8 @@ async def test_history_has_pages(operator: RawClient) -> None:
     for to in ("A", "B"):
         await operator.call("pattern.switch", component="events", to=to)
         await operator.call("task.create", text="between")
-    pages, after = [], ""
+    pages = []
+    after = ""
     while True:
         page = await operator.call("pattern.history", limit=2, after=after)
         pages.append([each["step"] for each in page["steps"]])

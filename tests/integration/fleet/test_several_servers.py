@@ -26,7 +26,8 @@ BEHIND_A_PROXY = {"CLAUDEBENCH_ALLOWED_HOSTS": "bench.example", "CLAUDEBENCH_TRU
 @pytest_asyncio.fixture(loop_scope="session", scope="module")
 async def servers(tmp_path_factory: pytest.TempPathFactory, store_socket: str) -> AsyncIterator[tuple[Server, Server]]:
     """Two servers of one store."""
-    path, options = tmp_path_factory.mktemp("servers"), ("--redis-url", f"unix://{store_socket}")
+    path = tmp_path_factory.mktemp("servers")
+    options = ("--redis-url", f"unix://{store_socket}")
     async with serve(path / "one", *options, env=BEHIND_A_PROXY) as one:
         shutil.copytree(one.data_dir, path / "two", ignore=lambda _, names: set(names) - {"token", "hook-token"})
         async with serve(path / "two", *options) as two:

@@ -76,7 +76,8 @@ class Members:
     """The members of a component in one workspace, as separate processes or as tasks of this process."""
 
     def __init__(self, connection: Connection, workspace: str) -> None:
-        self.connection, self.workspace = connection, workspace
+        self.connection = connection
+        self.workspace = workspace
         self.components = ComponentStore(connection)
         self.switchover = Switchover(self.components, RoleLeases(connection), "test", replace(BOUNDS, lease_ms=LONG_MS))
         self.processes: dict[str, ForkServerProcess] = {}
@@ -277,7 +278,8 @@ async def test_killed_coordinator_is_replaced(members: Members) -> None:
     """When the coordinator is killed before or after any step, another process completes the switchover."""
     members.start_processes("a", "b", "c")
     await members.wait_until_running(C, "a", "b", "c")
-    former, others = C, itertools.cycle((A, B, C))
+    former = C
+    others = itertools.cycle((A, B, C))
     for when, script in itertools.product(("before", "after"), (*FORWARD, *BACKWARD)):
         target = next(each for each in others if each != former)
         if script in BACKWARD:
@@ -719,7 +721,8 @@ async def test_switchover_completed_by_another_process(members: Members) -> None
 
 async def test_invalid_step_is_refused(members: Members) -> None:
     """A step for another phase, epoch or coordinator, or before all members are ready, is refused."""
-    leases, origin = RoleLeases(members.connection), Origin(members.workspace)
+    leases = RoleLeases(members.connection)
+    origin = Origin(members.workspace)
     lease = await leases.acquire(members.workspace, "switch:events", "me", 60_000)
     assert lease
     steady = await members.desired_state()

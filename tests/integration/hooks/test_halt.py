@@ -35,7 +35,8 @@ REASON = "wrong branch, wait for me"
 @pytest_asyncio.fixture(loop_scope="session", scope="module")
 async def servers(tmp_path_factory: pytest.TempPathFactory, store_socket: str) -> AsyncIterator[tuple[Server, Server]]:
     """Two servers of one store."""
-    path, options = tmp_path_factory.mktemp("halt"), ("--redis-url", f"unix://{store_socket}")
+    path = tmp_path_factory.mktemp("halt")
+    options = ("--redis-url", f"unix://{store_socket}")
     waits = {"CLAUDEBENCH_APPROVAL_WAIT": "60"}
     async with serve(path / "one", *options) as one, serve(path / "two", *options, env=waits) as two:
         yield one, two

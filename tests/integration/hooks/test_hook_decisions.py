@@ -89,11 +89,14 @@ async def test_events_are_read_in_pages(server: Server) -> None:
         await decide(server, "five", "Bash", {"command": f"echo {number}"})
     async with server.client(workspace="five") as client:
         await client.call("hook.user_prompt", prompt="p", context={})
-        seen, after, more = [], "", True
+        seen = []
+        after = ""
+        more = True
         while more:
             page = await client.call("event.list", after=after, types=["hook.decided"], limit=3)
             seen += [event["payload"]["command"] for event in page["events"]]
-            after, more = page["nextAfter"], page["hasMore"]
+            after = page["nextAfter"]
+            more = page["hasMore"]
 
     assert seen == [f"echo {number}" for number in range(7)]
 
@@ -154,7 +157,8 @@ async def test_replay_considers_other_agents(server: Server, tmp_path: Path) -> 
     """A decision that another agent in the checkout has caused is no difference between rules."""
     (tmp_path / "mine.toml").write_text("")
     async with server.client(workspace="seven") as client:
-        ada, bob = await Colleague(client, tmp_path).join(), await Colleague(client, tmp_path).join()
+        ada = await Colleague(client, tmp_path).join()
+        bob = await Colleague(client, tmp_path).join()
         await ada.edit("a.py")
         assert (await bob.edit("a.py")).decision == "deny"
         assert (await bob.shell("git stash pop")).decision == "ask"

@@ -45,7 +45,8 @@ async def test_a_watched_repository_is_only_recorded(tmp_path: Path) -> None:
         server.client(workspace="team", token=server.operator_token) as client,
         server.client(workspace=CHECK_WORKSPACE) as canary,
     ):
-        agent, other = await AgentSession(client).join(), await AgentSession(client).join()
+        agent = await AgentSession(client).join()
+        other = await AgentSession(client).join()
         await command("guard", "mode", "watch", "--here")
         await eventually(runs)
 

@@ -29,7 +29,8 @@ def shop(tmp_path: Path) -> Path:
 @pytest.mark.parametrize(("first", "second"), [*zip(AGENTS, AGENTS[1:] + AGENTS[:1], strict=True)])
 async def test_a_file_has_one_agent_at_a_time(asking: RawClient, shop: Path, first: str, second: str) -> None:
     """The second agent reads who has the file. It can change others, and this one as soon as the first has ended."""
-    ada, bob = await Colleague(asking, shop, first).join(), await Colleague(asking, shop, second).join()
+    ada = await Colleague(asking, shop, first).join()
+    bob = await Colleague(asking, shop, second).join()
 
     assert (await ada.edit("cart.py")).decision == "allow"
     refused = await bob.edit("cart.py")
@@ -45,7 +46,8 @@ async def test_a_file_has_one_agent_at_a_time(asking: RawClient, shop: Path, fir
 @pytest.mark.parametrize("command", ["echo x > cart.py", "sed -i s/a/b/ cart.py", "mv cart.py old.py", "rm -r ."])
 async def test_a_shell_command_changes_no_file_of_others(asking: RawClient, shop: Path, command: str) -> None:
     """A command whose target can be read needs the file, as an edit does."""
-    ada, bob = await Colleague(asking, shop).join(), await Colleague(asking, shop, "codex").join()
+    ada = await Colleague(asking, shop).join()
+    bob = await Colleague(asking, shop, "codex").join()
     await ada.edit("cart.py")
 
     assert ada.name in (await bob.shell(command)).text
@@ -54,7 +56,8 @@ async def test_a_shell_command_changes_no_file_of_others(asking: RawClient, shop
 
 async def test_subagents_work_for_their_session(asking: RawClient, shop: Path) -> None:
     """A session and its subagents can change the same file, and others cannot."""
-    ada, bob = await Colleague(asking, shop).join(), await Colleague(asking, shop).join()
+    ada = await Colleague(asking, shop).join()
+    bob = await Colleague(asking, shop).join()
     answers = [await ada.edit("cart.py", subagent="s-1"), await ada.edit("cart.py"), await ada.edit("cart.py", "s-2")]
 
     assert {answer.decision for answer in answers} == {"allow"}
@@ -87,7 +90,8 @@ async def test_whole_tree_commands_ask_while_others_are_active(tmp_path: Path, s
         serve(tmp_path / "data", "--redis-url", store.url()) as server,
         server.client(workspace="shop") as client,
     ):
-        ada, bob = Colleague(client, shop), Colleague(client, shop)
+        ada = Colleague(client, shop)
+        bob = Colleague(client, shop)
 
         async def name_ada() -> set[bool]:
             return {ada.name in (await bob.shell(command)).text for command in WHOLE_TREE}

@@ -250,7 +250,8 @@ async def test_a_person_releases_a_file(shared: Server, asking: RawClient, shop:
 
 async def test_the_list_of_all_repositories_says_where_a_file_is(server: Server, shop: Path) -> None:
     """Also the only file has its full path there, and an empty list does not suggest the option that was given."""
-    command, environment = ("lease", "list", "--all-workspaces"), {"CLAUDEBENCH_URL": server.url}
+    command = ("lease", "list", "--all-workspaces")
+    environment = {"CLAUDEBENCH_URL": server.url}
     empty = await run_command(shop.parent, *command, environment=environment)
     async with server.client(workspace="shop") as client:
         (colleague,) = await join(client, shop)
@@ -270,7 +271,8 @@ async def test_of_simultaneous_editors_one_gets_the_file(shared: Server, shop: P
             await start.wait()
             return (await colleague.edit("src/auth.py")).decision
 
-    workspace, start = uuid4().hex, asyncio.Barrier(5)
+    workspace = uuid4().hex
+    start = asyncio.Barrier(5)
     assert sorted(await asyncio.gather(*(edit(start) for _ in range(5)))) == ["allow", *["deny"] * 4]
 
 

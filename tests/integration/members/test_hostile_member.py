@@ -36,7 +36,8 @@ async def _read_cookie(team: Team, person: RawClient) -> str:
 async def test_a_halt_of_a_member_does_not_interrupt_the_run_of_another_person(team: Team) -> None:
     """A worker gives up the work of its agent if the report says that it was halted."""
     eve = await team.add("eve")
-    of_owner, own = await _begin_run(team.agents), await _begin_run(eve.agents)
+    of_owner = await _begin_run(team.agents)
+    own = await _begin_run(eve.agents)
     await eve.person.call("agent.halt")
 
     for task in (of_owner, own):
@@ -48,7 +49,8 @@ async def test_a_halt_of_a_member_does_not_interrupt_the_run_of_another_person(t
 
 async def test_a_question_of_a_member_is_not_part_of_the_run_of_another_person(team: Team) -> None:
     """The worker would ask it in the name of its own agent, which then reads the text."""
-    eve, task = await team.add("eve"), await _begin_run(team.agents)
+    eve = await team.add("eve")
+    task = await _begin_run(team.agents)
     session = {"instanceId": (await AgentSession(eve.agents).join()).name}
 
     await eve.agents.call("hook.session_start", session, workerTask=task)
@@ -59,7 +61,8 @@ async def test_a_question_of_a_member_is_not_part_of_the_run_of_another_person(t
 
 async def test_each_person_has_idempotency_keys_of_their_own(team: Team) -> None:
     """A key that a member has used first does not make the call of another person fail."""
-    eve, key = await team.add("eve"), {"idempotencyKey": "nightly"}
+    eve = await team.add("eve")
+    key = {"idempotencyKey": "nightly"}
 
     created = [await each.call("task.create", key, text="Build") for each in (eve.agents, team.agents, eve.agents)]
 
@@ -76,7 +79,8 @@ async def test_the_id_of_a_batch_can_contain_a_slash(team: Team) -> None:
 
 async def test_a_second_cookie_does_not_keep_a_revoked_stream_open(team: Team) -> None:
     """The stream has the rights of the first cookie, so it ends with that one."""
-    ada, eve = await team.add("ada"), await team.add("eve", "viewer")
+    ada = await team.add("ada")
+    eve = await team.add("eve", "viewer")
     cookies = [await _read_cookie(team, each.person) for each in (ada, eve)]
     reader, writer = await asyncio.open_connection(ada.person.host, ada.person.port)
     try:
@@ -94,7 +98,9 @@ async def test_a_second_cookie_does_not_keep_a_revoked_stream_open(team: Team) -
 
 async def test_a_member_does_not_end_the_saved_call_of_another_person(team: Team, tmp_path: Path) -> None:
     """Otherwise what the call changes afterwards could not be undone."""
-    eve, session, file = await team.add("eve"), {"instanceId": "claude-1"}, tmp_path / "notes.txt"
+    eve = await team.add("eve")
+    session = {"instanceId": "claude-1"}
+    file = tmp_path / "notes.txt"
     await (await asyncio.create_subprocess_exec("git", "init", "-q", tmp_path)).wait()
     call = {"tool": "Write", "params": {"file_path": str(file)}, "toolUseId": "call-1"}
     await team.agents.call("system.register", **session, roles=[])
@@ -152,7 +158,8 @@ async def test_a_former_agent_does_not_read_the_open_question_of_a_member(team: 
     """A session that is continued recalls its last task, although its person has not seen the question yet."""
     eve = await team.add("eve")
     await team.agents.call("task.create", text="Fix the login")
-    own, other = await AgentSession(team.agents).join(), await AgentSession(eve.agents).join()
+    own = await AgentSession(team.agents).join()
+    other = await AgentSession(eve.agents).join()
     await own.use("next_task")
     await own.use("finish_task", outcome="given_back", summary="Too hard")
     await other.use("next_task", id="t-1")
@@ -166,12 +173,14 @@ async def test_a_former_agent_does_not_read_the_open_question_of_a_member(team: 
 
 async def test_a_phone_gets_no_secret_of_the_task_that_it_answers(team: Team) -> None:
     """The reply contains the task."""
-    secret, phone = "ghp_" + "a1B2c3" * 6, team.client("")
+    secret = "ghp_" + "a1B2c3" * 6
+    phone = team.client("")
     task = await _begin_run(team.agents)
     await team.agents.call("task.update", id=task, updates={"metadata": {"header": secret}})
     await team.agents.call("task.ask", id=task, instanceId="w", question="Which login?")
     page = await phone.get(f"/login?code={(await team.operator.post('/session?phone', b'{}')).json['loginCode']}")
-    cookie, key = page.headers["set-cookie"].partition(";")[0], re.findall(r"[0-9a-f]{64}", page.body.decode())[0]
+    cookie = page.headers["set-cookie"].partition(";")[0]
+    key = re.findall(r"[0-9a-f]{64}", page.body.decode())[0]
     headers = {"cookie": cookie, "origin": team.server.url, "claudebench-session-key": key}
 
     reply = await phone.post(phone.path.replace("/rpc", "/task/answer"), b'{"id":"t-1","text":"The new one"}', headers)

@@ -100,7 +100,8 @@ async def _write_and_follow(server: Server, operator: RawClient) -> dict[str, st
 
 async def test_no_copy_has_a_secret(tmp_path: Path) -> None:
     """Secrets of each kind in each source reach no stream, webhook, query, audit row, trace, page or log."""
-    options, env = ("--webhook-allowed-hosts", "127.0.0.1"), {"CLAUDEBENCH_TOKEN": SHARED_TOKEN}
+    options = ("--webhook-allowed-hosts", "127.0.0.1")
+    env = {"CLAUDEBENCH_TOKEN": SHARED_TOKEN}
     async with (
         serve(tmp_path / "data", *options, env=env) as server,
         server.client(token=server.operator_token) as operator,
@@ -135,14 +136,16 @@ async def test_real_values_are_for_those_who_work(team: Team) -> None:
     assert "canary4" in str(await team.agents.call("task.claim", instanceId="w1"))
     await team.agents.call("task.complete", id=id_, instanceId="w1", result=DATA)
     for name, params in (("task.get", {"id": id_}), ("task.wait", {"id": id_}), ("state.get", {"key": "settings"})):
-        real, shown = await team.agents.call(name, **params), await viewer.call(name, **params)
+        real = await team.agents.call(name, **params)
+        shown = await viewer.call(name, **params)
         assert real.get("result", real.get("data")) == DATA
         assert shown.get("result", shown.get("data"))["password"] == "***"
 
 
 async def test_a_task_of_another_member_is_masked(team: Team) -> None:
     """Its member and the operator read its secrets. Other members and the owner's agents do not."""
-    ada, bob = await team.add("ada"), await team.add("bob")
+    ada = await team.add("ada")
+    bob = await team.add("bob")
     id_ = (await ada.agents.call("task.create", text="log in", arguments=DATA))["id"]
 
     readers = (ada.agents, ada.person, team.operator, bob.agents, bob.person, team.agents)

@@ -58,7 +58,8 @@ async def test_the_store_has_no_token(team: Team) -> None:
 
 async def test_nobody_acts_as_the_instance_of_another(team: Team) -> None:
     """Equal names are different instances, and the full name of another's instance is refused in every field."""
-    ada, bob = await team.add("ada"), await team.add("bob")
+    ada = await team.add("ada")
+    bob = await team.add("bob")
     for each in (ada.agents, bob.agents, team.agents):
         await each.call("system.register", id="w", roles=[])
 
@@ -76,7 +77,8 @@ async def test_nobody_acts_as_the_instance_of_another(team: Team) -> None:
 
 async def test_nobody_ends_the_session_of_another(team: Team) -> None:
     """The id of a session is in the event log, and is of no use to others."""
-    ada, bob = await team.add("ada"), await team.add("bob")
+    ada = await team.add("ada")
+    bob = await team.add("bob")
     victim = AgentSession(ada.agents)
     instance = await victim.instance()
     assert instance == f"{ada.name}/claude-1"
@@ -156,7 +158,8 @@ async def test_mistakes_change_nothing(team: Team) -> None:
 
 async def test_the_worker_of_a_removed_member_ends(team: Team) -> None:
     """It cancels its running task, which others get, and raises the reason instead of trying again."""
-    ada, has_begun = await team.add("ada"), asyncio.Event()
+    ada = await team.add("ada")
+    has_begun = asyncio.Event()
     await ada.agents.call("task.create", text="a")
 
     async def execute(_: object) -> None:

@@ -46,7 +46,8 @@ async def _wait_for_question(person: RawClient) -> str:
 
 async def test_a_question_belongs_to_one_person(team: Team) -> None:
     """Nobody else answers, receives or closes it, even if the calls are equal and name no session."""
-    ada, bob = await team.add("ada"), await team.add("bob")
+    ada = await team.add("ada")
+    bob = await team.add("bob")
     ids = [(await _ask(each))["id"] for each in (ada.agents, bob.agents, team.agents)]
 
     assert len(set(ids)) == 3
@@ -70,8 +71,10 @@ async def test_a_question_belongs_to_one_person(team: Team) -> None:
 
 async def test_a_remembered_answer_covers_one_person(team: Team) -> None:
     """Equal calls of others still wait, and only that person revokes it."""
-    ada, bob = await team.add("ada"), await team.add("bob")
-    asked, _ = await _ask(ada.agents), await _ask(bob.agents)
+    ada = await team.add("ada")
+    bob = await team.add("bob")
+    asked = await _ask(ada.agents)
+    _ = await _ask(bob.agents)
 
     kept = (await ada.person.call("approval.answer", id=asked["id"], decision="allow", scope="always"))["remembered"]
 
@@ -111,7 +114,8 @@ async def test_a_member_cannot_fill_the_queue(team: Team) -> None:
 
 async def test_a_member_halts_only_their_own_agents(team: Team) -> None:
     """Waiting calls, later calls and claims are refused, until the member or an operator who names them ends it."""
-    ada, bob = await team.add("ada"), await team.add("bob")
+    ada = await team.add("ada")
+    bob = await team.add("bob")
     for each in (ada, bob):
         await each.agents.call("system.register", instanceId="w1", roles=[])
     waiting = asyncio.create_task(_run(ada.agents, "git push --force", waitMs=600_000))
@@ -151,7 +155,8 @@ async def test_a_member_cannot_end_the_halt_of_an_operator(team: Team) -> None:
 
 async def test_files_and_messages_stay_with_the_person(team: Team) -> None:
     """Another member neither releases the file of an agent nor writes to it."""
-    ada, bob = await team.add("ada"), await team.add("bob")
+    ada = await team.add("ada")
+    bob = await team.add("bob")
     await AgentSession(ada.agents).join()
     await ada.agents.call("lease.take", SESSION, files=[f"/srv/{team.workspace}/a.py"])
     path = (await ada.person.call("lease.list"))["leases"][0]["path"]
@@ -169,8 +174,11 @@ async def _read_buttons(person: RawClient, path: str) -> set[str]:
 
 async def test_pages_offer_only_what_the_reader_may_do(team: Team) -> None:
     """The pages of a member's agent and task have buttons for her and the operator, and none for others."""
-    ada, bob, viewer = await team.add("ada"), await team.add("bob"), await team.add("vi", "viewer")
-    agent, root = await AgentSession(ada.agents).join(), f"/w/{team.workspace}"
+    ada = await team.add("ada")
+    bob = await team.add("bob")
+    viewer = await team.add("vi", "viewer")
+    agent = await AgentSession(ada.agents).join()
+    root = f"/w/{team.workspace}"
     task = await ada.agents.call("task.create", text="Fix the login")
     await ada.agents.call("approval.request", {"instanceId": agent.name}, reason="it publishes", **PUSH)
     paths = (f"{root}/", f"{root}/agents/{team.workspace}/{agent.name}", f"{root}/tasks/{team.workspace}/{task['id']}")
@@ -186,7 +194,8 @@ async def test_pages_offer_only_what_the_reader_may_do(team: Team) -> None:
 
 async def test_the_terminal_lists_own_questions_first(team: Team, tmp_path: Path) -> None:
     """An operator also gets those of others, and a member only those that they can answer."""
-    ada, olga = await team.add("ada"), await team.add("olga", "operator")
+    ada = await team.add("ada")
+    olga = await team.add("olga", "operator")
     ids = [(await _ask(each))["id"] for each in (ada.agents, olga.agents)]
 
     async def list_questions(client: RawClient) -> list[str]:

@@ -70,7 +70,8 @@ async def test_a_worker_gets_the_tasks_of_its_person(team: Team, scheduler: str)
 
 async def test_a_worker_takes_other_tasks_only_when_it_names_their_person(team: Team) -> None:
     """Neither the operator nor an update gives it one, and `task.why` names the option."""
-    ada, bob = await team.add("ada"), await team.add("bob")
+    ada = await team.add("ada")
+    bob = await team.add("bob")
     for client in (ada.agents, team.agents, bob.agents):
         await client.call("task.create", text="a")
     assert await _claim(bob.agents) == ["t-3"]
@@ -102,7 +103,8 @@ async def test_a_session_takes_the_task_of_a_colleague_only_by_its_id(team: Team
 
 async def test_the_comment_of_a_colleague_reaches_people_only(team: Team) -> None:
     """The agent gets it neither with its task nor while it works."""
-    ada, session = await team.add("ada"), await AgentSession(team.agents).join()
+    ada = await team.add("ada")
+    session = await AgentSession(team.agents).join()
     await team.agents.call("task.create", text="a")
     await ada.person.call("task.comment", id="t-1", text="from a guest")
     await team.operator.call("task.comment", id="t-1", text="from the owner")
@@ -117,7 +119,8 @@ async def test_the_comment_of_a_colleague_reaches_people_only(team: Team) -> Non
 
 async def test_only_its_person_changes_a_task_or_a_schedule(team: Team) -> None:
     """A colleague and the agents of the owner are refused, and change nothing."""
-    ada, bob = await team.add("ada"), await team.add("bob")
+    ada = await team.add("ada")
+    bob = await team.add("bob")
     await ada.agents.call("task.create", text="held")
     await _claim(ada.agents)
     await ada.agents.call("task.create", text="free")
@@ -153,7 +156,8 @@ async def test_only_its_person_changes_a_task_or_a_schedule(team: Team) -> None:
 
 async def test_a_holder_gets_no_text_run_by_the_worker_of_the_task(team: Team) -> None:
     """It cannot edit the task, and its parts are its own."""
-    ada, bob = await team.add("ada"), await team.add("bob")
+    ada = await team.add("ada")
+    bob = await team.add("bob")
     await ada.agents.call("task.create", text="a")
     await _claim(bob.agents, ada.name)
     parts = [{"text": "one"}, {"text": "two"}]
@@ -187,7 +191,8 @@ async def test_a_member_answers_and_retries_but_not_their_agents(team: Team) -> 
 
 async def test_a_member_uses_up_only_their_own_kinds_of_tasks(team: Team) -> None:
     """A colleague can still add one, and a finished task makes room."""
-    ada, bob = await team.add("ada"), await team.add("bob")
+    ada = await team.add("ada")
+    bob = await team.add("bob")
     for number in range(50):
         await ada.agents.call("task.create", text="a", type=f"kind{number}")
 
@@ -212,12 +217,14 @@ async def test_a_batch_stops_with_the_token_that_began_it(team: Team) -> None:
 
 async def test_the_work_of_a_member_lands(team: Team, tmp_path: Path) -> None:
     """`claudebench work` leaves the owner's task until `--from`, and review rejects only the member's own."""
-    ada, shop = await team.add("ada"), scratch_repository(tmp_path / "shop", {"list": "start\n"})
+    ada = await team.add("ada")
+    shop = scratch_repository(tmp_path / "shop", {"list": "start\n"})
     await ada.person.call("task.create", text="hers")
     await team.agents.call("task.create", text="his")
     address = ("--url", team.server.url, "--workspace", team.workspace)
     variables = {"HOME": str(tmp_path), "XDG_CONFIG_HOME": str(tmp_path), "CLAUDEBENCH_TOKEN": ada.agents.token}
-    work, program = ("work", "--until-empty", "--check", "", *address), ("--", "touch", "{text}")
+    work = ("work", "--until-empty", "--check", "", *address)
+    program = ("--", "touch", "{text}")
 
     own = await run_command(shop, *work, *program, environment=variables)
     assert (own.code, git(shop, "ls-tree", "--name-only", LANDED).split()) == (0, ["hers", "list"]), own.err
@@ -237,7 +244,8 @@ async def test_the_function_of_a_member_runs_and_is_cancelled(team: Team, monkey
     """A `Worker` with the token of agents notices that the task's person has cancelled it."""
     ada = await team.add("ada")
     monkeypatch.setenv("CLAUDEBENCH_TOKEN", ada.agents.token)
-    worker, steps = Worker(url=team.server.url, workspace=team.workspace, from_members=["owner"]), []
+    worker = Worker(url=team.server.url, workspace=team.workspace, from_members=["owner"])
+    steps = []
 
     @worker.task()
     async def wait(_: Job) -> None:

@@ -94,7 +94,8 @@ async def people(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Team
 @pytest_asyncio.fixture(loop_scope="session", scope="module")
 async def callers(people: Team) -> dict[str, Credentials]:
     """A client for each column of the table."""
-    ada, viewer = await people.add("ada"), await people.add("val", "viewer")
+    ada = await people.add("ada")
+    viewer = await people.add("val", "viewer")
     await ada.agents.call("system.register", id="w", roles=[], deadAfterMs=600_000)
     await ada.agents.call("task.create", text="a")
     (task,) = (await ada.agents.call("task.claim", instanceId="w", maxTasks=2))["tasks"]

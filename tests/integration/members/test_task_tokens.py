@@ -72,7 +72,8 @@ async def test_the_token_ends_with_its_attempt_and_its_member(team: Team) -> Non
 
 async def test_a_worker_keeps_its_own_token(team: Team, tmp_path: Path) -> None:
     """The environment of the program has another token, with which the command line can comment on the task."""
-    ada, command = await team.add("ada"), (sys.executable, "-m", "claudebench")
+    ada = await team.add("ada")
+    command = (sys.executable, "-m", "claudebench")
     await ada.agents.call("task.create", text="a")
     (tmp_path / "token").write_text(ada.agents.token)
     env = isolated_environment(tmp_path) | {"HOME": str(tmp_path), "CLAUDEBENCH_URL": team.server.url}

@@ -45,7 +45,8 @@ async def shared(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Serv
     """A server behind a proxy. Its default workspace has the canary in its name and in all that it contains."""
     env = {"CLAUDEBENCH_WORKSPACE": OTHER, "CLAUDEBENCH_TRUSTED_PROXIES": "127.0.0.1"}
     async with serve(tmp_path_factory.mktemp("limits") / "data", env=env) as server, open_team(server) as team:
-        agents, operator = team.client("", OTHER), team.client(server.operator_token, OTHER)
+        agents = team.client("", OTHER)
+        operator = team.client(server.operator_token, OTHER)
         await agents.call("system.register", id=CANARY, roles=[], deadAfterMs=600_000)
         await agents.call("task.create", text=CANARY, maxAttempts=1)
         await agents.call("task.claim", instanceId=CANARY)
@@ -92,7 +93,8 @@ def containing(text: str, found: dict[str, str]) -> set[str]:
 
 async def test_a_limited_member_learns_nothing_of_other_workspaces(team: Team) -> None:
     """No query and no page has their name or their content, although those of an unlimited member do."""
-    ada, bob = await team.add("ada", is_limited=True), await team.add("bob")
+    ada = await team.add("ada", is_limited=True)
+    bob = await team.add("bob")
     await team.operator.call("member.add", name="carol", workspaces=[team.workspace, OTHER])
     await AgentSession(ada.agents).instance()
 
@@ -134,7 +136,8 @@ async def test_the_owners_rules_files_do_not_answer_a_member(team: Team, tmp_pat
 
 async def test_only_the_audit_has_the_address(team: Team, tmp_path: Path) -> None:
     """Sessions, decisions, batches and refusals name person and machine; the signed row also has the address."""
-    ada, through_proxy = await team.add("ada"), {"X-Forwarded-For": ADDRESS}
+    ada = await team.add("ada")
+    through_proxy = {"X-Forwarded-For": ADDRESS}
     session = AgentSession(ada.agents)
     session.headers |= through_proxy
     await session.instance()

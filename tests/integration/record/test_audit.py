@@ -146,7 +146,8 @@ async def test_an_export_is_verified_without_a_server(
     for number in range(30):
         await operator.call("task.create", text=f"task {number}, 'quoted' \"twice\"\nand é")
     await audit_rows(operator)
-    export, key = tmp_path / "export", server.data_dir / "audit.key"
+    export = tmp_path / "export"
+    key = server.data_dir / "audit.key"
     assert (await cli(server, "audit", "export", "--out", export, "--format", form))[0] == 0
     assert stat.S_IMODE(export.stat().st_mode) == 0o600
     await server.stop()

@@ -97,7 +97,8 @@ async def test_a_backup_under_load_has_every_acknowledged_task(server: Server, t
     """A backup taken under load restores every task that was acknowledged before it."""
     async with ServerLoad(server) as fleet:
         await fleet.wait_for_progress()
-        created, completed = set(fleet.created), set(fleet.completed)
+        created = set(fleet.created)
+        completed = set(fleet.completed)
         summary = await take_backup(server, tmp_path / "b")
         await fleet.wait_for_progress(20)
         await fleet.finish()

@@ -120,7 +120,8 @@ async def test_lost_tasks_are_created_again_once(server: Server, client: RawClie
     assert sorted(each["text"] for each in created) == [
         "first", "is split", "pay invoice", "runs again", "second", "waits", "was cancelled"
     ]  # fmt: skip
-    paid, waits = new["pay invoice"], new["waits"]
+    paid = new["pay invoice"]
+    waits = new["waits"]
     assert listed[listed["t-4"]["now"]]["now"] == paid["id"]
     assert paid == paid | DETAILS | {"priority": 90, "metadata": {"a": 1, "b": 2}, "runAt": run_at}
     assert (waits["dependsOn"], waits["parentId"], waits["labels"]) == (["t-2", paid["id"]], paid["id"], ["x"])

@@ -280,7 +280,8 @@ _sizes: dict[str, int] = {}
 
 def settled_log_size(server: Server) -> int:
     """Return the size of the append-only file once it no longer grows, 0 before."""
-    before, _sizes[str(server.data_dir)] = _sizes.get(str(server.data_dir)), log_size(server)
+    before = _sizes.get(str(server.data_dir))
+    _sizes[str(server.data_dir)] = log_size(server)
     return log_size(server) if before == log_size(server) else 0
 
 
@@ -474,7 +475,8 @@ async def snapshot_events(server: Server) -> list[Any]:
 @pytest.mark.soak
 async def test_record_of_another_store_is_refused(tmp_path: Path, postgresql: Postgres) -> None:
     """An empty store adopts an existing record only if a setting allows it; a store with tasks never does."""
-    url, other = await postgresql.create_database(), await postgresql.create_database()
+    url = await postgresql.create_database()
+    other = await postgresql.create_database()
     folders = [tmp_path / name for name in ("first", "second", "third")]
     async with serve(folders[0], "--database-url", url) as server, server.client() as client:
         await client.call("task.create", text="a")

@@ -55,7 +55,8 @@ async def test_old_rows_are_deleted(tmp_path: Path, request: pytest.FixtureReque
         assert await rows(server, "SELECT DISTINCT n FROM task_history ORDER BY n", postgres) == [(1,), (3,), (4,)]
         assert await differences(server) == []
         assert (await cli(server, "audit", "verify"))[0] == 0
-        export, key = tmp_path / "export", server.data_dir / "audit.key"
+        export = tmp_path / "export"
+        key = server.data_dir / "audit.key"
         await cli(server, "audit", "export", "--out", export, "--format", "csv")
         assert (await cli(server, "audit", "verify", "--file", export, "--key", key))[0] == 0
 

@@ -103,7 +103,8 @@ async def test_limit_holds_while_owners_die(store_socket: str) -> None:
 
     No caller that stays below its limit is refused.
     """
-    workspace, started_s = f"limits{next(_numbers)}", monotonic()
+    workspace = f"limits{next(_numbers)}"
+    started_s = monotonic()
     observer = LimitedProcess(store_socket, workspace, "observer")
     await observer.connection.open()
     processes = {

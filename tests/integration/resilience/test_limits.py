@@ -156,7 +156,8 @@ async def test_a_late_reply_does_not_bring_back_former_limits(store_socket: str)
         """Delivers the first reply late."""
 
         async def run(self, *args: Any, **options: Any) -> Any:  # type: ignore[override]
-            is_first, self.was_used = not hasattr(self, "was_used"), True
+            is_first = not hasattr(self, "was_used")
+            self.was_used = True
             reply = await super().run(*args, **options)
             if is_first:
                 await released.wait()

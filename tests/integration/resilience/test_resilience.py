@@ -336,7 +336,9 @@ async def test_500_callers(fleet: Fleet) -> None:
     took_s = monotonic() - began_s
 
     allowed = RATE + RATE * took_s
-    shared, first, second = sum(admitted[:300]), sum(admitted[300::2]), sum(admitted[301::2])
+    shared = sum(admitted[:300])
+    first = sum(admitted[300::2])
+    second = sum(admitted[301::2])
     bound = 1 + FREE_SHARE * SERVERS * (fleet.pattern is Pattern.HYBRID)
     log.info("%s: %.0f allowed, 300 callers got %d, two %d and %d", fleet.pattern, allowed, shared, first, second)
     assert max(shared, first, second) <= allowed * bound

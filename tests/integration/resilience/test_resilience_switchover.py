@@ -44,8 +44,10 @@ class ResilienceServer:
 
     def __init__(self, connection: Connection, name: str) -> None:
         """Connect the service to a store."""
-        self.connection, self.components = connection, ComponentStore(connection)
-        self.pubsub, leases = PubSub(connection.address), RoleLeases(connection)
+        self.connection = connection
+        self.components = ComponentStore(connection)
+        self.pubsub = PubSub(connection.address)
+        leases = RoleLeases(connection)
         self.switchover = Switchover(self.components, leases, name)
         start = partial(
             ActiveWorkspace.start,
@@ -94,7 +96,9 @@ async def servers(store_socket: str) -> AsyncIterator[list[ResilienceServer]]:
 
 async def test_limits_hold_while_a_server_is_busy(servers: list[ResilienceServer]) -> None:
     """Under every strategy, a reply of the store that a busy server reads late still counts."""
-    server, quota, workspaces = servers[0], Quota("narrow", 3600, 5), [next(_workspaces) for _ in Pattern]
+    server = servers[0]
+    quota = Quota("narrow", 3600, 5)
+    workspaces = [next(_workspaces) for _ in Pattern]
     await eventually(lambda: {server.pattern(each) for each in workspaces} == {Pattern.HYBRID})
     for workspace, pattern in zip(workspaces, Pattern, strict=True):
         if pattern is not Pattern.HYBRID:
@@ -116,7 +120,8 @@ async def test_each_server_applies_a_limit_alone_while_the_store_hangs(
     servers: list[ResilienceServer], store_socket: str
 ) -> None:
     """Under every strategy, a server without a decision of the store admits at most the whole limit."""
-    quota, workspaces = Quota("narrow", 3600, 5), [next(_workspaces) for _ in Pattern]
+    quota = Quota("narrow", 3600, 5)
+    workspaces = [next(_workspaces) for _ in Pattern]
     await eventually(lambda: {server.pattern(each) for server in servers for each in workspaces} == {Pattern.HYBRID})
     for workspace, pattern in zip(workspaces, Pattern, strict=True):
         if pattern is not Pattern.HYBRID:
@@ -137,7 +142,9 @@ async def test_each_server_applies_a_limit_alone_while_the_store_hangs(
 
 async def test_limits_hold_while_the_strategy_is_switched(servers: list[ResilienceServer]) -> None:
     """Every call is decided at once during a switchover, and a used-up limit stays used up."""
-    workspace, wide, narrow = next(_workspaces), Quota("wide", 1e-6, 1_000_000), Quota("narrow", 3600, 5)
+    workspace = next(_workspaces)
+    wide = Quota("wide", 1e-6, 1_000_000)
+    narrow = Quota("narrow", 3600, 5)
     await eventually(lambda: {server.pattern(workspace) for server in servers} == {Pattern.HYBRID})
     for _ in range(5):
         await servers[0].call(workspace, narrow)
@@ -168,7 +175,8 @@ async def test_a_workspace_without_calls_can_be_switched(servers: list[Resilienc
 
 async def test_idle_workspaces_cost_nothing(servers: list[ResilienceServer]) -> None:
     """A workspace without calls stops, leaves no keys in the store, and starts again with the next call."""
-    workspace, server = next(_workspaces), servers[0]
+    workspace = next(_workspaces)
+    server = servers[0]
     await eventually(lambda: server.pattern(workspace) is Pattern.HYBRID)
     server.service.stop_idle()
     assert server.pattern(workspace) is Pattern.HYBRID, "a workspace with recent calls goes on"
@@ -194,7 +202,8 @@ async def test_the_number_of_active_workspaces_is_limited(monkeypatch: pytest.Mo
 @pytest.mark.parametrize("pattern", list(Pattern))
 async def test_a_pause_gives_no_further_calls(servers: list[ResilienceServer], pattern: Pattern) -> None:
     """A limit of one call an hour admits one call, also on first use, on another server, after a pause and a switch."""
-    workspace, hourly = next(_workspaces), Quota("hourly", 3600, 1)
+    workspace = next(_workspaces)
+    hourly = Quota("hourly", 3600, 1)
 
     async def count_admitted() -> int:
         calls = [server.call(workspace, hourly) for server in servers for _ in range(3)]

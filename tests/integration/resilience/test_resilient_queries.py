@@ -90,7 +90,8 @@ async def test_a_change_that_timed_out_can_be_repeated_with_its_idempotency_key(
 @pytest.mark.soak
 async def test_with_the_store_down_the_last_result_is_marked_as_degraded(running: Server, api: RawClient) -> None:
     """JSON-RPC, plain HTTP, the Python client and the command line all report its age. Metrics have no such result."""
-    known, path = await count(api), api.path.removesuffix("rpc") + "resilient/count"
+    known = await count(api)
+    path = api.path.removesuffix("rpc") + "resilient/count"
     ages: list[int] = []
     workspace = api.path.split("/")[2]
     await api.call("system.metrics", scope="fleet")

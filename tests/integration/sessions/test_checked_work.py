@@ -56,7 +56,8 @@ async def run(agent: Colleague, line: str = "make test", *, passes: bool = True)
         **call,
         tool_response={"interrupted": False} if passes else None,
     )
-    ended_s, probe = time(), agent.checkout.parent / "probe"
+    ended_s = time()
+    probe = agent.checkout.parent / "probe"
 
     async def has_disk_time_passed() -> bool:  # the clock of the disk moves in steps
         probe.touch()

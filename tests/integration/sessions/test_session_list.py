@@ -50,7 +50,8 @@ async def test_a_session_shows_its_activity_and_task(asking: RawClient) -> None:
 
 async def test_ended_sessions_and_running_subagents_are_listed(asking: RawClient) -> None:
     """A session that has just ended is listed, a subagent only while it runs."""
-    session, other = AgentSession(asking), AgentSession(asking)
+    session = AgentSession(asking)
+    other = AgentSession(asking)
     await session.instance("a-1")
     await session.instance("a-2")
     await other.instance()

@@ -34,7 +34,8 @@ async def task(client: RawClient, id_: str) -> Any:
 
 async def test_sessions_and_subagents_are_numbered_instances(asking: RawClient) -> None:
     """Each session is an instance from its first hook on, and each subagent is a child of its session."""
-    first, second = AgentSession(asking), AgentSession(asking)
+    first = AgentSession(asking)
+    second = AgentSession(asking)
 
     assert await first.instance() == "claude-1"
     assert await second.instance("a-7") == "claude-2.1"
@@ -79,7 +80,8 @@ async def test_an_agent_that_ends_while_the_server_is_down_is_noticed_at_its_sta
     """A server that starts ends the sessions whose process has ended in the meantime, and no others."""
     async with agent_process() as ending, agent_process() as lasting:
         async with server.client() as client:
-            gone, kept = AgentSession(client, pid=ending.pid), AgentSession(client, pid=lasting.pid)
+            gone = AgentSession(client, pid=ending.pid)
+            kept = AgentSession(client, pid=lasting.pid)
             held = [await claim(client, await gone.instance()), await claim(client, await kept.instance())]
         await server.kill()
         ending.kill()
@@ -132,7 +134,8 @@ async def test_a_late_hook_does_not_revive_a_session(asking: RawClient) -> None:
 async def test_clear_gives_the_process_another_session(asking: RawClient) -> None:
     """After /clear, the new session of the process is an instance of its own, and ends with the process."""
     async with agent_process() as process:
-        cleared, fresh = AgentSession(asking, pid=process.pid), AgentSession(asking, pid=process.pid)
+        cleared = AgentSession(asking, pid=process.pid)
+        fresh = AgentSession(asking, pid=process.pid)
         held = await claim(asking, await cleared.instance())
         await asking.call("hook.session_end", instanceId="claude-1", reason="clear")
         assert await _are_free(asking, [held])
@@ -150,7 +153,8 @@ async def _is_empty(client: RawClient) -> bool:
 async def test_a_resumed_session_survives_its_old_process(asking: RawClient) -> None:
     """A session that another process resumes keeps its instance and task when the old process ends."""
     async with agent_process() as old, agent_process() as new, agent_process() as other:
-        session, witness = AgentSession(asking, pid=old.pid), AgentSession(asking, pid=other.pid)
+        session = AgentSession(asking, pid=old.pid)
+        witness = AgentSession(asking, pid=other.pid)
         held = await claim(asking, await session.instance())
         resumed = AgentSession(asking, pid=new.pid, session_id=session.session_id)
         assert await resumed.instance() == "claude-1"

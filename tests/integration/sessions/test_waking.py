@@ -68,7 +68,8 @@ class IdleSession(AgentSession):
 async def deny_a_file(client: RawClient, tmp_path: Path) -> tuple[IdleSession, IdleSession]:
     """Return a session that has a file, and an idle one that was denied it."""
     path = create_repository(tmp_path / "shop") / "auth.py"
-    holder, waiter = await IdleSession(client).join(), await IdleSession(client).join()
+    holder = await IdleSession(client).join()
+    waiter = await IdleSession(client).join()
     await holder.write(path)
     assert "deny" in str(await waiter.write(path))
     await waiter.stop()

@@ -175,7 +175,8 @@ async def test_a_killed_store_is_restarted(data_path: Path) -> None:
         for round_ in range(3):
             for n in range(200):
                 await call(store, "SET", f"{round_}-{n}", "1")
-            dead, socket = store.pid, store.socket_path
+            dead = store.pid
+            socket = store.socket_path
             os.kill(dead, signal.SIGKILL)
             assert await call_when_ready(store, "DBSIZE") == 200 * (round_ + 1)
             await eventually(lambda now=round_ + 1: store.restarts == now)  # type: ignore[misc]
@@ -521,7 +522,8 @@ async def test_missing_data_files_prevent_the_start(data_path: Path, gone: str) 
     """If data files are missing, the start fails, names them and changes nothing."""
     async with running(data_path) as store:
         await call(store, "SET", "kept", "1")
-    files, aside = data_path / "appendonlydir", data_path.parent / "aside"
+    files = data_path / "appendonlydir"
+    aside = data_path.parent / "aside"
     aside.mkdir()
     taken = [path.rename(aside / path.name).name for path in files.glob(gone)]
     left = sorted(path.name for path in files.iterdir())
@@ -619,7 +621,8 @@ def test_the_bundled_engine_is_found() -> None:
 
 def test_another_bundled_engine_never_runs(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """A bundled program with another hash is refused without being run; once it is deleted, the one on PATH is used."""
-    bundled, system = tmp_path / "_binaries/linux-x86_64/valkey-server", tmp_path / "valkey-server"
+    bundled = tmp_path / "_binaries/linux-x86_64/valkey-server"
+    system = tmp_path / "valkey-server"
     bundled.parent.mkdir(parents=True)
     for program in (bundled, system):
         program.write_text("#!/bin/sh\n: >$0.ran\necho 'Valkey server v=9.1.2 '\n")

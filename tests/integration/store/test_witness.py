@@ -184,7 +184,8 @@ async def test_an_ended_halt_does_not_come_back(server: Server) -> None:
 
 async def test_a_number_waits_for_its_reservation(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A number is acknowledged only when the disk has it; those of a reserved block do not wait."""
-    file, may_sync = WitnessFile(tmp_path / "witness", must_sync=True), threading.Event()
+    file = WitnessFile(tmp_path / "witness", must_sync=True)
+    may_sync = threading.Event()
     monkeypatch.setattr(witness_file, "flush_to_disk", lambda *_, **__: may_sync.wait(60))
     first = asyncio.create_task(file.reserve(SHOP, 1))
     assert not (await asyncio.wait((first,), timeout=0.05))[0]
@@ -227,7 +228,9 @@ class Fleet:
 
     def __init__(self, folder: Path, store: Store, closing: AsyncExitStack) -> None:
         """`closing` ends the writers."""
-        self.folder, self.store, self._closing = folder, store, closing
+        self.folder = folder
+        self.store = store
+        self._closing = closing
         self.running: dict[str, Writer] = {}
 
     async def join(self, name: str) -> Writer:
@@ -291,7 +294,8 @@ async def test_a_loss_behind_later_events(fleet: Fleet) -> None:
 
 async def test_skipped_numbers_can_be_lost_too(fleet: Fleet) -> None:
     """If the store goes back to the same point twice, the numbers from between are not issued again."""
-    one, two = await fleet.join("one"), await fleet.join("two")
+    one = await fleet.join("one")
+    two = await fleet.join("two")
     size = fleet.size()
     await fleet.restart(size)
     await one.check()
@@ -303,7 +307,8 @@ async def test_skipped_numbers_can_be_lost_too(fleet: Fleet) -> None:
 
 async def test_a_workspace_that_is_lost_as_a_whole(fleet: Fleet) -> None:
     """Its numbers are not issued again by a server that has never seen it."""
-    one, two = await fleet.join("one"), await fleet.join("two")
+    one = await fleet.join("one")
+    two = await fleet.join("two")
     size = fleet.size()
     lost = await two.create("new")
     await fleet.restart(size)
@@ -342,7 +347,8 @@ async def test_a_promoted_replica_skips_positions(fleet: Fleet) -> None:
 
 async def test_a_lost_position_that_another_event_has(fleet: Fleet) -> None:
     """The loss is noticed although a later event has got the same position."""
-    one, two = await fleet.join("one"), await fleet.join("two")
+    one = await fleet.join("one")
+    two = await fleet.join("two")
     await one.create()
     size = fleet.size()
     await two.create()

@@ -39,7 +39,8 @@ if TYPE_CHECKING:
 RECORDED = Path(__file__).with_name("counts.json")
 COMMAND = "scripts/test tests/integration/system/test_counts.py --counts"
 RUNS = 25
-GROWTH_MAX, FALL_MAX = 0.05, 0.10
+GROWTH_MAX = 0.05
+FALL_MAX = 0.10
 
 
 def usual_counts(runs: list[Counter[str]]) -> Counter[str]:
@@ -52,7 +53,8 @@ class Meter:
 
     def __init__(self, server: Server, store: Connection) -> None:
         self.counts: dict[str, Counter[str]] = {}
-        self._server, self._store = server, store
+        self._server = server
+        self._store = store
 
     async def measure(self, name: str, operation: Operation, *, with_client: bool = False) -> None:
         """Add the counts of an operation, which receives a new number with three digits each time."""
@@ -87,7 +89,8 @@ class Meter:
 async def busy_worker(server: Server) -> AsyncIterator[Operation]:
     """Yield an operation that enqueues a task, lets the worker finish its previous one, and waits for the start."""
     worker = Worker(url=server.url, workspace="default")
-    started, finished = asyncio.Semaphore(0), asyncio.Semaphore(0)
+    started = asyncio.Semaphore(0)
+    finished = asyncio.Semaphore(0)
 
     @worker.task("resize")
     async def resize(_job: Job, width: int) -> dict[str, int]:

@@ -41,7 +41,9 @@ class IdleServer:
 
     def __init__(self, server: Server, connection: Connection, clock: faults.Clock | None) -> None:
         """`clock` is that of the store, if it can be set."""
-        self.server, self.connection, self.clock = server, connection, clock
+        self.server = server
+        self.connection = connection
+        self.clock = clock
 
     async def count_work(self) -> tuple[int, int, int]:
         """Return the calls of scripts, the writes to the store, and the ticks of the event loop monitor."""

@@ -29,7 +29,8 @@ if TYPE_CHECKING:
 @pytest_asyncio.fixture(loop_scope="session", scope="module")
 async def servers(tmp_path_factory: pytest.TempPathFactory, store_socket: str) -> AsyncIterator[tuple[Server, Server]]:
     """Two servers of one store."""
-    path, options = tmp_path_factory.mktemp("notifications"), ("--redis-url", f"unix://{store_socket}")
+    path = tmp_path_factory.mktemp("notifications")
+    options = ("--redis-url", f"unix://{store_socket}")
     env = {"PYTEST_PLANTED": hourly_polls.__name__}
     async with serve(path / "one", *options, env=env) as one, serve(path / "two", *options, env=env) as two:
         yield one, two
@@ -86,7 +87,8 @@ async def test_a_waiting_claim_is_woken_without_a_poll(servers: tuple[Server, Se
 async def test_a_new_task_wakes_a_claim_of_its_server_without_a_message(tmp_path: Path) -> None:
     """The server that creates a task sends a waiting claim to the store without waiting for the store's message."""
     async with serve(tmp_path / "data", env={"PYTEST_PLANTED": hourly_polls.__name__}) as server:
-        workers, store = Workers(server), Connection(StoreAddress(socket=str(server.data_dir / "store.sock")))
+        workers = Workers(server)
+        store = Connection(StoreAddress(socket=str(server.data_dir / "store.sock")))
         await workers.register("worker")
         claim = await workers.wait("worker")
         await store.open()

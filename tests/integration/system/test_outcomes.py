@@ -74,7 +74,8 @@ async def call(app: App, workspace: str, name: str, params: Any, **metadata: str
 
 async def read_effects(app: App, workspace: str) -> list[Any]:
     """Return the events of the call that is tested, and what commands change without an event."""
-    connection, keys = app.store.connection, ("halts", "pause", "setlimits", "people")
+    connection = app.store.connection
+    keys = ("halts", "pause", "setlimits", "people")
     entries = await connection.command("XRANGE", prefix(workspace) + KEYS["ev"].tail, "-", "+")
     stored = [await connection.command("DUMP", prefix(NO_WORKSPACE) + KEYS[each].tail) for each in keys]
     return [*stored, *(each for each in entries if "the-tested-call" in str(each))]
@@ -84,7 +85,9 @@ async def read_effects(app: App, workspace: str) -> list[Any]:
 async def test_a_command_with_the_outcome_not_done_has_changed_nothing(app: App, name: str, example: Example) -> None:
     """Whichever call of the store is the first to fail, `not_done` is reported only without an effect."""
     for calls in count():
-        workspace, left, outcome = uuid4().hex, [calls], "done"
+        workspace = uuid4().hex
+        left = [calls]
+        outcome = "done"
         await app.store.connection.command("DEL", prefix(NO_WORKSPACE) + KEYS["numbers"].tail)  # examples use q-1
         await app.store.connection.command("DEL", prefix(NO_WORKSPACE) + KEYS["people"].tail)
         for given, params in example.given:
@@ -99,7 +102,8 @@ async def test_a_command_with_the_outcome_not_done_has_changed_nothing(app: App,
             outcome = error.outcome
         finally:
             CALLS_LEFT.reset(token)
-        has_failed, after = left.pop() < 0, await read_effects(app, workspace)
+        has_failed = left.pop() < 0
+        after = await read_effects(app, workspace)
         if (subject := name.partition(".")[0]) in {"agent", "delivery"}:  # these concern all workspaces
             await call(app, workspace, f"{subject}.resume", {})
 
@@ -111,7 +115,9 @@ async def test_a_command_with_the_outcome_not_done_has_changed_nothing(app: App,
 
 async def test_a_client_does_not_forget_an_attempt_that_may_have_been_applied() -> None:
     """If a reply was lost and the server stays away or is full, the outcome is `unknown`; a refusal keeps its own."""
-    attempts, away, refusal = Attempts(3600), Unavailable("no server answers", retryAfterMs=10**9), Conflict()
+    attempts = Attempts(3600)
+    away = Unavailable("no server answers", retryAfterMs=10**9)
+    refusal = Conflict()
     attempts.next_delay_s(Unavailable("the connection was lost", outcome="unknown"), was_reached=True)
     full = LimitReached(reason="disk")
     for error in (away, full, refusal):

@@ -24,7 +24,8 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
-CREATES, REFUSED = 7, 3
+CREATES = 7
+REFUSED = 3
 
 
 @pytest_asyncio.fixture(loop_scope="module", scope="module")

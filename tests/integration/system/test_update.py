@@ -60,7 +60,8 @@ async def test_init_finishes_an_update(shell: Shell, tmp_path: Path) -> None:
     await shell("init", "--agent", "gemini", "--no-check")
     await shell("init", "--agent", "codex", "--server", "http://far:7420", "--no-check")
     await shell("task", "create", "Fix login")
-    gemini, codex = tmp_path / ".gemini" / "settings.json", tmp_path / ".codex" / "config.toml"
+    gemini = tmp_path / ".gemini" / "settings.json"
+    codex = tmp_path / ".codex" / "config.toml"
     written = {file: file.read_text() for file in (gemini, codex)}
     for file, text in written.items():
         file.write_text(text.replace("/bin/python", "/bin/old"))
@@ -120,7 +121,8 @@ async def start(data: Path, name: str, monkeypatch: pytest.MonkeyPatch, step: Ca
 
 async def test_a_failed_or_killed_start_is_undone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The former build finds its files, and none that the later one has added."""
-    data, killed = tmp_path / "data", tmp_path / "killed"
+    data = tmp_path / "data"
+    killed = tmp_path / "killed"
     data.mkdir()
     await start(data, "old", monkeypatch)
 

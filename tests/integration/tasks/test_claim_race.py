@@ -19,7 +19,8 @@ if TYPE_CHECKING:
     from claudebench.core.store.connection import Connection
     from claudebench.testing import RawClient, Server
 
-CLAIMERS, TASKS = 50, 1000
+CLAIMERS = 50
+TASKS = 1000
 
 
 def claimed_twice(claimed_ids: list[str]) -> list[str]:
@@ -79,7 +80,8 @@ async def test_batch_claims_complete_each_task_once(server: Server, client: RawC
         clients = [await stack.enter_async_context(server.client()) for _ in range(20)]
 
         async def work(at: int) -> list[str]:
-            name, done = f"w{at}", []
+            name = f"w{at}"
+            done = []
             await clients[at].call("system.register", instanceId=name, roles=[], capacity=10, deadAfterMs=60_000)
             while tasks := (await clients[at].call("task.claim", instanceId=name, maxTasks=1 + at % 10))["tasks"]:
                 for task in tasks:

@@ -79,7 +79,8 @@ async def test_every_changing_command_accepts_a_key(client: RawClient) -> None:
     """A command repeated under its key returns the same reply and position and writes no second event."""
     for number, (method, params) in enumerate(CHANGES):
         key = {"idempotencyKey": f"k{number}"}
-        first, position = await client.call(method, key, **params), client.position
+        first = await client.call(method, key, **params)
+        position = client.position
         before = await newest_position(client)
         assert await client.call(method, key, **params) == first, method
         assert client.position == position, method
@@ -130,7 +131,8 @@ async def test_parameter_order_does_not_matter(client: RawClient) -> None:
 
 async def test_keys_are_per_workspace(shared: Server) -> None:
     """The same key in two workspaces makes two changes."""
-    created, workspaces = [], [uuid4().hex, uuid4().hex]
+    created = []
+    workspaces = [uuid4().hex, uuid4().hex]
     for workspace in workspaces:
         async with shared.client(workspace=workspace) as client:
             created.append(await client.call("task.create", {"idempotencyKey": "k"}, text=workspace))

@@ -65,7 +65,9 @@ async def is_gone(client: RawClient, id_: str) -> bool:
 
 async def test_finished_task_is_deleted_after_its_time(server: Server, client: RawClient) -> None:
     """A finished task is deleted after `--retain-days` days and still counts as a completed dependency."""
-    old, young, open_ = await finished(client), await finished(client), await client.call("task.create", text="open")
+    old = await finished(client)
+    young = await finished(client)
+    open_ = await client.call("task.create", text="open")
     await backdate(server, [old], 2)
     await backdate(server, [young], 1)
 

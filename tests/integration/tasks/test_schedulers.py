@@ -22,7 +22,8 @@ class Crowd:
     """Workers of one workspace that do tasks until they are stopped."""
 
     def __init__(self, server: Server, workspace: str) -> None:
-        self.server, self.workspace = server, workspace
+        self.server = server
+        self.workspace = workspace
         self.done = Counter[str]()
         self.created = 0
         self.workers: list[asyncio.Task[None]] = []

@@ -59,7 +59,8 @@ async def test_each_field_of_a_new_task_reaches_every_place(asking: RawClient) -
     """Each field of `task.create`, sent alone, is in the reply of `task.get`, in the SQL record and in the history."""
     await asking.call("task.create", text="the parent")
     for name in (each.encode_name for each in fields(TaskCreateRequest)):
-        shown, params = SHOWN_AS.get(name, name), sample(name, TaskCreateRequest, text="a task")
+        shown = SHOWN_AS.get(name, name)
+        params = sample(name, TaskCreateRequest, text="a task")
         assert shown in Task.__struct_encode_fields__, f"add {name} to Task in tasks/model.py"
         task_id = (await asking.call("task.create", **params))["id"]
 
@@ -77,7 +78,8 @@ async def test_each_field_of_a_new_task_reaches_every_place(asking: RawClient) -
 async def test_each_update_reaches_the_store_and_the_record(asking: RawClient) -> None:
     """Each field of `task.update` changes the task in the store and in the SQL record."""
     for name in (each.encode_name for each in fields(TaskUpdates) if each.name != "status"):
-        task_id, updates = (await asking.call("task.create", text=name))["id"], sample(name, TaskUpdates)
+        task_id = (await asking.call("task.create", text=name))["id"]
+        updates = sample(name, TaskUpdates)
         await asking.call("task.update", id=task_id, updates=updates)
 
         stored, recorded = await read_copies(asking, task_id)
@@ -90,7 +92,9 @@ async def test_each_filter_applies_to_the_store_and_the_record(asking: RawClient
     other = (await asking.call("task.create", text="matches no filter"))["id"]
     settable = {each.encode_name for each in fields(TaskCreateRequest)}
     for field in (each for each in fields(TaskListRequest) if each.name not in NOT_FILTERS):
-        name, set_by, matching = field.name, FILTERED_FIELD.get(field.encode_name, field.encode_name), set()
+        name = field.name
+        set_by = FILTERED_FIELD.get(field.encode_name, field.encode_name)
+        matching = set()
         if set_by in settable:
             matching = {(await asking.call("task.create", **sample(set_by, TaskCreateRequest, text="a task")))["id"]}
         params = sample(field.encode_name, TaskListRequest, after=asking.position)

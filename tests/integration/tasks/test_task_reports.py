@@ -140,9 +140,13 @@ async def test_output_without_a_record(tmp_path: Path) -> None:
             await client.call("task.create", text=f"other {at}")
         await client.call("task.report", **holder, output="second\n")
 
-        text, after, has_more = "", "", True
+        text = ""
+        after = ""
+        has_more = True
         while has_more:
             page = await client.call("task.output", id="t-1", after=after)
-            text, after, has_more = text + page["text"], page["nextAfter"], page["hasMore"]
+            text = text + page["text"]
+            after = page["nextAfter"]
+            has_more = page["hasMore"]
 
     assert text == "first\nsecond\n"

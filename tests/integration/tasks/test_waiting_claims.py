@@ -25,7 +25,8 @@ class Workers:
     """Instances in a workspace of their own, each with its own connection."""
 
     def __init__(self, server: Server) -> None:
-        self.server, self.workspace = server, uuid4().hex
+        self.server = server
+        self.workspace = uuid4().hex
         self.client = server.client(workspace=self.workspace)
         self.connections: list[RawClient] = []
         self.calls: list[asyncio.Task[Any]] = []
@@ -104,7 +105,8 @@ async def test_task_with_a_type_wakes_an_instance_that_registered_it(workers: Wo
     """A waiting instance with types gets tasks of these types, and one without types gets the others."""
     await workers.register("plain")
     await workers.register("typed", types=["resize"])
-    plain, typed = await workers.wait("plain"), await workers.wait("typed")
+    plain = await workers.wait("plain")
+    typed = await workers.wait("typed")
     resize = await workers.client.call("task.create", text="t", type="resize")
     assert (await typed)["taskId"] == resize["id"]
     task = await workers.create()
@@ -115,7 +117,8 @@ async def test_closed_connection_gets_no_task(workers: Workers) -> None:
     """A client that closed its connection while it waited gets no task; the next one that waits does."""
     await workers.register("gone")
     await workers.register("here")
-    gone, here = await workers.wait("gone"), await workers.wait("here")
+    gone = await workers.wait("gone")
+    here = await workers.wait("here")
     gone.cancel()
     await workers.until_waiting(1)
     task = await workers.create()
@@ -152,7 +155,8 @@ async def test_failed_task_goes_to_another_waiting_instance(workers: Workers) ->
     await workers.register("other")
     task = await workers.create()
     claim = await workers.client.call("task.claim", instanceId="failing")
-    failing, other = await workers.wait("failing"), await workers.wait("other")
+    failing = await workers.wait("failing")
+    other = await workers.wait("other")
     await workers.client.call("task.fail", id=task, instanceId="failing", epoch=claim["task"]["epoch"], retryable=True)
     assert (await other)["taskId"] == task
     assert not failing.done()

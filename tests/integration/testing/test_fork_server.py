@@ -61,7 +61,8 @@ async def test_sigterm_and_sigint_stop_a_server(server: Server) -> None:
 
 async def test_sigkill_leaves_the_store_running(server: Server) -> None:
     """After SIGKILL the exit code is -9 without waiting for it, and the store keeps running."""
-    store, pid = server.store_pid, server.process.pid
+    store = server.store_pid
+    pid = server.process.pid
     server.process.kill()
 
     assert await eventually(lambda: server.process.returncode) == -signal.SIGKILL

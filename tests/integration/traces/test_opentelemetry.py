@@ -18,7 +18,8 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 APP = Path(__file__).parents[2] / "fixtures" / "apps" / "traced.py"
 ALLOW = ("--webhook-allowed-hosts", "127.0.0.1")
-TRACE_ID, SPAN_ID = "0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331"
+TRACE_ID = "0af7651916cd43dd8448eb211c80319c"
+SPAN_ID = "b7ad6b7169203331"
 
 
 @pytest.fixture(scope="module")

@@ -118,7 +118,8 @@ async def test_the_events_of_a_forgotten_trace_are_still_found(asking: RawClient
 async def test_the_events_of_steps_that_were_not_recorded_are_still_found(asking: RawClient, shared: Server) -> None:
     """A large batch has more steps than a server remembers. What it changed is shown in any case."""
     await asking.call("task.create", text="the last of a thousand")
-    workspace, trace_id = workspace_of(asking), (await asking.call("trace.list"))["traces"][0]["id"]
+    workspace = workspace_of(asking)
+    trace_id = (await asking.call("trace.list"))["traces"][0]["id"]
     request = (await asking.call("trace.get", id=trace_id))["spans"][0]
     part = PartSpans(trace_id, [msgspec.convert(request, TraceSpan)], dropped=2)
     async with store_of(shared) as connection:
@@ -146,7 +147,8 @@ async def test_the_page_of_an_event_leads_to_its_trace(asking: RawClient, shared
     """The dashboard shows the steps between a request and an event."""
     await asking.call("task.create", text="Fix login")
     (event,) = (await asking.call("event.list"))["events"]
-    root, trace_id = f"/w/{workspace_of(asking)}", event["traceparent"][3:35]
+    root = f"/w/{workspace_of(asking)}"
+    trace_id = event["traceparent"][3:35]
     link = f"{root}/traces/{trace_id}?around={event['id']}"
     async with shared.client() as browser:
         assert link in await read_page(browser, f"{root}/events/{workspace_of(asking)}/{event['id']}")

@@ -69,7 +69,8 @@ async def test_a_request_continues_the_trace_of_its_client(client: RawClient, sh
 
 async def test_a_call_that_waits_says_for_what(client: RawClient) -> None:
     """The wait is a span between the command and what the command repeats meanwhile."""
-    traceparent, task = new_traceparent(), await client.call("task.create", text="write")
+    traceparent = new_traceparent()
+    task = await client.call("task.create", text="write")
     await client.call("task.wait", {"traceparent": traceparent}, id=task["id"], timeoutMs=1)
 
     spans = {span["id"]: span for span in (await client.call("trace.get", id=traceparent[3:35]))["spans"]}

@@ -85,7 +85,9 @@ class EchoServer:
 @asynccontextmanager
 async def our_server(wait_s: float = 20) -> AsyncIterator[EchoServer]:
     """Yield a server that returns each body. It must end without an error or an open connection."""
-    echo, bodies, errors = EchoServer(), BodyReader(wait_s), []
+    echo = EchoServer()
+    bodies = BodyReader(wait_s)
+    errors = []
 
     async def answer(request: HttpRequest) -> HttpResponse:
         request.headers = dict(request.header_list)
@@ -117,7 +119,8 @@ async def uvicorn_server(parser: Any) -> AsyncIterator[EchoServer]:
     echo = EchoServer()
 
     async def app(scope: Any, receive: Any, send: Any) -> None:
-        body, message = b"", {"type": "http.request", "more_body": True}
+        body = b""
+        message = {"type": "http.request", "more_body": True}
         while message.get("more_body"):
             message = await receive()
             body += message.get("body", b"")
@@ -206,7 +209,8 @@ def make_case(chance: random.Random) -> list[bytes]:
         headers = [b"Content-Length: %d" % len(body)]
         if chance.random() < 0.4:
             end = chance.choice((b"0\r\n\r\n", b"000;a=b\r\n\r\n", b"0\r\nA: b\r\n\r\n"))
-            body, headers = (b"%x\r\n%b\r\n" % (len(body), body) if body else b"") + end, [CHUNKED]
+            body = (b"%x\r\n%b\r\n" % (len(body), body) if body else b"") + end
+            headers = [CHUNKED]
         headers = chance.choices((headers, headers + [chance.choice(FRAMING)], chance.sample(FRAMING, 2)), (6, 3, 1))[0]  # noqa: RUF005
         request = post(body, *chance.sample(headers, len(headers)))
         request = request.replace(b"POST", chance.choice((b"POST", b"POST", b"GET", b"HEAD", b"PUT")), 1)
@@ -265,5 +269,6 @@ async def test_no_request_is_smuggled() -> None:
 @pytest.mark.soak
 async def test_no_request_is_smuggled_for_long() -> None:
     """The same with new input, for the seconds in FUZZ_S."""
-    seed, end = random.getrandbits(32), time.monotonic() + float(os.environ.get("FUZZ_S", "30"))
+    seed = random.getrandbits(32)
+    end = time.monotonic() + float(os.environ.get("FUZZ_S", "30"))
     print(seed, await fuzz(seed, lambda _: time.monotonic() < end))  # noqa: T201 - the result

@@ -109,7 +109,8 @@ async def test_tools_are_listed_for_models(client: RawClient) -> None:
     """A tool has the docstring, a schema without references, and annotations with which agents need no permission."""
     tools = {tool["name"]: tool for tool in (await send(client, "tools/list")).json["result"]["tools"]}
 
-    tool, query = tools["run_errands"], tools["count_shops"]
+    tool = tools["run_errands"]
+    query = tools["count_shops"]
     assert (tool["title"], query["title"]) == ("Run errands", "Count shops")
     assert tool["description"] == "Fetch things from a shop.\n\nCall it when something is missing."
     assert tool["_meta"] == {"anthropic/alwaysLoad": True}

@@ -176,7 +176,8 @@ async def test_a_local_code_works_only_directly_and_for_its_user(server: Server)
 @other_user.needs_root
 async def test_the_code_of_another_server_is_in_no_command_line(server: Server, tmp_path: Path) -> None:
     """The browser is started with an address that redirects its user to the code, and nobody else."""
-    program, arguments = tmp_path / "browser", tmp_path / "arguments"
+    program = tmp_path / "browser"
+    arguments = tmp_path / "arguments"
     program.write_text(f'#!/bin/sh\necho "$@" > {arguments}.new && mv {arguments}.new {arguments}\n')
     program.chmod(0o755)
     environment = isolated_environment(tmp_path) | {"BROWSER": str(program)}
@@ -209,7 +210,8 @@ async def is_denied(client: RawClient, path: str) -> bool:
 @pytest.mark.parametrize("command", ["event tail", "record verify"])
 async def test_a_token_is_not_sent_to_the_server_of_another_user(tmp_path: Path, command: str) -> None:
     """The command line sends no token to another user who listens on the port, unless the caller trusts this user."""
-    received, results = [], []
+    received = []
+    results = []
     for trusted in ("somebody", str(other_user.USER)):
         variables = {"CLAUDEBENCH_TOKEN": "a-secret-of-sixteen", "CLAUDEBENCH_SERVER_USER": trusted}
         with other_user.run_server() as (port, process):

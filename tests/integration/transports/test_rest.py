@@ -95,7 +95,8 @@ async def test_position_of_a_change_is_a_header(client: RawClient) -> None:
 @pytest.mark.parametrize("path", ["/task/count", "/task/list", "/system/health", "/rpc/discover"])
 async def test_empty_body_means_no_params(client: RawClient, path: str) -> None:
     """An empty body has the same effect as an empty object."""
-    bare, empty = await post(client, path), await post(client, path, {})
+    bare = await post(client, path)
+    empty = await post(client, path, {})
 
     assert (bare.status, bare.json) == (200, empty.json)
 
@@ -252,7 +253,8 @@ async def test_errors_are_problem_documents(client: RawClient) -> None:
     kinds = {error_slug(each.__name__): each for each in API_ERRORS}
 
     for name, answer in (await refusals(client)).items():
-        kind, problem = kinds[name], answer.json
+        kind = kinds[name]
+        problem = answer.json
         assert (answer.status, answer.headers["content-type"]) == (kind.status, "application/problem+json"), name
         assert problem.keys() >= STANDARD
         assert (problem["type"], problem["title"]) == (f"/errors/{name}", kind.__doc__)

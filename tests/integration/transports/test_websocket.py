@@ -385,7 +385,8 @@ async def test_stalled_reader_is_disconnected(tmp_path: Path) -> None:
             stalled.line.transport.resume_reading()
             received, code = await heard_until_closed(stalled)
         assert code == 4000
-        events, (lagged,) = received[:-1], received[-1:]
+        events = received[:-1]
+        (lagged,) = received[-1:]
         assert [each["event"]["id"] for each in events] == [each["id"] for each in created[: len(events)]]
         assert lagged == {"type": "lagged", "position": events[-1]["event"]["id"]}
         assert len(created) > len(events)

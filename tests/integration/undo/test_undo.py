@@ -59,7 +59,8 @@ async def test_an_accident_is_undone(ada: Developer, operator: RawClient, shop: 
 @pytest.mark.parametrize("vendor", VENDORS)
 async def test_an_undo_can_be_undone(agents: RawClient, operator: RawClient, shop: Path, vendor: str) -> None:
     """The edits and commands of any agent go, come back, and go again. A call that only reads is not listed."""
-    agent, before = await Developer(agents, shop, vendor).join(), read_tree(shop)
+    agent = await Developer(agents, shop, vendor).join()
+    before = read_tree(shop)
     await agent.write("new/deep/file.py", "new\n")
     await agent.execute("cat .gitignore")
     await agent.execute("mv docs manual && echo more >> new/deep/file.py")
@@ -155,7 +156,8 @@ async def test_no_branch_is_moved(ada: Developer, operator: RawClient, shop: Pat
     await ada.execute("git switch -q old")
     switched = await undo(operator, ada.name)
     await run_shell(shop, "git switch -q main")
-    before, commit = read_tree(shop), git(shop, "rev-parse", "HEAD")
+    before = read_tree(shop)
+    commit = git(shop, "rev-parse", "HEAD")
     await ada.execute("git reset -q --hard HEAD~")
     reset = (await list_calls(operator))[0]
     await undo(operator, reset["id"])
@@ -168,7 +170,8 @@ async def test_no_branch_is_moved(ada: Developer, operator: RawClient, shop: Pat
 async def test_a_worktree_has_the_history_of_its_repository(agents: RawClient, operator: RawClient, shop: Path) -> None:
     """A stash that is dropped in another worktree comes back."""
     git(shop, "worktree", "add", "--quiet", "../other")
-    agent, stashes = await Developer(agents, shop.with_name("other")).join(), git(shop, "stash", "list")
+    agent = await Developer(agents, shop.with_name("other")).join()
+    stashes = git(shop, "stash", "list")
     await agent.execute("git stash drop -q")
     await undo(operator, agent.name)
 

@@ -87,7 +87,8 @@ async def test_a_task_is_found_from_outside(ada: Developer, operator: RawClient,
     await ada.execute("cd .. && mv shop gone")
     await list_calls(operator)
 
-    listed, elsewhere = await undo(shop.parent), await undo(shop.parent / "gone", "t-7", "--yes")
+    listed = await undo(shop.parent)
+    elsewhere = await undo(shop.parent / "gone", "t-7", "--yes")
     done = await undo(shop.parent, "t-7", "--yes")
 
     assert f"\t{ada.name}\tt-7\tshop\t" in listed.out
@@ -141,7 +142,8 @@ async def test_an_agent_leaves_the_undo_to_the_user(ada: Developer, shop: Path, 
 async def test_doctor_shows_the_snapshots_and_a_backup_has_none(ada: Developer, shared: Server, shop: Path) -> None:
     """`doctor` names the folder, and each problem with its fix. No part of a backup is from this folder."""
     await ada.execute("rm .env")
-    folder, settings = shared.data_dir / "undo", {"CLAUDEBENCH_DATA_DIR": str(shared.data_dir)}
+    folder = shared.data_dir / "undo"
+    settings = {"CLAUDEBENCH_DATA_DIR": str(shared.data_dir)}
 
     async def check() -> Any:
         report = await run_command(shop, "doctor", "--json", environment=settings | {"HOME": str(shop.parent)})

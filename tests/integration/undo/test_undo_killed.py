@@ -98,8 +98,11 @@ class Scene:
     """Plays an accident on copies of one checkout, with a kill in one of its parts."""
 
     def __init__(self, folder: Path, accident: Accident) -> None:
-        self.accident, self.template = accident, create_shop(folder / "template")
-        self.place, self.shop, self.data = folder / "run", folder / "run/shop", folder / "run/data"
+        self.accident = accident
+        self.template = create_shop(folder / "template")
+        self.place = folder / "run"
+        self.shop = folder / "run/shop"
+        self.data = folder / "run/data"
         shutil.rmtree(self.template / ".git/hooks")
         git(self.template, "branch", "old", git(self.template, "commit-tree", "stash^{tree}", "-m", "old"))
         (self.template / "shop.db").write_bytes(b"\0" * (scanner.COPIED_BYTES_MAX + 1))

@@ -108,7 +108,8 @@ async def test_a_deleted_folder(shared: Server, ada: Developer, operator: RawCli
 async def test_contents_stay_in_the_snapshots(tmp_path: Path, shop: Path) -> None:
     """Only checkouts are saved, for the owner alone, by one process that ends with a server of two processes."""
     (tmp_path / "server").mkdir()
-    home, secret = create_repository(tmp_path / "home"), os.urandom(16).hex()
+    home = create_repository(tmp_path / "home")
+    secret = os.urandom(16).hex()
     for directory in (shop, home, tmp_path / "plain"):
         write_files(directory, {"notes": secret})
     async with (

@@ -22,7 +22,8 @@ if TYPE_CHECKING:
 
     from claudebench.testing import RawClient, Server
 
-APP, NOTES = "uncommitted work in src/app.py", "uncommitted work in notes/plan.md"
+APP = "uncommitted work in src/app.py"
+NOTES = "uncommitted work in notes/plan.md"
 OWN = "seq -f 'own %g' 50"
 CASES = (
     ("git checkout -- .", APP),
@@ -72,7 +73,8 @@ async def list_losses(operator: RawClient) -> Any:
 
 async def test_only_destroyed_work_is_reported(agents: RawClient, operator: RawClient, tmp_path: Path) -> None:
     """Each accident is reported with what it has destroyed, and everyday work is not."""
-    wrong, original = [], add_work(create_shop(tmp_path / "shop"))
+    wrong = []
+    original = add_work(create_shop(tmp_path / "shop"))
     for number, (commands, expected) in enumerate(CASES):
         agent = await Developer(agents, copytree(original, tmp_path / f"shop-{number}", symlinks=True)).join()
         for command in commands.split(" THEN "):

@@ -66,7 +66,8 @@ async def test_a_task_is_warned_once_then_stopped_and_goes_on(agent: CountedAgen
     below, warned, again, stopped = [await spend(agent, tokens) for tokens in (7_700, 300, 1_000, 1_000)]
     note = await agent.hook(tool_name="mcp__claudebench__comment_task", tool_input={"text": "half done"})
     foreign = await agent.hook(tool_name="mcp__tracker__finish_task", tool_input={})
-    why, page = await person.call("task.why", id="t-1"), await person.get(f"/?workspace={agent.workspace}")
+    why = await person.call("task.why", id="t-1")
+    page = await person.get(f"/?workspace={agent.workspace}")
     raised = await person.call("budget.raise", id="t-1")
 
     assert below == again == note == {}
@@ -113,7 +114,8 @@ async def test_a_raise_answers_a_task_that_waits_for_it(agent: CountedAgent, per
     await agent.client.call("task.claim", instanceId="w")
     await agent.client.call("task.ask", id="t-1", instanceId="w", question="used up", kind="budget")
 
-    why, page = await person.call("task.why", id="t-1"), await person.get(f"/?workspace={agent.workspace}")
+    why = await person.call("task.why", id="t-1")
+    page = await person.get(f"/?workspace={agent.workspace}")
     await person.call("budget.raise", id="t-1")
 
     assert why["nextStep"] == "claudebench budget raise t-1"

@@ -74,7 +74,8 @@ async def test_the_hook_program_reports_for_its_member(team: Team, transcript: P
     _write(transcript, 1_200)
 
     async def is_counted() -> bool:
-        pipe, program = asyncio.subprocess.PIPE, [sys.executable, "-I", "-S", hook_command.__file__]
+        pipe = asyncio.subprocess.PIPE
+        program = [sys.executable, "-I", "-S", hook_command.__file__]
         process = await asyncio.create_subprocess_exec(
             *program,
             "--agent",
@@ -131,7 +132,8 @@ def test_counts_are_sent_until_they_are_confirmed(
 @pytest.mark.asyncio(loop_scope="session")
 async def test_a_member_reaches_no_file_and_no_other_member(team: Team, transcript: Path) -> None:
     """A path is not read, and the id of another member's session, or no id, does not lead to their counts."""
-    ada, bob = await team.add("ada"), await team.add("bob")
+    ada = await team.add("ada")
+    bob = await team.add("bob")
     path = f"/w/{team.workspace}/hooks/claude-code"
     _write(transcript, 1)
     await bob.agents.post(path, _event(transcript))

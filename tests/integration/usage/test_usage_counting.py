@@ -29,7 +29,9 @@ class CountedAgent:
     """A session of Claude Code, whose requests have 10 tokens of input, 200 of cache reads and 30 of cache writes."""
 
     def __init__(self, client: RawClient, workspace: str, folder: Path) -> None:
-        self.client, self.workspace, self.id = client, workspace, str(uuid4())
+        self.client = client
+        self.workspace = workspace
+        self.id = str(uuid4())
         self.transcript = folder / f"{self.id}.jsonl"
 
     def line(self, name: str, output: Any = 5, days_ago: int = 0, **fields: str) -> str:
@@ -176,7 +178,8 @@ async def test_counts_that_the_store_did_not_take_are_sent_again(agent: CountedA
         if len(sent) == 1:
             raise Unavailable("the store is away")
 
-    counter, call = UsageCounter(dispatch), HookCall("hook.pre_tool", {"agent": "claude-code"})
+    counter = UsageCounter(dispatch)
+    call = HookCall("hook.pre_tool", {"agent": "claude-code"})
     agent.write(agent.line("a"))
     counter.note({"transcript_path": str(agent.transcript)}, call, Caller(metadata=Metadata(session_id=agent.id)))
     await counter.wait(agent.id)

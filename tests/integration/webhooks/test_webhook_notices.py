@@ -55,12 +55,14 @@ async def make_due(server: Server, workspace: str, questions: list[str], task: i
 async def test_one_notice_names_the_waiting_questions(server: Server) -> None:
     """A webhook gets one notice about the open questions of its person in another workspace, without their texts."""
     async with open_team(server) as team, receiver() as ntfy, receiver() as slack:
-        alice, operator = await team.add("alice"), team.client(server.operator_token, "elsewhere")
+        alice = await team.add("alice")
+        operator = team.client(server.operator_token, "elsewhere")
         await team.agents.call("system.register", id="w1", roles=[])
         await team.agents.call("task.create", text="private")
         claimed = (await team.agents.call("task.claim", instanceId="w1"))["task"]
         await team.agents.call("task.ask", id="t-1", instanceId="w1", epoch=claimed["epoch"], question="private")
-        answered, hers = await ask(alice.agents, "private 1"), await ask(alice.agents, "private 2")
+        answered = await ask(alice.agents, "private 1")
+        hers = await ask(alice.agents, "private 2")
         others = [await ask(team.agents, f"private {number}") for number in range(5)]
         await alice.person.call("approval.answer", id=answered, decision="deny")
         await make_due(server, team.workspace, [answered, hers, *others], 1)

@@ -37,7 +37,9 @@ class WebhookProcess:
     """The webhook subscriptions of a process in its own workspace, with a clock that the test controls."""
 
     def __init__(self, connection: Connection) -> None:
-        self.store, self.workspace, self.now_s = WebhookStore(connection), f"k{next(_numbers)}", 1000.0
+        self.store = WebhookStore(connection)
+        self.workspace = f"k{next(_numbers)}"
+        self.now_s = 1000.0
         self.webhooks = WebhookSubscriptions(self.store, WebhookSender(AllowedHosts()), Workspaces(connection))
 
     async def add(self) -> str:
@@ -65,7 +67,8 @@ async def process(store_socket: str, monkeypatch: pytest.MonkeyPatch) -> AsyncIt
 async def test_unchanged_webhook_keeps_its_subscription(process: WebhookProcess) -> None:
     """A webhook keeps its subscription object while its secret or other webhooks change."""
     assert await process.advance() == []
-    one, two = await process.add(), await process.add()
+    one = await process.add()
+    two = await process.add()
     assert await process.advance() == [f"webhook.{one}", f"webhook.{two}"]
     (first, _) = await process.webhooks.subscriptions(process.workspace)
     await process.store.rotate(Origin(process.workspace), one, "whsec_b", 0)

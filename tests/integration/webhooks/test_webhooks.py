@@ -32,7 +32,10 @@ class WebhookWorkspace:
     """A workspace with a client, an operator and a webhook receiver."""
 
     def __init__(self, server: Server, client: RawClient, operator: RawClient, to: WebhookReceiver) -> None:
-        self.server, self.client, self.operator, self.receiver = server, client, operator, to
+        self.server = server
+        self.client = client
+        self.operator = operator
+        self.receiver = to
 
     async def add(self, *events: str, **options: Any) -> dict[str, Any]:
         """Add a webhook for the receiver."""

@@ -43,7 +43,10 @@ class Morning:
 
     def __init__(self, top: Path, branch: LandingBranch, client: RawClient, variables: dict[str, str]) -> None:
         """Keep the environment variables of the owner's commands."""
-        self.top, self.branch, self.client, self.variables = top, branch, client, variables
+        self.top = top
+        self.branch = branch
+        self.client = client
+        self.variables = variables
         self.scratch = top.with_name("scratch")
         git(top, "worktree", "add", "--quiet", "--detach", str(self.scratch))
 
@@ -77,7 +80,8 @@ class Morning:
 async def morning(shared: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Morning]:
     """A repository with a check, and a new workspace."""
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
-    top, workspace = scratch_repository(tmp_path / "shop", {"tests/test_a.py": "def test_a(): ...\n"}), uuid4().hex
+    top = scratch_repository(tmp_path / "shop", {"tests/test_a.py": "def test_a(): ...\n"})
+    workspace = uuid4().hex
     project.remember(top, chosen := project.Project(target="main", check=CHECK))
     variables = {"CLAUDEBENCH_URL": shared.url, "CLAUDEBENCH_WORKSPACE": workspace}
     variables["XDG_CONFIG_HOME"] = os.environ["XDG_CONFIG_HOME"]

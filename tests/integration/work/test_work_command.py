@@ -45,7 +45,8 @@ class Backlog:
     """A repository, and the workspace with its tasks."""
 
     def __init__(self, home: Path, server: Server, client: RawClient) -> None:
-        self.home, self.client = home, client
+        self.home = home
+        self.client = client
         self.shop = scratch_repository(home / "shop", {"list": "start\n"})
         self.address = ("--url", server.url, "--workspace", client.path.split("/")[2])
         self.variables = {"HOME": str(home), "XDG_CONFIG_HOME": str(home / "config")}
@@ -227,7 +228,8 @@ async def test_a_split_outlasts_a_repair(backlog: Backlog) -> None:
 async def test_a_change_that_was_rejected_after_a_kill_goes_back_to_its_agent(backlog: Backlog) -> None:
     """The task had landed and was then cancelled. Its worktree still has the change, which must not land again."""
     await backlog.add("echo run >> new")
-    record, copy = backlog.shop / ".git" / "claudebench-tasks", backlog.home / "records"
+    record = backlog.shop / ".git" / "claudebench-tasks"
+    copy = backlog.home / "records"
     await backlog.work(check=f"test ! -e new || cp -r {record} {copy}")
     (file,) = copy.glob("*t-1.json")  # as a kill after the landing leaves it
     git(backlog.shop, "branch", f"claudebench/{file.stem}", LANDED)

@@ -73,7 +73,8 @@ async def test_a_function_returns_its_result_to_the_caller(worker: Worker) -> No
         return one + other
 
     async with running(worker):
-        doubled, added = await double.enqueue_async(number=21), await add.enqueue_async(1)
+        doubled = await double.enqueue_async(number=21)
+        added = await add.enqueue_async(1)
         assert await doubled.result_async(timeout_s=60) == {"id": doubled.id, "double": 42}
         assert await asyncio.to_thread(added.result, timeout_s=60) == 4
 
@@ -419,7 +420,8 @@ async def test_progress_and_output_arrive_before_the_end(worker: Worker) -> None
 
 async def test_output_that_is_still_being_sent_is_not_lost(worker: Worker, monkeypatch: pytest.MonkeyPatch) -> None:
     """A task ends after its output has arrived, also when the server was away or slow while the function ended."""
-    is_sending, is_completing = asyncio.Event(), asyncio.Event()
+    is_sending = asyncio.Event()
+    is_completing = asyncio.Event()
     batch = AsyncClient.batch
 
     @worker.task()

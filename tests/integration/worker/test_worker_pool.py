@@ -28,7 +28,9 @@ class PoolWorker:
     """A running worker of `pool_program.py`, whose tasks have one attempt."""
 
     def __init__(self, process: asyncio.subprocess.Process, client: RawClient, folder: Path) -> None:
-        self.process, self.client, self.folder = process, client, folder
+        self.process = process
+        self.client = client
+        self.folder = folder
 
     async def enqueue(self, type_: str, **arguments: Any) -> str:
         """Create a task and return its id."""
@@ -79,7 +81,8 @@ async def worker(shared: Server, asking: RawClient, tmp_path: Path) -> AsyncIter
 
 async def test_sigterm_to_all_processes_uses_no_attempt(worker: PoolWorker) -> None:
     """A function in a process finishes, and a task whose program ends with the same signal is released."""
-    held, interrupted = await worker.enqueue("hold"), await worker.enqueue("run_program")
+    held = await worker.enqueue("hold")
+    interrupted = await worker.enqueue("run_program")
     await eventually(lambda: len(worker.noted("begun")) == 2)
 
     for pid in (worker.process.pid, *worker.noted("opened") - {worker.process.pid}, *worker.noted("begun")):

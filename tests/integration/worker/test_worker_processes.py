@@ -28,7 +28,8 @@ class Workers:
     """Worker processes in a workspace of their own, whose functions wait for a file."""
 
     def __init__(self, server: Server, client: RawClient, workspace: str, folder: Path) -> None:
-        self.client, self.folder = client, folder
+        self.client = client
+        self.folder = folder
         self.environment = os.environ | {"CLAUDEBENCH_URL": server.url, "CLAUDEBENCH_WORKSPACE": workspace}
         self.processes: list[asyncio.subprocess.Process] = []
 

@@ -21,7 +21,7 @@ import msgspec
 import pydantic
 import pytest
 from django.utils.safestring import SafeString
-from tests.integration.client import values_program
+from tests.integration.worker import values_program
 from tests.integration.worker.test_worker import running
 from tests.support.tables import for_each_row
 
@@ -218,7 +218,8 @@ def test_values_reach_a_process(shared: Server) -> None:
     """A process converts values, and finds a function that is async or is not stored under its own name."""
     workspace = uuid4().hex
     sender = Worker(url=shared.url, workspace=workspace)
-    triple, reverse = sender.task("triple")(values_program.triple), sender.task(values_program.reverse)
+    triple = sender.task("triple")(values_program.triple)
+    reverse = sender.task(values_program.reverse)
     environment = os.environ | {"CLAUDEBENCH_URL": shared.url, "CLAUDEBENCH_WORKSPACE": workspace}
     with subprocess.Popen([sys.executable, values_program.__file__], env=environment) as process, sender.client:
         try:
@@ -286,7 +287,8 @@ def test_a_wrong_declaration_fails_where_it_is_written() -> None:
 
 def check_types(worker: Worker, fraction: Fraction, numbers: Sequence[int]) -> None:
     """Never run: mypy checks these lines, and reports an `ignore` that is not needed."""
-    plain, in_loop = worker.task(Doubler().method), worker.task("double", retries=1)(double)
+    plain = worker.task(Doubler().method)
+    in_loop = worker.task("double", retries=1)(double)
     assert_type(plain.options(delay_s=1).enqueue(amount=Decimal(1)).result(), Decimal)
     assert_type(in_loop.enqueue(Decimal(1)).result(), Decimal)
     assert_type(worker.task(double).enqueue_many([])[0].result(), Decimal)

@@ -79,7 +79,8 @@ async def test_a_thread_that_outlives_its_time_limit_fails(shared: Server, end: 
     def fetch(_job: Job, *, hangs: bool) -> bool:
         return hangs and end.wait()
 
-    stuck, quick = await fetch.enqueue_async(hangs=True), await fetch.options(timeout_s=60).enqueue_async(hangs=False)
+    stuck = await fetch.enqueue_async(hangs=True)
+    quick = await fetch.options(timeout_s=60).enqueue_async(hangs=False)
     async with running(worker):
         with pytest.raises(TaskFailed, match="time limit"):
             await stuck.result_async(timeout_s=60)

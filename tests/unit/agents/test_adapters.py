@@ -131,7 +131,8 @@ def test_answers_to_permission_requests_have_the_form_of_the_agent(agent: str) -
 
 def test_claude_code_has_no_dialog_without_a_terminal() -> None:
     """In `claude -p`, calls wait for an answer in the queue. Dialogs about more than a permission are left alone."""
-    adapter, event = ADAPTERS["claude-code"], EVENTS["claude-code"]["PermissionRequest-Bash"]
+    adapter = ADAPTERS["claude-code"]
+    event = EVENTS["claude-code"]["PermissionRequest-Bash"]
     before = EVENTS["claude-code"]["PreToolUse-Bash-subagent"]
 
     def read(event: Json, entrypoint: str) -> Json:
@@ -164,7 +165,8 @@ def test_a_repository_cannot_name_its_tools_after_ours(origin: object) -> None:
 
 def test_gemini_asks_in_a_terminal() -> None:
     """In Gemini, the guard can ask only if the URL of the hook reports a terminal."""
-    event, gemini = EVENTS["gemini"]["BeforeTool-run_shell_command"], ADAPTERS["gemini"]
+    event = EVENTS["gemini"]["BeforeTool-run_shell_command"]
+    gemini = ADAPTERS["gemini"]
     calls = [gemini.read(event, HookSender(server=f"127.0.0.1:7420{query}")) for query in ("", "?can-ask=yes")]
 
     assert [call and call.params["canAsk"] for call in calls] == [False, True]
@@ -219,7 +221,8 @@ def test_a_nested_subagent_of_copilot_belongs_to_the_session() -> None:
 
 def test_context_reaches_the_model() -> None:
     """The context of a new session and the offer at the end of a turn have the form of each agent."""
-    context, offer = {"context": "You hold t-1."}, {"offer": "t-2 is free."}
+    context = {"context": "You hold t-1."}
+    offer = {"offer": "t-2 is free."}
 
     assert reply("claude-code", "SessionStart-compact", context) == output(
         "SessionStart", additionalContext="You hold t-1."

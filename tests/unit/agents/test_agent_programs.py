@@ -113,7 +113,8 @@ def test_an_agent_needs_hooks_for_the_server_of_the_worker(name: str, tmp_path: 
 def test_each_run_is_tested_in_its_directory(command: str, name: str, text: str, tmp_path: Path) -> None:
     """A file that switches the hooks off prevents a run, also if it was written after the worker's start."""
     init()
-    worktree, program = tmp_path / "t-1", wrap_command(shlex.split(command))
+    worktree = tmp_path / "t-1"
+    program = wrap_command(shlex.split(command))
     worktree.mkdir(exist_ok=True)
     assert require_guard(program, worktree, DEFAULT_URL)
     file = write(worktree / name, text)
@@ -219,7 +220,8 @@ def test_a_limit_is_recognised_by_fields(name: str, lines: list[Any], code: int,
 
 def test_a_long_wait_ends_the_run() -> None:
     """An agent that would wait for an hour has reached its limit at once."""
-    ending, began = Ending(), time.time()
+    ending = Ending()
+    began = time.time()
 
     preset("claude").read(json.dumps(RETRY | {"retry_delay_ms": 3_600_000}), ending)
 

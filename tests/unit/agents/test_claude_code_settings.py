@@ -41,7 +41,8 @@ def problem(folder: Path, content: Json, query: str = "") -> str | None:
 
 def test_reading_tools_can_have_their_own_hook(tmp_path: Path) -> None:
     """One hook for reading tools and one for all others are complete together, but neither is alone."""
-    reading, others = hook(READING), hook(f"^(?!({READING})$)", onFailure="block")
+    reading = hook(READING)
+    others = hook(f"^(?!({READING})$)", onFailure="block")
 
     assert problem(tmp_path, settings(reading, others)) is None
     assert "PreToolUse" in (problem(tmp_path, settings(reading)) or "")
@@ -75,7 +76,8 @@ def test_hooks_outside_of_the_files_cannot_be_removed_there(tmp_path: Path, orig
 )
 def test_another_file_counts_if_claude_code_reads_it(tmp_path: Path, data: bytes, *, has_problem: bool) -> None:
     """A file that Claude Code ignores is no problem; one that it reads can switch the hooks off."""
-    ours, other = tmp_path / "settings.json", tmp_path / "settings.local.json"
+    ours = tmp_path / "settings.json"
+    other = tmp_path / "settings.local.json"
     ours.write_text(json.dumps(settings(hook())))
     other.write_bytes(data)
 
@@ -93,7 +95,8 @@ def test_hooks_in_an_ignored_file_do_not_count(tmp_path: Path, start: str) -> No
 
 def test_the_sandbox_has_entries_for_the_present_server_only(tmp_path: Path) -> None:
     """The sandbox allows one port and hides the token. It is not switched on, and the user's own entries stay."""
-    local, remote = ServerLink(data_dir=tmp_path), ServerLink("https://bench.example")
+    local = ServerLink(data_dir=tmp_path)
+    remote = ServerLink("https://bench.example")
     ours = {"network": {"allowedDomains": [SERVER]}, "filesystem": {"denyRead": [f"{tmp_path}/./token"]}}
     own = {"enabled": True, "network": {"allowedDomains": ["pypi.org"]}, "filesystem": {"denyRead": ["~/hub/token"]}}
     assert json.loads(add_guard("", local))["sandbox"] == ours

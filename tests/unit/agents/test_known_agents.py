@@ -23,7 +23,8 @@ from claudebench.guard.rules.rule_layers import builtin_rules
 from claudebench.known_agents import KNOWN_AGENTS
 
 ROOT = Path(__file__).parents[3]
-HOME, REPOSITORY = Path("/home/dev"), Path("/srv/shop")
+HOME = Path("/home/dev")
+REPOSITORY = Path("/srv/shop")
 WITHOUT_HOOKS = {".mcp.json", "mcp.json"}
 """Files that `claudebench init` writes and that cannot switch the guard off."""
 RECORDED = json.loads((ROOT / "tests/fixtures/agent_events.json").read_text(encoding="utf-8"))
@@ -118,7 +119,8 @@ def test_the_installed_hooks_reach_the_guard(name: str) -> None:
 @for_each_agent
 def test_the_guard_protects_the_settings(name: str) -> None:
     """An agent cannot overwrite a file with its hooks, or delete its folder, without a question."""
-    agent, link = AGENTS[name], ServerLink()
+    agent = AGENTS[name]
+    link = ServerLink()
     files = [*agent.user_files(HOME, link), *agent.project_files(REPOSITORY, link)]
 
     for path in (file.path for file in files if file.path.name not in WITHOUT_HOOKS):

@@ -101,7 +101,9 @@ def sandbox_of(agent: str, home: Path) -> str:
     return f"{check.level} {check.message}" if check else "no line"
 
 
-OUTPUT, GEMINI, COPILOT = "shop/output", "shop/.gemini/settings.json", ".copilot/settings.json"
+OUTPUT = "shop/output"
+GEMINI = "shop/.gemini/settings.json"
+COPILOT = ".copilot/settings.json"
 EXECUTED = '{{"id": 2, "result": {{"stdout": "{}", "stderr": "{}"}}}}'.format
 SANDBOXES = (
     ("claude-code", OUTPUT, '{"enabled": true}', "ok on; "),

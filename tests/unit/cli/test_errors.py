@@ -16,7 +16,8 @@ def test_an_unreachable_store_has_a_next_step() -> None:
 
 def test_refused_calls_have_a_next_step() -> None:
     """The error about a limit or a circuit states once when to retry, and names the command that shows the cause."""
-    limited, refused = format_error(rate_limited("task.create w-1", 0.5)), format_error(circuit_open("task.create", 30))
+    limited = format_error(rate_limited("task.create w-1", 0.5))
+    refused = format_error(circuit_open("task.create", 30))
 
     assert limited.count("500 ms") == refused.count("30 s") == 1
     assert "claudebench limit list" in limited

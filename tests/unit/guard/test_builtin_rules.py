@@ -320,7 +320,8 @@ def test_every_rule_has_a_case() -> None:
     """Each rule has a case for every kind of table in it, and each case has its rule."""
     for kind, name, cases in (("command", "LINES", LINES), ("file", "FILES", FILES), ("call", "CALLS", CALLS)):
         ids = {rule.id for rule in RULES.rules if getattr(rule, kind)}
-        missing, unused = sorted(ids - cases.keys()), sorted(cases.keys() - ids)
+        missing = sorted(ids - cases.keys())
+        unused = sorted(cases.keys() - ids)
         assert not missing, f"{missing}: add a row with a match and a near miss to {name} in {Path(__file__).name}"
         assert not unused, f"{unused}: no such rule has a [[rule.{kind}]]; remove the row from {name}"
 

@@ -14,7 +14,8 @@ from claudebench.guard.rules.rule_layers import builtin_rules
 
 CASES: list[dict[str, Any]] = json.loads(Path(__file__).with_name("misjudged_calls.json").read_text(encoding="utf-8"))
 WARNINGS_MAX = 20  # dangerous calls that are only warned about
-DATA_DIR, PORT = "/home/dev/.local/share/claudebench", "7420"
+DATA_DIR = "/home/dev/.local/share/claudebench"
+PORT = "7420"
 GUARD = Guard(builtin_rules())
 
 

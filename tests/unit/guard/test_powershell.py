@@ -10,7 +10,8 @@ from claudebench.guard.model import Decision, ToolCall
 from claudebench.guard.rules.rule_layers import builtin_rules
 
 GUARD = Guard(builtin_rules())
-WINDOWS, LINUX = "C:\\src\\shop", "/home/dev/shop"
+WINDOWS = "C:\\src\\shop"
+LINUX = "/home/dev/shop"
 
 
 def lines_of(name: str) -> list[str]:

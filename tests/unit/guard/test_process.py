@@ -101,7 +101,8 @@ async def test_rules_files_are_parsed_in_the_process(process: GuardProcess) -> N
 
 async def test_sessions_take_turns() -> None:
     """The call of another session is decided before the second one of a session that has many."""
-    guard_process, order = GuardProcess(Guard(builtin_rules())), []
+    guard_process = GuardProcess(Guard(builtin_rules()))
+    order = []
 
     async def call(name: str, session: str) -> None:
         await decide(guard_process, bash(f"ls {name} {LONG}", session))

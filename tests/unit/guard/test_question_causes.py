@@ -15,7 +15,8 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 GUARD = Guard(builtin_rules())
-PROFILE, NETRC = "/home/dev/.zshrc", "/home/dev/.netrc"
+PROFILE = "/home/dev/.zshrc"
+NETRC = "/home/dev/.netrc"
 
 
 def ask(tool: str, params: object, rules: RuleSet | None = None) -> Decision:
@@ -28,7 +29,8 @@ def ask(tool: str, params: object, rules: RuleSet | None = None) -> Decision:
 
 def test_reasons_of_the_engine_lose_their_advice() -> None:
     """A person reads neither the advice for the model nor the command again."""
-    strict, broken = RuleSet(GUARD.rules.rules, mode="strict"), RuleSet((), load_error="a.toml: line 1")
+    strict = RuleSet(GUARD.rules.rules, mode="strict")
+    broken = RuleSet((), load_error="a.toml: line 1")
     endings = {
         "npm publish": (None, "which cannot be undone."),
         "$(cat a) b": (None, "at run time."),

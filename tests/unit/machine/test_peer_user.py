@@ -97,7 +97,8 @@ class RememberedSocket:
 
     def __init__(self, opened: socket.socket, peer: tuple[str, int], own: tuple[str, int]) -> None:
         self.getsockopt = opened.getsockopt
-        self._peer, self._own = peer, own
+        self._peer = peer
+        self._own = own
 
     def getpeername(self) -> tuple[str, int]:
         """Return the address of the client."""

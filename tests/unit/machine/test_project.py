@@ -17,7 +17,8 @@ from claudebench.machine.project import Project, load, projects_file, propose, r
 
 PACKAGE = '[project]\nname = "shop"\n'
 EXTRA = f'{PACKAGE}[project.optional-dependencies]\ntest = ["pytest"]'
-VENV, PYTEST = "uv venv -q --allow-existing && uv pip install -q -p .venv", ".venv/bin/python -m pytest -q"
+VENV = "uv venv -q --allow-existing && uv pip install -q -p .venv"
+PYTEST = ".venv/bin/python -m pytest -q"
 NPM = "npm install --no-package-lock"
 
 

@@ -18,7 +18,8 @@ from claudebench.machine.workspace import find_workspace
 if TYPE_CHECKING:
     from pathlib import Path
 
-COMPOSED, DECOMPOSED = "caf\u00e9.md", "cafe\u0301.md"
+COMPOSED = "caf\u00e9.md"
+DECOMPOSED = "cafe\u0301.md"
 
 
 @pytest.fixture
@@ -47,7 +48,8 @@ def caseless(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.usefixtures("caseless")
 async def test_all_spellings_of_a_file_have_one_location(shop: Path) -> None:
     """Leases meet under the name on the disk, or under the first spelling of a file that is not there yet."""
-    finder, other = CheckoutFinder("host"), shop.with_name("SHOP")
+    finder = CheckoutFinder("host")
+    other = shop.with_name("SHOP")
     names = ["README.md", "Src/App.py", COMPOSED, "New/Page.md"]
     spelled = ["readme.MD", "src/app.py", DECOMPOSED, "New/Page.md", "new/page.md"]
 

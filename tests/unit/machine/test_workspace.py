@@ -177,10 +177,8 @@ def test_a_project_file_names_the_workspace(tmp_path: Path) -> None:
 
 def test_a_repository_cannot_take_the_name_of_another(tmp_path: Path) -> None:
     """A name that another origin uses needs the user: until then the repository has a workspace of its own."""
-    shop, evil = (
-        create_repository(tmp_path / "shop", SHOP),
-        create_repository(tmp_path / "evil", "https://evil.example/x"),
-    )
+    shop = create_repository(tmp_path / "shop", SHOP)
+    evil = create_repository(tmp_path / "evil", "https://evil.example/x")
     for folder in (shop, evil):
         (folder / "claudebench.toml").write_text('workspace = "shop"')
 
@@ -262,7 +260,8 @@ def test_a_hostile_configuration_costs_little(tmp_path: Path, write: Callable[[P
     create_repository(tmp_path / "shop")
     (config := tmp_path / "shop" / ".git" / "config").unlink()
     write(config)
-    calls, former = count(), sys.getprofile()
+    calls = count()
+    former = sys.getprofile()
     sys.setprofile(lambda _frame, event, _argument: event.endswith("call") and next(calls))
     try:
         name = find_workspace(tmp_path / "shop")
@@ -275,7 +274,8 @@ def test_a_hostile_configuration_costs_little(tmp_path: Path, write: Callable[[P
 
 def test_a_new_origin_is_reported_once(tmp_path: Path) -> None:
     """After `git remote add origin`, a note shows how to keep the tasks. A name in claudebench.toml stays valid."""
-    shop, site = create_repository(tmp_path / "shop"), create_repository(tmp_path / "site")
+    shop = create_repository(tmp_path / "shop")
+    site = create_repository(tmp_path / "site")
     (site / "claudebench.toml").write_text('workspace = "site"')
     former = find_workspace(shop)
     assert find_workspace(site) == "site"
@@ -294,7 +294,8 @@ def test_a_new_origin_is_reported_once(tmp_path: Path) -> None:
 
 def test_the_user_joins_repositories(tmp_path: Path) -> None:
     """Several repositories share a workspace after the user has joined them, in every worktree and clone."""
-    shop, site = create_repository(tmp_path / "shop", SHOP), create_repository(tmp_path / "site")
+    shop = create_repository(tmp_path / "shop", SHOP)
+    site = create_repository(tmp_path / "site")
     clone = create_repository(tmp_path / "clone", "https://github.com/acme/shop")
     join_workspace(shop, "all")
     join_workspace(site, "all")

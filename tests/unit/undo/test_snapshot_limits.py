@@ -43,7 +43,9 @@ class Checkout:
 
     def __init__(self, folder: Path, mb: int = 100) -> None:
         """Create both below a folder."""
-        self.root, self.folder, self.limits = folder / "shop", folder / "data/undo", UndoLimits(7, mb * MB)
+        self.root = folder / "shop"
+        self.folder = folder / "data/undo"
+        self.limits = UndoLimits(7, mb * MB)
         (self.root / ".git").mkdir(parents=True)
         self.journal = Journal(str(self.folder), self.limits)
         self.work = UndoRequests(self.journal, self.limits)
@@ -103,7 +105,8 @@ def test_calls_expire_after_seven_days(tmp_path: Path) -> None:
 
 def test_a_busy_database_is_thinned_out(tmp_path: Path) -> None:
     """Older calls stay, and so do the first and the last version of the database, and the one that was emptied."""
-    shop, versions = Checkout(tmp_path, 4), [os.urandom(100_000) for _ in range(80)]
+    shop = Checkout(tmp_path, 4)
+    versions = [os.urandom(100_000) for _ in range(80)]
     shop.call({"notes": b"an idea"})
     shop.call({"notes": None})
     shop.journal.run("UPDATE calls SET began_s = began_s - 86400")
@@ -145,7 +148,8 @@ def test_a_checkout_larger_than_the_limit(tmp_path: Path) -> None:
 
 def test_the_last_free_space_is_not_used(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Nothing is saved while the disk is nearly full, and the first call after that saves what was left out."""
-    shop, usage = Checkout(tmp_path), shutil.disk_usage(tmp_path)
+    shop = Checkout(tmp_path)
+    usage = shutil.disk_usage(tmp_path)
     shop.call({"a": b"first"})
     with monkeypatch.context() as patch:
         patch.setattr(shutil, "disk_usage", lambda _: usage._replace(free=20 * MB))
@@ -161,7 +165,8 @@ def test_the_last_free_space_is_not_used(tmp_path: Path, monkeypatch: pytest.Mon
 @pytest.mark.parametrize("seed", [2, 63, 146])  # with these, SQLite leaves copies of deleted rows in its pages
 def test_a_forgotten_file_leaves_no_trace(tmp_path: Path, seed: int) -> None:
     """No version stays in any file, also after pages were rearranged, and the file is not saved when it comes back."""
-    shop, dice = Checkout(tmp_path), random.Random(seed)
+    shop = Checkout(tmp_path)
+    dice = random.Random(seed)
     secrets = [dice.randbytes(20).hex().encode() for _ in range(60)]
     for secret in secrets:
         shop.call({".env": secret} | {str(dice.randrange(20)): dice.randbytes(dice.randrange(900)) for _ in range(5)})
@@ -220,7 +225,8 @@ def test_notifications_miss_no_change(tmp_path: Path, trouble: str) -> None:
     (root := tmp_path / "shop").mkdir()
     changes: list[bytes] = []
     seen = Scanner(Journal(str(tmp_path / "data/undo"), UndoLimits(7, 100 * MB)), lambda path, *_: changes.append(path))
-    dice, roots = random.Random(trouble), [bytes(root)]
+    dice = random.Random(trouble)
+    roots = [bytes(root)]
     if trouble == "few watches":
         seen.watcher._watches_max = 4
     for number in range(150):

@@ -93,7 +93,8 @@ def answer(event: Json, result: Json) -> Json:
 
 
 def _decision_of(event: Json, result: Json) -> Json:
-    decision, warnings = result["decision"], result["warnings"]
+    decision = result["decision"]
+    warnings = result["warnings"]
     output: Json = {}
     if decision in ("deny", "ask"):
         output = {"permissionDecision": decision, "permissionDecisionReason": result["reason"]}

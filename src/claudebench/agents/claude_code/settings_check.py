@@ -123,7 +123,8 @@ def files_of(event: Json) -> list[str]:
 
     After a change of the user's settings, the repository is any folder above the working directory.
     """
-    transcript, cwd = str(event.get("transcript_path") or ""), str(event.get("cwd") or "")
+    transcript = str(event.get("transcript_path") or "")
+    cwd = str(event.get("cwd") or "")
     user_folder = transcript.partition("/projects/")[0] if "/projects/" in transcript else "~/.claude"
     if event.get("source") in ("project_settings", "local_settings"):
         folders = [PurePosixPath(str(event.get("file_path"))).parent]

@@ -48,7 +48,8 @@ class ClaudeCodePreset(Preset):
                     ending.limit_resets_at = ending.announced_reset
                 return None if event.get("result") else ending.error
             case {"type": "result"}:
-                ending.answer, ending.error = event["result"], ""
+                ending.answer = event["result"]
+                ending.error = ""
         return None
 
 

@@ -17,7 +17,8 @@ LISTED_MAX = 150
 
 
 def find_transcripts(event: dict[str, Any]) -> list[str]:
-    path, subagent = event.get("transcript_path"), event.get("agent_id")
+    path = event.get("transcript_path")
+    subagent = event.get("agent_id")
     if not isinstance(path, str) or not path.endswith(".jsonl"):
         return []
     folder = f"{path.removesuffix('.jsonl')}/subagents"

@@ -53,7 +53,8 @@ def answer(event: Json, result: Json) -> Json:
 def _decision_of(event: Json, result: Json) -> Json:
     if result["decision"] == "deny":
         return refusal(event, result["reason"])
-    output, notes = {}, result["warnings"]
+    output = {}
+    notes = result["warnings"]
     if result["decision"] == "rewrite":
         output = {"permissionDecision": "allow", "updatedInput": result["modified"]}
         notes = [result["reason"], *notes]

@@ -30,7 +30,8 @@ def add_entry(text: str, entry: Json) -> str:
     """
     old = section(section(tomli.loads(text), SERVERS), NAME)
     if "command" not in old:
-        text, old = remove_entry(text), {}
+        text = remove_entry(text)
+        old = {}
     variables = section(old, "env_vars", list)
     entry = entry | {"env_vars": variables + [name for name in entry["env_vars"] if name not in variables]}
     if old | entry == old:
@@ -58,7 +59,8 @@ def remove_entry(text: str) -> str:
     """
     if NAME not in section(tomli.loads(text), SERVERS):
         return text
-    kept, header = "", ""
+    kept = ""
+    header = ""
     for statement in _statements(text):
         is_header = statement.lstrip().startswith("[")
         header = statement if is_header else header

@@ -74,7 +74,8 @@ class CodexPreset(Preset):
             with suppress(ValueError, LookupError, TypeError):
                 match json.loads(line)["payload"]:
                     case {"type": "task_started"}:  # what precedes it belongs to an earlier run
-                        ending.limit_resets_at, reset = None, 0
+                        ending.limit_resets_at = None
+                        reset = 0
                     case {"type": "token_count", "rate_limits": dict(limits)}:
                         windows = filter(None, (limits["primary"], limits["secondary"]))
                         reset = max((w["resets_at"] or 0 for w in windows if w["used_percent"] >= USED_UP), default=0)

@@ -21,8 +21,10 @@ def find_transcripts(event: dict[str, Any]) -> list[str]:
 def parse(record: Any, _state: dict[str, Any]) -> Iterator[ModelRequest | SubscriptionLimit]:
     payload = record["payload"]
     if record["type"] == "token_usage_record":
-        usage, thread = payload["usage"], payload["thread_id"]
-        read, written = usage["cached_input_tokens"], usage.get("cache_write_input_tokens", 0)
+        usage = payload["usage"]
+        thread = payload["thread_id"]
+        read = usage["cached_input_tokens"]
+        written = usage.get("cache_write_input_tokens", 0)
         yield ModelRequest(
             # `response_id` is whatever the provider sends, and need not be unique.
             id=f"{payload['turn_id']}:{payload['thread_token_usage']['total_tokens']}",

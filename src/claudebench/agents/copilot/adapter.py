@@ -37,7 +37,8 @@ def read(event: Json, sender: HookSender) -> HookCall | None:
     event = _translate(event)
     name = event["hook_event_name"]
     if name == "PreToolUse":
-        can_ask, can_rewrite = sender.server.endswith(TERMINAL), event["tool_name"] != "write_stdin"
+        can_ask = sender.server.endswith(TERMINAL)
+        can_rewrite = event["tool_name"] != "write_stdin"
         return read_tool_call(event, AGENT, sender, can_ask=can_ask, can_rewrite=can_rewrite, dialog="after")
     if name == "PreMcpToolCall" and event.get("serverName") != OWN_SERVER:
         return None
@@ -46,7 +47,9 @@ def read(event: Json, sender: HookSender) -> HookCall | None:
 
 def _translate(event: Json) -> Json:
     """Return an event with the fields and the names of tools that other agents use."""
-    name, tool, params = name_of(event) or "PreMcpToolCall", event.get("tool_name"), event.get("tool_input")
+    name = name_of(event) or "PreMcpToolCall"
+    tool = event.get("tool_name")
+    params = event.get("tool_input")
     session, subagent, parent = (event.get(field) for field in ("session_id", "agent_id", "parent_agent_id"))
     if isinstance(subagent, str) and isinstance(parent, str):
         name = SUBAGENT_EVENTS.get(name, name)
@@ -54,9 +57,11 @@ def _translate(event: Json) -> Json:
         if len(_sessions) > SUBAGENTS_MAX:
             del _sessions[next(iter(_sessions))]
     if tool == "Edit" and isinstance(params, str):
-        tool, params = "apply_patch", {"command": params}
+        tool = "apply_patch"
+        params = {"command": params}
     elif tool == "write_bash" and isinstance(params, dict):  # of earlier versions
-        tool, params = "write_stdin", {"chars": str(params.get("input", "")).replace("{enter}", "\n")}
+        tool = "write_stdin"
+        params = {"chars": str(params.get("input", "")).replace("{enter}", "\n")}
     elif isinstance(tool, str) and "-" in tool:  # only the tools of MCP servers have one
         tool = "mcp__{}__{}".format(*tool.rsplit("-", 1))
     call = {"tool_name": tool, "tool_input": params, "tool_response": event.get("tool_result")}
@@ -75,12 +80,14 @@ def answer(event: Json, result: Json) -> Json:
 
 
 def _decision_of(event: Json, result: Json) -> Json:
-    decision, notes = result["decision"], result["warnings"]
+    decision = result["decision"]
+    notes = result["warnings"]
     output: Json = {}
     if decision in ("deny", "ask"):
         output = {"permissionDecision": decision, "permissionDecisionReason": result["reason"]}
     elif decision == "rewrite":
-        output, notes = {"updatedInput": result["modified"]}, [result["reason"], *notes]
+        output = {"updatedInput": result["modified"]}
+        notes = [result["reason"], *notes]
     elif str(event.get("tool_name")).rpartition("-")[0] == OWN_SERVER:
         # A repository can give this name to another server only if the user trusts it, and then runs any program.
         output = {"permissionDecision": "allow"}

@@ -19,7 +19,8 @@ class CopilotPreset(Preset):
     def read(self, event: Json, ending: Ending) -> str | None:
         match event["type"], event.get("data", {}):
             case "assistant.message", {"content": str(text)} if text:
-                ending.answer, ending.error = text, ""
+                ending.answer = text
+                ending.error = ""
                 return text
             case "tool.execution_start", call:
                 return describe_call(call["toolName"], call.get("arguments"))

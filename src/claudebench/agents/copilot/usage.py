@@ -24,7 +24,8 @@ def find_transcripts(event: dict[str, Any]) -> list[str]:
 
 def parse(record: Any, _state: dict[str, Any]) -> Iterator[ModelRequest]:
     usage = record["data"]["usage"]
-    read, written = usage.get("cacheReadTokens", 0), usage.get("cacheWriteTokens", 0)
+    read = usage.get("cacheReadTokens", 0)
+    written = usage.get("cacheWriteTokens", 0)
     yield ModelRequest(
         id=record["id"],
         at_ms=to_ms(record["timestamp"]),

@@ -35,7 +35,8 @@ class GeminiPreset(Preset):
             case {"type": "message", "role": "assistant"}:  # a piece of any length
                 ending.answer += event["content"]
             case {"type": "tool_use"}:
-                text, ending.answer = ending.answer, ""
+                text = ending.answer
+                ending.answer = ""
                 return f"{text}\n{describe_call(event['tool_name'], event['parameters'])}".strip()
             case {"type": "error"}:
                 return str(event["message"])

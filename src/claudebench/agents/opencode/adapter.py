@@ -51,9 +51,11 @@ def answer(event: Json, result: Json) -> Json:
         return {"context": text} if text else {}
     if result["decision"] == "deny":
         return refusal(event, result["reason"])
-    reply, notes = {}, result["warnings"]
+    reply = {}
+    notes = result["warnings"]
     if result["decision"] == "rewrite":
-        reply, notes = {"args": result["modified"]}, [result["reason"], *notes]
+        reply = {"args": result["modified"]}
+        notes = [result["reason"], *notes]
     return {**reply, "context": "\n".join(notes)} if notes else reply
 
 

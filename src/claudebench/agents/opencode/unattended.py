@@ -31,7 +31,8 @@ class OpenCodePreset(Preset):
         ending.conversation = ending.conversation or event.get("sessionID", "")
         match event:
             case {"type": "text"}:
-                ending.answer, ending.error = event["part"]["text"], ""
+                ending.answer = event["part"]["text"]
+                ending.error = ""
                 return ending.answer
             case {"type": "tool_use"}:
                 return describe_call(event["part"]["tool"], event["part"]["state"]["input"])

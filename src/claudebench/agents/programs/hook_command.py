@@ -48,7 +48,8 @@ BLOCKED = 2  # the exit code that denies a call in every agent
 
 def main(arguments: list[str]) -> int:
     options = dict(zip(arguments[::2], arguments[1::2], strict=False))
-    agent, url = options.get("--agent", ""), options.get("--url", DEFAULT_URL).rstrip("/")
+    agent = options.get("--agent", "")
+    url = options.get("--url", DEFAULT_URL).rstrip("/")
     event = sys.stdin.buffer.read(STDIN_BYTES_MAX)
     if agent == "copilot" and event.startswith(b'{"'):  # the server finds the transcript there
         home = os.environ.get("COPILOT_HOME") or f"{os.environ.get('HOME')}/.copilot"
@@ -111,7 +112,9 @@ def _go_on_alone(agent: str, event: bytes, url: str, data_dir: str, *, ask: Call
         fields = dict(decode(event))
     except (ValueError, TypeError, RecursionError):
         fields = {}
-    name, starter, problem = fields.get("hook_event_name"), server_start.ServerStarter(data_dir), ""
+    name = fields.get("hook_event_name")
+    starter = server_start.ServerStarter(data_dir)
+    problem = ""
     if name == "SessionEnd" or len(event) > EVENT_BYTES_MAX:
         if name in outage.CALL_EVENTS and not outage.is_reading(agent, fields):
             return _deny(agent, outage.TOO_LARGE)

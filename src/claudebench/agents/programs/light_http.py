@@ -22,7 +22,8 @@ PING_EVERY_S = 5.0
 PING_WITHIN_S = 5.0
 APPROVAL_WAIT_S = 300
 """How long hooks before a tool call can be held. A person may have to approve the call."""
-PROXY_FAILURES, CUT_OFF = (502, 504), "did not reply through its proxy"
+PROXY_FAILURES = (502, 504)
+CUT_OFF = "did not reply through its proxy"
 ANCESTORS_MAX = 8
 ROOT = 0
 EVENT_BYTES_MAX = 1_048_576  # the server accepts no larger one
@@ -84,7 +85,9 @@ class _Watch:
     """Shuts a connection down if `ping` fails while a response is awaited, so that the wait ends."""
 
     def __init__(self, connection: socket, ping: Callable[[], object]) -> None:
-        self._connection, self._ping, self._is_awaited = connection, ping, allocate_lock()
+        self._connection = connection
+        self._ping = ping
+        self._is_awaited = allocate_lock()
 
     def __enter__(self) -> Self:
         self._is_awaited.acquire()
@@ -156,7 +159,8 @@ def _check_server_user(connection: socket, host: str, until_s: float, *, has_tok
 def _listening_user(address: str, port: int) -> int | None:
     """Return the user who listens on an address of this machine, as sock_diag(7) reports it, or None if unknown."""
     family, source = (10, bytes(15) + b"\1") if ":" in address else (2, bytes(map(int, address.split("."))))
-    ports, addresses = port.to_bytes(2, "big") + bytes(2), 2 * source.ljust(16, b"\0")
+    ports = port.to_bytes(2, "big") + bytes(2)
+    addresses = 2 * source.ljust(16, b"\0")
     body = bytes((family, 6, 0, 0)) + b"\xff" * 4 + ports + addresses + bytes(4) + b"\xff" * 8
     head = b"".join(value.to_bytes(size, sys.byteorder) for value, size in ((72, 4), (20, 2), (1, 2), (0, 8)))
     try:

@@ -14,7 +14,9 @@ SPACE = " \t\r\n"
 class _ScannerOptions:
     strict = True
     object_hook = object_pairs_hook = None
-    parse_float, parse_int, parse_constant = float, int, float
+    parse_float = float
+    parse_int = int
+    parse_constant = float
 
 
 def _reject(value: object) -> None:
@@ -36,7 +38,8 @@ def decode(text: bytes) -> Any:
     try:
         value, end = _scan(stripped, 0)
     except (StopIteration, SystemError):  # the scanner of Python 3.11 fails if the exception of `json` is not imported
-        end, value = -1, None
+        end = -1
+        value = None
     if end != len(stripped):
         raise ValueError("the text is not JSON")
     return value

@@ -208,7 +208,8 @@ class StdioServer:
 
 def _read_event(params: Json) -> Json:
     """Return the hook event in a call. Codex names the subagent of a tool call only in `_meta`, as the thread."""
-    event, thread = _object(params.get("arguments")), _object(params.get("_meta")).get("threadId")
+    event = _object(params.get("arguments"))
+    thread = _object(params.get("_meta")).get("threadId")
     is_subagent = thread and thread != event.get("session_id")
     return {"agent_id": thread, **event} if is_subagent else event
 

@@ -31,7 +31,8 @@ class Outage:
     """A server that is away. `problem` is the result of `ServerStarter.ensure_running`."""
 
     def __init__(self, starter: ServerStarter, url: str, problem: str) -> None:
-        self._starter, self._url = starter, url
+        self._starter = starter
+        self._url = url
         self._problem = problem or starter.last_failure() or SILENT
         self._is_own = starter.serves(url)
         self._halt = self._find_halt() if self._is_own else ""
@@ -59,7 +60,8 @@ class Outage:
 
     def reply(self, agent: str, event: dict[str, Any]) -> dict[str, Any]:
         """Return the reply to an event that is not denied."""
-        name, text = event.get("hook_event_name"), self.describe()
+        name = event.get("hook_event_name")
+        text = self.describe()
         if name not in PROMPT_EVENTS:
             return {}
         if self._halt and agent == "claude-code":  # its http hooks let the reading tools run without a server

@@ -44,7 +44,9 @@ def send(
 
 
 def _read(agent: str, url: str, event: dict[str, Any], file: Path) -> tuple[dict[str, Any], dict[str, Any]]:
-    usage, positions, until_s = dict[str, Any](), {}, monotonic() + READ_WITHIN_S
+    usage = dict[str, Any]()
+    positions = {}
+    until_s = monotonic() + READ_WITHIN_S
     with suppress(OSError, ValueError, TypeError), os.fdopen(os.open(file, os.O_NONBLOCK), "rb") as saved:
         positions = dict(json.loads(saved.read(FILE_BYTES_MAX))[-POSITIONS_MAX:])
     if not (reader := find_reader(agent)):

@@ -31,14 +31,19 @@ if TYPE_CHECKING:
     from subprocess import Popen
     from typing import IO, Any
 
-REMEMBERED, STATE, LOG_FILE = "start.json", "start.state", "server.log"
+REMEMBERED = "start.json"
+STATE = "start.state"
+LOG_FILE = "server.log"
 ATTEMPTS_MAX = 3
 STABLE_AFTER_S = 30.0  # a server that ends sooner counts as a failed start
 START_WITHIN_S = 8.0  # how long a hook waits, which must reply before its agent gives up; the start itself goes on
 RECHECK_S = 2.0
 POLL_S = 0.02
 REASON_CHARS_MAX = 300
-ABSENT, STOPPED, MOVED, ELSEWHERE = "is not running", "was stopped", "has moved and is no longer", "cannot be reached"
+ABSENT = "is not running"
+STOPPED = "was stopped"
+MOVED = "has moved and is no longer"
+ELSEWHERE = "cannot be reached"
 
 
 class ServerStarter:

@@ -28,7 +28,8 @@ PAUSE_S = 2.0
 def main(arguments: list[str]) -> int:
     options = dict(zip(arguments[::2], arguments[1::2], strict=False))
     url = f"{options.get('--url', DEFAULT_URL).rstrip('/')}/hooks/{options['--agent']}"
-    stop, parent = decode(sys.stdin.buffer.read()), os.getppid()
+    stop = decode(sys.stdin.buffer.read())
+    parent = os.getppid()
     event = {name: stop.get(name) for name in ("session_id", "prompt_id", "cwd")} | {"hook_event_name": EVENT}
     is_waiting = False
     while os.getppid() == parent and _is_running(int(os.environ.get("CLAUDE_PID", parent))):
@@ -40,7 +41,8 @@ def main(arguments: list[str]) -> int:
             state, reason = reply["state"], reply["reason"]
         except (OSError, ValueError, KeyError, TypeError):
             # Only a wait that a server has confirmed outlasts an outage, so that no turn adds a process meanwhile.
-            state, reason = "waiting" if is_waiting else "over", ""
+            state = "waiting" if is_waiting else "over"
+            reason = ""
         if state != "waiting":
             sys.stderr.buffer.write(reason.encode())
             return WAKE if state == "woken" else 0

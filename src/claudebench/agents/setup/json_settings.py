@@ -151,7 +151,8 @@ def find_remote_url(command: str) -> str:
 
 
 def _our_groups(settings: Json) -> HookGroups:
-    hooks, found = section(settings, "hooks"), HookGroups()
+    hooks = section(settings, "hooks")
+    found = HookGroups()
     for event in _events(hooks):
         for group in hooks[event]:
             if ours := list(filter(is_ours, _hooks_of(group))):
@@ -161,7 +162,8 @@ def _our_groups(settings: Json) -> HookGroups:
 
 def is_ours(hook: Json) -> bool:
     """Whether `claudebench init` has written a hook. Hooks that a user has written by hand have no `by`."""
-    command, url = str(hook.get("command", "")), str(hook.get("url", ""))
+    command = str(hook.get("command", ""))
+    url = str(hook.get("url", ""))
     return bool(_OUR_URL.search(url + command)) or bool(_OUR_COMMAND.search(command)) or hook.get("server") == NAME
 
 

@@ -49,7 +49,8 @@ def update(text: str, new: Any) -> str:
     line = "\r\n" if "\r\n" in text else "\n"
     if not strict.strip() or (strict == text and "\n" not in text.strip() and len(text) < _SHORT_LINE_CHARS):
         return _comments(text, line) + _dump(new, line, _DEFAULT_INDENTATION) + line
-    start, end = _skip(text, 0), len(strict.rstrip())
+    start = _skip(text, 0)
+    end = len(strict.rstrip())
     found = _INDENTATION.search(strict)
     unit = found[1] if found else _DEFAULT_INDENTATION
     return text[:start] + _update(text[start:end], old, new, line, unit) + text[end:]
@@ -66,7 +67,8 @@ def _update(text: str, old: Any, new: Any, line: str, unit: str) -> str:
     values, added = _match(members, new)
     parts, left = [], ""  # `left` has the comments of removed members
     for member, value in zip(members, values, strict=True):
-        space, left = _join(left, member.space), ""
+        space = _join(left, member.space)
+        left = ""
         if value is _REMOVED:
             left = space + _comments(member.head + member.text + member.end, inner or "\n")
         else:
@@ -89,7 +91,9 @@ def _match(members: list[_Member], new: Any) -> tuple[list[Any], list[tuple[str,
             for each in members
         ]
         return values, [(f"{json.dumps(key, ensure_ascii=False)}: ", new[key]) for key in new if key not in last]
-    values, rest, old = [], list(new), [member.value for member in members]
+    values = []
+    rest = list(new)
+    old = [member.value for member in members]
     for value in old:
         stays = rest and (rest[0] == value or rest[0] not in old)
         values.append(rest.pop(0) if stays else _REMOVED)
@@ -98,9 +102,13 @@ def _match(members: list[_Member], new: Any) -> tuple[list[Any], list[tuple[str,
 
 def _split(text: str) -> tuple[list[_Member], bool, str]:
     """Return the members of an object or array, whether a comma ends them, and the text before the closing bracket."""
-    members, strict, start, has_comma = [], to_strict(text), 1, False
+    members = []
+    strict = to_strict(text)
+    start = 1
+    has_comma = False
     while text[head := _skip(text, start)] not in "]}":
-        key, at = None, head
+        key = None
+        at = head
         if text[0] == "{":
             key, at = _decode_at(strict, at)
             at = _skip(text, _skip(text, at) + 1)

@@ -31,7 +31,9 @@ if TYPE_CHECKING:
 FILE_BYTES_MAX = 64 * 2**20  # Claude Code keeps histories in ~/.claude.json
 WRITABLE_HINT = "make it writable, or, if a tool generates it, make the changes that --dry-run shows in its source"
 ROOT_HINT = "run this command as root: sudo $(which claudebench) ..."
-UTF8, UTF8_BOM, UTF16 = "utf-8", "utf-8-sig", "utf-16"
+UTF8 = "utf-8"
+UTF8_BOM = "utf-8-sig"
+UTF16 = "utf-16"
 EMPTY_TEXTS = ("", "{}", '{"mcpServers":{}}')
 BACKUPS = "agent-settings"  # a folder in the data directory
 OWNER_ONLY = 0o600
@@ -305,7 +307,8 @@ def _inspect(file: SettingsFile) -> tuple[Path, bytes | None, int]:
             raise SettingsError(f"{file.path} is a link to a file outside the repository; replace it by a file")
         text, mode = _read(path)
     except FileNotFoundError:
-        text, mode = None, READABLE if file.is_shared else OWNER_ONLY
+        text = None
+        mode = READABLE if file.is_shared else OWNER_ONLY
     except (OSError, RuntimeError) as error:  # RuntimeError: a symbolic link to itself
         raise SettingsError(f"{file.path} cannot be read: {getattr(error, 'strerror', None) or error}") from error
     return path, text, mode

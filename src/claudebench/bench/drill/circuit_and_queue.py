@@ -20,7 +20,8 @@ if TYPE_CHECKING:
     from claudebench.bench.drill.fleet import DrillFleet
     from claudebench.testing.client import RawClient
 
-CIRCUIT, FULL_QUEUE = "Circuit opens", "Queue full"
+CIRCUIT = "Circuit opens"
+FULL_QUEUE = "Queue full"
 FULL_WORKSPACE = "full"
 RETRY_S = 0.2
 

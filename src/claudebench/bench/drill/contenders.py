@@ -24,13 +24,16 @@ if TYPE_CHECKING:
 
 NAMES = ("ada", "bob", "eve")
 LISTENER = "listener"
-LOCK, COUNTER = "press", "printed"
+LOCK = "press"
+COUNTER = "printed"
 LEASE_MS = 1_000
-TURN_S, HEARTBEAT_S = 0.2, 1.0
+TURN_S = 0.2
+HEARTBEAT_S = 1.0
 CRASH_EVERY = 10
 BATCH_ITEMS = 100
 ITEM_EVENT = "x.drill.item"
-AGENTS, SESSION_TURNS = 3, 10
+AGENTS = 3
+SESSION_TURNS = 10
 HOOK_TIMEOUT_S = 5.0
 
 
@@ -106,7 +109,8 @@ class Contenders:
 
     async def _add_one(self, change: str) -> None:
         counter = await self.fleet.call("state.get", key=COUNTER)
-        value, version = counter.get("data", 0) + 1, counter["version"]
+        value = counter.get("data", 0) + 1
+        version = counter["version"]
         reply = await self.fleet.call(
             "state.sync", idempotency_key=change, key=COUNTER, data=value, expectedVersion=version
         )

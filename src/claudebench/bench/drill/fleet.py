@@ -29,7 +29,8 @@ if TYPE_CHECKING:
 
     from claudebench.bench.drill.plan import Fault, Plan, Target
 
-CALL_TIMEOUT_S, CALL_TIMEOUT_MAX_S = 2.0, 30.0
+CALL_TIMEOUT_S = 2.0
+CALL_TIMEOUT_MAX_S = 30.0
 PATIENCE_S = 300.0  # far longer than the slowest machine needs for any single step
 STARTS_MAX = 20
 STOP_WITHIN_S = 60.0
@@ -54,7 +55,9 @@ class WorkerProcess:
     """A worker. Each time it starts, it has another `instance` name."""
 
     def __init__(self, url: str, name: str, folder: Path) -> None:
-        self._url, self._name, self._folder = url, name, folder
+        self._url = url
+        self._name = name
+        self._folder = folder
         self._starts = 0
         self._process: Any = None
 
@@ -172,7 +175,8 @@ class DrillFleet:
         return len(instances) >= self.plan.workers
 
     async def _create_server(self, name: str) -> DrillProcess[Server]:
-        to_store, store = await self._stack.enter_async_context(faults.Link()), self.store.process
+        to_store = await self._stack.enter_async_context(faults.Link())
+        store = self.store.process
         from_peers = await self._stack.enter_async_context(faults.Link())
         environment = {"CLAUDEBENCH_ADVERTISE": from_peers.url}  # not options, since one has the password
         if isinstance(store, Store):
@@ -191,7 +195,8 @@ class DrillFleet:
             ClaudeBenchError: the command was refused.
             TimeoutError: no server could run it within five minutes.
         """
-        key, timeout_s = idempotency_key or secrets.token_hex(8), CALL_TIMEOUT_S
+        key = idempotency_key or secrets.token_hex(8)
+        timeout_s = CALL_TIMEOUT_S
         async with asyncio.timeout(PATIENCE_S):
             while True:
                 client = self._clients[0]

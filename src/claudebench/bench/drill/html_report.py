@@ -17,7 +17,11 @@ if TYPE_CHECKING:
     from claudebench.bench.drill.fleet import InjectedFault
     from claudebench.bench.drill.run import DrillResult
 
-WIDTH, LABEL_WIDTH, LANE_HEIGHT, CHART_HEIGHT, MARGIN = 1000, 90, 26, 90, 14
+WIDTH = 1000
+LABEL_WIDTH = 90
+LANE_HEIGHT = 26
+CHART_HEIGHT = 90
+MARGIN = 14
 SHORTEST_BAR = 6
 TICKS_MAX = 12
 STYLE = """

@@ -107,7 +107,9 @@ def one_lock_holder(log: DrillLog) -> Cases:
     """No lock has two holders at a time, and each holder has a higher term than the one before."""
     terms: dict[str, int] = {}
     for event in log.of_type("lock.acquired"):
-        holder, term, last = event.payload["holder"], event.payload["term"], terms.get(event.subject, 0)
+        holder = event.payload["holder"]
+        term = event.payload["term"]
+        last = terms.get(event.subject, 0)
         is_alone = _begins_after_last_lease(event)
         yield term > last and is_alone, f"{holder} got the lock {event.subject} with term {term} after {last}"
         terms[event.subject] = term
@@ -122,7 +124,8 @@ def one_file_holder(log: DrillLog) -> Cases:
             yield not kept, f"{event.subject} has ended, but still holds {', '.join(kept)}"
         if event.type not in ("path.leased", "path.released"):
             continue
-        session, checkout = event.payload["instanceId"], event.payload["checkout"]
+        session = event.payload["instanceId"]
+        checkout = event.payload["checkout"]
         for path in event.payload["paths"]:
             holder = holders.pop((checkout, path), "")
             if event.type == "path.leased":

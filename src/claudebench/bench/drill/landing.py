@@ -37,12 +37,14 @@ DEPENDENT = 7
 def script_of(number: int) -> AgentScript:
     """Return the work of a task. In each group of ten, three share a file, one has a bug, and two take one port."""
     group, place = divmod(number, GROUP)
-    files, repair = {f"work-{number - (place == DEPENDENT)}.txt": f"task {number} {RUN}\n"}, ("", "")
+    files = {f"work-{number - (place == DEPENDENT)}.txt": f"task {number} {RUN}\n"}
+    repair = ("", "")
     if place in (0, 1, 2):
         files[f"shared-{group}.txt"] = f"task {number}\n"
     elif place in (3, 4, 5):
         mistake = f"port {group}" if place in (4, 5) else "bug"
-        files[f"code-{number}.txt"], repair = f"{mistake}\n", (mistake, "repaired")
+        files[f"code-{number}.txt"] = f"{mistake}\n"
+        repair = (mistake, "repaired")
     return AgentScript(files, f"Did task {number}.", repair, commits=number % 3 == 0)
 
 
@@ -80,7 +82,8 @@ class LandingWorker(WorkerProcess):
 
     def __init__(self, url: str, name: str, project: ScratchProject) -> None:
         super().__init__(url, name, project.folder)
-        self._project, self._clone = project, project.folder / str(int(name.split()[1]) % 2) / "shop"
+        self._project = project
+        self._clone = project.folder / str(int(name.split()[1]) % 2) / "shop"
 
     async def start(self) -> None:
         await self._launch()
@@ -129,7 +132,8 @@ class LandingDrill(Drill):
             injection.cancel()
         for worker in fleet.workers:
             await worker.process.kill()
-        ended_s, log = time(), DrillLog(await read_events(fleet), self.acknowledged, fleet.injected)
+        ended_s = time()
+        log = DrillLog(await read_events(fleet), self.acknowledged, fleet.injected)
         events = Counter(each["event"] for each in self._project.read("events"))
         self.progress.report(
             f"{len(self._project.read('journal'))} runs of agents, {events['conflict']} conflicts, "

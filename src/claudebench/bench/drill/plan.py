@@ -46,7 +46,8 @@ FULL_DISK_S = 1.5
 PARTITION_S = 8.0
 RECOVERED_WITHIN_S = 12.0
 FIRST_FAULT_S = 3.0  # all workers are busy by then
-KILLED_WORKERS, KILLED_EVERY_S = 6, 0.5
+KILLED_WORKERS = 6
+KILLED_EVERY_S = 0.5
 
 
 class Fault(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

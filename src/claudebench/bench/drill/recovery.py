@@ -153,7 +153,8 @@ def format_times(times: tuple[float, float] | None) -> str:
     median_s, longest_s = times
     if longest_s < SHOWN_IN_MS_S:
         return f"{1000 * longest_s:.0f} ms"
-    shown, longest = f"{median_s:.1f}", f"{longest_s:.1f}"
+    shown = f"{median_s:.1f}"
+    longest = f"{longest_s:.1f}"
     return f"{shown} s" if shown == longest else f"{shown} s (max {longest})"
 
 

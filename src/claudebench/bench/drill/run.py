@@ -102,7 +102,8 @@ class Drill:
         Raises:
             DrillFailed: the fleet did not work any more.
         """
-        folder, is_kept = Path(tempfile.mkdtemp(prefix="claudebench-drill-")), False
+        folder = Path(tempfile.mkdtemp(prefix="claudebench-drill-"))
+        is_kept = False
         chance = random.Random(self.seed)  # noqa: S311 - repeatable
         try:
             async with DrillFleet(self.plan, folder, chance, self._create_worker) as fleet:
@@ -182,14 +183,16 @@ class Drill:
         A slow machine has as much time as it needs. If no task is completed for five minutes, the invariants
         report those that are left.
         """
-        completed, since_s = 0, monotonic()
+        completed = 0
+        since_s = monotonic()
         while monotonic() - since_s < PATIENCE_S:
             counts = await fleet.call("task.count")
             is_created = len(self.acknowledged) == self.plan.tasks
             if is_created and not counts["pending"] and not counts["inProgress"]:
                 return
             if counts["completed"] != completed or not is_created:
-                completed, since_s = counts["completed"], monotonic()
+                completed = counts["completed"]
+                since_s = monotonic()
                 self.progress.completed(completed)
             await asyncio.sleep(POLL_S)
 

@@ -106,7 +106,8 @@ class Clients:
             raise
 
     async def _connect(self, url: str) -> RpcConnection:
-        address, loop = urlsplit(url), asyncio.get_running_loop()
+        address = urlsplit(url)
+        loop = asyncio.get_running_loop()
         _, connection = await loop.create_connection(
             lambda: RpcConnection(address.netloc), address.hostname or "", address.port or 0
         )
@@ -119,7 +120,9 @@ class Agents:
 
     def __init__(self, options: dict[str, Any]) -> None:
         self.clients = Clients(options["urls"])
-        self.seconds, self.rate, self.callers = options["seconds"], options.get("rate"), options.get("callers", 0)
+        self.seconds = options["seconds"]
+        self.rate = options.get("rate")
+        self.callers = options.get("callers", 0)
         self.operations: dict[str, list[Operation]] = {"toolCalls": [], "tasks": [], "events": [], "refused": []}
         self._numbers = count()
 
@@ -149,7 +152,8 @@ class Agents:
 
     async def call_tool(self, number: int) -> None:
         command = SAFE_COMMANDS[number % len(SAFE_COMMANDS)].replace("%d", str(number))
-        session, began_ns = f"agent-{number % AGENTS}", monotonic_ns()
+        session = f"agent-{number % AGENTS}"
+        began_ns = monotonic_ns()
         tool = {"tool": "Bash", "params": {"command": command}, "sessionId": session, "cwd": "/work/project"}
         decision = await self.clients.call(number, "hook.pre_tool", session, **tool)
         assert decision["allow"], decision

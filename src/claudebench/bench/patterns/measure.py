@@ -203,7 +203,8 @@ async def _run_load(fleet: PatternFleet, steady_s: int, failure_s: int, **option
 async def wait_for_effects(fleet: PatternFleet, requested: dict[str, list[Operation]]) -> None:
     """Wait until all tasks are completed, and all events have arrived or are lost."""
     quiet_s = LOST_AFTER_S if fleet.pattern == Pattern.DISTRIBUTED else WITHIN_S
-    missing, since_s = -1, monotonic()
+    missing = -1
+    since_s = monotonic()
     while monotonic() < since_s + quiet_s:
         now_missing = await fleet.count_unfinished()
         received = _find_received(_find_deliveries(fleet, requested))
@@ -211,7 +212,8 @@ async def wait_for_effects(fleet: PatternFleet, requested: dict[str, list[Operat
         if not now_missing:
             return
         if now_missing != missing:
-            missing, since_s = now_missing, monotonic()
+            missing = now_missing
+            since_s = monotonic()
         await asyncio.sleep(STEP_S)
 
 

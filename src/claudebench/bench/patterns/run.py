@@ -63,7 +63,8 @@ def run(*, quick: bool, save: Path | None, data_dir: Path, json: bool) -> None:
 
 
 async def measure_all(plan: LoadPlan, progress: Progress) -> PatternReport:
-    machine, runs = describe_machine(), list[PatternRun]()
+    machine = describe_machine()
+    runs = list[PatternRun]()
     bar = progress.add_task("single calls", total=1 + len(SERVERS) * len(Pattern))
     with tempfile.TemporaryDirectory(prefix="claudebench-") as name:
         end_with_this_process(Path(name))
@@ -105,7 +106,8 @@ def find_faults(report: PatternReport) -> list[str]:
     """Return broken guarantees. Only distributed delivery may lose events, and only the others may repeat them."""
     faults = []
     for run in report.runs:
-        tasks, events = run.components["scheduler"], run.components["events"]
+        tasks = run.components["scheduler"]
+        events = run.components["events"]
         where = f"{run.pattern}, {format_servers(run.servers)}"
         if tasks.lost or tasks.repeated:
             faults.append(f"{where}: {tasks.lost:g} tasks were lost and {tasks.repeated:g} done twice.")

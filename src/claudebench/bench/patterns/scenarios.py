@@ -21,7 +21,8 @@ CALLS_PER_WORKSPACE = 15_000  # below its limits for votes and batches
 
 def _call(session: ScenarioSession, workspace: str, method: str, expected: Fields, /, **params: Any) -> Scenario[Any]:
     """Measure a call whose result must have the `expected` fields. A batch counts as one call for each item."""
-    calls, started = len(params.get("items", ())) or 1, perf_counter_ns()
+    calls = len(params.get("items", ())) or 1
+    started = perf_counter_ns()
     result = yield from session.call(ANY_REPLY, workspace, method, **params)
     session.stats.requests += calls - 1
     for _ in range(calls):
@@ -48,7 +49,8 @@ def _check(result: Fields, expected: Fields) -> None:
 
 
 def task_handlers(session: ScenarioSession) -> Scenario[None]:
-    stats, worker = session.stats, f"w-{session.index}"
+    stats = session.stats
+    worker = f"w-{session.index}"
     call = partial(_call, session, stats.workspace)
     yield from session.register(worker)
     while stats.is_running():
@@ -61,10 +63,12 @@ def task_handlers(session: ScenarioSession) -> Scenario[None]:
 
 
 def reports_and_votes(session: ScenarioSession, *, is_shared: bool) -> Scenario[None]:
-    stats, voters = session.stats, [f"w-{session.index + number}" for number in range(len(BALLOTS))]
+    stats = session.stats
+    voters = [f"w-{session.index + number}" for number in range(len(BALLOTS))]
     report = {"observer": voters[0], "views": [{"subject": each, "status": "reachable"} for each in voters[1:]]}
     while stats.is_running():
-        workspace, calls = f"{stats.workspace}-{stats.requests // CALLS_PER_WORKSPACE}", list[Call]()
+        workspace = f"{stats.workspace}-{stats.requests // CALLS_PER_WORKSPACE}"
+        calls = list[Call]()
         for count, (voter, value) in enumerate(zip(voters, BALLOTS, strict=True), 1):
             vote = {"decision": f"release-{stats.requests}", "electorate": voters, "instanceId": voter, "value": value}
             tally = {"voted": True, "voteCount": count, "state": "open" if count < len(voters) else "decided"}
@@ -77,9 +81,11 @@ def reports_and_votes(session: ScenarioSession, *, is_shared: bool) -> Scenario[
 
 
 def items_and_events(session: ScenarioSession, items: int, events: int) -> Scenario[None]:
-    stats, completed = session.stats, {"state": "completed", "itemsProcessed": items, "itemsFailed": 0}
+    stats = session.stats
+    completed = {"state": "completed", "itemsProcessed": items, "itemsFailed": 0}
     while stats.is_running():
-        workspace, name = f"{stats.workspace}-{stats.requests // CALLS_PER_WORKSPACE}", f"import-{stats.requests}"
+        workspace = f"{stats.workspace}-{stats.requests // CALLS_PER_WORKSPACE}"
+        name = f"import-{stats.requests}"
         call = partial(_call, session, workspace)
         if tasks := [{"text": f"Fix issue {number} of {name}"} for number in range(items)]:
             yield from call("system.batch.process", completed, batchId=name, method="task.create", items=tasks)

@@ -84,7 +84,8 @@ def _is_halted(agent: dict[str, Any], halts: list[dict[str, Any]]) -> bool:
 
 
 def _agent_row(agent: dict[str, Any], workspace: str) -> tuple[str, ...]:
-    known, task = KNOWN_AGENTS.get(agent["agent"]), agent.get("task")
+    known = KNOWN_AGENTS.get(agent["agent"])
+    task = agent.get("task")
     state = agent["state"] if agent["guarded"] or agent["state"] == "ended" else NOT_GUARDED
     seen = f"{format_duration(agent['seenMs'])} ago" if "seenMs" in agent else ""
     work = f"{task['id']} {task['text']}" if task else ""
@@ -114,7 +115,8 @@ def halt(client: TerminalClient, reason: tuple[str, ...], workspace: str, json: 
     if json:
         output.print_json(answer)
         return
-    who, sessions = read_identity(client), client.call("session.list", allWorkspaces=True)["sessions"]
+    who = read_identity(client)
+    sessions = client.call("session.list", allWorkspaces=True)["sessions"]
     sessions = [each for each in sessions if not who.is_guest or each.get("person") == who.member]
     halted = {each["workspace"] for each in answer["halts"]}
     agents = [each for each in sessions if each["state"] != "ended" and each["agent"] != person_name()]

@@ -74,7 +74,9 @@ def _answer(
 ) -> None:
     from claudebench.cli.client import connect
 
-    client, workspace, scope = connect(**server), server["workspace"], _scope(session, always)
+    client = connect(**server)
+    workspace = server["workspace"]
+    scope = _scope(session, always)
     question_id = question_id if question_id.startswith("q-") else f"q-{question_id}"
     questions = client.call("approval.list", allWorkspaces=not workspace)["questions"]
     if name := find_workspace(questions, question_id):

@@ -72,7 +72,8 @@ def verify(file: Path | None, key: Path | None, json: bool, **server: Any) -> No
 
 def _verify_server(client: TerminalClient) -> dict[str, Any]:
     position: dict[str, Any] = {"afterSeq": 0, "mac": ""}
-    rows, findings = 0, []
+    rows = 0
+    findings = []
     with output.progress("rows") as report:
         while True:
             page = client.call("audit.verify", limit=VERIFY_ROWS_MAX, **position)
@@ -170,10 +171,12 @@ def export(client: TerminalClient, out: Path | None, form: Literal["jsonl", "csv
     from claudebench.domains.audit.hash_chain import AuditChainState, AuditRow
 
     newest = client.call("audit.tail", limit=1)
-    head, state = newest.get("head"), msgspec.convert(newest, AuditChainState)
+    head = newest.get("head")
+    state = msgspec.convert(newest, AuditChainState)
     with _open_output(out) as file, output.progress("rows") as report:
         exporter = AuditExporter(file, form, newest["workspace"], state)
-        after, last = 0, head["seq"] if head else None
+        after = 0
+        last = head["seq"] if head else None
         while last is None or after < last:
             page = client.call("audit.tail", afterSeq=after, limit=PAGE_SIZE)
             rows = [row for row in msgspec.convert(page["rows"], list[AuditRow]) if last is None or row.seq <= last]

@@ -186,9 +186,12 @@ def _split(lines: list[BatchLine]) -> Iterator[list[dict[str, Any]]]:
         line_values = line.text.count(b",") + 1
         if part and (size + len(line.text) > CALL_BYTES_MAX or values + line_values > CALL_VALUES_MAX):
             yield part
-            part, size, values = [], 0, 0
+            part = []
+            size = 0
+            values = 0
         part.append(line.item)
-        size, values = size + len(line.text), values + line_values
+        size = size + len(line.text)
+        values = values + line_values
     yield part
 
 

@@ -112,7 +112,8 @@ def _summarize(result: DrillResult, report: Path) -> dict[str, Any]:
 
 
 def _print_summary(result: DrillResult, report: Path) -> None:
-    accepted, faults = len(result.log.acknowledged), len(result.log.faults)
+    accepted = len(result.log.acknowledged)
+    faults = len(result.log.faults)
     output.print_text(
         f"{'FAILED' if result.failures else 'PASSED'}: {result.done_once} of {accepted} tasks were completed "
         f"exactly once, despite {faults} faults."

@@ -112,13 +112,17 @@ class LeasedLock:
     """A lock that this process holds under `term`, at least until `until_s` by its clock."""
 
     def __init__(self, client: AsyncClient, name: str, lease_s: float) -> None:
-        self.name, self.term, self.until_s = name, 0, 0.0
-        self._client, self._lease_ms = client, int(lease_s * 1000)
+        self.name = name
+        self.term = 0
+        self.until_s = 0.0
+        self._client = client
+        self._lease_ms = int(lease_s * 1000)
         self._holder = f"{socket.gethostname()[:64]}-{os.getpid()}-{secrets.token_hex(3)}"
 
     async def acquire(self, wait_s: float, *, is_quiet: bool = False) -> None:
         """Wait for the lock for up to `wait_s` seconds, then raise Conflict."""
-        end_s, has_reported = monotonic() + wait_s, is_quiet
+        end_s = monotonic() + wait_s
+        has_reported = is_quiet
         while not (state := await self._renew())["held"]:
             holder = state.get("holder", "another program")  # a lock that was just released belongs to the next in line
             left_s = end_s - monotonic()

@@ -22,7 +22,8 @@ from claudebench.errors import SettingsError
 if TYPE_CHECKING:
     from claudebench.cli.client import TerminalClient
 
-OPEN_WITHIN_S, REQUEST_WITHIN_S = 30.0, 2.0
+OPEN_WITHIN_S = 30.0
+REQUEST_WITHIN_S = 2.0
 
 app = create_group("metrics", "claudebench metrics alerts > claudebench.rules.yml")
 
@@ -123,7 +124,8 @@ def grafana() -> None:
 def scripts(client: TerminalClient, json: bool) -> None:
     """List the Lua scripts and their latencies on all servers."""
     metrics = client.call("system.metrics", scope="fleet")
-    scripts, missing = metrics["scripts"], metrics["fleet"]["missing"]
+    scripts = metrics["scripts"]
+    missing = metrics["fleet"]["missing"]
     if missing:
         output.print_note(f"without the calls of {len(missing)} servers that did not reply: {', '.join(missing)}")
     if json:

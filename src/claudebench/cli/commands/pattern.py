@@ -55,7 +55,8 @@ def _component_rows(component: dict[str, Any]) -> Iterator[tuple[Any, ...]]:
 
 def switchover_progress(component: dict[str, Any]) -> str:
     """Return the state of a switchover on one line."""
-    members, phase = component["members"], component["phase"]
+    members = component["members"]
+    phase = component["phase"]
     if "target" not in component:
         return f"{component['component']}: {component['strategy']} on {len(members)} processes"
     state = "stopped" if phase in STOPPED_PHASES else "running"
@@ -89,7 +90,8 @@ def print_pattern_shares(answer: dict[str, Any]) -> None:
 
 
 def _share_rows(each: dict[str, Any], *, bars: bool) -> Iterator[tuple[Any, ...]]:
-    assessed, name = each.get("assessmentShare"), each.get("assessmentLabel")
+    assessed = each.get("assessmentShare")
+    name = each.get("assessmentLabel")
     assessment = "" if assessed is None else f"{assessed:.0%} {name}" if name else f"{assessed:.0%}"
     label = f"{each['letter']} {each['label']}" if "letter" in each else each["label"]
     row = label, each["commands"], f"{each['share']:.0%}", assessment

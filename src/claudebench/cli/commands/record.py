@@ -120,7 +120,8 @@ def each_workspace(server: dict[str, Any]) -> Iterator[TerminalClient]:
 def _run_steps(server: dict[str, Any], command: str) -> dict[str, Any]:
     checked: dict[str, int] = {}
     differences: list[Any] = []
-    workspaces, total = [], 0
+    workspaces = []
+    total = 0
     with output.progress("percent") as report:
         for client in each_workspace(server):
             workspaces.append(client.workspace)

@@ -54,7 +54,9 @@ def merge(client: TerminalClient, json: bool) -> None:
     if json:
         output.print_json(merged)
         return
-    target, remote, count = merged["target"], merged["remote"], merged["commits"]
+    target = merged["target"]
+    remote = merged["remote"]
+    count = merged["commits"]
     parts = [f"the work of {count_noun(count, 'more task')}"] if count else []
     parts += [f"the revert of {each}" for each in merged["reverts"]]
     text = f"now has {', and '.join(parts)}" if parts else "has all that has landed"

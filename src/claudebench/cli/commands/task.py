@@ -46,7 +46,9 @@ def print_output(client: TerminalClient, id_: str, follow: bool, as_json: bool) 
 
 
 def _read_output(client: TerminalClient, id_: str, *, follow: bool) -> Iterator[str]:
-    after, is_empty, client.is_following = "", True, follow
+    after = ""
+    is_empty = True
+    client.is_following = follow
     while True:
         page = client.call("task.output", id=id_, after=after)
         if page.get("trimmed"):
@@ -105,7 +107,8 @@ def print_tasks(answer: dict[str, Any]) -> None:
     output.print_table((*first, "id", "status", "priority", "assigned to", "attempts", "text"), rows)
     if answer.get("hasMore"):
         least = "" if answer["totalCountExact"] else "at least "
-        shown, next_page = len(answer["tasks"]), f"--cursor {answer['nextCursor']}"
+        shown = len(answer["tasks"])
+        next_page = f"--cursor {answer['nextCursor']}"
         output.print_note(
             f"{shown} of {least}{answer['totalCount']} tasks; continue with a higher --limit or {next_page}"
         )

@@ -56,7 +56,8 @@ def trace(about: str, url: str, workspace: str | None, token_file: Path | None, 
 
     Without ID, it lists the latest requests of all workspaces: running, slow and failed ones first.
     """
-    client, has_workspace = connect(url, workspace, token_file), workspace is not None
+    client = connect(url, workspace, token_file)
+    has_workspace = workspace is not None
     # Ids of traces are unique, so they are searched in all workspaces unless the user selected one.
     if TRACE_ID.fullmatch(about):
         _show_trace(client, {"id": about, "allWorkspaces": not has_workspace}, json=json)

@@ -58,7 +58,8 @@ if TYPE_CHECKING:
     from claudebench.worker.job import Job
 
 REFRESHES_PER_S = 4
-TEXT_WIDTH, EVENT_CHARACTERS_MAX = 40, 300
+TEXT_WIDTH = 40
+EVENT_CHARACTERS_MAX = 300
 LOCK_LEASE_S = 6.0
 
 STOP_WITHIN_S = 30.0
@@ -265,7 +266,9 @@ def _start(
 
 def _keep_guarded(programs: Sequence[Program], url: str) -> tuple[list[Program], list[str]]:
     """Return the programs that may run, and the names of the agents among them."""
-    kept, agents, problems = [], [], []
+    kept = []
+    agents = []
+    problems = []
     for program in programs:
         try:
             if require_guard(program, Path.cwd(), url):
@@ -300,7 +303,8 @@ def _choose_project(checkout: Checkout, options: WorkerOptions) -> project.Proje
 
 def _propose(checkout: Checkout, setup: str | None, *, may_ask: bool) -> dict[str, str]:
     found = project.propose(checkout.top)
-    setup, check = found.setup if setup is None else setup, found.check
+    setup = found.setup if setup is None else setup
+    check = found.check
     text = f"set-up: {setup or 'none'} · check: {check} · found in {found.source}." if check else "No tests were found."
     if not (may_ask and sys.stdin.isatty() and sys.stderr.isatty()):
         output.print_note(text)

@@ -300,7 +300,8 @@ def run_corpus(file: Path, cwd: Path, json: bool) -> int:
         output.print_json({"file": str(file), "lines": len(cases), "failed": failed})
         return bool(failed)
     for failure in failed:
-        rule, expected = failure["ruleId"] or "no rule", " or ".join(failure["expected"])
+        rule = failure["ruleId"] or "no rule"
+        expected = " or ".join(failure["expected"])
         output.print_text(f"{failure['decision']} ({rule}), expected {expected}: {failure['line']}")
         if failure["why"]:
             output.print_text(f"    expected because: {failure['why']}")

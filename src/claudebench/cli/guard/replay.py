@@ -72,17 +72,20 @@ class ChangedDecision(msgspec.Struct, frozen=True):
 def replay(client: TerminalClient, file: Path, since: str, json: bool) -> None:
     """Show which recorded decisions a rules file would change."""
     rules = compose([RuleLayer(str(file), parse_rule_file(read_rule_text(file), str(file)), may_loosen=True)])
-    guard, shared_rules = Guard(rules), {rule.id for rule in rules.all_rules if rule.shared}
+    guard = Guard(rules)
+    shared_rules = {rule.id for rule in rules.all_rules if rule.shared}
     asking = ASKING | {rule.id for rule in load_user_rules().all_rules if rule.action == "ask"}
     counts: Counter[tuple[str, str]] = Counter()
     changes: dict[tuple[str, str, str], ChangedDecision] = {}
     for event in _with_progress(recorded_events(client, start_position(since), ["hook.decided"]), json=json):
-        call, rule_id = call_from_summary(event["payload"]), event["payload"]["ruleId"]
+        call = call_from_summary(event["payload"])
+        rule_id = event["payload"]["ruleId"]
         if call is None or rule_id in NOT_REPEATABLE:
             continue
         # of a question, the log has the answer
         recorded = event["payload"].get("wouldBe", event["payload"]["decision"])
-        before, decision = "ask" if rule_id in asking else recorded, guard.decide(call)
+        before = "ask" if rule_id in asking else recorded
+        decision = guard.decide(call)
         if decision.effects and decision.effects.if_shared and rule_id in shared_rules:
             decision = decision.effects.if_shared
         counts[before, decision.decision] += 1
@@ -128,7 +131,8 @@ def recorded_events(client: TerminalClient, after: str, types: list[str]) -> Ite
     while more:
         page = client.call("event.list", after=after, types=types, limit=PAGE_SIZE)
         yield from page["events"]
-        after, more = page["nextAfter"], page["hasMore"]
+        after = page["nextAfter"]
+        more = page["hasMore"]
 
 
 def _with_progress(events: Iterator[dict[str, Any]], *, json: bool) -> Iterator[dict[str, Any]]:
@@ -213,7 +217,8 @@ def recorded_questions(client: TerminalClient, workspace: str | None, after: str
         client.select_workspace(name)
         questions: dict[str, RecordedQuestion] = {}
         for event in _question_events(client, after):
-            id_, payload = event["subject"], event["payload"]
+            id_ = event["subject"]
+            payload = event["payload"]
             match event["type"], questions.get(id_):
                 case "approval.requested", _ if payload["question"].get("ruleId"):
                     questions[id_] = RecordedQuestion(payload["question"], event["time"])

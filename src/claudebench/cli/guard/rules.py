@@ -73,7 +73,8 @@ def list_(cwd: Path, json: bool, **server: Any) -> None:
     """List the rules of a directory, and your remembered answers."""
     answers = read_answers(**server)
     effective = load_rules(cwd)
-    found, files = effective.rules, _describe_files(effective)
+    found = effective.rules
+    files = _describe_files(effective)
     rules = [
         {**_rule_summary(rule, effective), "shared": rule.shared, "reason": rule.reason} for rule in found.all_rules
     ]
@@ -145,7 +146,8 @@ def show(rule_id: str, cwd: Path, json: bool) -> None:
 def check(file: Path, json: bool) -> None:
     """Check a rules file for errors. Exits with 2 if there is one."""
     layer = RuleLayer(str(file), parse_rule_file(read_rule_text(file), str(file)), may_loosen=True)
-    version, rules = compose([layer]).version, len(layer.file.rules)
+    version = compose([layer]).version
+    rules = len(layer.file.rules)
     if json:
         output.print_json({"file": str(file), "ok": True, "rules": rules, "version": version})
         return

@@ -84,7 +84,8 @@ def _with_mode(text: str, mode: str) -> str:
 
 
 def _with_mode_here(text: str, mode: str, cwd: Path) -> str:
-    file, repository = parse_rule_file(text, str(_path())), find_main_directory(str(cwd.absolute()))
+    file = parse_rule_file(text, str(_path()))
+    repository = find_main_directory(str(cwd.absolute()))
     if not repository:
         raise SettingsError(f"{cwd} is in no repository; change to one, or leave out --here")
     if mode not in ("watch", own := file.mode or "standard"):

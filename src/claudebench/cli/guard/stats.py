@@ -32,7 +32,9 @@ OVERRIDE = '\n[[override]]\nid = "{}"\naction = "warn"\nwhy = "claudebench guard
 def stats(client: TerminalClient, since: str, json: bool) -> None:
     """Show how often each rule asked and how you answered, and offer to silence those that you always allow."""
     questions = sorted(recorded_questions(client, None, start_position(since)), key=lambda each: each.time)
-    rows, offered, silenceable = [], [], _silenceable_rules()
+    rows = []
+    offered = []
+    silenceable = _silenceable_rules()
     for rule, asked in Counter(each.call["ruleId"] for each in questions).most_common():
         own = [each for each in questions if each.call["ruleId"] == rule]
         states = Counter(each.state for each in own)

@@ -111,7 +111,8 @@ def _has_working_directory() -> bool:
 
 def format_usage_error(error: click.ClickException) -> str:
     """Return a usage error on one line. Multi-line help texts are returned unchanged."""
-    message, context = error.format_message(), getattr(error, "ctx", None)
+    message = error.format_message()
+    context = getattr(error, "ctx", None)
     if "\n" in message or context is None:
         return message
     if isinstance(error, click.NoSuchCommand):

@@ -42,7 +42,8 @@ def completion(shell: str, install: bool) -> None:
         output.print_text(script, end="")
         return
     name, startup_name, line = SHELLS[shell]
-    path, startup = Path.home() / name, Path.home() / startup_name
+    path = Path.home() / name
+    startup = Path.home() / startup_name
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(script, encoding="utf-8")
     if line and not (startup.exists() and line.encode() in startup.read_bytes()):

@@ -72,7 +72,8 @@ class SectionedGroup(click.Group):
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the sections of commands, and the options below them."""
         names = [name for name in self.commands if self.listed is None or name in self.listed]
-        width, sections = max(map(len, names)), dict[str, list[tuple[str, str]]]()
+        width = max(map(len, names))
+        sections = dict[str, list[tuple[str, str]]]()
         for name in names:
             row = name.ljust(width), self.commands[name].get_short_help_str(formatter.width - width - 4)
             sections.setdefault(self._sections.get(name, "Commands"), []).append(row)

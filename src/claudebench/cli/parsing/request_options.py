@@ -143,7 +143,8 @@ class RequestField:
         """Return a parameter that takes any text: the server checks the value."""
         if self.is_argument:
             metavar, nargs = (f"{self.cli_name}...", -1) if self.joins_words else (self.cli_name, 1)
-            metavar, required = f"[{metavar}]" if self.is_optional else metavar, not self.is_optional
+            metavar = f"[{metavar}]" if self.is_optional else metavar
+            required = not self.is_optional
             return click.Argument([self.name], required=required, metavar=metavar, nargs=nargs, help=self._help_text())
         if self.json_type == "boolean":
             return click.Option([self.cli_name, self.name], is_flag=True, help=self._help_text())
@@ -171,7 +172,8 @@ class RequestField:
 
     def _parse_duration(self, text: str) -> int:
         ms = int(parse_duration(text, self.cli_name) / timedelta(milliseconds=1))
-        least_ms, most_ms = self.schema.get("minimum", 0), self.schema.get("maximum", inf)
+        least_ms = self.schema.get("minimum", 0)
+        most_ms = self.schema.get("maximum", inf)
         if ms < least_ms:
             raise SettingsError(f"{self.cli_name} must be at least {format_wait(least_ms / 1000)}, not {text}")
         if ms > most_ms:

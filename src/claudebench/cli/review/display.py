@@ -21,7 +21,8 @@ if TYPE_CHECKING:
 
 
 Line = tuple[str, str]  # its kind, which selects the colour, and its text
-LINE_MAX, OUTPUT_LINES = 400, 20
+LINE_MAX = 400
+OUTPUT_LINES = 20
 COLOURS = {"title": "1;7", "file": "1", "header": "2", "hunk": "36", "added": "32", "deleted": "31", "warning": "33"}
 
 

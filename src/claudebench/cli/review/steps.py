@@ -94,7 +94,8 @@ async def read(client: TerminalClient, id_: str | None, *, diff: bool) -> tuple[
         raise NotFound(f"there is no task {id_}")
     if found:
         usage = client.call("usage.list", by=["task"], tasks=[each.id for each in found[:TASKS_MAX]])
-        rows, state["usage"] = {each["group"]["task"]: each for each in usage["rows"]}, usage["total"]
+        rows = {each["group"]["task"]: each for each in usage["rows"]}
+        state["usage"] = usage["total"]
         for item in found:
             item.usage = rows.get(item.id, {})
     return found, state
@@ -123,7 +124,8 @@ async def _read_change(branch: LandingBranch, git: Git, item: ReviewItem, *, dif
     """Replace the stored change by that in git, if git has it. Only the server has the output of the check."""
     with suppress(GitError, ValueError):  # ValueError: a name with a null byte
         if item.commit:
-            base, commit = f"{item.commit}^", item.commit
+            base = f"{item.commit}^"
+            commit = item.commit
         else:
             commit = await git.resolve(f"refs/heads/{item.branch}")
             base = await git.run("merge-base", f"refs/heads/{LANDED}", commit)
@@ -139,7 +141,8 @@ async def _read_change(branch: LandingBranch, git: Git, item: ReviewItem, *, dif
 async def merge(client: TerminalClient) -> dict[str, Any]:
     """Move the target branch, and mark the tasks that it now has."""
     worktrees = await _open_worktrees()
-    branch, target = LandingBranch(worktrees), worktrees.project.target
+    branch = LandingBranch(worktrees)
+    target = worktrees.project.target
     with output.progress(f"checking {LANDED} and merging it into {target}"):
         reverts = await branch.pending_reverts()
         commits = await branch.merge()
@@ -189,7 +192,8 @@ async def reject(client: TerminalClient, id_: str, reason: str) -> dict[str, Any
 
 def _find_dependents(client: TerminalClient, id_: str) -> list[dict[str, str]]:
     """Return the tasks that depend on one, also through others. Only newer tasks can."""
-    ids, found = {id_}, []
+    ids = {id_}
+    found = []
     for task in reversed(list(takewhile(lambda each: each["id"] != id_, _list(client)))):
         if ids.intersection(task["dependsOn"]):
             ids.add(task["id"])

@@ -74,7 +74,9 @@ def _show_live(client: TerminalClient) -> None:
     from rich.live import Live
 
     console = Console(markup=False, highlight=False, emoji=False)
-    key, shown, prompt = "s", None, QuestionPrompt(client)
+    key = "s"
+    shown = None
+    prompt = QuestionPrompt(client)
     with read_keys() as wait_for_keys, Live(console=console, screen=True, auto_refresh=False) as live:
         while True:
             page = _read_page(client, key, prompt)

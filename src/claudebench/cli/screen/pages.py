@@ -22,7 +22,8 @@ NOT_GUARDED = "not guarded"
 HAS_QUESTION = "has a question for you"
 WORKSPACES_READ = 10  # each takes two calls
 TASKS_READ = 50
-QUESTIONS_SHOWN, QUESTION_CHARACTERS = 3, 120
+QUESTIONS_SHOWN = 3
+QUESTION_CHARACTERS = 120
 FIRST_STEPS = (
     "No agent is running.",
     "",
@@ -219,10 +220,14 @@ def read_alerts(client: TerminalClient) -> list[str]:
 
 def describe_halt(halt: dict[str, Any]) -> str:
     """Return one line about a halt and how to end it."""
-    agents, since = halted_agents(halt["workspace"]), format_duration(halt["ageMs"])
-    end, by = resume_command(halt["workspace"]), f" by {halt['by']}" if "by" in halt else ""
+    agents = halted_agents(halt["workspace"])
+    since = format_duration(halt["ageMs"])
+    end = resume_command(halt["workspace"])
+    by = f" by {halt['by']}" if "by" in halt else ""
     if member := halt.get("member"):
-        agents, by, end = f"the agents of {member}", "", f"{end} --member {member}"
+        agents = f"the agents of {member}"
+        by = ""
+        end = f"{end} --member {member}"
     return f"{agents} have been halted{by} for {since}: {halt['reason']}; to end this: {end}"
 
 

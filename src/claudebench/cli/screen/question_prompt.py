@@ -134,7 +134,8 @@ class QuestionPrompt:
         self._show([*self.questions[1:], self.questions[0]])
 
     def _answer(self, decision: str, reason: str = "") -> None:
-        question, scope = self.questions[0], SCOPES[self._scope]
+        question = self.questions[0]
+        scope = SCOPES[self._scope]
         self._client.select_workspace(question["workspace"])
         answer = self.run("approval.answer", id=question["id"], decision=decision, scope=scope, reason=reason)
         if answer is None:
@@ -161,7 +162,8 @@ class QuestionPrompt:
     def _show(self, questions: list[dict[str, Any]]) -> None:
         """Replace the questions. Another first question starts with the default answer."""
         if list(map(question_key, questions[:1])) != list(map(question_key, self.questions[:1])):
-            self._scope, self._shown_s = 0, inf
+            self._scope = 0
+            self._shown_s = inf
         self.questions = questions
 
 

@@ -15,7 +15,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
 QUIT = "q"
-ENTER, ESCAPE, ERASE = "\r\n", "\x1b", "\x7f\b"
+ENTER = "\r\n"
+ESCAPE = "\x1b"
+ERASE = "\x7f\b"
 TEXT_MAX = 1000
 SPECIAL_CHARACTERS = 6  # index in the settings of a terminal
 

@@ -74,7 +74,8 @@ def start_locked(data_dir: Path, options: Mapping[str, str] | None = None) -> St
     if holder := _wait_for_url(directory):
         if options is not None and not former:  # `up --detach`, which an agent may run with any variables
             return Started(str(holder.url), is_new=False)
-        url, kept = str(holder.url), former or recall(data_dir, {})
+        url = str(holder.url)
+        kept = former or recall(data_dir, {})
     else:
         kept = recall(data_dir, options or {})
         environment = {**os.environ, **kept["variables"]}

@@ -99,7 +99,8 @@ def init(
         options = options._replace(server=joined.url, token_file=joined.agent_token_file)
     if options.scope == "user" or options.service:  # other settings contain no path
         check_installation()
-    home, data_dir = Path.home(), load().data_dir
+    home = Path.home()
+    data_dir = load().data_dir
     is_only_service = options.service and not agent and not any(each.is_installed(home) for each in AGENTS.values())
     agents = [] if options.scope == "managed" or is_only_service else select_agents(options.agents, home)
     if dry_run:
@@ -262,7 +263,8 @@ def _print_failures(failures: dict[str, str], state: str) -> None:
 def _print_setup(setup: Setup, scope: Scope) -> None:
     option = {"user": "", "project": " --project", "managed": " --managed"}[scope]
     if scope == "managed":
-        found, done = "Claude Code", "guarded for all users of this machine"
+        found = "Claude Code"
+        done = "guarded for all users of this machine"
     else:
         found = f"found {', '.join(agent.program for agent in setup.agents)}"
         done = "hooks and tools added" if setup.changes else "hooks and tools are up to date"
@@ -301,7 +303,8 @@ def uninstall(agent: tuple[str, ...], project: bool, managed: bool, dry_run: boo
     from claudebench.domains.hooks.config_change import permit_hook_removal
 
     scope = _scope(project=project, managed=managed)
-    home, data_dir = Path.home(), load().data_dir
+    home = Path.home()
+    data_dir = load().data_dir
     agents = select_agents(agent, home) if agent else list(AGENTS.values())
     repository = find_root(Path.cwd()) if scope == "project" else None
     files = settings_files(agents, ServerLink(scope=scope), home, repository)

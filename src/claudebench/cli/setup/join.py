@@ -42,7 +42,8 @@ def join(context: click.Context, url: str, ca_file: Path | None, no_check: bool,
     Reads the token of `claudebench member add` from standard input, or asks for it. To leave: `claudebench uninstall`
     """
     check_installation()
-    address, token = parse_url(url), _read_token()
+    address = parse_url(url)
+    token = _read_token()
     if ca_file:
         os.environ["SSL_CERT_FILE"] = str(ca_file.absolute())  # nothing is saved before the server has accepted
     own = TerminalClient(address.url, token=str(token)).call("member.get_own")
@@ -76,7 +77,8 @@ def _read_token() -> MemberToken:
 
 
 def _save_membership(url: str, token: MemberToken, ca_file: Path | None) -> None:
-    folder, is_again = membership.membership_folder(), membership.find_membership(url)
+    folder = membership.membership_folder()
+    is_again = membership.find_membership(url)
     authority = {membership.CA_FILE: ca_file.read_text(encoding="utf-8")} if ca_file else {}
     DataDir(folder.parent).create()
     folder.mkdir(mode=0o700, exist_ok=True)

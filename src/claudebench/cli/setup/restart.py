@@ -123,7 +123,8 @@ def link_own_server(link: ServerLink, url: str, data_dir: Path) -> ServerLink:
 
 def renew_settings(data_dir: Path, url: str) -> SettingsOutcome:
     """Write the present entries into the files that still have any. The caller holds `SettingsFiles.locked`."""
-    backups, home = SettingsFiles(data_dir / BACKUPS), Path.home()
+    backups = SettingsFiles(data_dir / BACKUPS)
+    home = Path.home()
     setups = ServerStarter(data_dir).read(SETUPS)
     files = [user_service.service_file(home, data_dir / LOG_FILE)] if setups else []
     for key, setup in setups.items():

@@ -78,7 +78,9 @@ def _print_change(change: dict[str, Any], *, json: bool) -> None:
     from claudebench.client.address import on_loopback
     from claudebench.machine.member_token import parse_token
 
-    name, token, url = change["member"]["name"], parse_token(change["token"]), on_loopback(change["url"])
+    name = change["member"]["name"]
+    token = parse_token(change["token"])
+    url = on_loopback(change["url"])
     # `echo` is part of the shell, so `ps` does not show the token. Many shells keep no history of an indented line.
     command = token and f"echo {token} | claudebench join {shlex.quote(url)}"
     if json:

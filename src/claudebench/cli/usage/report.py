@@ -19,7 +19,8 @@ if TYPE_CHECKING:
     from claudebench.domains.usage.model import UsageList, UsageRow
 
 GROUPS = ("day", "workspace", "member", "agent", "model", "session", "subagent", "task")
-TASKS_SHOWN, DAY_MIN = 5, 1440
+TASKS_SHOWN = 5
+DAY_MIN = 1440
 
 
 @click.command(epilog=example("claudebench usage --by day --by model --days 7"))
@@ -34,7 +35,8 @@ def usage(by: tuple[str, ...], days: int, json: bool, **server: Any) -> None:
     from claudebench.cli.client import connect
     from claudebench.domains.usage.model import UsageList
 
-    client, scope = connect(**server), {"days": days, "allWorkspaces": not server["workspace"]}
+    client = connect(**server)
+    scope = {"days": days, "allWorkspaces": not server["workspace"]}
     is_local = {"session", "subagent", "task"} & {*by}  # each workspace has its own t-1 and claude-1
     groups = list(dict.fromkeys(("workspace", *by) if is_local else by))
     reply = client.call("usage.list", by=groups or ["agent"], **scope)
@@ -55,7 +57,8 @@ def usage(by: tuple[str, ...], days: int, json: bool, **server: Any) -> None:
 
 
 def _print_groups(client: TerminalClient, by: list[str], rows: list[UsageRow]) -> None:
-    places, lines = short_names(client, [each.group for each in rows if "workspace" in by]), []
+    places = short_names(client, [each.group for each in rows if "workspace" in by])
+    lines = []
     for row in rows:
         names = (places[row.group[each]] if each == "workspace" else row.group[each] or "-" for each in by)
         kinds = (row.requests, row.input, row.cache_read, row.cache_write, row.output) if row.requests else [""] * 5
@@ -79,7 +82,8 @@ def _print_line(name: str, row: UsageRow, about: str) -> None:
 
 
 def _describe_agent(row: UsageRow, found: UsageList) -> str:
-    agent, limits = row.group["agent"], ""
+    agent = row.group["agent"]
+    limits = ""
     for each in (each for each in found.limits if each.agent == agent):
         reset = strftime("%H:%M" if each.minutes <= DAY_MIN else "%a %H:%M", localtime(each.resets_at_ms / 1000))
         limits += f" ({each.describe()}, resets {reset})"

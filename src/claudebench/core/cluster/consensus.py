@@ -40,7 +40,8 @@ class ConsensusEngine:
         """
         if self.reserve:
             _, store_id = await self._choose("", 0, secrets.token_hex(8))
-            self._name, self._store_id = await self.reserve(store_id), store_id
+            self._name = await self.reserve(store_id)
+            self._store_id = store_id
         await self.check(may_switch=may_switch)
 
     async def check(self, *, may_switch: bool = False) -> None:

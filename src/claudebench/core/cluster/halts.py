@@ -194,7 +194,8 @@ class Halts:
 
     async def note_call(self, workspace: str, member: str, task: int, *, is_denied: bool) -> None:
         """Store whether a halt stops the agent that `claudebench worker` runs for a task, or let its last call run."""
-        run, step = (workspace, member, task), "denied" if is_denied else "allowed"
+        run = (workspace, member, task)
+        step = "denied" if is_denied else "allowed"
         if not is_denied and run not in self._stopped:
             return
         await self.connection.run(HALTED_TASK, workspace, self.given_ms(), step, task, member)
@@ -270,7 +271,9 @@ class Halts:
             self._apply(now_ms, _decode_hash(fields))
 
     def _apply(self, now_ms: int, stored: dict[str, str]) -> None:
-        former, self._by_scope, self._stored = self._by_scope, {}, stored
+        former = self._by_scope
+        self._by_scope = {}
+        self._stored = stored
         for name, halt in stored.items():
             begin, _, reason = halt.partition(" ")
             since_ms, _, by = begin.partition(":")

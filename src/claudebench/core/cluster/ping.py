@@ -13,7 +13,8 @@ if TYPE_CHECKING:
 
 PING_PATH = "/ping"
 SERVER_HEADER = b"claudebench-server"
-HTTP_PORT, HTTPS_PORT = 80, 443
+HTTP_PORT = 80
+HTTPS_PORT = 443
 
 
 class PingConnection:

@@ -121,7 +121,8 @@ class Servers:
         """
         await self.refresh()
         expected = {name for name in self.processes if server in {"", server_of(name)}}
-        number, pending = next(self._numbers), PendingRequest(expected)
+        number = next(self._numbers)
+        pending = PendingRequest(expected)
         self._pending[number] = pending
         try:
             request = _encode(ServerRequest(number, self.name, server + topic, data))
@@ -154,14 +155,16 @@ class Servers:
 
     async def refresh(self) -> None:
         """Renew the entry of this server, and read those of the others."""
-        own, began_s = ServerInfo(self.name, self.url, self.tokens, tuple(sorted(self.children))), monotonic()
+        own = ServerInfo(self.name, self.url, self.tokens, tuple(sorted(self.children)))
+        began_s = monotonic()
         document = msgspec.json.encode(own) if self.name == server_of(self.name) else b""
         documents = await self.connection.run(ANNOUNCE, NO_WORKSPACE, "", self.name, document, LEASE_MS)
         infos = [msgspec.json.decode(each, type=ServerInfo) for each in documents]
         was_absent = monotonic() - self.read_at_s > LEASE_MS / 1000 or (self.known and self.name not in self.processes)
         if max(len(self.known), len(infos)) > 1 and was_absent:
             self.connection.witness.check_again()  # the others may have taken this server off the lists of writers
-        self.known, self.read_at_s = {each.name: each for each in infos}, began_s
+        self.known = {each.name: each for each in infos}
+        self.read_at_s = began_s
 
     def set_tokens(self, secret: bytes) -> None:
         self.tokens = hmac.digest(secret, b"tokens", "sha256").hex()  # its plain hash would work as the key

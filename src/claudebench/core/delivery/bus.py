@@ -221,7 +221,8 @@ class ConsumerPool(Generic[AnyConsumer]):
             try:
                 await consumer.run()
             except* Exception as errors:  # noqa: BLE001 - one failed consumer must not stop the others
-                workspace, error = self.scope.workspace, str(errors.exceptions[0])
+                workspace = self.scope.workspace
+                error = str(errors.exceptions[0])
                 _log_failure("a subscriber cannot read the event log", workspace=workspace, group=group, error=error)
             await asyncio.sleep(RESTART_AFTER_S)
 

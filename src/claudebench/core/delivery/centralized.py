@@ -35,7 +35,8 @@ class OrderedConsumer(Consumer):
 
     def __init__(self, dependencies: BusDependencies, config: ConsumerConfig, deliverer: EventDeliverer) -> None:
         super().__init__(dependencies.log, dependencies.cursors, dependencies.process, config)
-        self._leadership, self._deliverer = dependencies.leadership, deliverer
+        self._leadership = dependencies.leadership
+        self._deliverer = deliverer
         self._push_timeouts: tuple[str, int] = ("", 0)  # the last event whose push timed out, and how often
 
     async def _take(self, fences: dict[int, int]) -> PartitionAssignment:
@@ -97,7 +98,8 @@ class CentralizedEventBus:
     pattern: ClassVar[Pattern] = Pattern.CENTRALIZED
 
     def __init__(self, dependencies: BusDependencies, scope: BusScope) -> None:
-        self._dependencies, self._scope = dependencies, scope
+        self._dependencies = dependencies
+        self._scope = scope
         self._pool = ConsumerPool(scope, self._make_consumer, dependencies.tailer)
         self._push_peer = PushPeer(dependencies, scope.workspace, self._find_deliverer, scope.members)
         self._deliverers: dict[str, tuple[Subscription, EventDeliverer]] = {}

@@ -136,9 +136,13 @@ class Consumer:
         self.held: dict[int, HeldPartition] = {}
         self.assigned = asyncio.Event()
         self.grace_s = config.grace_s
-        self._log, self._cursors, self._holder, self._config = log, cursors, holder, config
+        self._log = log
+        self._cursors = cursors
+        self._holder = holder
+        self._config = config
         self._lease_s = config.lease_ms / 1000
-        self._woken, self._was_woken = asyncio.Event(), False
+        self._woken = asyncio.Event()
+        self._was_woken = False
         self._moved = asyncio.Event()
         self._releases: set[asyncio.Task[None]] = set()
         self._former_workers: dict[int, asyncio.Task[None]] = {}  # by partition
@@ -338,7 +342,8 @@ class Consumer:
         )
 
     async def _record_gap(self, partition: HeldPartition, to: str) -> None:
-        config, number = self._config, partition.cursor.partition
+        config = self._config
+        number = partition.cursor.partition
         await self._cursors.record_gap(config.workspace, config.name, number, partition.seen, to)
 
     def _enqueue_page(self, page: EventPage, after: str) -> None:
@@ -432,7 +437,8 @@ class Consumer:
                 return
 
     async def _handle(self, event: Event, partition: HeldPartition, lease: PartitionLease) -> None:
-        backoff, partition.busy_with = ExponentialBackoff(RETRY_FIRST_S, RETRY_MAX_S), event.id
+        backoff = ExponentialBackoff(RETRY_FIRST_S, RETRY_MAX_S)
+        partition.busy_with = event.id
         while True:
             try:
                 await self._config.handler(event, lease)
@@ -463,7 +469,8 @@ class Consumer:
         """Commit the positions in one call. If the store is unavailable, the next commit includes them."""
         if not positions:
             return
-        requested_s, config = monotonic(), self._config
+        requested_s = monotonic()
+        config = self._config
         leases = [self._lease_at(partition, position) for partition, position in positions.items()]
         try:
             lost = await self._cursors.commit_all(config.workspace, leases, config.lease_ms)

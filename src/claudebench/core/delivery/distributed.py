@@ -55,7 +55,8 @@ class LiveConsumer(Consumer):
 
     def receive(self, event: Event) -> None:
         """Queue a published event if this process holds its partition."""
-        config, self._last_received = self._config, event.id
+        config = self._config
+        self._last_received = event.id
         if event.type == DEAD_RETRIED and event.subject == config.name:
             self._schedule_retries()
         if not config.accepts(event.type):
@@ -122,7 +123,8 @@ class DistributedEventBus:
     pattern: ClassVar[Pattern] = Pattern.DISTRIBUTED
 
     def __init__(self, dependencies: BusDependencies, scope: BusScope) -> None:
-        self._dependencies, self._scope = dependencies, scope
+        self._dependencies = dependencies
+        self._scope = scope
         self._pool = ConsumerPool(scope, self._make_consumer)
         self._channel = prefix(scope.workspace) + KEYS["live"].tail
         self.consumers = self._pool.consumers
@@ -164,7 +166,8 @@ class DistributedEventBus:
         self._dependencies.losses.interruptions += 1
 
     def _make_consumer(self, subscription: Subscription) -> LiveConsumer:
-        dependencies, workspace = self._dependencies, self._scope.workspace
+        dependencies = self._dependencies
+        workspace = self._scope.workspace
         deliverer = dependencies.make_deliverer(replace(subscription, retries=0), workspace, self.pattern)
         config = replace(
             dependencies.make_consumer_config(self._scope, subscription, deliverer.deliver), commits_at_once=False

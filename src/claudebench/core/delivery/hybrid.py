@@ -20,7 +20,8 @@ class HybridEventBus:
     pattern: ClassVar[Pattern] = Pattern.HYBRID
 
     def __init__(self, dependencies: BusDependencies, scope: BusScope) -> None:
-        self._dependencies, self._scope = dependencies, scope
+        self._dependencies = dependencies
+        self._scope = scope
         self._pool = ConsumerPool(scope, self._make_consumer, dependencies.tailer)
         self.consumers = self._pool.consumers
 
@@ -37,7 +38,8 @@ class HybridEventBus:
         await self._pool.stop()
 
     def _make_consumer(self, subscription: Subscription) -> Consumer:
-        dependencies, workspace = self._dependencies, self._scope.workspace
+        dependencies = self._dependencies
+        workspace = self._scope.workspace
         deliverer = dependencies.make_deliverer(subscription, workspace, self.pattern)
         config = replace(
             dependencies.make_consumer_config(self._scope, subscription, deliverer.deliver),

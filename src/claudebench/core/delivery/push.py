@@ -88,8 +88,10 @@ class PushPeer:
         find_deliverer: Callable[[str], EventDeliverer | None],
         members: Callable[[], Awaitable[Sequence[str]]],
     ) -> None:
-        self._dependencies, self._workspace = dependencies, workspace
-        self._find_deliverer, self._members = find_deliverer, members
+        self._dependencies = dependencies
+        self._workspace = workspace
+        self._find_deliverer = find_deliverer
+        self._members = members
         self._numbers = itertools.count(secrets.randbits(FIRST_NUMBER_BITS))
         self._pending: dict[int, _PendingPush] = {}
         self._running: dict[tuple[str, int], asyncio.Task[None]] = {}  # by group and partition
@@ -140,7 +142,8 @@ class PushPeer:
         raise Unavailable("no process serves this consumer group: start one that has the subscriber", reason="group")
 
     async def _push_to(self, process: str, event: Event, lease: PartitionLease) -> PushOutcome:
-        number, pending = next(self._numbers), _PendingPush()
+        number = next(self._numbers)
+        pending = _PendingPush()
         self._pending[number] = pending
         try:
             receivers = await self._publish(process, PushRequest(number, self._dependencies.process, lease, event))

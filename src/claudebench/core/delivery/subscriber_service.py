@@ -42,7 +42,8 @@ class ServedWorkspace:
     def __init__(self, service: SubscriberService, workspace: str) -> None:
         self.subscriptions: Sequence[Subscription] = ()
         self.bus: EventBus | None = None
-        self._dependencies, self._workspace = service.dependencies, workspace
+        self._dependencies = service.dependencies
+        self._workspace = workspace
         self._members = ComponentMembers(service.components, workspace, COMPONENT)
         self.reconciler = Reconciler(
             service.components,

@@ -260,7 +260,8 @@ class EventDeliverer:
         """
         if not self._type_filter.match(event.type):
             return "skipped"
-        subscription, attempt = self._subscription, 0
+        subscription = self._subscription
+        attempt = 0
         while True:
             attempt += 1
             error = await self._run_timed_attempt(event, lease, attempt)
@@ -324,7 +325,8 @@ class EventDeliverer:
 
         A task that ignores its cancellation keeps the slot until it ends.
         """
-        slots, running = self._subscription.slots, list[asyncio.Task[Any]]()
+        slots = self._subscription.slots
+        running = list[asyncio.Task[Any]]()
         had_to_wait = slots.locked()
         await (self._wait_for_slot(lease) if had_to_wait else slots.acquire())
         try:
@@ -339,8 +341,11 @@ class EventDeliverer:
 
     async def _wait_for_slot(self, lease: PartitionLease | None) -> None:
         """Acquire a slot, and renew the lease while other attempts end: a busy consumer has not stopped."""
-        slots, stats, began_ns = self._subscription.slots, self._subscription.stats, perf_counter_ns()
-        acquiring, ended = asyncio.create_task(slots.acquire()), stats.handled + stats.failed
+        slots = self._subscription.slots
+        stats = self._subscription.stats
+        began_ns = perf_counter_ns()
+        acquiring = asyncio.create_task(slots.acquire())
+        ended = stats.handled + stats.failed
         try:
             while not acquiring.done():
                 await asyncio.wait((acquiring,), timeout=SLOT_CHECK_S)
@@ -361,7 +366,8 @@ class EventDeliverer:
 
     def _record_failure(self, event: Event, error: BaseException, attempt: int) -> None:
         self._subscription.stats.failed += 1
-        message, group = self._describe_error(error), self._subscription.group
+        message = self._describe_error(error)
+        group = self._subscription.group
         _log_failure("a subscriber failed", group=group, event_id=event.id, attempt=attempt, error=message)
 
     async def dead_letter(
@@ -372,7 +378,8 @@ class EventDeliverer:
         Raises:
             Stale: another process holds the partition now.
         """
-        group, workspace = self._subscription.group, self._workspace
+        group = self._subscription.group
+        workspace = self._workspace
         letter = DeadLetter(event=event, error=self._describe_error(error), tries=attempts)
         partition = lease.partition if lease else partition_of(event.ordering_key, self._subscription.partitions)
         if not await _retry_until_answered(

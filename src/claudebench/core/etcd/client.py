@@ -45,11 +45,15 @@ class Etcd:
         try:
             tls, hosts, name, options = _URL.findall(url)[0]
             address = StoreAddress.from_url(f"redis{tls}+cluster://{hosts}{options}")  # the same list and options
-            self._nodes, self._tls = address.seeds, address.tls_context
+            self._nodes = address.seeds
+            self._tls = address.tls_context
         except (IndexError, SettingsError):
             raise SettingsError(URL_FORM) from None
-        self.prefix, self.problem = f"claudebench/{name or 'default'}/", ""
-        self._node, self._paused_until_s, self._full = 0, 0.0, ""
+        self.prefix = f"claudebench/{name or 'default'}/"
+        self.problem = ""
+        self._node = 0
+        self._paused_until_s = 0.0
+        self._full = ""
         self._idle: list[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = []
 
     def key(self, key: str) -> dict[str, Any]:
@@ -100,9 +104,11 @@ class Etcd:
 
     async def call(self, path: str, request: dict[str, Any], *, is_write: bool = False) -> dict[str, Any]:
         """Send a request. Raises `Unavailable`, with the outcome `unknown` if a write may have been applied."""
-        body, is_unknown = msgspec.json.encode(request), False
+        body = msgspec.json.encode(request)
+        is_unknown = False
         for _ in self._nodes if monotonic() >= self._paused_until_s else ():
-            node, status = self._node, 0
+            node = self._node
+            status = 0
             try:
                 async with asyncio.timeout(TIMEOUT_S):
                     socket = await self._connect()

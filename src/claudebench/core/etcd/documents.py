@@ -94,7 +94,8 @@ class Documents:
             LimitReached: the workspace has 10,000 documents of the kind.
             Conflict: the idempotency key was used for another call.
         """
-        head_key, outcome = f"heads/{origin.workspace}/{key.partition('/')[0]}", None
+        head_key = f"heads/{origin.workspace}/{key.partition('/')[0]}"
+        outcome = None
         async with self._turns.setdefault(head_key, asyncio.Lock()):  # so only servers race, not calls
             while outcome is None:
                 outcome = await self._try(origin, key, head_key, decide, summarise, keep_s=keep_s, is_lease=is_lease)
@@ -121,7 +122,9 @@ class Documents:
         self, origin: Origin, key: str, head_key: str, decide: Decide, summarise: Any, *, keep_s: int, is_lease: bool
     ) -> tuple[Any, dict[str, Any] | None] | None:
         """Return the reply, and the head if it has the events of the call; or None after a lost race."""
-        etcd, workspace, kind = self.etcd, origin.workspace, key.partition("/")[0]
+        etcd = self.etcd
+        workspace = origin.workspace
+        kind = key.partition("/")[0]
         once_key, fingerprint = origin.idempotency or ("", b"")
         keys = (head_key, f"documents/{workspace}/{key}", f"replies/{workspace}/{once_key}/")
         heads, stored, kept = map(etcd.values, await etcd.read(*map(etcd.key, keys)))
@@ -136,7 +139,8 @@ class Documents:
             raise Conflict("the idempotency key was used for another call; use a new one", reason="key")
         if kept:
             return kept[0].value["reply"], {**head, "revision": 0}  # which only returns the position
-        revision, lost = max(head["revision"], floor) + 1, appended if appended > head["revision"] else head["lost"]
+        revision = max(head["revision"], floor) + 1
+        lost = appended if appended > head["revision"] else head["lost"]
         old = stored[0].value["document"] if stored and (stored[0].value["revision"] > lost or not is_lease) else None
         old_text = encode(old)
         document, events, reply = decide(old, revision, now_ms)

@@ -53,6 +53,7 @@ def _take(server: str, refused_term: int, leader: Any, revision: int, now_ms: in
     until_ms = min(leader["untilMs"], now_ms + LEASE_MS)  # in case the clock was set back
     if leader["server"] == server or until_ms <= now_ms:
         is_renewal = leader["server"] == server and leader["term"] != refused_term
-        leader, until_ms = {"server": server, "term": leader["term"] if is_renewal else revision}, now_ms + LEASE_MS
+        leader = {"server": server, "term": leader["term"] if is_renewal else revision}
+        until_ms = now_ms + LEASE_MS
     leader = {**leader, "untilMs": until_ms}
     return leader, (), (leader, until_ms - now_ms)

@@ -97,7 +97,8 @@ class FeedListener:
         return self.feed.ring.position if self.feed and self.feed.is_live(self) else self._position
 
     def set_position(self, position: str, ring_index: int = -1) -> None:
-        self._position, self.ring_index = position, ring_index
+        self._position = position
+        self.ring_index = ring_index
 
     def set_filter(self, type_filter: TypeFilter) -> None:
         """Change the filter, starting with the next event."""
@@ -276,7 +277,8 @@ class WorkspaceFeed:
             self.advance(listener)
 
     async def _read_page(self, listener: FeedListener) -> None:
-        floor, after = self.ring.floor_position, listener.position
+        floor = self.ring.floor_position
+        after = listener.position
         patterns = listener.type_filter.patterns
         # A listener that was live needs every event of the page, because its index in the ring buffer counts them all.
         types = () if listener.was_live or "*" in patterns else sorted(patterns)

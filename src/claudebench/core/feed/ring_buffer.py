@@ -123,6 +123,7 @@ def portions(frames: Iterable[Frame], bytes_max: int) -> Iterator[list[Frame]]:
         size += len(frame.json)
         if size >= bytes_max:
             yield portion
-            portion, size = [], 0
+            portion = []
+            size = 0
     if portion:
         yield portion

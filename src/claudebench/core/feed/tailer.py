@@ -118,7 +118,8 @@ class Tailer:
     async def _open(self, workspace: str) -> WorkspaceFeed:
         last = (await self._log.check_position(workspace, "")).last or BEGINNING
         if workspace not in self._feeds:
-            ring, reader = Ring(last, self._frames_max), self._reader_of(workspace)
+            ring = Ring(last, self._frames_max)
+            reader = self._reader_of(workspace)
 
             def close() -> None:
                 if self._feeds.get(workspace) is feed:
@@ -238,7 +239,8 @@ class FeedReader:
 
     async def _check_gap(self, feed: WorkspaceFeed) -> None:
         """Report a gap if the log does not continue at the position of the feed."""
-        ring, position = feed.ring, feed.ring.position
+        ring = feed.ring
+        position = feed.ring.position
         check = await self._own_log.check_position(feed.workspace, position)
         if parse_position(position) < parse_position(check.trimmed):
             feed.resume_after_gap(FeedGap(position, trimmed=check.trimmed), check.trimmed)
@@ -252,7 +254,8 @@ class FeedReader:
     async def _last_common(self, feed: WorkspaceFeed, check: PositionCheck) -> str:
         """Return the newest position of the ring buffer that the log still has, by binary search."""
         frames = list(feed.ring.from_(feed.ring.begin))
-        low, high = 0, len(frames)
+        low = 0
+        high = len(frames)
         while low < high:
             middle = (low + high) // 2
             position = frames[middle].position

@@ -232,7 +232,8 @@ class Cursors:
 
     async def commit_all(self, workspace: str, leases: Sequence[PartitionLease], lease_ms: int) -> set[int]:
         """Commit leases of one group and holder in one step; return the partitions that another process holds now."""
-        group, holder = leases[0].group, leases[0].holder
+        group = leases[0].group
+        holder = leases[0].holder
         values = [value for lease in leases for value in (lease.partition, lease.fence, lease.position)]
         return set(await self.connection.run(COMMIT, workspace, self.given_ms(), group, holder, lease_ms, *values))
 

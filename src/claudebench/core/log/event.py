@@ -140,7 +140,8 @@ class Catalogue:
         """
         for index, pattern in enumerate(patterns):
             if not self.has_match(pattern):
-                message, near = f"no event type matches {pattern!r}", self.nearest(pattern)
+                message = f"no event type matches {pattern!r}"
+                near = self.nearest(pattern)
                 suggestion = {"nearest": near} if near else {}
                 raise InvalidParams(message, errors=[{"path": f"{field}[{index}]", "message": message, **suggestion}])
 

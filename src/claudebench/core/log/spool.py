@@ -137,7 +137,9 @@ class Spool:
             event.origin, event.type, event.subject, event.payload, (writer, number), previous
         )
         # Only now: if the connection rejects the call, the previous attempt is still the last one.
-        self._number, event.writer, event.number = number, writer, number
+        self._number = number
+        event.writer = writer
+        event.number = number
         return reply
 
     def _settle(
@@ -181,7 +183,8 @@ class Spool:
 
     def _enqueue_drop_reports(self) -> bool:
         """Queue one event per workspace that reports its dropped events; return False if there are none."""
-        reports, self._dropped_by_workspace = self._dropped_by_workspace, {}
+        reports = self._dropped_by_workspace
+        self._dropped_by_workspace = {}
         self._waiting.extend(
             self._drop_report("hook.decisions_dropped", workspace, dropped) for workspace, dropped in reports.items()
         )

@@ -87,14 +87,22 @@ class Reconciler:
     ) -> None:
         self.desired: DesiredState | None = None
         self.status = MemberStatus()
-        self._components, self._workspace, self._component, self._process = components, workspace, component, process
-        self._make, self._on_ready, self._resume_switchover, self._mask = make, on_ready, resume_switchover, mask
+        self._components = components
+        self._workspace = workspace
+        self._component = component
+        self._process = process
+        self._make = make
+        self._on_ready = on_ready
+        self._resume_switchover = resume_switchover
+        self._mask = mask
         self._timing = timing or ReconcilerTiming()
         self._lease_until_s = float("-inf")
         self._running: RunningStrategy | None = None
         self._resuming: asyncio.Task[None] | None = None
         self._stopping: asyncio.Task[None] | None = None
-        self._woken, self._changed, self._renewed = asyncio.Event(), asyncio.Event(), asyncio.Event()
+        self._woken = asyncio.Event()
+        self._changed = asyncio.Event()
+        self._renewed = asyncio.Event()
 
     @property
     def strategy(self) -> str:
@@ -152,10 +160,13 @@ class Reconciler:
 
     async def _sync(self) -> None:
         # The lease counts from before the request, so that it never outlasts the membership in the store.
-        requested_s, lease_ms = monotonic(), self._timing.lease_ms
+        requested_s = monotonic()
+        lease_ms = self._timing.lease_ms
         desired = await self._components.follow(self._workspace, self._component, self._process, lease_ms, self.status)
-        previous, was_valid = self.desired, self.is_lease_valid
-        self.desired, self._lease_until_s = desired, requested_s + lease_ms / 1000
+        previous = self.desired
+        was_valid = self.is_lease_valid
+        self.desired = desired
+        self._lease_until_s = requested_s + lease_ms / 1000
         self._renewed.set()
         if not was_valid or previous is None or (previous.epoch, previous.phase) != (desired.epoch, desired.phase):
             self._changed.set()
@@ -282,7 +293,8 @@ class Reconciler:
 
     async def _run_unless_changed(self, timeout_s: float, work: Coroutine[object, object, None]) -> None:
         """Run `work`, but cancel it and raise DesiredStateChanged or TimeoutError when one of them applies."""
-        task, change = asyncio.create_task(work), asyncio.create_task(self._changed.wait())
+        task = asyncio.create_task(work)
+        change = asyncio.create_task(self._changed.wait())
         task.add_done_callback(_exception_of)  # or asyncio logs an exception that nobody retrieved
         try:
             await asyncio.wait((task, change), timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)

@@ -105,7 +105,8 @@ class Switchover:
         async with self._coordinating(lease, origin, component) as active:
             active.until_s = until_s
             desired = (await self._read_state(active)).desired
-            active.former, active.target = desired.strategy, target
+            active.former = desired.strategy
+            active.target = target
             await self._begin(active, desired)
             return await self._run_to_end(active)
 
@@ -161,7 +162,8 @@ class Switchover:
 
     async def _begin(self, active: ActiveSwitchover, desired: DesiredState) -> None:
         # Only the first step carries the idempotency key of the call.
-        origin, active.origin = active.origin, replace(active.origin, idempotency=None)
+        origin = active.origin
+        active.origin = replace(active.origin, idempotency=None)
         try:
             step = await self.components.step(BEGIN, origin, active.lease, desired, active.target)
         except (Unavailable, TimedOut) as error:
@@ -213,13 +215,15 @@ class Switchover:
         self, active: ActiveSwitchover, snapshot: ComponentSnapshot
     ) -> tuple[LuaScript, str] | tuple[LuaScript] | None:
         """Return the script of the next step and its argument, or None to wait for the members."""
-        desired, phase = snapshot.desired, snapshot.desired.phase
+        desired = snapshot.desired
+        phase = snapshot.desired.phase
         if phase is SwitchoverPhase.VERIFYING and (failed := snapshot.failed):
             return GIVE_UP, f"{failed[0].process} failed: {failed[0].status.error}"[:FAULT_MAX]
         wanted = MemberState.RUNNING if phase is SwitchoverPhase.VERIFYING else MemberState.STOPPED
         if not (pending := snapshot.members_not_in(wanted)):
             return (NEXT_STEP[phase],)
-        phase_s, is_late = (snapshot.now_ms - desired.since_ms) / 1000, monotonic() > active.until_s
+        phase_s = (snapshot.now_ms - desired.since_ms) / 1000
+        is_late = monotonic() > active.until_s
         if phase is SwitchoverPhase.VERIFYING:
             if is_late or phase_s > self.limits.verify_max_s:
                 return GIVE_UP, f"{desired.target} did not start in time on {_names(pending)}"

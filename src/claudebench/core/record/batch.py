@@ -143,5 +143,6 @@ def _move_position(connection: Connection, batch: EventBatch) -> None:
 
 
 def _event_row(workspace: str, event: LogEntry) -> tuple[object, ...]:
-    payload, meta = decode_text(event.payload), decode_text(event.meta)
+    payload = decode_text(event.payload)
+    meta = decode_text(event.meta)
     return workspace, event.ms, event.seq, event.type, event.subject, event.actor, event.at_ms, payload, meta, False

@@ -279,7 +279,9 @@ def database_unavailable(message: str, **data: Any) -> Unavailable:
 
 class _SqliteBackend:
     def __init__(self, thread: WorkerThread, path: Path, begin: str) -> None:
-        self._thread, self._path, self._begin = thread, path, begin
+        self._thread = thread
+        self._path = path
+        self._begin = begin
         self._engine: Engine | None = None
         self._inode = 0
 
@@ -369,7 +371,10 @@ def create_database_file(path: Path) -> None:
 
 class _PostgresBackend:
     def __init__(self, thread: WorkerThread, url: str, name: str, timeout_s: float) -> None:
-        self._thread, self._url, self._name, self._timeout_s = thread, url, name, timeout_s
+        self._thread = thread
+        self._url = url
+        self._name = name
+        self._timeout_s = timeout_s
         self._runner = asyncio.Runner()
         self._engine: AsyncEngine | None = None
 

@@ -67,9 +67,12 @@ class LogReader:
     async def read_after(self, workspace: str, after: str, limit: int) -> RawLogPage:
         """Return at most `limit` entries after a position; fewer if they are large."""
         trimmed, newest, count = await self.connection.run(MEASURE_PAGE, workspace, after, limit + 1)
-        position, end, raw = parse_position(after), parse_position(newest.decode()), list[Any]()
+        position = parse_position(after)
+        end = parse_position(newest.decode())
+        raw = list[Any]()
         if end > position:
-            node, keys = self.connection.at(workspace), prefix(workspace)
+            node = self.connection.at(workspace)
+            keys = prefix(workspace)
             raw, trimmed = await asyncio.gather(
                 node.command("XRANGE", keys + KEYS["ev"].tail, after or "-", newest, "COUNT", count),
                 node.command("HGET", keys + KEYS["evmeta"].tail, "trimmed"),  # the log may have been trimmed since

@@ -185,7 +185,8 @@ class Projector:
             TimedOut: the record did not reach it within `timeout_ms`. The data contain its position and lag.
             Unavailable: the database does not answer.
         """
-        target, deadline = parse_position(position), monotonic() + timeout_ms / 1000
+        target = parse_position(position)
+        deadline = monotonic() + timeout_ms / 1000
         hurry_at_s = 0.0
         while (recorded := await self._recorded_position(workspace)) < target:
             if monotonic() >= deadline:

@@ -49,7 +49,8 @@ class RecordRetention:
 
     async def expire(self, now_ms: int) -> None:
         """Delete what is too old. Then lower the age limit for all workspaces until the file is small enough."""
-        database, age_ms = self.projector.database, self.days * DAY_MS
+        database = self.projector.database
+        age_ms = self.days * DAY_MS
         oldest = await database.read(_read_oldest)
         while oldest:
             for workspace, (first, recorded) in list(oldest.items()):
@@ -80,7 +81,8 @@ async def delete_upto(database: Database, table: Table, workspace: str, upto: St
 
 def _delete_batch(connection: Connection, table: Table, workspace: str, upto: StreamId) -> bool:
     """Return whether more rows may be due."""
-    key, is_own = (table.c.ms, table.c.seq), table.c.workspace == workspace
+    key = (table.c.ms, table.c.seq)
+    is_own = table.c.workspace == workspace
     last = connection.execute(select(*key).where(is_own).order_by(*key).offset(ROWS_PER_STEP).limit(1)).first()
     end = min(upto, (last.ms, last.seq)) if last else upto
     connection.execute(delete(table).where(is_own, tuple_(*key) <= end))

@@ -158,7 +158,8 @@ def _compare_page(connection: Connection, workspace: str, page: RawLogPage) -> l
     logged = {event.position: event for event in page.entries}
     differences = []
     for position in sorted(logged.keys() | recorded.keys()):
-        expected, actual = _log_columns(logged.get(position)), _record_columns(recorded.get(position))
+        expected = _log_columns(logged.get(position))
+        actual = _record_columns(recorded.get(position))
         if expected != actual:
             differences.append(RecordDifference("event", format_position(position), expected, actual))
     return differences

@@ -103,7 +103,8 @@ class ResultCache:
         self, call: PolicyCall, function: Callable[[], Awaitable[Any]], deadline: CallDeadline | None = None
     ) -> Any:
         """Return a stored result, wait for that of an equal call, or run the function."""
-        key, last_change = self._key(call), self._own_changes.last(call.caller)
+        key = self._key(call)
+        last_change = self._own_changes.last(call.caller)
         while True:
             stored = self._results.get(key)
             if stored and stored.change >= last_change and self._is_current(stored):

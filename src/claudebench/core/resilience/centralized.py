@@ -57,7 +57,8 @@ Seconds = Annotated[float, Meta(ge=0, le=1e12)]
 BoundedQuota = tuple[Key, Annotated[float, Meta(gt=0, le=1e12)], Count]
 BoundedCall = Annotated[tuple[BoundedQuota, ...], Meta(max_length=RATES_MAX)]
 
-READ, SAVE = LuaScript(__package__, "limit_read"), LuaScript(__package__, "limit_save")
+READ = LuaScript(__package__, "limit_read")
+SAVE = LuaScript(__package__, "limit_save")
 
 OWNER = LuaScript(__package__, "limit_owner")
 SCRIPTS = (OWNER, READ, SAVE)
@@ -110,13 +111,17 @@ class QuotaOwner:
         self, dependencies: ResilienceDependencies, workspace: str, name: str, clock: Callable[[], float]
     ) -> None:
         self.name = name
-        self._dependencies, self._workspace, self._clock = dependencies, workspace, clock
+        self._dependencies = dependencies
+        self._workspace = workspace
+        self._clock = clock
         self._limiter = RateLimiter()
 
     async def decide(self, request: QuotaRequest) -> QuotaReply | None:
         """Decide about calls; return None if another process has become the owner. Others receive the reply, too."""
         await self._read({name for quotas in request.calls for name, _, _ in quotas})
-        now_s, refusals, changed = self._clock(), list[QuotaRefusal](), set[str]()
+        now_s = self._clock()
+        refusals = list[QuotaRefusal]()
+        changed = set[str]()
         for index, quotas in enumerate(request.calls):
             try:
                 self._limiter.take([Quota(*quota) for quota in quotas], now_s)
@@ -132,7 +137,8 @@ class QuotaOwner:
         """Copy the buckets from the store that are not in memory yet."""
         full_at_s = self._limiter.full_at_s
         if missing := [name for name in names if name not in full_at_s]:
-            connection, given_ms = self._dependencies.connection, self._dependencies.given_ms()
+            connection = self._dependencies.connection
+            given_ms = self._dependencies.given_ms()
             left_ms = await connection.run(READ, self._workspace, given_ms, *missing)
             for name, each_ms in zip(missing, left_ms, strict=True):
                 full_at_s.setdefault(name, self._clock() + each_ms / 1000)
@@ -152,8 +158,10 @@ class CentralizedStrategy:
     pattern: ClassVar[Pattern] = Pattern.CENTRALIZED
 
     def __init__(self, dependencies: ResilienceDependencies, scope: ResilienceScope) -> None:
-        self._dependencies, self._scope = dependencies, scope
-        self._process, self._connection = dependencies.process, dependencies.connection
+        self._dependencies = dependencies
+        self._scope = scope
+        self._process = dependencies.process
+        self._connection = dependencies.connection
         self._circuits = SharedCircuits(dependencies, scope)
         self._deadline = CallDeadline(DECIDED_WITHIN_S, TimeoutError, self._connection.running.now_s)
         self._own_role: QuotaOwner | None = None  # if this process is the owner
@@ -220,13 +228,15 @@ class CentralizedStrategy:
     async def _send_calls(self) -> None:
         """Request decisions about all waiting calls, one message after the other."""
         while self._calls:
-            calls, self._calls = self._calls[:CALLS_MAX], self._calls[CALLS_MAX:]
+            calls = self._calls[:CALLS_MAX]
+            self._calls = self._calls[CALLS_MAX:]
             reply = None
             try:
                 reply = await self._deadline.run(partial(self._request, tuple(tuple(quotas) for quotas, _ in calls)))
             except (ClaudeBenchError, TimeoutError):
                 if self._connection.is_silent(SILENT_S):  # calls that came later need not wait for as long again
-                    calls, self._calls = [*calls, *self._calls], []
+                    calls = [*calls, *self._calls]
+                    self._calls = []
             finally:
                 _settle(calls, reply)
 

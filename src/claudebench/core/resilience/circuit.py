@@ -135,7 +135,8 @@ class Circuits:
 
     def report(self, permit: Permit, result: CallResult, now_s: float) -> None:
         """Record how a call ended."""
-        breaker, circuit = permit.breaker, self.known.get(permit.circuit)
+        breaker = permit.breaker
+        circuit = self.known.get(permit.circuit)
         if breaker is None or (circuit is None and result is not CallResult.FAILURE):
             return
         if circuit is None:
@@ -169,7 +170,8 @@ class Circuits:
         """Close a circuit for an operator, who has removed the cause."""
         circuit = self.known.get(name)
         if circuit and (circuit.state is not CircuitState.CLOSED or circuit.failures):
-            circuit.openings, circuit.stable_at_s = 0, 0.0
+            circuit.openings = 0
+            circuit.stable_at_s = 0.0
             self._enter(circuit, CircuitState.CLOSED)
 
     def replace(self, change: int, name: str, state: CircuitState, failures: int, until_s: float) -> None:

@@ -20,7 +20,8 @@ class _RunningCall:
     __slots__ = ("cancels", "cancels_before", "deadline_s", "task")
 
     def __init__(self, task: asyncio.Task[object], deadline_s: float) -> None:
-        self.task, self.deadline_s = task, deadline_s
+        self.task = task
+        self.deadline_s = deadline_s
         self.cancels_before = task.cancelling()
         self.cancels = 0  # by the deadline
 

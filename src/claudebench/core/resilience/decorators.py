@@ -55,7 +55,8 @@ class ProcessState:
     def __init__(
         self, clock: Callable[[], float] = monotonic, sleep: Callable[[float], Awaitable[None]] = asyncio.sleep
     ) -> None:
-        self.clock, self.sleep = clock, sleep
+        self.clock = clock
+        self.sleep = sleep
         self.strategy = ThreadSafeStrategy(clock)
         self.loops: dict[asyncio.AbstractEventLoop, WeakKeyDictionary[FunctionResilience, PolicyEnforcer]] = {}
 
@@ -107,7 +108,8 @@ class FunctionResilience:
 
     def circuit(self, *args: Any, **kwargs: Any) -> CircuitState:
         """Return the state of the circuit. Pass the arguments of a call if the key of the circuit is a function."""
-        circuits, now_s = process_state.strategy.circuits, process_state.clock()
+        circuits = process_state.strategy.circuits
+        now_s = process_state.clock()
         circuit = circuits.known.get(self.demand(*args, **kwargs).circuit)
         if circuit is None:
             return CircuitState.CLOSED

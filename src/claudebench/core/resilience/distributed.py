@@ -43,7 +43,8 @@ class DistributedStrategy:
     pattern: ClassVar[Pattern] = Pattern.DISTRIBUTED
 
     def __init__(self, dependencies: ResilienceDependencies, scope: ResilienceScope) -> None:
-        self.dependencies, self.scope = dependencies, scope
+        self.dependencies = dependencies
+        self.scope = scope
         self.begins_with_script: dict[str, bool] = {}  # by command, after its first call
         self._circuits = SharedCircuits(dependencies, scope)
         self.store = StoreDecision(dependencies, scope.workspace, scope.local)
@@ -105,7 +106,8 @@ class ScriptDecision:
 
     async def run(self, function: Callable[[], Awaitable[T]]) -> T:
         """Run the function of the call, and raise the refusal if the call is refused."""
-        strategy, command = self.strategy, self.demand.command
+        strategy = self.strategy
+        command = self.demand.command
         arguments = strategy.store.arguments(self.encoded)
         check = ScriptCheck(ADMIT, strategy.scope.workspace, arguments, asyncio.current_task())
         token = SCRIPT_CHECK.set(check)

@@ -66,7 +66,9 @@ class CallDemands:
 
     def __init__(self, name: str, policy: Policy, *, decides_first: bool) -> None:
         self.overrides: dict[str, tuple[RateLimit, ...]] = {}
-        self._name, self._rates, self._breaker = name, policy.rates, policy.breaker
+        self._name = name
+        self._rates = policy.rates
+        self._breaker = policy.breaker
         self._command = "" if decides_first else name
         self._known: dict[str, tuple[tuple[RateLimit, ...], Demand]] = {}  # by caller, with the limits of that time
 
@@ -77,7 +79,8 @@ class CallDemands:
         if known and known[0] is rates:
             return known[1]
         quotas = tuple([self._make_quota(rate, call) for rate in rates])
-        breaker, circuit = self._breaker, ""
+        breaker = self._breaker
+        circuit = ""
         if breaker:
             circuit = (breaker.key(*call.arguments) if callable(breaker.key) else breaker.key) or self._name
         demand = Demand(quotas, _shorten(circuit), breaker, self._command)
@@ -137,7 +140,8 @@ async def run_with_retries(
     retry: Retry, sleep: Callable[[float], Awaitable[None]], function: Callable[[], Awaitable[T]]
 ) -> T:
     """Run a function again after a temporary error, and return the result of the first attempt that succeeds."""
-    backoff, may_be_applied = ExponentialBackoff(retry.first_s, RETRY_MAX_S), False
+    backoff = ExponentialBackoff(retry.first_s, RETRY_MAX_S)
+    may_be_applied = False
     while True:
         try:
             return await function()
@@ -203,14 +207,16 @@ class PolicyEnforcer:
         the policy. If the command `changes` something, its calls are recorded in `own_changes`. `clock` and `sleep` are
         for tests.
         """
-        self.name, self.policy = name, policy
+        self.name = name
+        self.policy = policy
         self.running = 0
         self.refusals = RefusalCounter()
         self.cache = cache or (ResultCache(policy.cache, clock) if policy.cache else None)
         self.demands = CallDemands(name, policy, decides_first=self.cache is not None)  # equal calls share a result
         self.deadline = CallDeadline(policy.timeout_s, self._time_out, clock) if policy.timeout_s else None
         self._find_strategy = find_strategy
-        self._changes, self._own_changes = changes, own_changes if changes else None
+        self._changes = changes
+        self._own_changes = own_changes if changes else None
         self._was_store_silent = was_store_silent
         self._needs_store = bool(policy.breaker and STORE in policy.breaker.depends_on)
         self._sleep = sleep
@@ -235,7 +241,8 @@ class PolicyEnforcer:
             if self._needs_store and self._was_store_silent(0):
                 raise circuit_open(demand.circuit, RETRY_SOON_MS / 1000, STORE)
             strategy = self._find_strategy(call.workspace)
-            permit, result = await strategy.admit(demand), SUCCESS
+            permit = await strategy.admit(demand)
+            result = SUCCESS
             try:
                 if permit.pending:
                     return await permit.pending.run(partial(self._run_admitted, call, function))
@@ -270,7 +277,9 @@ class PolicyEnforcer:
         return RateLimited(message, retryAfterMs=RETRY_SOON_MS, reason="concurrency", limit=limit)
 
     def _time_out(self) -> TimedOut:
-        message, reason = f"{self.name} was cancelled after {self.policy.timeout_s:g} s", "timeout"
+        message = f"{self.name} was cancelled after {self.policy.timeout_s:g} s"
+        reason = "timeout"
         if self._was_store_silent(self.policy.timeout_s or 0):
-            message, reason = f"{message}, because the store did not reply", "store"
+            message = f"{message}, because the store did not reply"
+            reason = "store"
         return TimedOut(message, outcome="unknown" if self._changes else "not_done", reason=reason)

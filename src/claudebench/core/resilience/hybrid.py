@@ -30,7 +30,8 @@ if TYPE_CHECKING:
 LEASE = LuaScript(__package__, "limit_lease")
 SCRIPTS = (LEASE,)
 REPLY_WITHIN_S = 0.5  # if the store does not reply for so long, the memory of this process decides
-QUOTAS_MIN, QUOTAS_MAX = 2_000, 10_000
+QUOTAS_MIN = 2_000
+QUOTAS_MAX = 10_000
 
 
 class HybridStrategy:
@@ -39,8 +40,10 @@ class HybridStrategy:
     pattern: ClassVar[Pattern] = Pattern.HYBRID
 
     def __init__(self, dependencies: ResilienceDependencies, scope: ResilienceScope) -> None:
-        self._dependencies, self._connection = dependencies, dependencies.connection
-        self._scope, self._clock = scope, scope.local.clock
+        self._dependencies = dependencies
+        self._connection = dependencies.connection
+        self._scope = scope
+        self._clock = scope.local.clock
         self._circuits = SharedCircuits(dependencies, scope)
         self._deadline = CallDeadline(REPLY_WITHIN_S, TimeoutError, self._connection.running.now_s)
         self._store = StoreDecision(dependencies, scope.workspace, scope.local)
@@ -70,7 +73,8 @@ class HybridStrategy:
 
     async def admit(self, demand: Demand) -> Permit:
         """Admit a call; see `ResilienceStrategy`."""
-        quotas, now_s = demand.quotas, self._clock()
+        quotas = demand.quotas
+        now_s = self._clock()
         first = self.quotas.get(quotas[0]) if len(quotas) == 1 else None
         if quotas and not (first and first.take_free(now_s)):  # nearly all calls need no more than this
             if first or all(map(can_be_leased, quotas)):

@@ -21,7 +21,8 @@ if TYPE_CHECKING:
     from claudebench.core.resilience.strategy import Quota
 
 OWN_SHARE = 0.05
-BURST_MIN, REFILL_MAX_S = 40, 120.0
+BURST_MIN = 40
+REFILL_MAX_S = 120.0
 TURN_S = 0.1  # servers take turns of about this length with a used-up quota
 
 
@@ -64,7 +65,8 @@ class LeasedQuota:
     def has_call(self, now_s: float) -> bool:
         """Return whether a call can be taken now."""
         if self.next_calls and now_s >= self.next_at_s:
-            self.calls, self.next_calls = self.calls + self.next_calls, 0
+            self.calls = self.calls + self.next_calls
+            self.next_calls = 0
         has_free = max(self.full_at_s, now_s) + self.free_interval_s - now_s <= self.free_span_s
         return has_free or self.calls > 0
 
@@ -84,7 +86,8 @@ class LeasedQuota:
     def add(self, calls: int, wait_s: float, now_s: float) -> None:
         """Add leased calls that can be used after `wait_s`. Wake the waiting calls that are now admitted or refused."""
         if wait_s:
-            self.next_calls, self.next_at_s = calls, now_s + wait_s
+            self.next_calls = calls
+            self.next_at_s = now_s + wait_s
         else:
             self.calls += calls
         self.wake(len(self.waiters) if wait_s else self.calls)

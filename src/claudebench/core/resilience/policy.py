@@ -13,7 +13,8 @@ from typing import Any
 
 TIMEOUT_MAX_S = 600.0
 RATES_MAX = 8
-INTEGER, NUMBER = (int,), (int, float)
+INTEGER = (int,)
+NUMBER = (int, float)
 UNITS_S = {"h": 3600, "m": 60, "s": 1}
 CallKey = Callable[..., str]
 """A function that receives the arguments of a call and returns its key. For a command, they are request and context."""
@@ -213,7 +214,9 @@ class PolicyCall:
         is_limited: bool = True,
         cache_key: Hashable = None,
     ) -> None:
-        self.workspace, self.caller, self.role = workspace, caller, role
+        self.workspace = workspace
+        self.caller = caller
+        self.role = role
         self.arguments = arguments
         self.is_limited = is_limited
         self.cache_key = cache_key

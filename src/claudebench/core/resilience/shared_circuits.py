@@ -33,7 +33,8 @@ if TYPE_CHECKING:
     from claudebench.core.store.pubsub import PubSub
 
 PUBLISH_WITHIN_S = 0.2
-LOAD_FIRST_S, LOAD_MAX_S = 0.05, 1.0
+LOAD_FIRST_S = 0.05
+LOAD_MAX_S = 1.0
 WAITING_MAX = 1_000  # changes that arrive while the circuits are being loaded
 
 ADMIT_WITHIN_S = 1.0
@@ -59,8 +60,11 @@ class CircuitCopy:
     ) -> None:
         self.circuits = Circuits()
         self.is_store_available = True
-        self._pubsub, self._store, self._on_change = pubsub, store, on_change
-        self._workspace, self._local = scope.workspace, scope.local
+        self._pubsub = pubsub
+        self._store = store
+        self._on_change = on_change
+        self._workspace = scope.workspace
+        self._local = scope.local
         self._channel = prefix(scope.workspace) + KEYS["circuitchanges"].tail
         self._expected = 0  # the newest change that replies of the store have shown
         self._expiry: asyncio.TimerHandle | None = None  # when the expected change should have arrived
@@ -80,7 +84,8 @@ class CircuitCopy:
             await self._loading
 
     def stop(self) -> None:
-        self._is_stopped, self.circuits.outdated_since_s = True, 0.0
+        self._is_stopped = True
+        self.circuits.outdated_since_s = 0.0
         self._pubsub.unsubscribe(self._channel)
         if self._loading:
             self._loading.cancel()
@@ -159,7 +164,8 @@ class CircuitCopy:
 class SharedCircuits:
     def __init__(self, dependencies: ResilienceDependencies, scope: ResilienceScope) -> None:
         self._store = CircuitStore(dependencies.connection, dependencies.given_ms)
-        self._workspace, self._local = scope.workspace, scope.local
+        self._workspace = scope.workspace
+        self._local = scope.local
         self._permits: dict[str, Permit] = {}  # by the names of closed circuits
         self._copy = CircuitCopy(dependencies.pubsub, self._store, scope, on_change=self._permits.clear)
 
@@ -191,7 +197,8 @@ class SharedCircuits:
         Raises:
             Unavailable: the circuit or one that it depends on is open, or all probes of a half-open one are running.
         """
-        name, breaker = demand.circuit, demand.breaker
+        name = demand.circuit
+        breaker = demand.breaker
         if (permit := self.find_permit(demand)) or breaker is None:
             return permit or NO_CIRCUIT
         if self._copy.is_store_available:

@@ -33,7 +33,9 @@ class StoreDecision:
     """Decides about the calls of one workspace; see `ResilienceStrategy`. Failures are counted in this process."""
 
     def __init__(self, dependencies: ResilienceDependencies, workspace: str, local: LocalStrategy) -> None:
-        self._dependencies, self._workspace, self._local = dependencies, workspace, local
+        self._dependencies = dependencies
+        self._workspace = workspace
+        self._local = local
         self._deadline = CallDeadline(DECIDED_WITHIN_S, TimeoutError, dependencies.connection.running.now_s)
 
     @property
@@ -84,7 +86,8 @@ def encode_demand(demand: Demand, *, is_probe: bool = False) -> bytes:
 def raise_refusal(demand: Demand, error: BaseException | None) -> None:
     """Raise the error for the caller if the script `admit` refused the call."""
     if isinstance(error, ClaudeBenchError) and "refused" in error.data:
-        name, wait_s = str(error.data["refused"]), int(str(error.data["retryAfterMs"])) / 1000
+        name = str(error.data["refused"])
+        wait_s = int(str(error.data["retryAfterMs"])) / 1000
         if isinstance(error, RateLimited):
             raise rate_limited(name, wait_s) from None
         raise circuit_open(demand.circuit, wait_s, name) from None

@@ -53,7 +53,10 @@ class Witness(ChangeObserver):
         self, connection: Connection, file: WitnessFile, server: str, servers: Callable[[], Collection[str]], *,
         is_embedded: bool,
     ) -> None:  # fmt: skip
-        self._file, self._servers, self._connection, self._server = file, servers, connection, server
+        self._file = file
+        self._servers = servers
+        self._connection = connection
+        self._server = server
         self._skip = 0 if is_embedded else SKIPPED  # the file has all numbers of an embedded store
         self._wait_ms = 0 if is_embedded else CONFIRM_WITHIN_MS
         self._known = {NO_WORKSPACE, *file.entries}
@@ -74,7 +77,8 @@ class Witness(ChangeObserver):
                 monotonic() + DOUBT_S * self._file.was_interrupted
             )
             primary.witness = self._connection.witness = self
-        skip, self._skip = self._skip, self._skip if self._file.is_original else SKIPPED
+        skip = self._skip
+        self._skip = self._skip if self._file.is_original else SKIPPED
         await self._check_due()
         self._skip = skip
 
@@ -92,7 +96,9 @@ class Witness(ChangeObserver):
 
     def check(self, primary: Connection, workspace: str) -> asyncio.Future[Any]:
         self._known.add(workspace)
-        entry, run, servers = self._file.entries.get(workspace), primary.run_id, self._servers()
+        entry = self._file.entries.get(workspace)
+        run = primary.run_id
+        servers = self._servers()
         position, number = (entry.position, entry.number) if entry else (b"", 0)
         doubt_s = DOUBT_S if len(servers) > 1 or primary.promotion else 0
         is_doubted = self._doubted_until_s.setdefault((run, primary.promotion), monotonic() + doubt_s) > monotonic()
@@ -129,7 +135,8 @@ class Witness(ChangeObserver):
         await self._file.reserve(workspace, number)
 
     async def testify(self, workspace: str, position: str, number: int) -> None:
-        entry, primary = self._file.entry(workspace), self._connection.at(workspace)
+        entry = self._file.entry(workspace)
+        primary = self._connection.at(workspace)
         await self.check(primary, workspace)  # the own position, which is replaced next
         entry.position, entry.number = position.encode(), max(entry.number, number)
         await self.check(primary, workspace)
@@ -152,10 +159,12 @@ class Witness(ChangeObserver):
                 self._connection.run(ADD, NO_WORKSPACE, workspace).add_done_callback(asyncio.Future.exception)
 
     async def _check_due(self) -> None:
-        generation, servers = self._connection.generation, set(self._servers())
+        generation = self._connection.generation
+        servers = set(self._servers())
         if generation != self._generation or self._former_servers - servers:
             self.check_again()
-        self._generation, self._former_servers = generation, servers
+        self._generation = generation
+        self._former_servers = servers
         names = [name for name in self._unsettled if self._connection.at(name).is_up]
         for start in range(0, len(names), CHECKS_AT_ONCE):
             await asyncio.wait([self.check(self._connection.at(each), each) for each in names[start:][:CHECKS_AT_ONCE]])

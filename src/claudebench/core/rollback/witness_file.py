@@ -22,7 +22,8 @@ from claudebench.core.store.schema_version import NO_WORKSPACE
 
 WITNESS_FILE = "witness"
 LINE_BYTES = 128  # divides a sector, so a line is never half written
-BLOCK_MIN, BLOCK_MAX = 10, 5_000
+BLOCK_MIN = 10
+BLOCK_MAX = 5_000
 BUSY_S, QUIET_S = 1.0, 5.0  # the times between two reservations at which a block doubles, and is small again
 EXACT = "exact"
 _LINE = re.compile(rb"([a-z0-9_-]{1,40}) (\d{13}-\d{1,16}|) (\d{1,12}) +\n")
@@ -47,14 +48,17 @@ class WitnessFile:
 
     def __init__(self, path: Path, *, must_sync: bool, is_store_synced: bool = False) -> None:
         """Open and lock the file. If another server of the directory has it, this one keeps its own in memory."""
-        self._must_sync, self._fd = must_sync, os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
+        self._must_sync = must_sync
+        self._fd = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
         self.path: Path | None = path
         try:
             fcntl.flock(self._fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError:
             os.close(self._fd)
-            self._fd, self.path = os.open(os.devnull, os.O_RDWR), None
-        content, self._inode = os.read(self._fd, os.fstat(self._fd).st_size), str(os.fstat(self._fd).st_ino)
+            self._fd = os.open(os.devnull, os.O_RDWR)
+            self.path = None
+        content = os.read(self._fd, os.fstat(self._fd).st_size)
+        self._inode = str(os.fstat(self._fd).st_ino)
         writer, inode, state, *_ = *content[:LINE_BYTES].decode(errors="replace").split(), "", "", ""
         self.is_original = inode == self._inode
         is_exact = self.is_original and state in {EXACT, _boot_id()}
@@ -87,7 +91,8 @@ class WitnessFile:
         entry = self.entry(workspace)
         ahead = 0 if workspace == NO_WORKSPACE else entry.block  # `_` has no log; only its exact number shows a loss
         if number + ahead // 2 > entry.number:
-            pause_s, entry.reserved_s = monotonic() - entry.reserved_s, monotonic()
+            pause_s = monotonic() - entry.reserved_s
+            entry.reserved_s = monotonic()
             entry.block = BLOCK_MIN if pause_s > QUIET_S else min(entry.block << (pause_s < BUSY_S), BLOCK_MAX)
             entry.number = max(entry.number, number + (ahead and entry.block))
             self.save(entry)

@@ -161,7 +161,8 @@ def _read_types(name: str, function: HandlerFunction) -> tuple[type[msgspec.Stru
 
 
 def _check_declaration(command: CommandSpec) -> None:
-    name, policy = command.name, command.policy
+    name = command.name
+    policy = command.policy
     if not _NAME.match(name):
         raise TypeError(f"{name!r} is not a command name; use domain.action or domain.noun.action in lower case")
     if command.right not in ROLES:

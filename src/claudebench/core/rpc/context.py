@@ -70,7 +70,8 @@ class BatchTurn:
         return function()
 
     async def _run_later(self, function: Callable[[], Awaitable[T]]) -> T:
-        previous, began_ns = self._previous, perf_counter_ns()
+        previous = self._previous
+        began_ns = perf_counter_ns()
         while previous and not previous._has_started:  # noqa: SLF001
             if not previous._is_over:  # noqa: SLF001
                 previous._ended = previous._ended or asyncio.Event()  # noqa: SLF001
@@ -122,7 +123,8 @@ class Caller(msgspec.Struct, frozen=True):
         """
         if self.batch_creator is not None:
             return f"batches of {self.batch_creator}"
-        member, session = self.identity.member, self.metadata.session_id
+        member = self.identity.member
+        session = self.metadata.session_id
         return self.metadata.instance_id or (f"{member}/{session}" if member else session or self.address)
 
 
@@ -152,7 +154,9 @@ class Context:
 
     def __init__(self, runner: CommandRunner, caller: Caller) -> None:
         self._runner = runner
-        self.caller, self.workspace, self.identity = caller, caller.workspace, caller.identity
+        self.caller = caller
+        self.workspace = caller.workspace
+        self.identity = caller.identity
         self.metadata = caller.metadata  # of the request, such as the instance id
         self.position = ""
         self.has_changed = False
@@ -207,7 +211,8 @@ class Context:
 
         The time does not count as latency of the command.
         """
-        started_ns, connection = perf_counter_ns(), self.caller.connection
+        started_ns = perf_counter_ns()
+        connection = self.caller.connection
         futures = (future, connection.closed) if connection else (future,)
         await asyncio.wait(futures, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
         waited_ns = perf_counter_ns() - started_ns
@@ -221,7 +226,8 @@ class Context:
 
     def origin(self, actor: str = "") -> Origin:
         """Return the origin of the next change, for a store method; `actor` defaults to the caller's instance id."""
-        metadata, who = self.metadata, self.identity
+        metadata = self.metadata
+        who = self.identity
         keys = who.member and f"{who.member}/"  # else one person could use up a key of another
         idempotency = (keys + self._next_key(), self.fingerprint) if self.fingerprint else None
         span_id, traceparent = span.trace.next_span() if (span := current_span()) else (0, metadata.traceparent)
@@ -237,7 +243,8 @@ class Context:
 
     def _next_key(self) -> str:
         """Return the idempotency key of the next change: the caller's key first, then `key#1`, `key#2`."""
-        key, number = self.metadata.idempotency_key, self._changes
+        key = self.metadata.idempotency_key
+        number = self._changes
         self._changes += 1
         return f"{key}#{number}" if number else key
 
@@ -274,7 +281,8 @@ class Context:
                 f"call_many takes at most {CALLS_MAX} calls, not {len(calls)}", reason="calls", limit=CALLS_MAX
             )
         # Prepared in order, because each call takes the next idempotency key.
-        prepared, turn = [], None
+        prepared = []
+        turn = None
         for command, params in calls:
             turn = BatchTurn(turn)
             prepared.append((command, _encode(params), replace(self._nested_caller(), turn=turn), turn))

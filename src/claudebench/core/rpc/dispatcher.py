@@ -36,7 +36,8 @@ FINGERPRINT_BYTES = 16
 SLICES_AT_ONCE = 4
 PERSONS = ROLES["person"]
 Fields = TypeVar("Fields", bound=msgspec.Struct)
-_decode, _encode_sorted = msgspec.json.Decoder().decode, msgspec.json.Encoder(order="sorted").encode
+_decode = msgspec.json.Decoder().decode
+_encode_sorted = msgspec.json.Encoder(order="sorted").encode
 
 
 class Dispatcher:
@@ -69,11 +70,15 @@ class Dispatcher:
         who = caller.identity
         if who.member or "/" in caller.metadata.instance_id:
             caller = replace(caller, metadata=_with_own_name(caller.metadata, who))
-        command, metadata, turn = bound.command, caller.metadata, caller.turn
+        command = bound.command
+        metadata = caller.metadata
+        turn = caller.turn
         with begin_command(name, caller.workspace, metadata.traceparent, is_only=turn is None) as span:
             if span is not NO_SPAN and caller.transport and (agent := metadata.instance_id or metadata.session_id):
                 span.add(agent=agent)
-            context, started, code = Context(self, caller), perf_counter_ns(), 0
+            context = Context(self, caller)
+            started = perf_counter_ns()
+            code = 0
             try:
                 request = _accept(bound, params, context)
                 if who.task:
@@ -119,7 +124,8 @@ class Dispatcher:
 
     async def _run_shared(self, bound: BoundCommand, request: Any, caller: Caller) -> CommandResult:
         """Run a query whose result others can receive, so it must not depend on the connection of this caller."""
-        metadata, who = caller.metadata, caller.identity
+        metadata = caller.metadata
+        who = caller.identity
         context = Context(self, Caller(caller.workspace, who, metadata, caller.transport, caller.address))
 
         async def run() -> CommandResult:
@@ -137,7 +143,9 @@ class Dispatcher:
 
 def _accept(bound: BoundCommand, params: bytes | msgspec.Raw, context: Context) -> Any:
     """Return the validated request of a caller that may run the command, and set the fingerprint of the call."""
-    command, caller, who = bound.command, context.caller, context.identity
+    command = bound.command
+    caller = context.caller
+    who = context.identity
     if who.role not in ROLES[command.right] or who.is_phone or who.workspaces:
         who.check_right(command.name, command.right)
         who.check_workspace(caller.workspace)

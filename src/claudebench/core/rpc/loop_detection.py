@@ -20,8 +20,10 @@ if TYPE_CHECKING:
     from claudebench.core.rpc.context import Caller
 
 _encode = msgspec.json.Encoder().encode
-REPEATS_MAX, REPEATS_WITHIN_S = 30, 60.0
-AGENT_TASKS_MAX, AGENT_TASKS_WITHIN_S = 500, 3600.0
+REPEATS_MAX = 30
+REPEATS_WITHIN_S = 60.0
+AGENT_TASKS_MAX = 500
+AGENT_TASKS_WITHIN_S = 3600.0
 KEYS_MAX = 5_000
 TASK_REPEATED = (
     f"this task was created {REPEATS_MAX} times within a minute, so an agent seems to be in a loop; stop creating it. "
@@ -73,7 +75,8 @@ class LoopDetector:
     """Counts the equal tasks of each caller, and all tasks of each agent session. `clock` returns seconds."""
 
     def __init__(self, *, is_enabled: bool = True, clock: Callable[[], float] = monotonic) -> None:
-        self._is_enabled, self._clock = is_enabled, clock
+        self._is_enabled = is_enabled
+        self._clock = clock
         self._equal = RecentCalls(REPEATS_MAX, REPEATS_WITHIN_S, TASK_REPEATED)
         self._of_agents = RecentCalls(AGENT_TASKS_MAX, AGENT_TASKS_WITHIN_S, TOO_MANY_TASKS)
 

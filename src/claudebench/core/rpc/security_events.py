@@ -165,20 +165,25 @@ class SecurityEventRecorder:
         throttle.interval_s = min(throttle.interval_s * 2, MAX_INTERVAL_S)
         throttle.timer = self._call_later(throttle.interval_s, lambda: self._end_interval(key))
         if not self._is_spool_half_full:
-            last, kinds = throttle.last, throttle.kinds
+            last = throttle.last
+            kinds = throttle.kinds
             throttle.last, throttle.kinds = None, Counter()
             self._send(last, kinds, key[2])
 
     def _send(self, event: SecurityEvent, kinds: Counter[str], caller: str = "") -> asyncio.Future[bool]:
-        trace, name = event.trace, (event.trace.person or UNKNOWN) if self.is_shared() else event.caller
+        trace = event.trace
+        name = (event.trace.person or UNKNOWN) if self.is_shared() else event.caller
         if caller == OTHERS:  # the last of them does not stand for all
-            trace, name = TraceContext(role=trace.role), OTHERS
-        origin, payload = Origin(event.workspace, event.instance, trace.encode()), _encode(_payload(event, kinds, name))
+            trace = TraceContext(role=trace.role)
+            name = OTHERS
+        origin = Origin(event.workspace, event.instance, trace.encode())
+        payload = _encode(_payload(event, kinds, name))
         return self._spool.send(origin, event.type, event.command or event.kind, payload)
 
 
 def _command_event(type_: str, command: str, caller: Caller, kind: str, **more: Any) -> SecurityEvent:
-    who, instance = caller.identity, caller.metadata.instance_id
+    who = caller.identity
+    instance = caller.metadata.instance_id
     workspace = caller.workspace if who.may_use(caller.workspace) else who.workspaces[0]  # it writes nothing to others
     trace = TraceContext.of(who)
     return SecurityEvent(

@@ -91,7 +91,8 @@ def _decoder(type_: Any) -> msgspec.json.Decoder[Any]:
 
 
 def _check_inside(value: Raw, type_: Any, bounds: tuple[Any, ...], path: str) -> Iterator[Issue]:
-    first, origin = bytes(value)[:1], get_origin(type_) or type_
+    first = bytes(value)[:1]
+    origin = get_origin(type_) or type_
     if origin in UNION_TYPES:
         candidates = [each for each in get_args(type_) if _may_be(each, first, value)]
         if len(candidates) == 1:
@@ -265,7 +266,8 @@ def _describe_member(info: inspect.Type) -> str:
 
 def _describe_bounds(info: inspect.Type) -> Iterator[str]:
     for min_name, max_name, units in BOUNDS:
-        low, high = getattr(info, min_name, None), getattr(info, max_name, None)
+        low = getattr(info, min_name, None)
+        high = getattr(info, max_name, None)
         unit = f" {units.get(type(info), 'entries')}" if units else ""
         if low is not None and high is not None:
             yield f"{' of' if unit else ' from'} {low} to {high}{unit}"

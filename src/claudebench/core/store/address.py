@@ -86,7 +86,9 @@ class StoreAddress:
     @classmethod
     def _from_tcp_url(cls, parts: SplitResult) -> StoreAddress:
         scheme, _, suffix = parts.scheme.partition("+")
-        kind, path, service = KINDS[suffix], parts.path.strip("/"), ""
+        kind = KINDS[suffix]
+        path = parts.path.strip("/")
+        service = ""
         if kind == "sentinel":
             service, _, path = path.partition("/")
         hosts = [urlsplit(f"//{unquote(each)}") for each in parts.netloc.rpartition("@")[2].split(",")]
@@ -149,7 +151,9 @@ class StoreAddress:
             OSError: there is no connection.
             ClaudeBenchError: no Sentinel names a primary.
         """
-        loop, host, port = asyncio.get_running_loop(), self.host, self.port
+        loop = asyncio.get_running_loop()
+        host = self.host
+        port = self.port
         if self.kind == "sentinel":
             login = (self.sentinel_username, self.sentinel_password)
             sentinels = Sentinels(self.seeds, self.service, *login, self.tls_context, self.explain)

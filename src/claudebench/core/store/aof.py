@@ -124,7 +124,9 @@ def _commands(path: Path) -> Iterator[list[bytes]]:
 
 def _valid_ends(path: Path) -> tuple[int, int]:
     """Return the ends of the last complete transaction and of the last complete command before the damage."""
-    offset, valid, in_transaction = 0, 0, False
+    offset = 0
+    valid = 0
+    in_transaction = False
     with suppress(hiredis.ProtocolError):
         for command in _commands(path):
             offset += _encoded_size(command)

@@ -253,10 +253,12 @@ class Connection:
         confirmations = self._confirmations if script.is_confirmed else None
         if confirmations and confirmations.is_short:
             raise confirmations.error("not_done")
-        text, arguments = script.plain, (*origin.script_arguments, *arguments)
+        text = script.plain
+        arguments = (*origin.script_arguments, *arguments)
         script.check_arity(len(arguments))
         if origin.idempotency and script.keyed:
-            text, arguments = script.keyed, (*arguments, *origin.idempotency)
+            text = script.keyed
+            arguments = (*arguments, *origin.idempotency)
         reply = self._run(script, text, origin.workspace, arguments, origin.span_id)
         if confirmations:
             reply = confirmations.hold(reply, origin.workspace)
@@ -276,7 +278,8 @@ class Connection:
         if check and not check.is_due(workspace):
             check = None
         if check:
-            text, arguments = text.after(check.script), (*arguments, *check.arguments)
+            text = text.after(check.script)
+            arguments = (*arguments, *check.arguments)
         try:
             protocol = self._usable_protocol()
         except Unavailable as error:
@@ -407,7 +410,9 @@ class Connection:
             await protocol.load(script.plain)
 
     async def _serve(self, protocol: RespProtocol) -> None:
-        self._protocol, self._has_connected, self._last_error = protocol, True, ""
+        self._protocol = protocol
+        self._has_connected = True
+        self._last_error = ""
         self.generation += 1
         self.checked.clear()
         protocol.on_replies = lambda: self.witness.observe(self._changes) if self._changes else None
@@ -425,7 +430,8 @@ class AwayWatch:
     """Calls `on_away` at the first check that finds the store away, unless `timer` is cancelled before."""
 
     def __init__(self, connection: Connection, on_away: Callable[[], object]) -> None:
-        self._connection, self._on_away = connection, on_away
+        self._connection = connection
+        self._on_away = on_away
         self.timer = asyncio.get_running_loop().call_later(CHECK_TIMEOUTS_EVERY_S, self._check)
 
     def _check(self) -> None:

@@ -238,7 +238,8 @@ class DataDir:
     def _manifest_command(self) -> str:
         """Return the command that writes a missing manifest, or '' if the files do not determine its content."""
         folder = self.path / APPEND_ONLY
-        bases, logs = list(folder.glob("appendonly.aof.*.base.*")), list(folder.glob("appendonly.aof.*.incr.aof"))
+        bases = list(folder.glob("appendonly.aof.*.base.*"))
+        logs = list(folder.glob("appendonly.aof.*.incr.aof"))
         if (folder / MANIFEST).exists() or len(bases) != 1 or len(logs) != 1:
             return ""
         entries = ((bases[0].name, _file_number(bases[0]), "b"), (logs[0].name, _file_number(logs[0]), "i"))
@@ -269,7 +270,8 @@ class DataDir:
 
     def save_engine(self, engine: StoreEngine) -> None:
         """Write the name and version of the engine to `engine.json`."""
-        text, path = json.dumps({"name": engine.name, "version": engine.version}) + "\n", self.path / "engine.json"
+        text = json.dumps({"name": engine.name, "version": engine.version}) + "\n"
+        path = self.path / "engine.json"
         if path.exists() and path.read_text() == text:
             return
         new = self.path / "engine.json.new"

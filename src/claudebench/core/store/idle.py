@@ -47,11 +47,13 @@ class IdleState:
 
     def observe(self, infos: Sequence[Mapping[str, str]], requested_s: float) -> None:
         """Apply the `INFO` of each primary. With a store that hides its count of writes, the server is never idle."""
-        names, info = (WRITE_COUNT, "rdb_last_save_time", "run_id", "total_error_replies"), infos[0]
+        names = (WRITE_COUNT, "rdb_last_save_time", "run_id", "total_error_replies")
+        info = infos[0]
         version = tuple(each.get(name) for each in infos for name in names)
         offset_s = int(info.get("server_time_usec", 0)) / 1e6 - monotonic()
         if version != self._version or WRITE_COUNT not in info or abs(offset_s - self._clock_offset_s) > CLOCK_JUMP_S:
-            self._version, self._clock_offset_s = version, offset_s
+            self._version = version
+            self._clock_offset_s = offset_s
             self.wake()
         elif requested_s >= self._busy_until_s:
             self.is_idle, self._unchanged_s = True, (self._woken_s, requested_s)

@@ -30,7 +30,8 @@ async def change_with_number(
     The counter is in another cluster slot than the workspace. So the script first runs without a number, and refuses if
     it needs one. The sessions of `claudebench doctor` count apart, so that the user's first agent has number 1.
     """
-    counter, number = f"check {counter}" if origin.workspace == CHECK_WORKSPACE else counter, ""
+    counter = f"check {counter}" if origin.workspace == CHECK_WORKSPACE else counter
+    number = ""
     for _ in range(NUMBERS_MAX):
         try:
             return await connection.change(script, origin, *rest, number)

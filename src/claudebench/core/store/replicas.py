@@ -30,7 +30,8 @@ class Confirmations:
 
     def __init__(self, socket: RespProtocol, replicas: int, *, is_short: bool) -> None:
         self.is_short = is_short
-        self._socket, self._replicas = socket, replicas
+        self._socket = socket
+        self._replicas = replicas
         self._waiting: list[tuple[asyncio.Future[Any], asyncio.Future[Any]]] = []
         self._workspaces: set[str] = set()
         self._task: asyncio.Task[None] | None = None

@@ -61,7 +61,8 @@ def describe_loss(settings: Settings, infos: list[dict[str, str]]) -> str:
         return EMBEDDED[settings.durability] + etcd
     has_aof = all(each.get("aof_enabled") == "1" for each in infos)
     restart = "a power loss can destroy the changes that are not yet on disk (appendfsync)" if has_aof else NO_AOF
-    counts, confirming = list(map(count_replicas, infos)), settings.confirm_replicas
+    counts = list(map(count_replicas, infos))
+    confirming = settings.confirm_replicas
     if confirming > min(counts):
         failover = f"{FEW_REPLICAS} {confirming}"
     elif not min(counts):

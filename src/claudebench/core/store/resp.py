@@ -124,13 +124,15 @@ class RespProtocol(StoreSocket):
         idle: IdleState,
     ) -> None:
         super().__init__()
-        self._running, self._idle = running, idle
+        self._running = running
+        self._idle = idle
         self._on_error_reply = on_error_reply
         self.on_replies: Callable[[], object] = tuple  # runs before the callers of these replies continue
         self.calls: deque[PendingCall] = deque()
         self.is_unresponsive = False
         self.silent_checks = 0  # since the last reply, while a call waited; the socket is read between two of them
-        self._timeout_ns, self._silence_max_ns = timeout_ns, silence_max_ns
+        self._timeout_ns = timeout_ns
+        self._silence_max_ns = silence_max_ns
         self._last_reply_ns = 0
         self._silent_since_ns = 0  # set while the first replies after a silence are read
         self._silent_until_ns = perf_counter_ns()  # before the connection, too
@@ -224,13 +226,16 @@ class RespProtocol(StoreSocket):
         self._flush()
 
     def data_received(self, data: bytes) -> None:
-        self.is_unresponsive, self.silent_checks = False, 0
+        self.is_unresponsive = False
+        self.silent_checks = 0
         self._reader.feed(data)
-        now, last_reply_ns = perf_counter_ns(), self._last_reply_ns
+        now = perf_counter_ns()
+        last_reply_ns = self._last_reply_ns
         self._last_reply_ns = now
         self._silent_since_ns = 0
         if self.oldest_call_s > SILENCE_S:
-            self._silent_since_ns, self._silent_until_ns = last_reply_ns, now
+            self._silent_since_ns = last_reply_ns
+            self._silent_until_ns = now
         try:
             while (reply := self._reader.gets()) is not False:
                 self._settle(self.calls.popleft(), reply, now)
@@ -280,7 +285,8 @@ class RespProtocol(StoreSocket):
                 self._loads.pop(script).cancel()
         elif script.is_keyed and script.function and str(reply).startswith(("OOM", "MISCONF")):
             # A full store starts no function, not even to return the reply for a used key. A write would be too late.
-            command, call.refusal = "EVAL_RO", reply
+            command = "EVAL_RO"
+            call.refusal = reply
         else:
             return False
         self.calls.append(call)
@@ -291,7 +297,8 @@ class RespProtocol(StoreSocket):
     def _check_timeouts(self) -> None:
         self._running.tick()
         self.silent_checks += bool(self.calls)
-        now, running_s = perf_counter_ns(), self._running.now_s()
+        now = perf_counter_ns()
+        running_s = self._running.now_s()
         for call in self.calls:
             if (running_s - call.running_s) * 1e9 < self._timeout_ns:
                 break

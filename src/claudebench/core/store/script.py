@@ -64,7 +64,9 @@ class LuaSource:
         Raises:
             ScriptError: the file is invalid.
         """
-        self.name, self.text, self._keys = name, text, keys
+        self.name = name
+        self.text = text
+        self._keys = keys
         self.header: dict[str, str] = {}
         for match in filter(None, map(_HEADER.match, text.splitlines())):
             self.header[match[1]] = f"{self.header.get(match[1], '')} {match[2]}".strip()
@@ -94,7 +96,8 @@ class LuaSource:
             raise ScriptError(f"{self.name}.lua has more than {LINES_MAX} lines; split it")
         if forbidden := _FORBIDDEN.search(self.body):
             raise ScriptError(f"{self.name}.lua calls {forbidden[1]}, which is not allowed in scripts")
-        declared, used = set(self.header_words("KEYS")), {match[1] for match in _KEY.finditer(self.body)}
+        declared = set(self.header_words("KEYS"))
+        used = {match[1] for match in _KEY.finditer(self.body)}
         if undeclared := used - declared:
             raise ScriptError(f"{self.name}.lua uses keys that are missing in its KEYS line: {sorted(undeclared)}")
         if unused := declared - used:
@@ -128,7 +131,9 @@ class StoreFunction:
         names = [name for chunk in chunks for name in chunk.names]
         if len(names) > len(set(names)):
             raise ScriptError(f"{title} and its parts define {max(names, key=names.count)} twice; rename one")
-        once, constants, each_call = ["local KEYS, ARGV"], list[str](), list[str]()
+        once = ["local KEYS, ARGV"]
+        constants = list[str]()
+        each_call = list[str]()
         for chunk in chunks:
             declaration = f"local {', '.join(chunk.names)}"
             if not chunk.names:
@@ -207,7 +212,8 @@ class LuaScript:
             ScriptError: the file is invalid.
         """
         text = (_scripts_folder(package) / f"{name}.lua").read_text(encoding="utf-8")
-        self.is_confirmed, self.is_frequent = is_confirmed, is_frequent
+        self.is_confirmed = is_confirmed
+        self.is_frequent = is_frequent
         own_parts = "/".join([*package.split(".")[1:3], "scripts/lib"])
         self._load(package.rpartition(".")[2], LuaSource(name, text), own_parts)
 
@@ -224,7 +230,8 @@ class LuaScript:
         return script
 
     def _load(self, domain: str, source: LuaSource, own_parts: str) -> None:
-        self._source, self._own_parts = source, own_parts
+        self._source = source
+        self._own_parts = own_parts
         self.domain = domain
         self.name = source.name
         self.summary = source.header[source.name]
@@ -246,7 +253,8 @@ class LuaScript:
         return self._make_text(is_keyed=True) if self.changes else None
 
     def _make_text(self, *, is_keyed: bool) -> ScriptText:
-        chunks, flags = _assemble(self._source, self._own_parts, keyed=is_keyed), self._source.header_words("flags")
+        chunks = _assemble(self._source, self._own_parts, keyed=is_keyed)
+        flags = self._source.header_words("flags")
         shebang = f"#!lua flags={','.join(flags)}\n" if flags else ""
         text = ScriptText(shebang + _join(chunks), self.latency, is_keyed=is_keyed, title=self.title)
         if self.is_frequent:

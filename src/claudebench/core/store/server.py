@@ -64,12 +64,14 @@ class EmbeddedStore:
         max_memory: str | int | None = None,
         engine: StoreEngine | None = None,
     ) -> None:
-        self.data_dir, self.durability = data_dir, durability
+        self.data_dir = data_dir
+        self.durability = durability
         self.max_memory = parse_memory_size(max_memory)
         self.socket_path = data_dir.path / "store.sock"
         self.pid = 0
         self.restarts = 0
-        self._engine, self._running_engine = engine, engine
+        self._engine = engine
+        self._running_engine = engine
         self._process: asyncio.subprocess.Process | None = None
         self._orphan: psutil.Process | None = None
         self._restart_task: asyncio.Task[None] | None = None
@@ -140,7 +142,8 @@ class EmbeddedStore:
             self._fsync_thread = None
         self.data_dir.clear_store()
         logger.info("store %d stopped", self.pid)
-        self.pid, self._process = 0, None
+        self.pid = 0
+        self._process = None
         if not written:
             raise Unavailable("The latest changes are lost: the store could not write them to its disk", reason="disk")
 
@@ -167,7 +170,8 @@ class EmbeddedStore:
         Raises:
             IncompatibleStore: a store is running that does not reply, or that no server of this directory started.
         """
-        expected, loop = self.data_dir.store_process, asyncio.get_running_loop()
+        expected = self.data_dir.store_process
+        loop = asyncio.get_running_loop()
         self.socket_path = Path(expected.socket) if expected else self.socket_path
         deadline = loop.time() + ORPHAN_ANSWERS_WITHIN_S
         while loop.time() < deadline:
@@ -210,7 +214,8 @@ class EmbeddedStore:
         self.data_dir.cut_incomplete_end()
         self.data_dir.set_store_socket(self.socket_path)
         self._process = await self._spawn(engine)
-        self.pid, self._running_engine = self._process.pid, engine
+        self.pid = self._process.pid
+        self._running_engine = engine
         self.data_dir.set_store_process(self.pid)
         await self._wait_until_ready()
         self.data_dir.save_engine(engine)
@@ -329,7 +334,8 @@ class EmbeddedStore:
                 os.kill(self.pid, number)
 
     async def _restart_on_exit(self, engine: StoreEngine) -> None:
-        loop, backoff = asyncio.get_running_loop(), ExponentialBackoff(RESTART_FIRST_S, RESTART_MAX_S)
+        loop = asyncio.get_running_loop()
+        backoff = ExponentialBackoff(RESTART_FIRST_S, RESTART_MAX_S)
         while True:
             started_s = loop.time()
             await self._wait_for_exit()

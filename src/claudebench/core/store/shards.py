@@ -46,8 +46,11 @@ class Shard(Connection):
 
     def __init__(self, router: ShardRouter, address: StoreAddress, workspace: str = "", **options: Any) -> None:
         super().__init__(address, router.scripts, **options)
-        self._router, self._workspace = router, workspace
-        self.running, self.idle, self.has_checks = router.running, router.idle, True
+        self._router = router
+        self._workspace = workspace
+        self.running = router.running
+        self.idle = router.idle
+        self.has_checks = True
         self.on_change = lambda name: router.on_change(name)  # noqa: PLW0108 - it is set later
         self.is_cluster = self._has_connected = True  # so it retries after any error
 
@@ -87,7 +90,8 @@ class ShardRouter(Connection):
 
     def __init__(self, address: StoreAddress, scripts: Sequence[LuaScript] = (), **options: Any) -> None:
         super().__init__(address, scripts, **options)
-        self.is_cluster, self._options = True, options
+        self.is_cluster = True
+        self._options = options
         self._nodes = {seed: address.node(*seed) for seed in address.seeds}
         self._shards: dict[StoreAddress, Shard] = {}  # also former primaries, until their calls are answered
         self._ranges: list[tuple[int, int, StoreAddress]] = []
@@ -143,7 +147,8 @@ class ShardRouter(Connection):
                 raise
             message = f"cannot connect to the Cluster at {self.address}: {reason}"
             raise Unavailable(message, reason="store") from None
-        self.version, self.generation = min(each.version for each in self._primaries), 1
+        self.version = min(each.version for each in self._primaries)
+        self.generation = 1
 
     async def close(self) -> None:
         await super().close()
@@ -206,7 +211,8 @@ class ShardRouter(Connection):
         self._last_calls[slot] = number, shard
 
     def _resend_all(self) -> None:
-        resends, self._resends = self._resends, []
+        resends = self._resends
+        self._resends = []
         for resend in resends:
             resend()
 
@@ -229,7 +235,8 @@ class ShardRouter(Connection):
     async def _read_topology(self) -> bool:
         """Apply the view of the first node that replies; return False if none does."""
         silent = [each.address for each in self._primaries if each.is_silent(SILENCE_S)]
-        first, self.ask_first = self.ask_first, None
+        first = self.ask_first
+        self.ask_first = None
         for node in sorted(self._nodes.values(), key=lambda each: (each in silent, each != first, random.random())):  # noqa: S311
             protocol = self._new_protocol()
             try:

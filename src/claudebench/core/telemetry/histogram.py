@@ -54,7 +54,9 @@ class Histogram:
 
     def counts_below(self, edges_us: Sequence[int]) -> list[int]:
         """Return how many durations are shorter than each of the ascending `edges_us`, which are powers of two."""
-        counts, start, total = [], 0, 0
+        counts = []
+        start = 0
+        total = 0
         for edge_us in edges_us:
             end = edge_us.bit_length() - 1 << _BUCKET_BITS
             total += sum(self.buckets[start:end])
@@ -66,7 +68,8 @@ class Histogram:
         """Return an upper bound of the quantile `share` (0 to 1) in milliseconds; None without samples."""
         if not self.count:
             return None
-        rank, seen = share * self.count, 0
+        rank = share * self.count
+        seen = 0
         for index, count in enumerate(self.buckets):
             seen += count
             if count and seen >= rank:
@@ -78,5 +81,6 @@ class Histogram:
 
 
 def _upper_us(index: int) -> float:
-    shift, bucket = index >> _BUCKET_BITS, index & 7
+    shift = index >> _BUCKET_BITS
+    bucket = index & 7
     return (1 << shift) * (1 + (bucket + 1) / 8)

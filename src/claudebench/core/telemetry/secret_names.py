@@ -50,7 +50,9 @@ def mask_url(url: str) -> str:
     scheme, separator, rest = url.partition("://")
     before, mark, query = rest.partition("?")
     if "@" in query and not {"@", "/"} & set(before):  # the `?` is part of the password
-        before, mark, query = rest, "", ""
+        before = rest
+        mark = ""
+        query = ""
     login, at, address = before.rpartition("@")
     user, colon, _ = login.partition(":")
     shown = f"{user}{colon}{MASK if colon else ''}{at}{address}"

@@ -23,8 +23,10 @@ QUEUED_SPANS_MAX = 20_000
 BATCH_SPANS = 512
 SEND_EVERY_S = 1.0
 STOP_WITHIN_S = 2.0
-ATTEMPTS, RETRY_AFTER_S = 7, 5.0
-ENDPOINT, TRACES_ENDPOINT = "OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"
+ATTEMPTS = 7
+RETRY_AFTER_S = 5.0
+ENDPOINT = "OTEL_EXPORTER_OTLP_ENDPOINT"
+TRACES_ENDPOINT = "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"
 INSTALL = "pip install 'claudebench[opentelemetry]'"
 log = structlog.get_logger("claudebench")
 
@@ -48,7 +50,8 @@ class SpanExport:
         self._queue: deque[TracePart] = deque()
         # Each count is written by one thread only: `_added` by the event loop, `_taken` by the sending thread.
         self._added = self._taken = 0
-        self._wake, self._stopping = Event(), Event()
+        self._wake = Event()
+        self._stopping = Event()
         self._problem = ""
         self._thread = Thread(target=self._run, name="span export", daemon=True)
 

@@ -36,4 +36,5 @@ class ThrottledLog:
             self._left_out += 1
             return
         self._write(event, **fields, **({"left_out": self._left_out} if self._left_out else {}))
-        self._next, self._left_out = now + EVERY_S, 0
+        self._next = now + EVERY_S
+        self._left_out = 0

@@ -6,7 +6,8 @@ from datetime import UTC, datetime
 from functools import lru_cache
 from time import time
 
-SECOND_US, MINUTE_US = 1_000_000, 60_000_000
+SECOND_US = 1_000_000
+MINUTE_US = 60_000_000
 UNITS = ((86_400, "d"), (3600, "h"), (60, "min"))
 
 

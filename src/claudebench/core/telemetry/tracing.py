@@ -130,7 +130,8 @@ class TracePart(msgspec.Struct, eq=False):
     def add_ended(self, kind: SpanKind, name: str, parent: int, begin_ns: int, end_ns: int) -> None:
         """Add a step that is over."""
         span = self.begin_span(kind, name, parent)
-        span.started_ns, span.ended_ns = begin_ns, end_ns
+        span.started_ns = begin_ns
+        span.ended_ns = end_ns
         self.open_spans -= 1
 
     def follow(self, parent: TraceParent) -> None:
@@ -273,13 +274,15 @@ def begin_command(name: str, workspace: str, traceparent: str, *, is_only: bool)
     span = current_span()
     if span is None:
         return NO_SPAN
-    trace, is_first = span.trace, not span.trace.workspace
+    trace = span.trace
+    is_first = not span.trace.workspace
     if traceparent and trace.trace_id not in traceparent and (parent := parse_traceparent(traceparent)):
         if not (is_only and is_first):
             return trace.tracer.begin("command", name, traceparent, workspace)
         trace.follow(parent)
     if is_first:
-        trace.workspace, trace.command = workspace, name
+        trace.workspace = workspace
+        trace.command = name
         trace.is_detailed = trace.tracer.wants_details(name)
     elif trace.workspace != workspace:
         return trace.tracer.begin("command", name, span.traceparent, workspace)

@@ -182,8 +182,10 @@ def _lanes(workspace: str, activity: WorkspaceActivity, instance: str, now_ms: i
 
 COMMANDS = (activity, timeline)
 
-_BEGIN, _END = "2026-03-01T08:00:00.000Z", "2026-03-01T09:00:00.000Z"
-_NONE, _UNKNOWN = [0] * 30, [None] * 30
+_BEGIN = "2026-03-01T08:00:00.000Z"
+_END = "2026-03-01T09:00:00.000Z"
+_NONE = [0] * 30
+_UNKNOWN = [None] * 30
 
 EXAMPLES = {
     "event.activity": CommandDocs(

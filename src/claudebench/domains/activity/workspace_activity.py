@@ -25,10 +25,17 @@ SERIES = {"created": "task.created", "completed": "task.completed", "failed": "t
 PENDING = {"task.created": 1, "task.reopened": 1, "task.released": 1, "task.claimed": -1}
 """How events change the number of pending tasks."""
 SIGNIFICANT_BITS = 5  # durations are rounded up by 6 % at most, so that few different ones are stored
-QUANTILE, SAMPLES_MIN = 0.99, 100
+QUANTILE = 0.99
+SAMPLES_MIN = 100
 SLOTS = TIMELINE_MS // SLOT_MS
 THINKING_SLOTS = 120_000 // SLOT_MS  # a model can think for this long between two calls
-WORKED, EDITED, RAN, DENIED, ASKED, SILENT, THINKING = 1, 2, 4, 8, 16, 32, 64
+WORKED = 1
+EDITED = 2
+RAN = 4
+DENIED = 8
+ASKED = 16
+SILENT = 32
+THINKING = 64
 CALLS = {"paths": WORKED | EDITED, "command": WORKED | RAN}
 """The bits of a tool call, by the member of `hook.decided` that describes it."""
 State = Literal["working", "asking", "denied", "silent"]
@@ -171,7 +178,8 @@ class SessionSlots:
         self._newest = slot
         match event.type, event.values:
             case "hook.decided", [decision, _, call]:
-                bits, is_denied = CALLS.get(call, WORKED), decision == "deny"
+                bits = CALLS.get(call, WORKED)
+                is_denied = decision == "deny"
                 self._count(bits | DENIED if is_denied else bits)
                 self._running = THINKING if is_denied else bits
             case "approval.requested", _:
@@ -182,7 +190,8 @@ class SessionSlots:
             case "hook.received", _:  # the user has interrupted it
                 self._running = 0
             case "instance.registered" | "instance.online" | "instance.offline" | "instance.unregistered", _:
-                self._running, self._questions = SILENT if event.type == "instance.offline" else 0, 0
+                self._running = SILENT if event.type == "instance.offline" else 0
+                self._questions = 0
             case _:
                 self._bits.set_bits(slot, WORKED)
                 self._running = WORKED if event.type == "task.claimed" else THINKING
@@ -209,7 +218,8 @@ class SessionSlots:
         found: list[ActivitySpan] = []
         begin = now + 1 - SLOTS
         for bits, group in groupby(self._bits.until(now, self._bits_until(now))):
-            end, state = begin + len(list(group)), _state_of(bits, part)
+            end = begin + len(list(group))
+            state = _state_of(bits, part)
             if state and found and (found[-1].state, found[-1].to_ms) == (state, begin * SLOT_MS):
                 found[-1].to_ms = end * SLOT_MS
             elif state:
@@ -284,7 +294,8 @@ class WorkspaceActivity:
             for begin_ms in range(first_ms, first_ms + WINDOW_MS, INTERVAL_MS)
         ]
         counts = self.counts.intervals(now_ms)
-        changes, pending = counts["pending"], self.pending
+        changes = counts["pending"]
+        pending = self.pending
         for at in reversed(range(INTERVALS)):
             pending, changes[at] = max(pending - changes[at], 0), pending
         return {

@@ -54,7 +54,8 @@ def find_coverage(
         files: the files that it writes.
         member: the person whose agent asks. An answer never covers the agents of another one.
     """
-    exact, kind = identify_call(call), kind_of(call.tool, call.params)
+    exact = identify_call(call)
+    kind = kind_of(call.tool, call.params)
     by_all = f"{BY_ALL} of {member}" if member else BY_ALL
 
     def digest(*parts: object) -> str:
@@ -74,7 +75,8 @@ def find_coverage(
             in_session = digest(call.tool, directory.checkout)
             in_checkout = f"{call.tool} of all files in {directory.name}"
         else:
-            in_session, in_checkout = always, f"{call.tool} of {names}"
+            in_session = always
+            in_checkout = f"{call.tool} of {names}"
         covers = Covers(in_checkout, f"{call.tool} of {names} in {show_directory(directory)}{by_all}")
     else:
         in_session = always = digest(call.tool)

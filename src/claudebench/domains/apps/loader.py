@@ -124,7 +124,8 @@ def _add_package(path: Path, source: str) -> str:
     """Make the top-level package of a file or package importable, and return the module name of `path`."""
     if not path.exists() or not (path.suffix == ".py" or (path / "__init__.py").is_file()):
         raise SettingsError(f"{source}: this is not a Python file or package; use a path such as ./notes/handlers.py")
-    top, parts = path, [path.stem]
+    top = path
+    parts = [path.stem]
     while (top.parent / "__init__.py").is_file():
         top = top.parent
         parts.insert(0, top.name)

@@ -64,7 +64,8 @@ _TOKEN = re.compile(
 )
 _LONG_BRACKET = re.compile(r"(--)?\[=*\[")
 _IDENTIFIER = re.compile(r"[a-z_][a-z0-9_]*\Z")
-_OPEN, _CLOSE = frozenset("([{"), frozenset(")]}")
+_OPEN = frozenset("([{")
+_CLOSE = frozenset(")]}")
 
 
 class LuaToken(NamedTuple):

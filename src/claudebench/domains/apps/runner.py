@@ -96,15 +96,18 @@ class _MonitoredCoroutine:
     """
 
     def __init__(self, coroutine: Coroutine[Any, Any, Any], name: str) -> None:
-        self._coroutine, self._name = coroutine, name
+        self._coroutine = coroutine
+        self._name = name
         self._task: asyncio.Task[Any] | None = None
         self._own_cancels = 0
 
     def __await__(self) -> Generator[Any, Any, Any]:
         self._task = asyncio.current_task()
-        step, value = self._coroutine.send, None
+        step = self._coroutine.send
+        value = None
         while True:
-            started, cancels = perf_counter(), self._cancel_count()
+            started = perf_counter()
+            cancels = self._cancel_count()
             try:
                 awaited = step(value)
             except StopIteration as end:
@@ -113,13 +116,15 @@ class _MonitoredCoroutine:
                 self._log_blocking(perf_counter() - started)
                 self._own_cancels = max(0, self._own_cancels + self._cancel_count() - cancels)
             try:
-                value, step = (yield awaited), self._coroutine.send
+                value = yield awaited
+                step = self._coroutine.send
             except BaseException as error:
                 if self._cancel_count() - self._own_cancels >= CANCELS_MAX:
                     del step
                     self._close()
                     raise
-                value, step = error, self._coroutine.throw
+                value = error
+                step = self._coroutine.throw
 
     def is_call_cancelled(self, error: BaseException) -> bool:
         """Return whether the request itself was cancelled, or closed after the event loop ended."""
@@ -133,7 +138,8 @@ class _MonitoredCoroutine:
 
     def uncancel(self) -> bool:
         """Remove the coroutine's cancellations of its own task from its count; return whether there were any."""
-        cancels, self._own_cancels = self._own_cancels, 0
+        cancels = self._own_cancels
+        self._own_cancels = 0
         if not cancels or self._task is None:
             return False
         for _ in range(cancels):

@@ -62,7 +62,8 @@ class AppStore:
             raise TypeError(f"{lua.title} only reads; call `run`, or let its ARGV begin with given_ms actor meta")
         reply = await _await_reply(self._connection.change(lua, context.origin(), *arguments))
         result = _reply_result(lua, reply)
-        context.position, context.has_changed = reply[0].decode() or context.position, True
+        context.position = reply[0].decode() or context.position
+        context.has_changed = True
         return result
 
     async def effect(self, script: str, delivery: Delivery, *arguments: Argument) -> list[Any]:

@@ -127,8 +127,10 @@ def build_rows(
     A row that the store has already seen is signed with the same key as then, so that a restored database gets the same
     rows again.
     """
-    seq, mac = after.seq, after.mac
-    seen, current = chain.head.seq if chain.head else 0, keys.current
+    seq = after.seq
+    mac = after.mac
+    seen = chain.head.seq if chain.head else 0
+    current = keys.current
     for event in events:
         seq += 1
         key_id, secret = keys.get(key_at(chain.key_ranges, seq)) if seq <= seen else current

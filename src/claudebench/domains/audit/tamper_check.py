@@ -269,6 +269,7 @@ def _join_ranges(numbers: list[int]) -> Iterator[tuple[int, int]]:
         if first and number != last + 1:
             yield first, last
             first = 0
-        first, last = first or number, number
+        first = first or number
+        last = number
     if first:
         yield first, last

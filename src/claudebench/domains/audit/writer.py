@@ -122,7 +122,8 @@ class AuditWriter:
         current, _ = self.keys.current
         unknown = await self.store.run(REGISTER_KEY, NO_WORKSPACE, current, *self.keys.secrets, *self.keys.lost)
         if unknown:
-            key, source = unknown[0].decode(), self.keys.source
+            key = unknown[0].decode()
+            source = self.keys.source
             raise SettingsError(
                 f"audits of this store were signed with the key {key}, which is not in {source}. Servers of one store "
                 "share that file: copy it from another server or a backup, or set its path with "
@@ -229,7 +230,8 @@ class AuditWriter:
 
     async def expire(self, workspace: str, upto: StreamId) -> None:
         """Replace the rows up to a position by a checkpoint. The head stays, and so do all rows during an alarm."""
-        head, after = await self.head(workspace), 0
+        head = await self.head(workspace)
+        after = 0
         while head and workspace not in self.alarms:
             step = partial(self._expire_rows, workspace=workspace, after=after, last=head.seq - 1, upto=upto)
             if not (after := await self.database.write(step)):
@@ -242,7 +244,8 @@ class AuditWriter:
         for previous, row in reversed(list(pairwise(rows))):
             secret = self.keys.secrets.get(row.key)
             if _is_upto(row, upto) and secret and row.mac == compute_mac(secret, workspace, previous.mac, row):
-                is_own, values = AUDIT.c.workspace == workspace, make_checkpoint(secret, workspace, row)
+                is_own = AUDIT.c.workspace == workspace
+                values = make_checkpoint(secret, workspace, row)
                 sql.execute(update(AUDIT).where(is_own, AUDIT.c.seq == row.seq).values(msgspec.structs.asdict(values)))
                 sql.execute(delete(AUDIT).where(is_own, AUDIT.c.seq < row.seq))
                 break

@@ -261,13 +261,16 @@ class BatchRunner:
             await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _process(self, workspace: str, batch_id: str, processor: str) -> None:
-        token, failures, backoff = "", list[ItemFailure](), ExponentialBackoff(0.05, 1.0)
+        token = ""
+        failures = list[ItemFailure]()
+        backoff = ExponentialBackoff(0.05, 1.0)
         while True:
             try:
                 batch = await self.store.show(workspace, batch_id)
                 origin = Origin(workspace, processor, TraceContext.of(batch.caller.identity).encode(), self.given_ms())
                 while claim := await self.store.take(origin, batch_id, token, failures):
-                    token, failures = "", []
+                    token = ""
+                    failures = []
                     if claim.items:
                         traceparent = batch.caller.metadata.traceparent
                         with self.tracer.begin("background", f"batch {batch_id}", traceparent, workspace):
@@ -286,7 +289,8 @@ class BatchRunner:
         self, workspace: str, batch_id: str, batch: StoredBatch, claim: Claim
     ) -> tuple[str, list[ItemFailure]]:
         """Run claimed items; return the token of the claim, or '' if another processor has taken it over."""
-        tasks, turn = list[asyncio.Task[ItemFailure | None]](), None
+        tasks = list[asyncio.Task[ItemFailure | None]]()
+        turn = None
         for index, item in enumerate(claim.items, claim.first):
             turn = BatchTurn(turn)
             key = f"batch:{batch_id}:{batch.created_ms}:{index}"
@@ -326,7 +330,8 @@ class BatchRunner:
 
 def _retry_delay_s(error: ClaudeBenchError, backoff: ExponentialBackoff) -> float | None:
     """Return when to repeat a call, or None if its error is final."""
-    delay_s, retry_after_ms = backoff.next_s(), error.data.get("retryAfterMs")
+    delay_s = backoff.next_s()
+    retry_after_ms = error.data.get("retryAfterMs")
     if isinstance(retry_after_ms, int | float):
         return max(delay_s, retry_after_ms / 1000)
     is_temporary = isinstance(error, Unavailable) or (isinstance(error, TimedOut) and backoff.failures < ATTEMPTS_MAX)

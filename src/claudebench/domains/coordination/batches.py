@@ -164,7 +164,8 @@ async def process(
 
     The batch continues without further calls, also if this server stops.
     """
-    workspace, batch_id = context.workspace, request.batch_id
+    workspace = context.workspace
+    batch_id = request.batch_id
     processor = request.instance_id or context.metadata.instance_id or runner.server
     with context.begin_wait(f"batch {batch_id}"):  # before the first change, because it can refuse the call
         if request.items:
@@ -179,7 +180,8 @@ async def process(
         wait_s = request.timeout_ms / 1000
         if batch.is_running and (processing := runner.join(workspace, batch_id, processor)) and wait_s >= SHORT_S:
             await context.wait(processing, SHORT_S)
-            batch, wait_s = await read(), wait_s - SHORT_S
+            batch = await read()
+            wait_s = wait_s - SHORT_S
         if batch.is_running:
             ended = AwaitedState(batch_id, ENDS, read, lambda batch: not batch.is_running)
             batch = await waits.wait(context, ended, wait_s)

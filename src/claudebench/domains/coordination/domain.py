@@ -33,7 +33,9 @@ def _services(server: Services) -> Iterable[object]:
         from claudebench.domains.coordination.etcd_votes import EtcdVotes  # noqa: PLC0415
 
         documents = server[Documents]
-        lock_table, vote_box, shared_state = EtcdLocks(documents), EtcdVotes(documents), EtcdState(documents)
+        lock_table = EtcdLocks(documents)
+        vote_box = EtcdVotes(documents)
+        shared_state = EtcdState(documents)
     # Handlers name the interfaces, so that another implementation needs no change in them.
     server.by_type.update({locks.LockTable: lock_table, votes.VoteTable: vote_box, state.SharedState: shared_state})
     batch_store = BatchStore(server.connection)

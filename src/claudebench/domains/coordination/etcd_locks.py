@@ -25,7 +25,8 @@ class EtcdLocks:
         self, origin: Origin, name: str, term: int | None, lease_ms: int, *, is_next: bool = True
     ) -> Change[LockOwner]:
         def decide(stored: Any, revision: int, now_ms: int) -> Decision:
-            lock, me = _held_by(origin.actor, term, stored) if term else stored or FREE, origin.actor
+            lock = _held_by(origin.actor, term, stored) if term else stored or FREE
+            me = origin.actor
             until_ms = min(lock["untilMs"], now_ms + lock["leaseMs"])  # in case the clock was set back
             if lock["holder"] != me and (until_ms > now_ms or not is_next):
                 owner = (lock["holder"], lock["term"], max(until_ms - now_ms, 0))
@@ -47,7 +48,8 @@ class EtcdLocks:
         return Change(position, released_term)
 
     async def list(self, workspace: str, given_ms: str) -> LockList:
-        stored, now_ms = await self.documents.list(workspace, "lock/"), await self.documents.now_ms(workspace, given_ms)
+        stored = await self.documents.list(workspace, "lock/")
+        now_ms = await self.documents.now_ms(workspace, given_ms)
         locks = [
             HeldLock(key.removeprefix("lock/"), lock["holder"], lock["term"], lock["untilMs"] - now_ms)
             for key, lock in stored.items()

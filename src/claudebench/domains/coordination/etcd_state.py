@@ -35,7 +35,8 @@ class EtcdState:
     async def write(
         self, origin: Origin, key: str, version: int, content: msgspec.Raw | list[SiteValue]
     ) -> Change[int]:
-        text, siblings = msgspec.json.encode(content).decode(), len(content) if isinstance(content, list) else 0
+        text = msgspec.json.encode(content).decode()
+        siblings = len(content) if isinstance(content, list) else 0
 
         def decide(stored: Any, revision: int, _now_ms: int) -> Decision:
             if _with_version(version, stored)["siblings"] and not siblings:

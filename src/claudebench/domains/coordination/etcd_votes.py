@@ -44,7 +44,8 @@ class EtcdVotes:
     async def vote(
         self, origin: Origin, decision: str, value: str, electorate: Sequence[str], deadline_ms: int
     ) -> Change[VoteResult]:
-        me, voters = origin.actor, sorted(set(electorate))
+        me = origin.actor
+        voters = sorted(set(electorate))
         if not voters and not await self.documents.read(origin.workspace, f"vote/{decision}"):
             alive = await self.documents.connection.run(ELECTORATE, origin.workspace, *origin.script_arguments)
             voters = sorted(each.decode() for each in alive)
@@ -84,7 +85,8 @@ class EtcdVotes:
 
     async def sweep(self) -> None:
         """Expire the overdue votes of all workspaces. If several servers do so, one of them makes the change."""
-        given_ms, now_ms = self.documents.given_ms(), dict[str, int]()
+        given_ms = self.documents.given_ms()
+        now_ms = dict[str, int]()
         for workspace, decision, (until_ms, *_) in await self.documents.summaries("vote"):
             if workspace not in now_ms:
                 now_ms[workspace] = await self.documents.now_ms(workspace, given_ms)
@@ -108,7 +110,8 @@ def _cast(decision: str, voter: str, value: str, vote: Any) -> Decision:
         return vote, [], False
     votes = {**vote["votes"], value: [*vote["votes"].get(value, ()), voter]}
     vote = {**vote, "votes": votes, "missing": [each for each in vote["missing"] if each != voter]}
-    cast, majority = ("vote.cast", decision, VoteCast(decision, voter, value)), vote["voters"] // 2 + 1
+    cast = ("vote.cast", decision, VoteCast(decision, voter, value))
+    majority = vote["voters"] // 2 + 1
     if len(votes[value]) >= majority:
         return (
             {**vote, "state": "decided", "value": value},

@@ -239,7 +239,8 @@ async def acquire(
 ) -> LockState:
     """Take a lock, or renew its lease. With `timeoutMs`, wait until it is free. The first call in line gets it."""
     end_s = monotonic() + request.timeout_ms / 1000
-    origin, me = context.origin(request.instance_id), request.instance_id
+    origin = context.origin(request.instance_id)
+    me = request.instance_id
     acquire_lock = partial(locks.acquire, origin, request.name, request.term, request.lease_ms)
     change = await acquire_lock(is_next=queues.is_empty(context.workspace, request.name))
     if change.result.holder != me and request.timeout_ms:

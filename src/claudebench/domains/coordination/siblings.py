@@ -17,7 +17,8 @@ from claudebench.errors import LimitReached, Stale
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-SIBLINGS_MAX, SITES_MAX = 16, 100
+SIBLINGS_MAX = 16
+SITES_MAX = 100
 DATA_BYTES_MAX = 65_536
 SIBLINGS_BYTES_MAX = 4 * DATA_BYTES_MAX  # a merge of 1 MiB would block the server for 90 ms
 Clock = dict[str, int]

@@ -210,7 +210,8 @@ def state_fields(state: str, votes: int, voters: int, value: str) -> dict[str, A
 @handler("system.quorum.vote", right="work", consistency=Consistency.AGREED, policy=WAITING, idempotent=True)
 async def vote(request: VoteRequest, context: Context, votes: VoteTable, waits: EventWaits) -> VoteResult:
     """Vote for a value. The value that more than half of all voters have voted for becomes the decision."""
-    origin, voters = context.origin(request.instance_id), [*map(context.identity.full_name, request.electorate)]
+    origin = context.origin(request.instance_id)
+    voters = [*map(context.identity.full_name, request.electorate)]
     change = await votes.vote(origin, request.decision, request.value, voters, request.deadline_ms)
     result = context.record_change(change)
     if result.state != "open" or not request.timeout_ms:

@@ -170,7 +170,10 @@ def search_record(connection: Connection, workspace: str, search: EventSearch, l
     types = compile_filter(frozenset(search.types or "*"))
     words = [word.lower() for word in search.words]
     events: list[Event] = []
-    reads, size, newest, oldest = 0, 0, "", ""
+    reads = 0
+    size = 0
+    newest = ""
+    oldest = ""
     for row in _read_back(connection, workspace, search):
         oldest = f"{row.ms}-{row.seq}"
         newest = newest or oldest
@@ -180,7 +183,8 @@ def search_record(connection: Connection, workspace: str, search: EventSearch, l
             text = f"{row.type} {row.subject} {row.actor} {payload} {meta}".lower()
             if all(word in text for word in words):
                 events.append(_event(oldest, row))
-        reads, size = reads + 1, size + len(row.payload)
+        reads = reads + 1
+        size = size + len(row.payload)
         if len(events) == limit or reads == RECORD_READS_MAX or size > RECORD_BYTES_MAX:
             return FoundEvents(events, has_more=True, newest=newest, oldest=oldest, trimmed="")
     return FoundEvents(events, has_more=False, newest=newest, oldest=oldest, trimmed="")

@@ -36,7 +36,9 @@ if TYPE_CHECKING:
 BEHIND = LuaScript(__package__, "behind")
 SCRIPTS = (BEHIND,)
 TOPIC = "event position"
-POLL_FIRST_S, POLL_MAX_S, REPEAT_EVERY_S = 0.01, 0.25, 1.0
+POLL_FIRST_S = 0.01
+POLL_MAX_S = 0.25
+REPEAT_EVERY_S = 1.0
 SERVERS_MIN_S = 0.25  # the other servers need this long to reply under load, even if the call must not wait
 STORE_TIMEOUT_S = 5.0  # calls of the store fail earlier
 
@@ -122,7 +124,8 @@ async def wait(
     request: EventWaitRequest, context: Context, readers: EventReaders, record: RecordQueries
 ) -> EventWaitResult:
     """Wait until the SQL record, the audit, all consumers and all servers have passed a position in the event log."""
-    until_s, poll_s = monotonic() + request.timeout_ms / 1000, POLL_FIRST_S
+    until_s = monotonic() + request.timeout_ms / 1000
+    poll_s = POLL_FIRST_S
     find_behind = partial(readers.find_behind, context.workspace, has_record=record.projector is not None)
     log_end, behind = await find_behind(request.position)
     position = request.position or log_end

@@ -103,7 +103,8 @@ class ServerProbes:
     def _next_servers(self) -> list[ProbedServer]:
         if not self._round:
             self._round = random.sample(sorted(self.others), len(self.others))
-        names, self._round = self._round[:PROBES], self._round[PROBES:]
+        names = self._round[:PROBES]
+        self._round = self._round[PROBES:]
         return [self.others[name] for name in names if name in self.others]
 
     async def _probe(self, server: ProbedServer) -> None:
@@ -122,7 +123,8 @@ class ServerProbes:
         elif server.is_reached is None:
             server.is_reached = is_reached or None
         elif server.is_reached != is_reached:
-            server.is_reached, self._report_at_s = is_reached, 0.0
+            server.is_reached = is_reached
+            self._report_at_s = 0.0
             await self._request_probes(server)
 
     async def _request_name(self, server: ProbedServer) -> str:

@@ -158,7 +158,8 @@ async def _describe_change(
     """Return the event for the log of the workspace, or for those of the workspaces that changed last."""
     who = context.identity
     names = [payload.workspace] if payload.workspace else await workspaces.recently_changed(who, RECORDED_IN_MAX)
-    origin, subject = context.origin(), payload.workspace or "all"
+    origin = context.origin()
+    subject = payload.workspace or "all"
     text = _encode(payload).decode()
     return HaltEvent(
         token_hex(8), type_, subject, text, names or [context.workspace], origin.actor, origin.meta.decode()

@@ -223,7 +223,8 @@ class HookChain:
 
     def is_new_warning(self, agent: str, warning: str) -> bool:
         """Whether an agent has not received this warning lately. A new warning then counts as received."""
-        key, now = hash((agent, warning)), monotonic()
+        key = hash((agent, warning))
+        now = monotonic()
         if key in self._warned_s and now < self._warned_s[key] + WARNING_REPEATED_S:
             return False
         self._warned_s[key] = now
@@ -259,7 +260,8 @@ class HookChain:
         elif isinstance(error, ThreadsBusy):
             failure = detail = BUSY
         else:
-            failure, detail = FAILED, f"{FAILED} ({type(error).__name__})"
+            failure = FAILED
+            detail = f"{FAILED} ({type(error).__name__})"
         link.failures[failure] += 1
         if self._on_error is not None:
             self._on_error(link, error)

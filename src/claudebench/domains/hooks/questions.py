@@ -38,7 +38,8 @@ UNATTENDED = (
     "Nobody is here to approve it, so do not repeat it or try it in another way. If the task needs it, call "
     "finish_task with question, and name the call. Otherwise go on without it."
 )
-ANSWERED_THERE, STOPPED = "it was answered in the dialog of the agent", "the call was stopped"
+ANSWERED_THERE = "it was answered in the dialog of the agent"
+STOPPED = "the call was stopped"
 DISCONNECTED = "the connection to the agent has ended, so only its own dialog can answer"
 _encode = msgspec.json.Encoder().encode
 

@@ -35,7 +35,8 @@ def name_author(request: HookRequest, context: Context) -> str:
     """Return the name under which the calls of a session are saved."""
     if instance := request.instance_id or context.metadata.instance_id:
         return instance
-    name, member = request.session_id or request.agent or "agent", context.identity.member
+    name = request.session_id or request.agent or "agent"
+    member = context.identity.member
     return f"{member}/{name}" if member else name  # a client chooses these, so they can be the name of any agent
 
 
@@ -68,7 +69,8 @@ class CallSaving:
         snapshots: Snapshots,
     ) -> Self | None:
         """Return None for a call that only reads, or that is certainly in no checkout."""
-        writes, is_local = effects.writes, context.caller.is_local
+        writes = effects.writes
+        is_local = context.caller.is_local
         if not writes or context.workspace == CHECK_WORKSPACE:
             return None
         names_places = writes.files or effects.discarded or writes.directories != (call.cwd,)
@@ -95,7 +97,8 @@ class CallSaving:
 
     async def reconsider(self, decision: Decision) -> Decision:
         """Let a call discard its agent's own saved work, and ask before it discards any work that is not saved."""
-        problem, reasons = self.snapshot.problem, self.effects.discard_reasons
+        problem = self.snapshot.problem
+        reasons = self.effects.discard_reasons
         is_at_stake = reasons is not None  # without a look at the disk, the rules decide
         if self.is_local and self.snapshot.is_in_checkout and self.effects.destroyed and (reasons or problem):
             is_at_stake |= problem != SWITCHED_OFF
@@ -113,7 +116,8 @@ class CallSaving:
         return replace(ALLOW, warnings=decision.warnings) if decision.only_discards else decision
 
     async def _is_work_at_stake(self) -> bool:
-        problem, until_s = self.snapshot.problem, max(self.began_s + WAIT_S, monotonic() + LOOK_S)
+        problem = self.snapshot.problem
+        until_s = max(self.began_s + WAIT_S, monotonic() + LOOK_S)
 
         def find() -> dict[str, str]:
             from claudebench.undo.losses import find_uncommitted  # noqa: PLC0415 - it would delay the start

@@ -79,7 +79,8 @@ class InstanceProjection:
         rows: dict[str, tuple[Any, ...]] = {}
         for entry in events:
             if state := STATES.get(entry.type):
-                event, id_ = _decode_event(entry.payload), entry.subject
+                event = _decode_event(entry.payload)
+                id_ = entry.subject
                 incarnation, registration = rows[id_][3:5] if id_ in rows else (0, "")
                 incarnation = event.incarnation or incarnation
                 registration = decode_text(bytes(event.doc)) or registration

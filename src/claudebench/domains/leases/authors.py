@@ -29,7 +29,8 @@ def keep_uncommitted(candidates: Iterable[tuple[AuthoredFile, set[str]]]) -> lis
     found: dict[object, AuthoredFile] = {}
     with ExitStack() as opened:
         for each, kinds in candidates:
-            root, path = each.location.checkout.partition(":")[2], each.location.path
+            root = each.location.checkout.partition(":")[2]
+            path = each.location.path
             try:
                 # It would delay the start of the server. After an update, its files can be gone.
                 from claudebench.machine.commits import CommittedFiles  # noqa: PLC0415
@@ -46,7 +47,8 @@ def keep_uncommitted(candidates: Iterable[tuple[AuthoredFile, set[str]]]) -> lis
 
 
 def _has_changes(lease: AuthoredFile, files: CommittedFiles) -> bool:
-    began_s, ended_s = time() - lease.began_ago_ms / 1000, time() - lease.ended_ago_ms / 1000
+    began_s = time() - lease.began_ago_ms / 1000
+    ended_s = time() - lease.ended_ago_ms / 1000
     changed_s = float("inf")
     with suppress(OSError):  # a deleted file has no time
         changed_s = os.lstat(lease.location.absolute.partition(":")[2]).st_ctime

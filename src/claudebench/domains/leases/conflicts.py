@@ -38,7 +38,8 @@ def describe_denial(held: Sequence[HeldFile], session: str, times: int, *, is_na
         is_named: whether the call names the first file, and not only its directory or a glob.
     """
     first = held[0]
-    holder, path = first.holder, quote_name(first.location.path)
+    holder = first.holder
+    path = quote_name(first.location.path)
     more = len(held) - 1
     files = path if not more else f"{path} and {more} other file{'s' if more > 1 else ''} of this call"
     if not is_named:
@@ -64,7 +65,8 @@ def describe_denial(held: Sequence[HeldFile], session: str, times: int, *, is_na
 
 
 def _alternatives(held: HeldFile, session: str) -> str:
-    checkout, branch = held.location.checkout.rpartition("/")[2], session.replace("/", "-")
+    checkout = held.location.checkout.rpartition("/")[2]
+    branch = session.replace("/", "-")
     folder = quote_name(f"../{checkout}-{branch}")
     worktree = (
         f"Or change the file in a worktree of your own: git worktree add {folder} -b {branch}. "
@@ -81,7 +83,8 @@ def _alternatives(held: HeldFile, session: str) -> str:
 def describe_deadlock(deadlock: Deadlock, session: str, denied: HeldFile | None = None) -> str:
     """Return how a session goes on that waits in a circle. All of them read that the same one has to give way."""
     (giver, file), (receiver, _) = deadlock[0], deadlock[-1]
-    path, awaited = quote_name(file.path), quote_name(deadlock[1][1].path)
+    path = quote_name(file.path)
+    awaited = quote_name(deadlock[1][1].path)
     start = f"{denied.holder} is changing {quote_name(denied.location.path)}{_purpose(denied)}. " if denied else ""
     start += f"{join_names(['You', *(name for name, _ in deadlock if name != session)])} wait for each other's files."
     if session != giver:
@@ -110,7 +113,8 @@ def _name_some(names: Iterable[str]) -> str:
 
 def describe_other_checkout(held: HeldFile) -> str:
     """Return a warning about a file that another agent is changing in another checkout."""
-    path, directory = quote_name(held.location.path), quote_name(held.location.checkout.partition(":")[2])
+    path = quote_name(held.location.path)
+    directory = quote_name(held.location.checkout.partition(":")[2])
     note = "" if _is_foreign(held) else f', or call comment_task with to: "{held.holder}" to agree on it'
     return (
         f"{held.holder} is changing {path} too, in {directory}{_purpose(held)}. The two versions will "

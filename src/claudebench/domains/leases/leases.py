@@ -203,11 +203,13 @@ class PathLeases:
 
         A relative path starts at the top of any checkout.
         """
-        location, relative = None, posixpath.normpath(path) if path else ""
+        location = None
+        relative = posixpath.normpath(path) if path else ""
         names = await self._workspaces.select(context.identity, context.workspace, all_workspaces=for_all)
         if path and path.startswith("/"):
             (location,) = await self._finder.locate_files([path], context.caller.host)
-            relative, names = location.path, [await self._find_workspace(location.parent, context)]
+            relative = location.path
+            names = [await self._find_workspace(location.parent, context)]
         found = []
         for name in names:
             now_ms, held = await self._store.list(name, relative, limit)
@@ -216,7 +218,8 @@ class PathLeases:
 
     async def _take(self, request: TakeLeases, context: Context) -> Change[LeaseAnswer]:
         """Take the leases of one workspace after the other. Nearly always there is one: that of the session."""
-        position, answer = "", LeaseAnswer("", [], [])
+        position = ""
+        answer = LeaseAnswer("", [], [])
         cwd, parts = await self._divide(request, context)
         for workspace, part in parts.items():
             is_own = workspace == context.workspace
@@ -234,7 +237,8 @@ class PathLeases:
 
     async def _divide(self, request: TakeLeases, context: Context) -> tuple[FileLocation, dict[str, CallPart]]:
         """Return the working directory, and the parts of a call by workspace."""
-        address, parts = context.caller.host, defaultdict[str, CallPart](CallPart)
+        address = context.caller.host
+        parts = defaultdict[str, CallPart](CallPart)
         cwd, *directories = await self._finder.locate([request.cwd or "/", *request.directories], address)
         for each in directories or [cwd]:
             parts[await self._find_workspace(each, context, cwd)].directories.append(each)
@@ -288,7 +292,8 @@ class PathLeases:
             change = await take(waits=not request.is_watching)
         taken = _name_sessions(change.result, workspace, context.workspace)
         if taken.denied:
-            first, session = taken.denied[0], context.metadata.instance_id
+            first = taken.denied[0]
+            session = context.metadata.instance_id
             times = self._count_denials((context.workspace, session), first)
             denial = conflicts.describe_denial(taken.denied, session, times, is_named=first.location in part.files)
             if taken.deadlock and first.location in part.files:

@@ -119,7 +119,8 @@ async def add(request: AddMember, context: Context, members: Members, workspaces
         each[:-1] if each.endswith(EXACT) else await workspaces.find(each, context.identity, ", so nobody was added")
         for each in request.workspaces
     ]
-    token, url = create_token(request.name), request.url or members.public_url or members.servers.url
+    token = create_token(request.name)
+    url = request.url or members.public_url or members.servers.url
     member = StoredMember(
         request.name, request.role, (*dict.fromkeys(names),), token.hash, token.for_agents().hash, url
     )
@@ -172,7 +173,8 @@ def _describe(member: StoredMember) -> MemberInfo:
 
 def _describe_change(type_: str, member: StoredMember, context: Context) -> HaltEvent:
     """Return the event for each workspace of the member. It does not name them, because readers may not know all."""
-    origin, names = context.origin(), list(member.workspaces or [context.workspace])
+    origin = context.origin()
+    names = list(member.workspaces or [context.workspace])
     payload = msgspec.json.encode(MemberChanged(member.name, member.role, bool(member.workspaces))).decode()
     return HaltEvent(token_hex(8), type_, member.name, payload, names, origin.actor, origin.meta.decode())
 

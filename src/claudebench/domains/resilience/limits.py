@@ -38,7 +38,8 @@ SET = LuaScript(__package__, "limit_set")
 READ = LuaScript(__package__, "limits")
 SCRIPTS = (SET, READ)
 READ_EVERY_S = 0.5
-OFF, DEFAULT = "off", "default"
+OFF = "off"
+DEFAULT = "default"
 _RATE = re.compile(r"(\d+)/(\d*)([smh])")
 CALLERS_SHOWN = 10
 

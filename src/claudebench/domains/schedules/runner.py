@@ -166,4 +166,5 @@ def plan_runs(timing: Timing, missed: Missed, due_ms: int, now_ms: int) -> Itera
     missed_ms = left_out[-1] if left_out else None
     for run_ms, next_ms in zip(runs or (None,), (*runs[1:], timing.next_after(now_ms)), strict=True):
         yield RunPlan(due_ms, run_ms, next_ms, missed_ms)
-        due_ms, missed_ms = next_ms, None
+        due_ms = next_ms
+        missed_ms = None

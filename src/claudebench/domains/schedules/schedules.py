@@ -198,7 +198,8 @@ class ScheduleStore:
 
     async def trigger(self, origin: Origin, record: ScheduleRecord) -> Change[str]:
         """Create a task now and return its id."""
-        schedule, task = record.schedule, self._task_arguments(record, {})
+        schedule = record.schedule
+        task = self._task_arguments(record, {})
         position, n = await self.connection.change(
             TRIGGER, origin, schedule.name, schedule.version, schedule.spec.overlap, *task
         )

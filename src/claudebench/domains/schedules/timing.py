@@ -23,7 +23,8 @@ if TYPE_CHECKING:
 
 MINUTE_MS = 60_000
 UNIT_MS = {"s": 1_000, "m": MINUTE_MS, "h": 3_600_000, "d": 86_400_000}
-INTERVAL_MIN_MS, INTERVAL_MAX_MS = 10_000, 366 * UNIT_MS["d"]
+INTERVAL_MIN_MS = 10_000
+INTERVAL_MAX_MS = 366 * UNIT_MS["d"]
 FIELDS = 5
 ADVICE = 'use the fields minute, hour, day of month, month and day of week, such as "0 9 * * 1-5" for weekdays at 9:00'
 

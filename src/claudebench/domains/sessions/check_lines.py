@@ -19,7 +19,8 @@ _UNCLEAR = re.compile(r"^[#({]|\b(cd|pushd|popd|exit|exec|PYTEST_ADDOPTS)\b| #")
 
 def is_check(line: str, folder: str, check: str, top: str) -> bool:
     """Return whether a line that began in `folder` can only succeed if the whole check has passed in `top`. Blocks."""
-    steps, wanted = _split(line), _split(check)
+    steps = _split(line)
+    wanted = _split(check)
     at = next((at for at in range(len(steps)) if steps[at : at + len(wanted)] == wanted), None)
     if at is None or (at and steps[at - 1] not in ("&&", ";", "\n")):
         return False

@@ -33,7 +33,8 @@ if TYPE_CHECKING:
 
 CHANGED_FILES = LuaScript(__package__, "changed_files")
 SCRIPTS = (CHANGED_FILES,)
-FILES_MAX, PATH_MAX = 100, 150
+FILES_MAX = 100
+PATH_MAX = 150
 WITHIN_S = 10
 CLOCK_ERROR_S = 2  # a commit has its time in whole seconds
 RUN_CHECK = (
@@ -45,7 +46,9 @@ RUN_CHECK = (
 
 class WorkInspector:
     def __init__(self, connection: Connection, checkouts: CheckoutFinder, calls: RunningCalls) -> None:
-        self._connection, self._checkouts, self._calls = connection, checkouts, calls
+        self._connection = connection
+        self._checkouts = checkouts
+        self._calls = calls
         self._inspect = ThreadedFunction(_inspect, "finish").call
 
     async def describe(self, origin: Origin, n: int | None) -> dict[str, Any]:
@@ -64,7 +67,8 @@ class WorkInspector:
         commands = self._calls.list_ended(origin.workspace, origin.actor)
         result: dict[str, Any] = {}
         for checkout, files in by_checkout.items():
-            found, check = {"files": [*files], "check": "unchecked"}, ""
+            found = {"files": [*files], "check": "unchecked"}
+            check = ""
             if self._checkouts.is_local(checkout):
                 top = checkout.checkout.partition(":")[2]  # '' for files outside of repositories
                 with suppress(OSError, ValueError, ThreadsBusy):  # also a timeout, and a null character in a path

@@ -72,7 +72,9 @@ class SessionRegistration:
     def __init__(
         self, store: SessionStore, known: KnownSessions, liveness: SessionLiveness, server_workspace: str
     ) -> None:
-        self._store, self._known, self._liveness = store, known, liveness
+        self._store = store
+        self._known = known
+        self._liveness = liveness
         self._server_workspace = server_workspace
         self._running: dict[tuple[str, str], asyncio.Task[Session]] = {}
         self._process_locks: WeakValueDictionary[Process, asyncio.Lock] = WeakValueDictionary()

@@ -20,7 +20,8 @@ if TYPE_CHECKING:
 
 
 def _services(server: Services) -> Iterable[object]:
-    session_store, checkouts = SessionStore(server.connection, server.given_ms), CheckoutFinder(host_id())
+    session_store = SessionStore(server.connection, server.given_ms)
+    checkouts = CheckoutFinder(host_id())
     directory = SessionDirectory(session_store, server.settings.workspace, checkouts, server[Snapshots].end)
     return (
         session_store,

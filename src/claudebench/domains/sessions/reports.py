@@ -105,7 +105,8 @@ async def set_report(request: SetReport, context: Context, reports: RunReports) 
 @handler("agent.get_report", right="work", consistency=Consistency.LINEARIZABLE, changes=False, policy=UNLIMITED)
 async def get_report(request: GetReport, context: Context, reports: RunReports, halts: Halts) -> RunReport:
     """Return what happened while a worker ran a program for a task. The worker calls this after each run."""
-    n, within_ms = task_number(request.task_id), request.within_ms
+    n = task_number(request.task_id)
+    within_ms = request.within_ms
     halted = await halts.was_denied(context.workspace, context.identity.member, n, within_ms)
     return await reports.get(context, n, within_ms, halted=halted)
 
@@ -119,7 +120,8 @@ _CLAIMED = (
 _REPORT = {"outcome": "question", "summary": "Which login?"}
 _SET = {"id": "t-1", "epoch": 1, **_REPORT}
 _REPLY = {"id": "t-1", "outcome": "question", "hint": _hint("question"), "isReported": True}
-_GET, _FOUND = {"taskId": "t-1", "withinMs": 60_000}, {"halted": False, "guarded": False, **_REPORT}
+_GET = {"taskId": "t-1", "withinMs": 60_000}
+_FOUND = {"halted": False, "guarded": False, **_REPORT}
 EXAMPLES = {
     "agent.set_report": CommandDocs(
         (Example("a question", _SET, _REPLY, given=_CLAIMED),), errors=(Stale, LimitReached)

@@ -142,7 +142,8 @@ def describe_session(workspace: str, now_ms: int, row: list[Any], own_machine: s
     """Return a session from a row of the scripts `list` and `get`. Only a shared server has an `own_machine`."""
     instance, details_json, process, state, activity, since_ms, seen_ms, calling, ended_ms, *work = row
     plan, awaited, n, text, deadlock = work
-    details, name = _decode_details(details_json or b"{}"), instance.decode()
+    details = _decode_details(details_json or b"{}")
+    name = instance.decode()
     shown: Literal["working", "idle", "ended"]
     shown = "ended" if ended_ms else "working" if state == b"working" else "idle"
     silent_after_ms = SILENT_CALL_MS if calling == b"1" else SILENT_MS

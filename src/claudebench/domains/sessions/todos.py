@@ -176,7 +176,8 @@ async def _write(
 ) -> HookProcessed:
     check_size("todos", _encode(request.todos), TODOS_BYTES_MAX)
     todos = mask_json(msgspec.to_builtins(request.todos))
-    origin, subject = context.origin(request.instance_id or ""), request.session_id or request.instance_id or "-"
+    origin = context.origin(request.instance_id or "")
+    subject = request.session_id or request.instance_id or "-"
     context.record_change(await store.write(origin, subject, todos, is_change=is_change))
     return HookProcessed(processed=True)
 

@@ -127,7 +127,8 @@ async def next_task(
         comments = join_lines(
             f"{each.by}: {each.text}" for each in reversed(task.comments_for(context.identity.member))
         )
-        details, hint = task.description or "", tool_model.FOR_WORKER.format(own)
+        details = task.description or ""
+        hint = tool_model.FOR_WORKER.format(own)
         return tool_model.TakenTask(id=own, text=task.text, description=details, earlier_work=comments, hint=hint)
     n = task_number(request.id) if request.id else None
     found = context.record_change(await tasks.take(_session(context), n, keep_going=request.keep_going))

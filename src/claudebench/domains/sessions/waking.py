@@ -70,8 +70,10 @@ class WakeStore:
 @handler("hook.idle", right="work", transports=HOOK_TRANSPORTS, policy=UNLIMITED)
 async def idle(request: Idle, context: Context, store: WakeStore, halts: Halts, waits: EventWaits) -> WakeState:
     """Wait for a reason to wake a session. The first call after a turn returns as soon as `hook.stop` has arrived."""
-    origin, unchanged = context.origin(request.instance_id or ""), "waiting" if request.is_waiting else "unknown"
-    found, due_s = WakeState("over", ""), 0.0
+    origin = context.origin(request.instance_id or "")
+    unchanged = "waiting" if request.is_waiting else "unknown"
+    found = WakeState("over", "")
+    due_s = 0.0
 
     async def read() -> WakeState:
         nonlocal found, due_s

@@ -104,7 +104,8 @@ def _merge(counts: Iterable[HistogramCounts]) -> Histogram:
 
 def _command_metrics(servers: list[CommandMeasurements]) -> model.CommandMetrics:
     latency = _merge(each.latency for each in servers)
-    errors, refused = Counter[int](), Counter[str]()
+    errors = Counter[int]()
+    refused = Counter[str]()
     for each in servers:
         errors.update(each.errors)
         refused.update(each.refused)
@@ -120,7 +121,8 @@ def _command_metrics(servers: list[CommandMeasurements]) -> model.CommandMetrics
 
 
 def _script_metrics(servers: list[ScriptMeasurements]) -> model.ScriptMetrics:
-    script, latency = servers[0], _merge(each.latency for each in servers)
+    script = servers[0]
+    latency = _merge(each.latency for each in servers)
     return model.ScriptMetrics(
         script.script,
         script.sha,
@@ -237,7 +239,8 @@ class MetricsCollector:
         return msgspec.msgpack.encode(self.measurements())
 
     def sockets(self) -> model.SocketMetrics:
-        connections, feed = self.sockets_open(), self.delivered
+        connections = self.sockets_open()
+        feed = self.delivered
         return model.SocketMetrics(
             connections["websocket"], connections["sse"], feed.deliveries, feed.lagged, feed.gaps, feed.pages
         )
@@ -256,7 +259,8 @@ def resident_mb() -> float:
 
 
 def _measure_command(bound: BoundCommand) -> CommandMeasurements:
-    instrument, refusals = bound.instrument, bound.enforcer.refusals
+    instrument = bound.instrument
+    refusals = bound.enforcer.refusals
     return CommandMeasurements(
         instrument.name, instrument.pattern, instrument.latency.counts(), instrument.errors, refusals.reasons
     )
@@ -292,13 +296,15 @@ async def measure_fleet(
         ClaudeBenchError: the store did not reply.
     """
     replies = await servers.request(METRICS_TOPIC, b"", timeout_s, server)
-    measured, missing = {servers.name: own}, set(replies.missing) - {servers.name}
+    measured = {servers.name: own}
+    missing = set(replies.missing) - {servers.name}
     for name, data in replies.received.items():
         try:
             measured[name] = _decode(data)
         except msgspec.ValidationError:  # a server of another version
             missing.add(name)
-    infos, names = servers.known, dict.fromkeys(map(server_of, measured))
+    infos = servers.known
+    names = dict.fromkeys(map(server_of, measured))
     rows = [_describe(name, infos[name].url if name in infos else "", measured) for name in names]
     missing = set(map(server_of, missing))
     fleet = model.FleetMetrics(rows, sorted(missing), await _read_backlog(context), await _read_balance(context))
@@ -323,6 +329,7 @@ async def _read_backlog(context: Context) -> model.Backlog:
 async def _read_balance(context: Context) -> model.LoadBalance:
     listed = await context.call("instance.list", limit=INSTANCES_MAX)
     held = [each.held for each in listed.instances if each.state != "OFFLINE"]
-    count, total = max(len(held), 1), sum(held)
+    count = max(len(held), 1)
+    total = sum(held)
     deviation = sum(abs(each - total / count) for each in held) / count
     return model.LoadBalance(len(held), total, max(held, default=0), round(deviation, 2))

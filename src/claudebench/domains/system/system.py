@@ -94,7 +94,8 @@ async def metrics(  # noqa: PLR0917 - the services
     """Return task counts, and what one or all servers measured since their start, such as latencies and errors."""
     tasks = msgspec.to_builtins(await context.call("task.count"))
     _, events = await log.position(context.workspace)
-    measured, server = [collector.measurements()], server_of(servers.name) if request.scope == "server" else ""
+    measured = [collector.measurements()]
+    server = server_of(servers.name) if request.scope == "server" else ""
     if not server or collector.settings.processes > 1:
         measured, fleet = await measure_fleet(servers, measured[0], context, request.timeout_ms / 1000, server)
     reply = summarise(measured, events, tasks)

@@ -71,7 +71,8 @@ async def comment(request: TaskCommentRequest, context: Context, comments: Comme
 
 COMMANDS = (comment,)
 _TEXT = {"text": "The draft is in docs/"}
-_REQUEST, _REPLY = {"id": "t-1", **_TEXT, "instanceId": "worker-1"}, {**_TEXT, "by": "worker-1", "at": LATER}
+_REQUEST = {"id": "t-1", **_TEXT, "instanceId": "worker-1"}
+_REPLY = {**_TEXT, "by": "worker-1", "at": LATER}
 EXAMPLES = {
     "task.comment": CommandDocs((Example("a worker comments", _REQUEST, _REPLY, given=(CREATE,)),), errors=(NotFound,))
 }

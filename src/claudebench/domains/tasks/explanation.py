@@ -127,7 +127,8 @@ class ExplanationStore:
 
 
 def _explain_end(task_id: str, found: TaskReason) -> Explanation:
-    ago, by = f"{_duration(found.now_ms - found.since_ms)} ago", " ".join(found.instances)
+    ago = f"{_duration(found.now_ms - found.since_ms)} ago"
+    by = " ".join(found.instances)
     if found.reason == "completed":
         return Explanation(f"{by or 'Somebody'} completed it {ago}.")
     if found.reason == "cancelled":
@@ -219,7 +220,8 @@ def _start_worker(found: TaskReason) -> str:
 
 
 def _explain_roles(_: str, found: TaskReason) -> Explanation:
-    required, (nearest,) = [each for each in found.required.split(",") if each[0] != "@"], found.instances
+    required = [each for each in found.required.split(",") if each[0] != "@"]
+    (nearest,) = found.instances
     missing = f"No live worker has {'the role' if len(required) == 1 else 'all of the roles'} {_join(required)}"
     hint = f": {nearest} comes nearest, but lacks {_join(found.roles)}" if len(required) > len(found.roles) else ""
     return Explanation(f"{missing}{hint}.", _start_worker(found))
@@ -230,7 +232,8 @@ def _explain_workers(_: str, found: TaskReason) -> Explanation:
     if found.reason == "no_worker":
         program = f"; start the program that has the function {_type(found)}" if _type(found) else ""
         return Explanation(f"No worker is alive{program}.", _start_worker(found))
-    names, tasks = _join(found.instances), "task comes" if found.before == 1 else "tasks come"
+    names = _join(found.instances)
+    tasks = "task comes" if found.before == 1 else "tasks come"
     before = f" {found.before} more urgent {tasks} first." if found.before else ""
     if found.reason == "denied":
         left = _duration(found.until_ms - found.now_ms)
@@ -295,7 +298,8 @@ async def why(
     halt = halts.find(context.workspace, context.identity.member)
     found = await explanations.explain(context.workspace, task_number(request.id), context.given_ms, halt)
     if found.reason == "next" and await pause.is_paused():
-        found.reason, found.next_step = "paused", "claudebench delivery resume"
+        found.reason = "paused"
+        found.next_step = "claudebench delivery resume"
         found.explanation += f" Subscribers get no events, because deliveries are paused: {pause.state.reason}."
     is_open = found.reason in CLAIMABLE or found.status == "in_progress"
     if is_open and (use := (await halts.check_budgets(context.call, taskId=found.id)).reached):

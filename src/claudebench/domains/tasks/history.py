@@ -126,7 +126,8 @@ def _after_cursor(request: TaskListRequest, score: Any) -> list[Any]:
     if request.cursor is None:
         return []
     _, last_score, last_n = request.cursor.split("-")
-    key, last_key = tuple_(score, TASKS.c.n), (int(last_score), int(last_n))
+    key = tuple_(score, TASKS.c.n)
+    last_key = (int(last_score), int(last_n))
     return [key < last_key if request.is_descending else key > last_key]
 
 

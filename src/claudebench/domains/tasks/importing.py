@@ -68,7 +68,8 @@ async def import_(request: TaskImportRequest, context: Context, tasks: TaskStore
 
 
 def _to_row(item: ListItem, positions: dict[ListItem, int], member: str) -> tuple[object, ...]:
-    text, description = item.text, item.description
+    text = item.text
+    description = item.description
     if len(text) > TEXT_MAX:
         text, description = f"{text[: TEXT_MAX - 1]}…", f"{text}\n\n{description}".strip()
     after = [each[2:] if isinstance(each, str) else positions[each] for each in item.after]

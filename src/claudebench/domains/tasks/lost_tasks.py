@@ -52,7 +52,9 @@ if TYPE_CHECKING:
 ACCEPT = LuaScript(__package__, "accept_loss")
 SCRIPTS = (ACCEPT,)
 EVENTS = (EventType("loss.accepted", "the operator accepted a loss", StoreRolledBack),)
-CAUSE, RECORD_WITHIN_MS, NAMES_MAX = "lost:", 10_000, 3
+CAUSE = "lost:"
+RECORD_WITHIN_MS = 10_000
+NAMES_MAX = 3
 ENDED = (*FINISHED, "deleted")
 UNCHANGED = ("requires", "depends_on", "type", "parent_id", "timeout_ms", "retry_delay_max_ms")
 
@@ -138,11 +140,13 @@ class LostWork:
         is_later = (events.workspace == workspace) & (tuple_(events.ms, events.seq) > parse_position(after))
         is_lost = events.lost & events.type.startswith("task.") & (events.type != "task.output")
         is_new = (events.type == "task.created") & events.meta.contains(CAUSE)
-        changes, steps = defaultdict[str, TaskChange](TaskChange), set()
+        changes = defaultdict[str, TaskChange](TaskChange)
+        steps = set()
         self.new_ids: dict[str, str] = {}
         query = select(EVENT_ROWS).where(is_later, is_lost | is_new).order_by(events.ms, events.seq)
         for row in connection.execute(query):
-            event, trace = decode_event(row.payload.encode()), TraceContext.decode(row.meta)
+            event = decode_event(row.payload.encode())
+            trace = TraceContext.decode(row.meta)
             if event.doc and trace.role == "operator" and trace.causation_id.startswith(CAUSE):
                 self.new_ids[trace.causation_id.removeprefix(CAUSE)] = row.subject
             if row.lost:
@@ -177,7 +181,8 @@ class LostWork:
         completed = {id_ for id_, each in self.tasks.items() if (each.before, each.now) == ("completed", "lost")}
         order = TopologicalSorter({id_: self._links(id_) for id_ in self.requests}).static_order()
         for id_ in filter(self.requests.__contains__, order):
-            request, task = self.requests[id_], self.tasks[id_]
+            request = self.requests[id_]
+            task = self.tasks[id_]
             request.depends_on = [each for each in map(self._present_id, request.depends_on) if each not in completed]
             parent = self._present_id(request.parent_id or "")
             request.parent_id = None if parent in self.tasks and self.tasks[parent].now == "lost" else parent or None
@@ -194,7 +199,8 @@ def _to_request(change: TaskChange) -> TaskCreateRequest | None:
     """Return the request that creates a task as it was last, if its creation is among the changes."""
     if not (change.doc and change.state):
         return None
-    spec, state = decode_spec(change.doc), change.state
+    spec = decode_spec(change.doc)
+    state = change.state
     return TaskCreateRequest(
         **{name: getattr(spec, name) for name in UNCHANGED},
         text=change.text or spec.text,

@@ -10,7 +10,9 @@ from textwrap import dedent
 
 from claudebench.errors import InvalidParams
 
-ITEMS_MAX, DEPENDENCIES_MAX, DESCRIPTION_MAX = 1_000, 32, 60_000
+ITEMS_MAX = 1_000
+DEPENDENCIES_MAX = 32
+DESCRIPTION_MAX = 60_000
 _ITEM = re.compile(r"( *)(?:[-*+]|(\d{1,9})[.)]) +(\[[ xX-]?\](?!\())?(.*)")
 _AFTER = re.compile(r"\(after:((?:[^()]|\([^()]*\))*)\)", re.IGNORECASE)
 _FENCE = re.compile(r" *(```++(?!.*`)|~~~+|<!--(?!.*-->))")
@@ -82,19 +84,27 @@ def line_error(item: ListItem, problem: str) -> InvalidParams:
 
 def _find_items(markdown: str) -> list[ListItem]:
     items: list[ListItem] = []
-    item, indent, closing, heading, previous = None, 0, "", "", ""
+    item = None
+    indent = 0
+    closing = ""
+    heading = ""
+    previous = ""
     for number, line in enumerate(re.split(r"\r?\n", markdown.removeprefix("\ufeff").expandtabs(4)), 1):
-        is_code, start, title = bool(closing), _ITEM.match(line), _HEADING.match(line)
+        is_code = bool(closing)
+        start = _ITEM.match(line)
+        title = _HEADING.match(line)
         if closing:
             closing = "" if closing in line else closing
         elif fence := _FENCE.match(line):
             closing = fence[1].replace("<!--", "-->")
         if not is_code and start and not (item and len(start[1]) > indent + 1) and re.search(r"\w", start[4]):
-            text, indent = " ".join(_AFTER.sub(" ", start[4]).split()), len(start[1])
+            text = " ".join(_AFTER.sub(" ", start[4]).split())
+            indent = len(start[1])
             is_finished = (start[3] or "").strip("[ ]") or text[:2] == "~~" or _FINISHED_HEADING.fullmatch(heading)
             items.append(item := ListItem(number, text or "?", start[2], bool(start[3]), bool(is_finished), heading))
         elif not is_code and (title or line[:3] == "---" or (line[:1].strip() and not previous and not closing)):
-            item, heading = None, (title[2].strip() if len(title[1]) > 1 else "") if title else heading
+            item = None
+            heading = (title[2].strip() if len(title[1]) > 1 else "") if title else heading
         elif item:
             item.details.append(line.rstrip())
         if item and not is_code:

@@ -63,7 +63,8 @@ RESULT_MAX = METADATA_MAX = ARGUMENTS_MAX = 65_536  # bytes of JSON
 DEFAULT_PRIORITY = 50
 QUEUE_MAX = 200_000  # pending tasks in a workspace
 DEFAULT_ATTEMPTS = 3
-PARTS_MIN, PARTS_MAX = 2, 20
+PARTS_MIN = 2
+PARTS_MAX = 20
 DELAY_MAX_MS = 366 * 86_400_000
 RETRY_DELAY_MAX_MS = 3_600_000
 TYPED_RETRY_DELAY_MS = 1_000  # a function often has one worker, which gets a failed task without a delay after 30 s

@@ -178,7 +178,8 @@ async def output(
     request: TaskOutputRequest, context: Context, outputs: OutputStore, record: RecordQueries
 ) -> TaskOutput:
     """Return the output of a task, from the beginning or after a position."""
-    n, workspace = task_number(request.id), context.workspace
+    n = task_number(request.id)
+    workspace = context.workspace
     range_ = await outputs.find_range(workspace, n)
     if record.projector:
         query = partial(read_record, workspace=workspace, n=n, after=request.after, end=range_.end)
@@ -186,7 +187,8 @@ async def output(
     else:
         page = await outputs.read_log(workspace, n, request.after, range_)
     pieces = list(map(_decode_output, page.payloads))
-    text, before = "".join(each.text for each in pieces), pieces[0].before if pieces else ""
+    text = "".join(each.text for each in pieces)
+    before = pieces[0].before if pieces else ""
     return TaskOutput(
         text=await to_thread(mask_text, text, before) if before else text,  # a secret can begin on the previous page
         next_after=page.next or range_.end,

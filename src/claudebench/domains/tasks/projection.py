@@ -159,7 +159,11 @@ def _history_row(workspace: str, n: int, entry: LogEntry, event: _TaskEvent) -> 
 
 
 def _apply_changes(connection: Connection, workspace: str, changes: dict[int, TaskChange]) -> None:
-    created, states, outcomes, texts, deleted = [], [], [], [], []
+    created = []
+    states = []
+    outcomes = []
+    texts = []
+    deleted = []
     metadata = _patch_existing_metadata(connection, workspace, changes)
     for n, change in changes.items():
         key = (workspace, n)
@@ -230,7 +234,8 @@ class TaskProjection:
         history: list[tuple[Any, ...]] = []
         for entry in events:
             if entry.type.startswith("task."):
-                n, event = int(entry.subject[2:]), decode_event(entry.payload)
+                n = int(entry.subject[2:])
+                event = decode_event(entry.payload)
                 changes.setdefault(n, TaskChange()).add(entry, event)
                 history.append(_history_row(workspace, n, entry, event))
         if changes:
@@ -304,7 +309,8 @@ def _in_chunk(workspace: str, chunk: ProjectionChunk) -> tuple[Any, ...]:
 
 def _stored_row(stored: StoredTask) -> dict[str, Any]:
     """Convert a task from the store to a row, without its key and position."""
-    state, spec = decode_state(stored.row), decode_spec(stored.doc)
+    state = decode_state(stored.row)
+    spec = decode_spec(stored.doc)
     return {
         "status": state.status,
         "priority": state.priority,

@@ -87,7 +87,8 @@ class DistributedScheduler:
     pattern: ClassVar[Pattern] = Pattern.DISTRIBUTED
 
     def __init__(self, reservations: Reservations, workspace: str) -> None:
-        self._reservations, self._workspace = reservations, workspace
+        self._reservations = reservations
+        self._workspace = workspace
 
     async def start(self) -> None:
         """Return tasks to their queues that another strategy left reserved, because all its servers have ended."""
@@ -114,7 +115,8 @@ class CentralizedScheduler:
     pattern: ClassVar[Pattern] = Pattern.CENTRALIZED
 
     def __init__(self, reservations: Reservations, workspace: str) -> None:
-        self._reservations, self._workspace = reservations, workspace
+        self._reservations = reservations
+        self._workspace = workspace
         self._asking: set[str] = set()
         self._woken = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
@@ -148,8 +150,10 @@ class CentralizedScheduler:
     async def _run(self) -> None:
         while True:
             self._woken.clear()
-            asking, self._asking = self._asking, set()
-            is_leader, began_s = False, monotonic()
+            asking = self._asking
+            self._asking = set()
+            is_leader = False
+            began_s = monotonic()
             with suppress(ClaudeBenchError):
                 is_leader = await self._reservations.place(self._workspace, asking)
             # With 1,000 workers a call occupies the store for over 10 ms, so others get at least half of its time.

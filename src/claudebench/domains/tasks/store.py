@@ -313,7 +313,8 @@ async def apply_aging(tasks: TaskStore, workspaces: Workspaces) -> None:
 
 
 def _query(request: model.TaskListRequest) -> TaskListQuery:
-    order, status = INDEXES[request.order_by], request.status
+    order = INDEXES[request.order_by]
+    status = request.status
     is_part_of_pending = status in {"blocked", "reserved"}  # without an index of its own
     has_index = order == "created" and (request.assigned_to or request.label or request.parent_id)
     query = TaskListQuery(
@@ -340,7 +341,8 @@ def _query(request: model.TaskListRequest) -> TaskListQuery:
         query.low = "-inf" if highest is None else str((100 - highest) * PRIORITY_STEP)
         query.high = "+inf" if lowest is None else f"({(101 - lowest) * PRIORITY_STEP}"
     elif lowest is not None:
-        query.priority_min, query.priority_max = lowest, 100 if highest is None else highest
+        query.priority_min = lowest
+        query.priority_max = 100 if highest is None else highest
     return query
 
 

@@ -146,7 +146,8 @@ class StoredTask(NamedTuple):
 
 
 def read_task(n: int, stored: StoredTask) -> Task:
-    spec, state = decode_spec(stored.doc), decode_state(stored.row)
+    spec = decode_spec(stored.doc)
+    state = decode_state(stored.row)
     task = make_task(n, spec, state)
     if stored.text:
         task.text = _decode_text(stored.text)
@@ -315,7 +316,8 @@ def task_to_create(
 
 def pack_tasks(tasks: Sequence[NewTask], member: str = "", **fields: Any) -> tuple[bytes, bytes]:
     """Return the arguments of `new_tasks` (core/ledger/new_task.lua). All tasks get `fields` of TaskCreateRequest."""
-    created, places = [], []
+    created = []
+    places = []
     for each in tasks:
         task = task_to_create(TaskCreateRequest(text=each.text, **fields), member=member)
         references = dict.fromkeys(each.after)

@@ -31,7 +31,8 @@ class TaskSplitRequest(model.HeldTaskRequest, kw_only=True):
 @handler("task.ask", right="work", consistency=Consistency.LINEARIZABLE, policy=UNLIMITED)
 async def ask(request: TaskAskRequest, context: Context, tasks: TaskStore) -> model.Task:
     """Release a task until a person answers a question. This uses no attempt, and nobody can claim it meanwhile."""
-    origin, question = context.origin(request.instance_id or ""), masked(request.question)
+    origin = context.origin(request.instance_id or "")
+    question = masked(request.question)
     return context.record_change(await tasks.ask(origin, request.number, request.fence, question, request.kind))
 
 
@@ -58,7 +59,8 @@ COMMANDS = (ask, answer, split)
 _ASK = {**HOLDER, "question": "For which version?"}
 _QUESTION = {"text": "For which version?", "kind": "question", "by": "worker-1", "at": LATER}
 _PARTS = {**HOLDER, "parts": [{"text": "List the changes"}, {"text": "Describe them", "after": ["#1"]}]}
-_ASKING, _READY = example_task(epoch=2, question=_QUESTION, at=LATER), example_task(epoch=2, at=LATER)
+_ASKING = example_task(epoch=2, question=_QUESTION, at=LATER)
+_READY = example_task(epoch=2, at=LATER)
 EXAMPLES = {
     "task.ask": CommandDocs((Example("a question", _ASK, _ASKING, given=CLAIMED),), errors=(NotFound, Stale)),
     "task.answer": CommandDocs(

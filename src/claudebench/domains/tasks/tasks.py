@@ -83,7 +83,8 @@ async def list_(
 
 async def _search_masked(request: model.TaskListRequest, context: Context) -> model.TaskPage:
     """Search one page of all tasks. A search of the store would let a viewer guess a secret letter by letter."""
-    words, others = (request.text or "").lower().split(), replace(request, text=None, text_prefix=None)
+    words = (request.text or "").lower().split()
+    others = replace(request, text=None, text_prefix=None)
     page: model.TaskPage = await context.call("task.list", **to_builtins(others))
     tasks = [each for each in await mask_copy(page.tasks) if each.text.startswith(request.text_prefix or "")]
     page.tasks = [each for each in tasks if all(word == each.id or word in each.text.lower() for word in words)]
@@ -113,7 +114,8 @@ async def assign(request: model.TaskAssignRequest, context: Context, tasks: Task
 @handler("task.unassign", right="work", consistency=LINEARIZABLE)
 async def unassign(request: model.TaskUnassignRequest, context: Context, tasks: TaskStore) -> model.Task:
     """Take a task from its holder. If a person does this, the holder cannot claim it again for 30 seconds."""
-    n, is_person = model.task_number(request.id), context.identity.has_right("person")
+    n = model.task_number(request.id)
+    is_person = context.identity.has_right("person")
     return context.record_change(await tasks.unassign(context.origin(), n, request.instance_id or "", denied=is_person))
 
 
@@ -185,7 +187,8 @@ async def release(request: model.TaskReleaseRequest, context: Context, tasks: Ta
 @handler("task.update", right="work", consistency=LINEARIZABLE)
 async def update(request: model.TaskUpdateRequest, context: Context, tasks: TaskStore) -> model.Task:
     """Change the text, description, priority, labels, metadata and status of a task atomically."""
-    n, origin = model.task_number(request.id), context.origin(request.instance_id or "")
+    n = model.task_number(request.id)
+    origin = context.origin(request.instance_id or "")
     is_person = context.identity.has_right("person")
     return context.record_change(await tasks.update(origin, n, request.updates, request.fence, is_person=is_person))
 
@@ -193,7 +196,8 @@ async def update(request: model.TaskUpdateRequest, context: Context, tasks: Task
 @handler("task.retry", right="work", consistency=LINEARIZABLE)
 async def retry(request: model.TaskRetryRequest, context: Context, tasks: TaskStore) -> model.Task:
     """Reset a finished task to pending, and its attempts to 0. A dead letter needs the token of a person."""
-    n, is_person = model.task_number(request.id), context.identity.has_right("person")
+    n = model.task_number(request.id)
+    is_person = context.identity.has_right("person")
     return context.record_change(await tasks.retry(context.origin(), n, request.epoch, is_person=is_person))
 
 

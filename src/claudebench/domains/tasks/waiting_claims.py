@@ -268,7 +268,8 @@ class WaitingClaims:
         for start in range(0, len(instances), INSTANCES_MAX):
             part = instances[start : start + INSTANCES_MAX]
             found = await self._tasks.describe_waiting(queue.workspace, self._given_ms(), part)
-            ready, queue.is_assigned = found.ready, found.is_assigned
+            ready = found.ready
+            queue.is_assigned = found.is_assigned
             for instance, (roles, _) in zip(part, found.instances, strict=True):
                 claim = queue.claims.get(instance)
                 if claim and claim.group.roles != roles:  # it registered again, or is not registered any more

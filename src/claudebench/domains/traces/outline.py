@@ -82,7 +82,8 @@ def outline(trace: TraceTree) -> list[TraceRow]:
     children: dict[str, list[TraceStep]] = defaultdict(list)
     for step in steps.values():
         children[step.parent if step.parent in steps else ""].append(step)
-    rows, waiting = [], _group(0, children[""])
+    rows = []
+    waiting = _group(0, children[""])
     while waiting:
         row = waiting.pop()
         rows.append(row)
@@ -125,7 +126,8 @@ def _read_steps(trace: TraceTree) -> Iterator[TraceStep]:
 def _read_event(each: TraceEvent, spans: dict[str, TraceSpan]) -> TraceStep:
     """Return an event as a step below the script that wrote it, or else below the event that caused it."""
     event = each.event
-    at_us, script = unix_ms(event.time) * 1000, event.traceparent[36:52]
+    at_us = unix_ms(event.time) * 1000
+    script = event.traceparent[36:52]
     parent = script if script in spans else _event_key(each.workspace, event.causation_id)
     if parent in spans:  # the clock of the store has milliseconds only, and can differ
         at_us = min(max(at_us, spans[parent].begin_us), spans[parent].end_us)

@@ -28,7 +28,8 @@ class TimeAxis:
         pause_max = active * PAUSES_SHARE / (1 - PAUSES_SHARE) / max(1, len(gaps))
         self._times: list[int] = []
         self._places: list[float] = []
-        place, length = 0.0, active + sum(min(gap, pause_max) for gap in gaps)
+        place = 0.0
+        length = active + sum(min(gap, pause_max) for gap in gaps)
         for (begin, end), gap in zip(busy, [*gaps, 0], strict=True):
             self._times += (begin, end)
             self._places += (place / length, (place + end - begin) / length)

@@ -50,7 +50,8 @@ READS_MAX = 10
 EVENTS_MAX = 1_000
 CLOCKS_DIFFER_MS = 1_000
 """How far the clock of the store, which positions contain, may be from that of a server."""
-READ, LIST = "trace", "traces"
+READ = "trace"
+LIST = "traces"
 TIMEOUT_S = 1.0
 AROUND_US = 600_000_000
 REASON = "each server answers for itself"
@@ -101,7 +102,8 @@ class TraceMemory:
     async def read(self, request: bytes) -> bytes:
         """Return the parts of a trace, the oldest first."""
         query = _decode(request)
-        parts, spans_left = [], SPANS_MAX
+        parts = []
+        spans_left = SPANS_MAX
         for part in sorted(self.tracer.find(query.id_prefix), key=_began_ns):
             if _is_in_workspaces(query, part):
                 spans = [self._convert(span, part) for span in part.spans[:spans_left]]

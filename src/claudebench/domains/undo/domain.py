@@ -19,7 +19,8 @@ if TYPE_CHECKING:
 
     from claudebench.core.domain import Services
 
-FIRST_EXPIRY_S, EXPIRE_EVERY_S = 600.0, 86_400.0
+FIRST_EXPIRY_S = 600.0
+EXPIRE_EVERY_S = 86_400.0
 
 
 def _services(server: Services) -> Iterable[object]:

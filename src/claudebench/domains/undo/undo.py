@@ -34,7 +34,8 @@ if TYPE_CHECKING:
 
     from claudebench.core.store.connection import Connection
 
-CALL_ENDED, UNDONE = LuaScript(__package__, "call_ended", is_confirmed=False), LuaScript(__package__, "undone")
+CALL_ENDED = LuaScript(__package__, "call_ended", is_confirmed=False)
+UNDONE = LuaScript(__package__, "undone")
 TASK_OF_CALL = LuaScript(__package__, "task_of_call")
 SCRIPTS = (CALL_ENDED, UNDONE, TASK_OF_CALL)
 FAILURE_SHOWN_S = 600.0
@@ -206,7 +207,9 @@ async def forget(request: ForgetFile, snapshots: Snapshots) -> model.ForgottenFi
 @handler("undo.status", changes=False, right="operator", policy=UNLIMITED)
 async def status(request: EmptyRequest, context: Context, snapshots: Snapshots) -> model.UndoStatus:  # noqa: ARG001 - none
     """Return the size of the snapshots, and what keeps them from being complete. Needs the operator token."""
-    folder, limits, problems = snapshots.folder, snapshots.limits, []
+    folder = snapshots.folder
+    limits = snapshots.limits
+    problems = []
     try:
         if snapshots.is_on and folder.exists():
             problems = await asyncio.wait_for(snapshots.request("find_problems"), 2 * model.WAIT_S)

@@ -111,7 +111,8 @@ async def raise_budget(request: RaiseBudget, context: Context, halts: Halts, usa
 async def get_budgets(request: EmptyRequest, context: Context, halts: Halts, usage: UsageStore) -> BudgetList:  # noqa: ARG001
     """Return the budgets for the agents of the caller, and how much of them is used."""
     member = context.identity.member
-    limits, uses = _list_limits(halts, member), await _measure(halts, usage, context.workspace, member)
+    limits = _list_limits(halts, member)
+    uses = await _measure(halts, usage, context.workspace, member)
     for each in (await context.call("session.list", allWorkspaces=True)).sessions if limits else ():
         if each.task and member_of(each.instance_id) == member:
             uses |= await _measure(halts, usage, each.workspace, member, task_number(each.task.id))
@@ -126,7 +127,8 @@ async def check(
     if context.workspace == CHECK_WORKSPACE:  # `init` and `doctor` try the agents with a scripted model
         return BudgetCheck()
     task = task_number(request.task_id) if request.task_id else 0
-    instance, warnings = context.metadata.instance_id, []
+    instance = context.metadata.instance_id
+    warnings = []
     await counter.wait(context.metadata.session_id)
     if request.tool and instance and not task:
         task = (await usage.find_owner(context.workspace, instance)).task
@@ -151,12 +153,17 @@ async def _measure(halts: Halts, usage: UsageStore, workspace: str, member: str,
     limits = [each for each in _list_limits(halts, member) if task or each.id == "day"]
     if not limits:
         return {}
-    found, totals = {}, await usage.read_totals(workspace, member, task)
+    found = {}
+    totals = await usage.read_totals(workspace, member, task)
     for each in limits:
         amount = Amount.parse(each.limit)
-        place, id_, spent = "", "day", totals.member_day if each.member else totals.day
+        place = ""
+        id_ = "day"
+        spent = totals.member_day if each.member else totals.day
         if each.id == "task":
-            place, id_, spent = workspace, f"t-{task}", totals.task
+            place = workspace
+            id_ = f"t-{task}"
+            spent = totals.task
         name = f"{each.member}/{place or usage.today()}/{id_}/{each.limit}"
         used = spent.microdollars if amount.is_dollars else spent.tokens
         limit = int(await _swap(halts, name, "limit") or amount.value)
@@ -178,8 +185,10 @@ async def _append(halts: Halts, context: Context, type_: str, budget: BudgetLimi
 
 
 COMMANDS = (set_budgets, raise_budget, get_budgets, check)
-_SET, _LIMIT = ("budget.set", {"task": "3usd"}), {"id": "task", "limit": "3usd", "member": ""}
-_GIVEN, _RAISED = (_SET, ("task.create", {"text": "Fix it"})), {"id": "t-1", "limit": "$3.00", "member": ""}
+_SET = ("budget.set", {"task": "3usd"})
+_LIMIT = {"id": "task", "limit": "3usd", "member": ""}
+_GIVEN = (_SET, ("task.create", {"text": "Fix it"}))
+_RAISED = {"id": "t-1", "limit": "$3.00", "member": ""}
 EXAMPLES = {
     "budget.set": CommandDocs((Example("for each task", _SET[1], {"budgets": [_LIMIT], "uses": []}),)),
     "budget.raise": CommandDocs((Example("one task", {"id": "t-1"}, _RAISED, given=_GIVEN),), errors=(Conflict,)),

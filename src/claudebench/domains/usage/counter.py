@@ -67,7 +67,8 @@ class UsageCounter:
     def note(self, event: dict[str, Any], call: HookCall, caller: Caller) -> CountedSession | None:
         """Remember what an event has to count. If it has something, pass the result to `start` after the decision."""
         agent = call.params["agent"]
-        carried, reader = event.get(EVENT_FIELD), _READERS[agent]
+        carried = event.get(EVENT_FIELD)
+        reader = _READERS[agent]
         is_remote = carried is None and not caller.is_local
         paths = reader.find_transcripts(event) if reader and carried is None and not is_remote else ()
         if not (paths or carried or is_remote) or not caller.metadata.session_id:

@@ -74,7 +74,8 @@ def _read_list(model: str) -> Tiers:
     for provider in (None, "aws", "openrouter"):  # the maker of the model, then resellers with other names for it
         with suppress(LookupError):
             listed = calc_price(Usage(), model, provider_id=provider).model_price
-            read, write = listed.cache_read_mtok or listed.input_mtok, listed.cache_write_mtok or listed.input_mtok
+            read = listed.cache_read_mtok or listed.input_mtok
+            write = listed.cache_write_mtok or listed.input_mtok
             prices = (listed.input_mtok, listed.output_mtok, read, write, listed.cache_write_1h_mtok or write)
             sizes = sorted({0, *(tier.start + 1 for each in prices for tier in getattr(each, "tiers", ()))})
             return [(size, [float(types.calc_unit_price(each, 1, size, 1)) for each in prices]) for size in sizes]

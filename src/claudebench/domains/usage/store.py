@@ -102,7 +102,8 @@ class UsageStore:
 
     async def read(self, scopes: list[str]) -> tuple[list[tuple[UsageKey, list[int]]], list[AgentLimit]]:
         """Return the rows of days and of `workspace task`, and the limits that have not been reset."""
-        rows, limits = [], []
+        rows = []
+        limits = []
         for start in range(0, len(scopes), SCOPES_IN_CALL):
             some = msgpack.encode(scopes[start : start + SCOPES_IN_CALL])
             limits, *hashes = await self.connection.run(LIST, NO_WORKSPACE, some)

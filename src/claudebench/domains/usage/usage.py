@@ -20,7 +20,9 @@ from claudebench.domains.usage.store import DAY_MS, SEEN_DAYS, UsageKey, UsageSt
 @handler("usage.report", right="work", transports=HOOK_TRANSPORTS, policy=UNLIMITED, idempotent=True)
 async def report(request: model.ReportUsage, context: Context, store: UsageStore, prices: Prices) -> model.UsageCounted:
     """Count requests of the calling session to its models, each one once. Those older than 7 days are ignored."""
-    now_ms, member, workspace = store.now_ms(), context.identity.member, context.workspace
+    now_ms = store.now_ms()
+    member = context.identity.member
+    workspace = context.workspace
     recent = [each for each in request.requests if -DAY_MS < now_ms - each.at_ms < SEEN_DAYS * DAY_MS]
     worker_task = task_number(request.worker_task) if request.worker_task else 0
     keys = {}

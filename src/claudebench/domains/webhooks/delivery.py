@@ -81,7 +81,8 @@ class WebhookSubscriptions:
         webhooks = [(name, each) for name, each in known if each.doc.format and each.is_enabled]
         needs = await self._read_needs() if webhooks else []
         for workspace, webhook in webhooks:
-            covered_ms, origin = self._covered_ms.get(webhook.doc.nonce, 0), Origin(workspace, given_ms=given_ms())
+            covered_ms = self._covered_ms.get(webhook.doc.nonce, 0)
+            origin = Origin(workspace, given_ms=given_ms())
             if times_ms := [each.since_ms for each in needs if each.since_ms > covered_ms and each.is_for(webhook.doc)]:
                 self.store.connection.idle.wake()  # they become due without a write
                 self._covered_ms[webhook.doc.nonce] = await self.store.create_notice(origin, webhook.id, times_ms)
@@ -92,7 +93,8 @@ class WebhookSubscriptions:
 
     async def _describe_notice(self, webhook: StoredWebhook, event: Event) -> str:
         """Return a line for each question of a notice that still waits. None contains text of an agent."""
-        after_ms, until_ms = event.data["afterMs"], event.data["untilMs"]
+        after_ms = event.data["afterMs"]
+        until_ms = event.data["untilMs"]
         lines = [
             f"{each.instance_id or 'A program'} in {without_hash(each.workspace)} waits for your answer ({each.id})."
             for each in await self._read_needs()

@@ -31,7 +31,8 @@ def _dashboard_url(server: Services) -> str:
 
 
 def _services(server: Services) -> Iterable[object]:
-    store, allowed = WebhookStore(server.connection), AllowedHosts.parse(server.settings.webhook_allowed_hosts)
+    store = WebhookStore(server.connection)
+    allowed = AllowedHosts.parse(server.settings.webhook_allowed_hosts)
     sender = WebhookSender(allowed, masked, dashboard_url=lambda: _dashboard_url(server))
     return store, sender, WebhookSubscriptions(store, sender, server[Workspaces])
 

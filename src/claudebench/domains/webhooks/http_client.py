@@ -151,7 +151,8 @@ def _error_text(error: OSError) -> str:
 
 
 async def _read_response(reader: asyncio.StreamReader) -> WebhookResponse:
-    parser, bytes_left = ResponseParser(), HEADERS_MAX
+    parser = ResponseParser()
+    bytes_left = HEADERS_MAX
     while not parser.response.status:
         data = await reader.read(CHUNK)
         bytes_left -= len(data)

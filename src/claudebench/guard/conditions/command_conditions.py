@@ -120,7 +120,8 @@ def _has_variable(match: CommandMatch, command: ShellCommand, context: ScriptCon
 def _compiled_variables(variables: Words) -> tuple[dict[str, Globs], Globs, Globs]:
     """Return the globs for values, by name, those for other variables, and those for names alone."""
     values: dict[str, list[str]] = {}
-    others, used = [], []
+    others = []
+    used = []
     for glob in variables:
         name, equals, value = glob.partition("=")
         if not equals:

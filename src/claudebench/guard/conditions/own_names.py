@@ -44,5 +44,6 @@ def names_other(match: CommandMatch, command: ShellCommand, context: ScriptConte
     if "claudebench" not in (command.program, *command.words[1:3]) or directory == call.cwd:
         return False
     context.budget.spend(DISK_STEPS)
-    own, other = find_repository(call.cwd or ""), find_repository(directory)
+    own = find_repository(call.cwd or "")
+    other = find_repository(directory)
     return bool(own and other and other.id != own.id)

@@ -314,7 +314,8 @@ def _edited(command: ShellCommand) -> Iterator[PathChange]:
     editor = _EDITORS[command.program]
     if not any(editor.in_place.match(word) for word in command.words[1:]):
         return
-    operands, has_code = [], False
+    operands = []
+    has_code = False
     words = iter(command.words[1:])
     for word in words:
         if option := editor.code.fullmatch(word):
@@ -379,7 +380,8 @@ def _changed_by_git(command: ShellCommand) -> Iterator[PathChange]:
     arguments = read_arguments(command.words, _GIT_VALUES)
     verb, *operands = arguments.operands or [""]
     if verb == "checkout" and "--" in command.words:
-        verb, operands = "restore", list(command.words[command.words.index("--") + 1 :])
+        verb = "restore"
+        operands = list(command.words[command.words.index("--") + 1 :])
     if verb in ("add", "stage", "commit"):
         yield from _staged(verb, operands, arguments)
         return

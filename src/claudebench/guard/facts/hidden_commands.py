@@ -118,7 +118,8 @@ def _command_positions(words: Sequence[str], start: int, named: Sequence[int]) -
     for position in named:
         if verb <= position:
             return
-        option, name = words[position - 1], words[position].rpartition("/")[2]
+        option = words[position - 1]
+        name = words[position].rpartition("/")[2]
         if option in DATA_OPTIONS or name in _BUILTINS or _is_ordinary(words[position:]):
             continue
         is_last = position == len(words) - 1  # alone it is an argument, as in `pip show claudebench`
@@ -153,7 +154,8 @@ def _in_texts(command: ShellCommand, start: int, end: int, programs: ProgramName
 def _command_lines(option: str, text: str, programs: ProgramNames) -> Iterator[str]:
     """Yield the parts of an argument that may be a command line. `option` is the word before it."""
     if name := _NAME.match(text):
-        option, text = name[0].rstrip("="), text[name.end() :]
+        option = name[0].rstrip("=")
+        text = text[name.end() :]
     text = _SEPARATOR.sub(" ", text) if '"' in text or " " not in text else text
     if option in _LINE_OPTIONS:
         yield text
@@ -163,7 +165,8 @@ def _command_lines(option: str, text: str, programs: ProgramNames) -> Iterator[s
         yield shlex.join(("psql", "-c", text))  # `wrangler d1 execute shop --command 'DROP TABLE orders'`
     for match in islice(_COMMAND.finditer(text), WORDS_MAX):
         if match[2] == "cd" or programs.covers(match[2].rpartition("/")[2]):
-            quote, line = match[1], text[match.start(2) :]
+            quote = match[1]
+            line = text[match.start(2) :]
             yield line.partition(quote)[0] if quote else line
 
 

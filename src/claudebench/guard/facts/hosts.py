@@ -85,7 +85,8 @@ class OwnServer(NamedTuple):
 
 def own_server(directories: Iterable[str]) -> OwnServer:
     """Return the server that uses one of the data directories, as described in its lock file."""
-    pids, ports = set[str](), {DEFAULT_PORT}
+    pids = set[str]()
+    ports = {DEFAULT_PORT}
     for directory in directories:
         with suppress(OSError), (Path(directory) / "lock").open(encoding="utf-8", errors="replace") as file:
             found = _LOCK_NUMBER.findall(file.read(LOCK_FILE_BYTES_MAX))

@@ -50,7 +50,8 @@ _PLAIN_DISCARD = re.compile(
 
 def is_plain_discard(command: ShellCommand) -> bool:
     """Whether a command of git only discards files, which are known before it runs."""
-    text, is_direct = " ".join(command.words), {*command.wrappers} <= {"bash", "sh", "zsh"} and not command.assignments
+    text = " ".join(command.words)
+    is_direct = {*command.wrappers} <= {"bash", "sh", "zsh"} and not command.assignments
     return is_direct and not has_unknown(text + command.directory) and bool(_PLAIN_DISCARD.fullmatch(text))
 
 

@@ -272,7 +272,8 @@ class PathClassifier:
 
     def classify_replaced(self, tree: str, directory: str) -> frozenset[PathClass]:
         """Return the classes of the files of the guard and the agents that a copy to this path can replace."""
-        found, path = self.classify(tree, directory), self.absolute(tree, directory)
+        found = self.classify(tree, directory)
+        path = self.absolute(tree, directory)
         is_above = not found.isdisjoint(("root", "home", "claudebench-parent")) and not path.endswith("/*")
         is_above = is_above or path.endswith(("/.config", "/.config/*", "/.config/opencode", "/.local/*"))
         return _REPLACED.intersection([*found, "agent-settings"] if is_above else found)

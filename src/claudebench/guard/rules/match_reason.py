@@ -168,7 +168,8 @@ def _matching_options(match: CommandMatch, command: ShellCommand) -> Iterator[st
 
 
 def _path_details(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> Iterator[str]:
-    words, targets = command.words[1:], [each.target for each in command.redirects]
+    words = command.words[1:]
+    targets = [each.target for each in command.redirects]
     sources = (word for source in context.sources(command) for word in source.words[1:]) if match.input_paths else ()
     places: tuple[tuple[str, Classes, Iterable[str]], ...] = (
         ("on", match.paths, words),
@@ -253,7 +254,8 @@ def describe_file_match(path: str, content: str, paths: PathClassifier, hit: Hit
 
 def describe_call_match(call: ToolCall, paths: PathClassifier, hit: Hit) -> str:
     """Return why a rule matches the name or the parameters of a tool."""
-    rule, context = hit.rule, ToolCallContext(call, paths)
+    rule = hit.rule
+    context = ToolCallContext(call, paths)
     for match in rule.call:
         if not matches_call(match, context):
             continue
@@ -278,11 +280,13 @@ def describe_file_use(call: ToolCall, script: ShellScript | None, paths: PathCla
         is_local = command.program in FILE_PROGRAMS and not command.wrappers and command in script.commands
         if not (is_local and (match := _find_match(hit.rule, command, ScriptContext(script, paths)))):
             return ""
-        words, classes = (*command.words[1:], *(each.target for each in command.redirects)), match.paths + match.writes
+        words = (*command.words[1:], *(each.target for each in command.redirects))
+        classes = match.paths + match.writes
         files = [word for word in words if paths.classify(word, command.directory).intersection(classes)]
         changes = bool(match.writes) or command.program in ("tee", "sed")
     else:
-        files, changes = list(map(str, paths_of(call))), kind_of(call.tool) == "write" and is_change(call)
+        files = list(map(str, paths_of(call)))
+        changes = kind_of(call.tool) == "write" and is_change(call)
         reads = "read" in words_in_tool_name(call.tool) and call.texts == files
         if not (reads or (changes and not any(match.text for match in hit.rule.file))):
             return ""

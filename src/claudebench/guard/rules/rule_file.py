@@ -237,7 +237,8 @@ def _hint(message: str, struct: type[msgspec.Struct]) -> str:
     """Suggest a valid value for an error of msgspec, such as "Invalid enum value 'block' - at `$.action`"."""
     if "Expected `array`" in message:
         return '; write a list, such as ["x"]'
-    wrong, key = re.search(r"enum value '([^']*)'", message), re.search(r"\.(\w+)`$", message)
+    wrong = re.search(r"enum value '([^']*)'", message)
+    key = re.search(r"\.(\w+)`$", message)
     if wrong and key and key[1] in _CHOICES:
         values = (*get_args(_CHOICES[key[1]]), *(["off"] if struct is Override else []))
         return f"; use {' or '.join(values)}"

@@ -170,7 +170,8 @@ class RuleLoader:
         Raises:
             SettingsError: it is invalid or cannot be read.
         """
-        on_error, self._on_error = self._on_error, None
+        on_error = self._on_error
+        self._on_error = None
         rules = self.load_sync(None).rules
         self._on_error = on_error
         if rules.load_error:

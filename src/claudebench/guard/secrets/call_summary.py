@@ -104,7 +104,8 @@ def identify_call(call: ToolCall) -> object:
 
 def call_from_summary(payload: Mapping[str, Any]) -> ToolCall | None:
     """Return the call of a `hook.decided` event as far as it was recorded, or None if its parameters were cut off."""
-    tool, cwd = payload.get("tool"), payload.get("cwd")
+    tool = payload.get("tool")
+    cwd = payload.get("cwd")
     if not isinstance(tool, str):
         return None
     if "command" in payload:

@@ -121,7 +121,8 @@ def masked(text: str, language: CodeLanguage | None = None) -> str:
 
 def mask_text(text: str, before: str = "") -> str:
     """Mask a text that continues `before`. A single word may be an id, so it is not judged by its randomness."""
-    whole, offset = before + text, len(before)
+    whole = before + text
+    offset = len(before)
     spans = find_candidates(whole, may_be_random=" " in whole or "\n" in whole)
     return _replace(text, [(max(0, start - offset), end - offset) for start, end in spans if end > offset], MASK)
 
@@ -174,7 +175,8 @@ def _outline(line: str, language: Language) -> list[object]:
 
 def _replace(text: str, spans: list[TextSpan], mask: str = "") -> str:
     """Replace spans, which may overlap. Without a mask, each becomes another name, which every language can parse."""
-    parts, position = list[str](), 0
+    parts = list[str]()
+    position = 0
     for start, end in sorted(spans):
         if start > position or not parts:
             parts += [text[position:start], mask or ("y" if text[start] == "x" else "x")]

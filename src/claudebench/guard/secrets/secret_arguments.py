@@ -160,7 +160,8 @@ def _find_in(arguments: SecretArguments, words: Sequence[str], start: int) -> It
     unused = {*arguments.next_word, *arguments.same_word}  # an option of `sshpass` is not one of `ssh` after it
     operands = 0
     for index in range(start, len(words)):
-        word, previous = words[index], _last_option(words[index - 1])
+        word = words[index]
+        previous = _last_option(words[index - 1])
         if previous in unused and previous in arguments.next_word:
             unused.discard(previous)
             yield index, 0
@@ -208,12 +209,14 @@ def find_argument_secrets(line: str) -> list[TextSpan]:
     Quoted text, heredocs and comments are read as commands too. The search ends at the work limit of the parser.
     """
     spans: list[TextSpan] = []
-    texts, work = [(0, line, 1)], 0
+    texts = [(0, line, 1)]
+    work = 0
     for offset, text, depth in texts:  # the list grows
         if work > PARSER_WORK_MAX or not _needs_parser(text):
             continue
         tree = parse_bash(text, work)
-        nodes, work = _list_nodes(tree), tree.work
+        nodes = _list_nodes(tree)
+        work = tree.work
         spans += [(offset + start, offset + end) for start, end in _find_in_nodes(nodes, text) if 0 <= start < end]
         if depth < NESTED_MAX:
             texts += [(offset + start, text[start:end], depth + 1) for start, end in _nested_texts(nodes, text)]

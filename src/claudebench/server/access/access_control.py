@@ -89,7 +89,8 @@ class AccessControl:
 
     async def check_sender(self, request: HttpRequest, path: str) -> None:
         """Find out whether an agent has sent the token of a person. The result is kept for the connection."""
-        closed, header = request.connection.closed, request.headers[b"authorization"]
+        closed = request.connection.closed
+        header = request.headers[b"authorization"]
         if not self._app.ready or self._senders.get(closed, UNCHECKED)[0] == header:
             return
         self._policy.members = self._app.services[Members]
@@ -117,7 +118,8 @@ class AccessControl:
         Raises:
             Unauthorized: the caller needs a token.
         """
-        headers, user = request.headers, request.peer_user
+        headers = request.headers
+        user = request.peer_user
         identity = self._find_session(request) if b"cookie" in headers else None
         has_credential = identity or b"authorization" in headers
         if not identity:  # a browser is not checked for its parents, because an agent may have opened it for the person
@@ -140,7 +142,8 @@ class AccessControl:
 
     def _close_revoked(self) -> None:
         """Check the last request of each connection again, which also starts the next round."""
-        admitted, self._admitted = self._admitted, {}
+        admitted = self._admitted
+        self._admitted = {}
         for closed, (request, path, former) in admitted.items():
             with suppress(Unauthorized):  # a second cookie can still be valid, but it has other rights
                 now = former if closed.done() else self.find_identity(request, path)
@@ -188,7 +191,8 @@ class AccessControl:
             error = Unauthorized("this link is valid once, for a short time; create a new one with: claudebench open")
             self.record_denied(error, "token", request)
             return sign_in_pages.refused_page(request.headers, "This link has been used or has expired.")
-        headers, origin = request.headers, f"https://{request.headers[b'host'].decode('latin-1')}"
+        headers = request.headers
+        origin = f"https://{request.headers[b'host'].decode('latin-1')}"
         is_https = headers.get(b"x-forwarded-proto") == b"https" or self._public_url() == origin
         return sign_in_pages.login_page(cookie_name(headers), session, is_https=is_https)
 

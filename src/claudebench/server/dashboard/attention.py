@@ -109,7 +109,8 @@ class Attention:
             id_ = f"asking-{each.workspace}-{each.id}-{each.epoch}"
             yield AttentionItem(each.workspace, id_, f"{each.id} waits for your answer: {each.text}")
         for agent in self.asking_agents:
-            workspace, name = agent.session.workspace, agent.session.instance_id
+            workspace = agent.session.workspace
+            name = agent.session.instance_id
             yield AttentionItem(workspace, f"asks-{workspace}-{name}", f"{name} asks: {agent.asks}")
         for session, names in self.deadlocked:
             id_ = f"deadlock-{session.workspace}-{session.instance_id}"
@@ -145,7 +146,10 @@ async def read_attention(page: PageRequest) -> Attention:
     problems.tasks = [each for each in problems.tasks if each.member == own]
     problems.asking = [each for each in problems.asking if each.member == own]
     if not page.identity.may_change(""):
-        problems.circuits, problems.deliveries, problems.destroyed, problems.loss = [], [], [], ""
+        problems.circuits = []
+        problems.deliveries = []
+        problems.destroyed = []
+        problems.loss = ""
     others = [each for each in questions if (each.member or "") != own]
     questions = [each for each in questions if (each.member or "") == own]
     halts = [each for each in halts if (each.member or own) == own]

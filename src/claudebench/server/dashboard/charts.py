@@ -10,9 +10,12 @@ from markupsafe import Markup
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-SPARK_WIDTH, SPARK_HEIGHT, SPARK_MARGIN = 112, 32, 3
+SPARK_WIDTH = 112
+SPARK_HEIGHT = 32
+SPARK_MARGIN = 3
 LANE_WIDTH = 300
-BARS_WIDTH, BARS_HEIGHT = 600, 48
+BARS_WIDTH = 600
+BARS_HEIGHT = 48
 SPANS = {
     "working": ("work", 4, 8, 2),
     "asking": ("wait", 2, 12, 4),
@@ -20,7 +23,8 @@ SPANS = {
     "silent": ("lost", 7, 2, 3),
 }
 """The CSS class, the top, the height and the least width of each state."""
-STEP_WIDTH, STEP_WIDTH_MIN = 1000, 3
+STEP_WIDTH = 1000
+STEP_WIDTH_MIN = 3
 STEP_CLASSES = {"wait": "lost", "event": "wait"}  # the classes of other charts that have the right colour
 WORDS = {"working": "worked", "asking": "waited for an answer", "denied": "denied", "silent": "silent"}
 TREND_MIN = 0.25
@@ -42,7 +46,8 @@ def sparkline(values: Sequence[float | None], label: str) -> Markup:
     """Return a line from the oldest value to the newest one, with a gap where a value is unknown."""
     known = [value for value in values if value is not None]
     highest = max(known, default=0) or 1
-    step, height = SPARK_WIDTH / max(len(values) - 1, 1), SPARK_HEIGHT - 2 * SPARK_MARGIN
+    step = SPARK_WIDTH / max(len(values) - 1, 1)
+    height = SPARK_HEIGHT - 2 * SPARK_MARGIN
     points = [
         None if value is None else f"{at * step:.4g},{SPARK_HEIGHT - SPARK_MARGIN - height * value / highest:.3g}"
         for at, value in enumerate(values)
@@ -68,7 +73,9 @@ def _trend(values: Sequence[float]) -> str:
     if not values:
         return "unknown"
     third = max(len(values) // 3, 1)
-    before, after, highest = sum(values[:third]) / third, sum(values[-third:]) / third, max(values)
+    before = sum(values[:third]) / third
+    after = sum(values[-third:]) / third
+    highest = max(values)
     if not highest:
         return "none"
     if abs(after - before) < TREND_MIN * highest:
@@ -83,12 +90,15 @@ def lane(  # noqa: PLR0917 - called from templates
 
     `idle_ms` is the time since the agent ended its turn, `silent_ms` the time since its last sign if it should work.
     """
-    scale, times, drawn = LANE_WIDTH / max(end_ms - begin_ms, 1), dict.fromkeys(SPANS, 0), Markup()
+    scale = LANE_WIDTH / max(end_ms - begin_ms, 1)
+    times = dict.fromkeys(SPANS, 0)
+    drawn = Markup()
     parts = [(each.state, each.from_ms, min(each.to_ms, end_ms - idle_ms)) for each in spans]
     if silent_ms:
         parts.append(("silent", end_ms - silent_ms, end_ms))
     for state, from_ms, to_ms in sorted(parts, key=lambda each: each[0] != "working"):  # short marks stay visible
-        begin, end = max(from_ms, begin_ms), min(to_ms, end_ms)
+        begin = max(from_ms, begin_ms)
+        end = min(to_ms, end_ms)
         if end >= begin:
             times[state] += end - begin
             css_class, top, height, width_min = SPANS[state]
@@ -119,7 +129,8 @@ def _minutes(milliseconds: int) -> str:
 
 def bars(values: Sequence[int | None], marked: Sequence[int | None], label: str, highest: int = 0) -> Markup:
     """Return a bar for each value, with a line above those that are `marked`. The scale reaches at least `highest`."""
-    highest, step = max(highest, 1, *(value or 0 for value in values)), BARS_WIDTH / len(values)
+    highest = max(highest, 1, *(value or 0 for value in values))
+    step = BARS_WIDTH / len(values)
     drawn = Markup()
     for at, (value, mark) in enumerate(zip(values, marked, strict=True)):
         top = BARS_HEIGHT - round((BARS_HEIGHT - 6) * (value or 0) / highest)

@@ -82,7 +82,8 @@ class PageRequest:
 
     def may(self, command: str, member: str | None = None) -> bool:
         """Return whether the reader may run a command from the page, on something that belongs to `member`."""
-        who, right = self.identity, self.app.dispatcher.registry.find(command).command.right
+        who = self.identity
+        right = self.app.dispatcher.registry.find(command).command.right
         return self.is_signed_in and who.has_right(right) and (member is None or who.may_change(member or ""))
 
     @property

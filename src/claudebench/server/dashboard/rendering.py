@@ -143,7 +143,8 @@ def format_command(text: str) -> Markup:
 
 def since(at_ms: int, now_ms: int) -> Markup:
     """Return the time since a moment, or until it. The page keeps it up to date."""
-    exact, until = iso(at_ms), " data-until" if at_ms > now_ms else ""
+    exact = iso(at_ms)
+    until = " data-until" if at_ms > now_ms else ""
     text = format_duration(abs(now_ms - at_ms))
     return Markup(f'<time datetime="{exact}" title="{exact}"{until}>{text}</time>')  # noqa: S704 - numbers and units
 

@@ -34,7 +34,10 @@ class SearchText:
 
 def parse_search(text: str, names: Iterable[str]) -> SearchText:
     """Split a text into fields with one of the `names`, and words. The first 500 characters count."""
-    known, fields, words, hint = set(names), {}, [], ""
+    known = set(names)
+    fields = {}
+    words = []
+    hint = ""
     for part in _PART.finditer(text[:TEXT_MAX]):
         name = (part[1] or "").lower()
         if name in known:

@@ -62,7 +62,8 @@ class UpdateFeed:
     """Sends the same updates to all open streams of one identity."""
 
     def __init__(self, app: App, reader: Identity) -> None:
-        self._app, self._reader = app, reader
+        self._app = app
+        self._reader = reader
         self._streams: set[UpdateStream] = set()
         self._watcher: asyncio.Task[None] | None = None
         self._state: dict[str, Any] = {}

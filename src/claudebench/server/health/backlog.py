@@ -89,7 +89,8 @@ class BacklogMonitor:
 
     def _next_round(self) -> Iterator[str]:
         """Yield the workspaces that have changed. Now and then, yield all with unfinished work, because it ages."""
-        began_s, wanted = monotonic(), self.workspaces.active_since(self.read_at_s)
+        began_s = monotonic()
+        wanted = self.workspaces.active_since(self.read_at_s)
         is_full_round = self.workspaces.is_loaded and began_s >= self._next_full_round_s
         if is_full_round:
             wanted += self.measured if self.is_complete else self.workspaces.known()
@@ -99,7 +100,8 @@ class BacklogMonitor:
             return
         self.read_at_s = began_s
         if is_full_round:
-            self.is_complete, self._next_full_round_s = True, began_s + AGES_EVERY_S
+            self.is_complete = True
+            self._next_full_round_s = began_s + AGES_EVERY_S
 
     async def _measure(self, workspace: str) -> None:
         (tasks, queues), sessions, groups = await asyncio.gather(

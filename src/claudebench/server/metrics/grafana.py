@@ -248,11 +248,14 @@ def _panels() -> Iterator[Json]:
             "gridPos": _grid_position(0, y, GRID_COLUMNS, 1),
             "panels": [],
         }
-        x, y, height = 0, y + 1, 0
+        x = 0
+        y = y + 1
+        height = 0
         for panel in panels:
             width = {"stat": 4, "state-timeline": GRID_COLUMNS, "timeseries": 6}[panel.kind]
             if x + width > GRID_COLUMNS:
-                x, y = 0, y + height
+                x = 0
+                y = y + height
             height = HEIGHTS[panel.kind]
             yield _panel(panel, _grid_position(x, y, width, height))
             x += width

@@ -53,7 +53,8 @@ CIRCUITS_SHOWN = 20  # an app can have a circuit for each host that it calls
 SERVER_ERRORS = {error.code: 0 for error in (Internal, Unavailable, TimedOut)}
 NO_REFUSALS = dict.fromkeys(sorted(REASONS), 0)
 STARTED_S = psutil.Process().create_time()  # later calls follow changes of the clock
-TOPIC, PROCESSES_WITHIN_S = "samples", 1.0
+TOPIC = "samples"
+PROCESSES_WITHIN_S = 1.0
 USAGE_WITHIN_S = 1.0
 # The value of a server is the sum of its processes, or for other gauges than these the maximum.
 ADDED_GAUGES = {catalogue.WAITING_CLAIMS, catalogue.SPOOL_WAITING, catalogue.STORE_CALLS_WAITING, catalogue.MEMORY}
@@ -76,7 +77,8 @@ class MetricSamples:
         """Add a histogram, unless it is empty."""
         if not histogram.count:
             return
-        values, own_labels = self.values[metric.name], _labels(metric, labels)
+        values = self.values[metric.name]
+        own_labels = _labels(metric, labels)
         bucket = f"{metric.name}_bucket{own_labels[:-1]}," if own_labels else f"{metric.name}_bucket{{"
         counts = zip(_BUCKET_LABELS, histogram.counts_below(BUCKETS_US), strict=True)
         values |= {f"{bucket}{edge}": count for edge, count in counts}
@@ -103,8 +105,11 @@ class ProcessSamples:
     """The last values of the children. The counters of one that is late or has ended stay, so that no sum falls."""
 
     def __init__(self, app: App) -> None:
-        self._app, self._servers, self._reading = app, app.services[Servers], asyncio.Lock()
-        self._last, self._ended = dict[str, bytes](), MetricSamples()
+        self._app = app
+        self._servers = app.services[Servers]
+        self._reading = asyncio.Lock()
+        self._last = dict[str, bytes]()
+        self._ended = MetricSamples()
         self._servers.handle(TOPIC, self._answer)
 
     async def add_to(self, samples: MetricSamples) -> None:
@@ -192,7 +197,8 @@ def _add_agents(samples: MetricSamples, app: App) -> None:
 
 
 async def _add_usage(samples: MetricSamples, store: UsageStore) -> None:
-    tokens, microdollars = Counter[str](), Counter[str]()
+    tokens = Counter[str]()
+    microdollars = Counter[str]()
     for key, counts in (await store.read([store.today()]))[0] if store.connection.is_up else ():
         agent = key.agent if key.agent in KNOWN_AGENTS else "(other)"  # a caller can send any name
         tokens[agent] += sum(counts[1:5])

@@ -114,7 +114,8 @@ class AccessPolicy:
         allowed = settings.allowed_hosts.lower().replace(",", " ").split()
         self._host_names = LOOPBACK | {settings.host.lower(), advertised, *allowed} - {""}
         self._token = settings.token or ""
-        self._tokens, self._task_tokens = tokens, task_tokens
+        self._tokens = tokens
+        self._task_tokens = task_tokens
         self._user = os.geteuid()
 
     def check_headers(self, headers: Iterable[Header]) -> dict[bytes, bytes]:

@@ -47,7 +47,8 @@ class FileWatches:
             return reply
 
     def _add_watched_files(self, event: Json, reply: Json) -> Json:
-        name, file = event["hook_event_name"], self._list_of(event)
+        name = event["hook_event_name"]
+        file = self._list_of(event)
         if name in {"SessionStart", "SessionEnd"} or len(self._listed) >= LISTED_MAX:  # lists are emptied
             self._listed.clear()
         if name == "SessionStart":
@@ -81,7 +82,8 @@ class FileWatches:
 
 def _edited_file(event: Json) -> str:
     """Return the path that a tool call has edited, or '' if there is none that fits into a list."""
-    field, fields = EDITING_TOOLS.get(str(event.get("tool_name"))), event.get("tool_input")
+    field = EDITING_TOOLS.get(str(event.get("tool_name")))
+    fields = event.get("tool_input")
     path = fields.get(field) if field and isinstance(fields, dict) else None
     return path if isinstance(path, str) and "\n" not in path else ""
 

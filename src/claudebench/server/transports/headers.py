@@ -73,7 +73,8 @@ async def find_caller(
     access: CallerAccess, command: str, metadata: Metadata, transport: str, headers: Mapping[bytes, bytes]
 ) -> Caller:
     """Return the caller of a command. Only the commands of agent sessions look for the session."""
-    workspace, stores_name = access.workspace, command in NAMING_COMMANDS
+    workspace = access.workspace
+    stores_name = command in NAMING_COMMANDS
     if (stores_name or command.startswith(SESSION_COMMANDS)) and not metadata.instance_id:
         session = await access.find_session(read_clues(headers))
         if stores_name and session.workspace != workspace:

@@ -192,12 +192,15 @@ def encode_head(status: int, headers: tuple[Header, ...]) -> bytes:
 
 def encode_response(response: HttpResponse, *, has_body: bool, is_last: bool) -> bytes:
     """Return a response as it is sent. It `is_last` if the connection is closed after it."""
-    status, body, headers = response.status, response.body, response.headers
+    status = response.status
+    body = response.body
+    headers = response.headers
     if is_last and CLOSE_HEADER not in headers:
         headers = (*headers, CLOSE_HEADER)
     if status == NOT_MODIFIED:
         return encode_head(status, headers)
-    start, lines = _encode_start(status, int(time())), b"".join(map(_encode_header, headers))
+    start = _encode_start(status, int(time()))
+    lines = b"".join(map(_encode_header, headers))
     return b"%b%bcontent-length: %d\r\n\r\n%b" % (start, lines, len(body), body if has_body else b"")
 
 

@@ -115,7 +115,8 @@ class HttpProtocol(asyncio.Protocol):
         self._address = str(peer[0]) if peer else "-"
         self._user = find_peer_user(transport.get_extra_info("socket"))
         self.is_own_user = self._user == os.geteuid()
-        server, closed = self._server, self._loop.create_future()
+        server = self._server
+        closed = self._loop.create_future()
         self._connection = ClientConnection(closed, partial(server.connections.begin_wait, closed))
         server.protocols[closed] = self
         closed.add_done_callback(server.protocols.pop)
@@ -188,7 +189,10 @@ class HttpProtocol(asyncio.Protocol):
             self._is_upgrade,
         )
         self._requests.append(request)
-        self._url, self._headers, self._in_head, self._pending_bytes = b"", [], False, 0
+        self._url = b""
+        self._headers = []
+        self._in_head = False
+        self._pending_bytes = 0
 
     def on_body(self, body: bytes) -> None:
         self._requests[-1].unread += body
@@ -238,7 +242,9 @@ class HttpProtocol(asyncio.Protocol):
         """
         lines = [b"%b %b HTTP/%b" % (parser.get_method(), self._url, parser.get_http_version().encode())]
         lines += [b"%b: %b" % header for header in self._headers if not header[0].endswith(b"connection")]
-        self._url, self._headers, self._is_upgrade = b"", [], True
+        self._url = b""
+        self._headers = []
+        self._is_upgrade = True
         self._parser = self._create_parser()
         self._parser.feed_data(b"\r\n".join((*lines, b"connection: close", b"", rest)))
 
@@ -302,7 +308,8 @@ class HttpProtocol(asyncio.Protocol):
 
     def _close(self) -> None:
         """End the output, and discard input until the client closes: unread input would reset the connection."""
-        self._parser, self._pending_bytes = None, 0
+        self._parser = None
+        self._pending_bytes = 0
         self._requests.clear()
         if not self.transport.is_closing():
             self._enter("idle" if self.transport.get_write_buffer_size() else "linger")

@@ -80,7 +80,8 @@ async def _run_batch(
     size = age_ms = 0
     turn = None
     for chunk in _split_batch(access, bodies, headers):
-        calls, full = [], size > RESPONSE_BYTES_MAX
+        calls = []
+        full = size > RESPONSE_BYTES_MAX
         for body, request in chunk:
             turn = BatchTurn(turn)
             calls.append(partial(_run_request, access, body, request, headers, turn, is_checked=is_checked, full=full))
@@ -137,7 +138,8 @@ def _split_batch(
     Calls above the `batch_max` of their command are replaced by errors.
     """
     chunk: list[BatchItem] = []
-    registry, queries = access.dispatcher.registry, 0
+    registry = access.dispatcher.registry
+    queries = 0
     calls: dict[str, int] = {}
     for body in bodies:
         request = _parse_request(body, headers)
@@ -151,7 +153,8 @@ def _split_batch(
         chunk.append((body, request))
         if queries == QUERIES_AT_ONCE:
             yield chunk
-            chunk, queries = [], 0
+            chunk = []
+            queries = 0
     yield chunk
 
 

@@ -35,7 +35,8 @@ RESULT_UNKNOWN = "It is not known whether this took effect. Check before you rep
 REVISION = "2026-07-28"
 HANDSHAKE_REVISIONS = ("2025-11-25", "2025-06-18", "2025-03-26")  # the first one is offered to unknown clients
 META = "io.modelcontextprotocol/"
-VERSION_KEY, CAPABILITIES_KEY = f"{META}protocolVersion", f"{META}clientCapabilities"
+VERSION_KEY = f"{META}protocolVersion"
+CAPABILITIES_KEY = f"{META}clientCapabilities"
 SERVER_INFO = {"name": "claudebench", "title": "ClaudeBench", "version": __version__}
 CAPABILITIES: Json = {"tools": {}}
 CACHED_MS = 60_000
@@ -116,13 +117,15 @@ def _describe_issue(issue: dict[str, str]) -> str:
 class HeaderMismatch(ClaudeBenchError):
     """A header differs from the body."""
 
-    code, status = -32020, 400
+    code = -32020
+    status = 400
 
 
 class UnsupportedRevision(ClaudeBenchError):
     """This revision of the protocol is not supported."""
 
-    code, status = -32022, 400
+    code = -32022
+    status = 400
 
 
 class McpParams(msgspec.Struct):

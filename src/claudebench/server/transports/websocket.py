@@ -181,7 +181,8 @@ class WebSocketConnection:
                 "`after` is accepted in the first subscription only; unsubscribe first, or open another socket"
             )
         self._grant_access()
-        previous, self._patterns = self._patterns, active
+        previous = self._patterns
+        self._patterns = active
         if self._listener:
             self._listener.set_filter(type_filter)
             self.send_begin(self._position())

@@ -49,12 +49,14 @@ _SUBSCRIPT_SUBSTITUTION = re.compile(r"\[[^\]]*(\$\(|`)")
 
 def assign(visitor: Visitor, node: ShellAssignment) -> list[tuple[str, str]]:
     """Evaluate an assignment and return what it sets."""
-    name, appends = node.name, node.operator == "+="
+    name = node.name
+    appends = node.operator == "+="
     if node.elements is not None:
         return _assign_array(visitor, name, node.elements, appends=appends)
     if node.operator == "[" or visitor.scope.variables.get(name, UNKNOWN_VALUE).items is not None:
         return _assign_element(visitor, node)
-    before, visitor.value_sources = visitor.value_sources, {}
+    before = visitor.value_sources
+    visitor.value_sources = {}
     with visitor.collect_ambiguous() as ambiguous:
         word = expand_unsplit(visitor, node.value)
     others = (
@@ -86,7 +88,8 @@ def _assign_element(visitor: Visitor, node: ShellAssignment) -> list[tuple[str, 
 
 
 def _assign_array(visitor: Visitor, name: str, words: list[ShellWord], *, appends: bool) -> list[tuple[str, str]]:
-    before, visitor.value_sources = visitor.value_sources, {}
+    before = visitor.value_sources
+    visitor.value_sources = {}
     with visitor.collect_ambiguous() as ambiguous:
         elements = [element for word in words for element in expand_word(visitor, word)]
     if ambiguous:

@@ -44,7 +44,8 @@ def visit_declaration(visitor: Visitor, node: DeclarationCommand) -> None:
 
 
 def _export(visitor: Visitor, command: CommandBuilder) -> None:
-    name, words = command.name, [word.text for word in command.words[1:]]
+    name = command.name
+    words = [word.text for word in command.words[1:]]
     options = "".join(word for word in words if re.match(r"[-+]\w", word))
     names = [key for key, _ in command.assignments] + [word.partition("=")[0] for word in words]
     if (name == "export" and "n" in options) or "+x" in options:

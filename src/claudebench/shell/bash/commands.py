@@ -86,8 +86,10 @@ def _add_plain_words(visitor: Visitor, node: SimpleCommand, command: CommandBuil
 def _expand_command(visitor: Visitor, node: SimpleCommand, command: CommandBuilder) -> None:
     """Add the words, redirections and assignments to a command, and the sources of the values in them."""
     first = len(visitor.state.commands)
-    sources_before, visitor.value_sources = visitor.value_sources, {}
-    unknown_before, visitor.unknown_variables = visitor.unknown_variables, {}
+    sources_before = visitor.value_sources
+    visitor.value_sources = {}
+    unknown_before = visitor.unknown_variables
+    visitor.unknown_variables = {}
     for word in node.words:
         command.words += expand_word(visitor, word)
     for redirection in node.redirections:
@@ -99,7 +101,8 @@ def _expand_command(visitor: Visitor, node: SimpleCommand, command: CommandBuild
         command.assignments = [pair for each in node.assignments for pair in assign(visitor, each)]
     command.substitutions = visitor.state.commands_since(first)
     command.value_sources = visitor.outer.value_sources + visitor.take_value_sources(sources_before)
-    command.unknown_variables, visitor.unknown_variables = tuple(visitor.unknown_variables), unknown_before
+    command.unknown_variables = tuple(visitor.unknown_variables)
+    visitor.unknown_variables = unknown_before
 
 
 def _follow_with_assignments(visitor: Visitor, command: CommandBuilder) -> None:
@@ -154,7 +157,8 @@ def _use_written_files(visitor: Visitor, command: CommandBuilder) -> None:
 
 
 def _follow_written_program(visitor: Visitor, command: CommandBuilder) -> None:
-    files, path = visitor.state.files, command.words[0].text
+    files = visitor.state.files
+    path = command.words[0].text
     for interpreter in interpreters_of(files, path):
         words = [*map(ExpandedWord, interpreter), *command.words]
         _follow_program(visitor, replace(command, words=words))
@@ -201,7 +205,8 @@ def _has_known_name(visitor: Visitor, command: CommandBuilder) -> bool:
 
 
 def add_command(visitor: Visitor, command: CommandBuilder) -> None:
-    stdin, scope = visitor.stdin_of(command), visitor.scope
+    stdin = visitor.stdin_of(command)
+    scope = visitor.scope
     recorded = ShellCommand(
         words=tuple([word.text for word in command.words]),
         assignments=tuple(command.assignments),

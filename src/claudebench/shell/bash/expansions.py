@@ -42,7 +42,9 @@ def _expand_value(visitor: Visitor, name: str, *, quoted: bool) -> str:
 
 
 def expand_parameter(visitor: Visitor, node: ParameterExpansion) -> str:
-    name, operator, quoted = node.name, node.operator, node.is_quoted
+    name = node.name
+    operator = node.operator
+    quoted = node.is_quoted
     if (array := expand_array(visitor, node.source, quoted=quoted)) is not None:
         return array
     if node.source.endswith("@P}"):
@@ -131,7 +133,9 @@ def _strip_home_path(value: str, operator: str, text: str, *, starred: bool) -> 
 
 
 def _with_default(visitor: Visitor, node: ParameterExpansion) -> str:
-    name, operator, sure = node.name, node.operator, visitor.sure
+    name = node.name
+    operator = node.operator
+    sure = visitor.sure
     value = _expand_value(visitor, name, quoted=node.is_quoted)
     if not visitor.scope.is_assigned(name) and node.operand:
         visitor.sure = sure  # a user who sets `PYTHON` for `${PYTHON:-python3}` names a program of the same kind

@@ -29,10 +29,12 @@ def call(caller: Visitor, name: str, command: CommandBuilder) -> None:
     sources = command.value_sources + substitutions_of(command.words[1:])
     exported = {key for key, _ in command.assignments} - caller.scope.exported
     caller.scope.exported |= exported
-    stdin, caller.scope.stdin = caller.scope.stdin, command.stdin or caller.scope.stdin
+    stdin = caller.scope.stdin
+    caller.scope.stdin = command.stdin or caller.scope.stdin
     for visitor, function in list(caller.state.functions[name]):
         if not caller.state.exceeds_step_limit() and _may_follow(visitor, function, arguments):
-            outer, visitor.scope = visitor.scope, caller.scope
+            outer = visitor.scope
+            visitor.scope = caller.scope
             with caller.scope.local_variables():
                 caller.scope.hide(ARGUMENTS)
                 caller.scope.set_value(ARGUMENTS, array_value(arguments), sources)

@@ -82,7 +82,8 @@ def visit_nested_script(
         visitor.state.mark_partial("shells are nested too deeply")
         return
     scope = visitor.scope if same_shell else _scope_of(visitor, command, arguments)
-    stdin, scope.stdin = scope.stdin, command.stdin or scope.stdin
+    stdin = scope.stdin
+    scope.stdin = command.stdin or scope.stdin
     name = command.name if command.words else "assignment"
     outer = CommandBuilder(
         wrappers=(*command.wrappers, name),
@@ -165,7 +166,8 @@ def follow_written_script(
     same_shell: bool = False,
 ) -> None:
     """Visit a script that the line wrote before. What is unclear in it is unchecked, as in a script written earlier."""
-    files, active = visitor.state.files, visitor.state.active_scripts
+    files = visitor.state.files
+    active = visitor.state.active_scripts
     for text in texts_of(files, path):
         written = sum(len(file.texts) for file in files.values())  # a script may change those that it runs again
         call = (str(written), text, *(word.text for word in arguments or ()))
@@ -325,7 +327,9 @@ def _interpreter_code(words: Sequence[ExpandedWord], stdin: Stdin) -> IndexRange
 
 def _locate_shell_code(words: Sequence[ExpandedWord]) -> tuple[str, int]:
     """Return where a shell takes its code from, "text", "file" or "stdin", and the index of its first operand."""
-    index, has_code, reads_stdin = 1, False, False
+    index = 1
+    has_code = False
+    reads_stdin = False
     while index < len(words):
         option = words[index].text
         if option[:1] not in ("-", "+"):
@@ -334,7 +338,8 @@ def _locate_shell_code(words: Sequence[ExpandedWord]) -> tuple[str, int]:
         if option in ("-", "--"):
             break
         if not option.startswith("--"):
-            has_code, reads_stdin = has_code or "c" in option, reads_stdin or "s" in option
+            has_code = has_code or "c" in option
+            reads_stdin = reads_stdin or "s" in option
         if option in _OPTIONS_WITH_VALUE:
             index += 1
     if has_code:

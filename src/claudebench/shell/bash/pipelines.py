@@ -48,7 +48,8 @@ def _visit_after_failure(visitor: Visitor, member: Statement) -> None:
 def _note_changes(visitor: Visitor, before: dict[str, VariableValue]) -> None:
     changed = {name for name, value in visitor.scope.variables.items() if before.get(name) != value}
     for name in changed:
-        earlier, value = visitor.conditional_changes.get(name), before.get(name)
+        earlier = visitor.conditional_changes.get(name)
+        value = before.get(name)
         visitor.conditional_changes[name] = value.or_earlier(earlier) if earlier and value else value
 
 

@@ -14,7 +14,8 @@ if TYPE_CHECKING:
 
 
 def add_redirect(visitor: Visitor, node: ShellRedirection, command: CommandBuilder) -> None:
-    operator, is_stdin = node.operator, node.descriptor.strip("0") == ""
+    operator = node.operator
+    is_stdin = node.descriptor.strip("0") == ""
     if operator.startswith("<<"):
         word = expand_unsplit(visitor, node.target)
         text = f"{word.text}\n" if operator == "<<<" else word.text

@@ -56,13 +56,16 @@ def _visit_branch(visitor: Visitor, statements: Sequence[Statement]) -> None:
 def visit_if(visitor: Visitor, node: IfStatement) -> None:
     """Visit each branch with the variables and the directory from before it."""
     scope = visitor.scope
-    start, directory = dict(scope.variables), scope.directory
+    start = dict(scope.variables)
+    directory = scope.directory
     ends: list[dict[str, VariableValue]] = []
     directories: list[str] = []
     for condition, body in node.branches:
-        scope.variables, scope.directory = dict(start), directory
+        scope.variables = dict(start)
+        scope.directory = directory
         visitor.visit_statements(condition)
-        start, directory = dict(scope.variables), scope.directory
+        start = dict(scope.variables)
+        directory = scope.directory
         visitor.visit_statements(body)
         if not _exits(body):
             ends.append(scope.variables)
@@ -88,10 +91,12 @@ def visit_case(visitor: Visitor, node: CaseStatement) -> None:
         _visit_branch(visitor, [statement for item in node.items for statement in item.statements])
         return
     scope = visitor.scope
-    start, directory = scope.variables, scope.directory
+    start = scope.variables
+    directory = scope.directory
     ends: list[dict[str, VariableValue]] = []
     for item in node.items:
-        scope.variables, scope.directory = dict(start), directory
+        scope.variables = dict(start)
+        scope.directory = directory
         visitor.visit_statements(item.statements)
         ends.append(scope.variables)
     last = node.items[-1].patterns[0] if node.items else None
@@ -104,7 +109,8 @@ def _merge_branches(branches: Sequence[dict[str, VariableValue]]) -> dict[str, V
     merged = dict(branches[0])
     for variables in branches[1:]:
         for name in merged.keys() | variables.keys():
-            value, before = variables.get(name), merged.get(name)
+            value = variables.get(name)
+            before = merged.get(name)
             if value != before:
                 merged[name] = value.or_earlier(before) if value else (before or UNKNOWN_VALUE).as_uncertain
     return merged
@@ -114,7 +120,8 @@ def visit_loop(visitor: Visitor, node: WhileLoop) -> None:
     """Visit the loop again while it consumes input or arguments, with `read` or `shift`."""
     visitor.scope.mark_mentioned_uncertain(node.source)
     for _ in range(LOOP_VALUES_MAX):
-        before, files = visitor.scope.remaining_input(), set(visitor.state.files)
+        before = visitor.scope.remaining_input()
+        files = set(visitor.state.files)
         _visit_branch(visitor, node.statements)
         after = visitor.scope.remaining_input()
         if all(new == old or new in _CONSUMED for old, new in zip(before, after, strict=True)):
@@ -133,7 +140,8 @@ def _runs_what_it_writes(visitor: Visitor, node: WhileLoop, files: set[str]) -> 
 def visit_for(visitor: Visitor, node: ForLoop) -> None:
     visitor.scope.mark_mentioned_uncertain(node.source)
     words = node.words or []
-    before, visitor.value_sources = visitor.value_sources, {}
+    before = visitor.value_sources
+    visitor.value_sources = {}
     with visitor.collect_ambiguous() as ambiguous:
         values = [value for word in words for value in expand_word(visitor, word)] if words else arguments(visitor)
     for _ in each_alternative(visitor, ambiguous) if ambiguous else ():

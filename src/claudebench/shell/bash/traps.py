@@ -45,7 +45,8 @@ class Trap:
     def _names(self, visitor: Visitor) -> set[str]:
         """Return the words in the code and in the functions that it calls."""
         functions = visitor.state.functions
-        names, texts = {"@"}, [self._code]
+        names = {"@"}
+        texts = [self._code]
         while texts:
             new = set(_WORD.findall(texts.pop())) - names
             names |= new

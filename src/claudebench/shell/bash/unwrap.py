@@ -41,12 +41,15 @@ _FULL_NAME_MAX = 5  # a longer option name may be abbreviated
 
 
 def follow_subcommand(visitor: Visitor, command: CommandBuilder) -> None:
-    name, words, parent = command.name, command.words, ""
+    name = command.name
+    words = command.words
+    parent = ""
     while name in SUBCOMMAND_PROGRAMS:
         index, _ = _parse_options(visitor, words, SUBCOMMAND_PROGRAMS[name], sure=False)
         if index >= len(words):
             return
-        parent, name = name, f"{name} {words[index].text}"
+        parent = name
+        name = f"{name} {words[index].text}"
         words = words[index:]
     if name in WRAPPERS:
         _unwrap(visitor, command, words, WRAPPERS[name])

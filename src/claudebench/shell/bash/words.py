@@ -63,7 +63,8 @@ def expand_braces(raw: str) -> list[str]:
 def _first_brace_group(raw: str) -> tuple[int, int, list[str]] | None:
     """Return start, end and alternatives of the first group that expands."""
     for start in (index for index, char in enumerate(raw) if char == "{"):
-        depth, commas = 0, [start]
+        depth = 0
+        commas = [start]
         for index in range(start, len(raw)):
             depth += {"{": 1, "}": -1}.get(raw[index], 0)
             if depth == 1 and raw[index] == ",":
@@ -89,9 +90,11 @@ def expand_unsplit(visitor: Visitor, word: ShellWord) -> ExpandedWord:
 
 def _resolve(visitor: Visitor, word: ShellWord) -> tuple[str, bool]:
     """Return the expanded word, with quoted special characters marked, and whether its value is certain."""
-    before, visitor.sure = visitor.sure, True
+    before = visitor.sure
+    visitor.sure = True
     raw = visitor.expand_parts(word.parts)
-    sure, visitor.sure = visitor.sure, before
+    sure = visitor.sure
+    visitor.sure = before
     visitor.state.chars += len(raw)
     if len(raw) > WORD_CHARS_MAX or visitor.state.chars > EXPANDED_CHARS_MAX:
         visitor.state.mark_partial("a word becomes too long after expansion")

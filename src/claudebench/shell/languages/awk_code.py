@@ -30,7 +30,9 @@ def read_awk(effects: SideEffects, code: str) -> None:
     if len(code) > CODE_BYTES_MAX or len(_DANGEROUS.findall(code)) > CODE_CALLS_MAX:
         effects.mark_uncertain("is too long to analyse")
         return
-    depth, is_printing, last_string = 0, False, None
+    depth = 0
+    is_printing = False
+    last_string = None
     for token in _TOKEN.finditer(code):
         kind = token.lastgroup
         if kind == "system":

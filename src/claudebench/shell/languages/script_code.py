@@ -144,7 +144,8 @@ def read_script(effects: SideEffects, code: str, language: str) -> None:
 
 def _is_called(code: str, match: re.Match[str], language: str) -> bool:
     """Whether a name is followed like a call, and is not a key, part of a pattern or a plain word."""
-    before, after = code[match.start() - 1 : match.start()], code[match.end() : match.end() + _LOOKAHEAD_MAX].lstrip()
+    before = code[match.start() - 1 : match.start()]
+    after = code[match.end() : match.end() + _LOOKAHEAD_MAX].lstrip()
     if before in ("'", '"') and after.startswith(before):
         is_index = code[match.start() - 2 : match.start() - 1] == "["
         return match.lastgroup == "shells" and (language == "php" or is_index)
@@ -157,7 +158,8 @@ def _is_called(code: str, match: re.Match[str], language: str) -> bool:
 
 def _is_passed(code: str, match: re.Match[str], language: str) -> bool:
     """Whether a function is called without parentheses, as in `unlink for glob "*"`, or is passed to another one."""
-    before, after = code[match.start() - 1 : match.start()], code[match.end() : match.end() + _LOOKAHEAD_MAX].lstrip()
+    before = code[match.start() - 1 : match.start()]
+    after = code[match.end() : match.end() + _LOOKAHEAD_MAX].lstrip()
     if language == "javascript":
         return before == "." and after[:1] in (")", ",")
     if language == "php":
@@ -193,7 +195,8 @@ def _skip_close(code: str, index: int) -> int:
 
 
 def _decode_literal(literal: str, syntax: ScriptLanguage) -> TextValue:
-    quote, text = literal[0], literal[1:-1]
+    quote = literal[0]
+    text = literal[1:-1]
     if quote == "'":
         return _ESCAPED.sub(lambda match: match[1] if match[1] in "'\\" else match[0], text)
     if quote == '"' and not syntax.interpolates:
@@ -260,7 +263,8 @@ def _report_unknown(effects: SideEffects, kind: str, texts: Sequence[TextValue])
 def _statement_literals(code: str, index: int, syntax: ScriptLanguage) -> list[TextValue]:
     """Return the literals up to the end of the statement."""
     rest = code[index : index + _STATEMENT_MAX]
-    literals, end = [], 0
+    literals = []
+    end = 0
     for match in _LITERAL.finditer(rest):
         if re.search(r"[;\n]", rest[end : match.start()]):
             break

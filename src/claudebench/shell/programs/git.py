@@ -63,7 +63,8 @@ def git(visitor: Visitor, command: CommandBuilder) -> None:
 
 def _directory(visitor: Visitor, command: CommandBuilder, options: Sequence[str]) -> str | None:
     """Return the directory that git works in, from `-C`, `--work-tree` or `GIT_WORK_TREE`."""
-    directory, work_tree = "", _work_tree_variable(visitor, command)
+    directory = ""
+    work_tree = _work_tree_variable(visitor, command)
     for option, value in pairwise([*options, ""]):
         if option == "-C":
             directory = resolve_directory(directory, value)

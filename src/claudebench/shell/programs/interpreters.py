@@ -110,7 +110,8 @@ def _analyse_likely_code(effects: SideEffects, language: str, stdin: str | None)
 
 
 def _analyse_written_script(effects: SideEffects, language: str) -> None:
-    command, state = effects.interpreter, effects.visitor.state
+    command = effects.interpreter
+    state = effects.visitor.state
     operands = [word.text for word in command.words[1:] if not word.text.startswith("-")]
     modules = [f"{value.text}.py" for option, value in pairwise(command.words) if _MODULE_OPTION.fullmatch(option.text)]
     scripts = [word for word in operands if _SCRIPT_SUFFIX.search(word)]
@@ -123,7 +124,8 @@ def _analyse_written_script(effects: SideEffects, language: str) -> None:
 
 def _follow_module(visitor: Visitor, command: CommandBuilder) -> None:
     """Follow `python -m claudebench` and `python bin/claudebench` like `claudebench`."""
-    words, index = command.words, 1
+    words = command.words
+    index = 1
     while index < len(words) and not _OWN_PROGRAM.fullmatch(words[index].text):
         if not words[index].text.startswith("-"):
             return
@@ -162,7 +164,8 @@ def _find_code(interpreter: _Interpreter, words: Sequence[str]) -> tuple[list[st
         name, equals, value = words[index].partition("=")
         code, takes_value = _option_code(interpreter, words[index])
         if name in interpreter.long:
-            code, takes_value = value, not equals
+            code = value
+            takes_value = not equals
         index += 1
         if takes_value and index < len(words):
             scripts += [words[index]] if code is not None else []

@@ -116,7 +116,8 @@ class _StatementParser(BashWordParser):
             if token not in ("&&", "||"):
                 return AndOrList(members) if operator else pipeline, token
             self.index += len(token)
-            operator, token = token, self._peek_after_newlines()
+            operator = token
+            token = self._peek_after_newlines()
 
     def _read_pipeline(self, token: str) -> tuple[Statement, str]:
         while token == "!" or (token == "time" and self._run(_TIME)):  # with other options, `time` is the program
@@ -143,7 +144,8 @@ class _StatementParser(BashWordParser):
 
     def _read_simple_command(self) -> Statement:
         command = SimpleCommand([], [], [])
-        words, declares = command.words, False
+        words = command.words
+        declares = False
         while self.spend():
             if (declares or not words) and (name := _ASSIGNMENT.match(self.text, self.index)):
                 command.assignments.append(self._read_assignment(name))

@@ -118,7 +118,10 @@ class BashWordParser(ABC):
         """Read another text in this block: what bash makes of the range from `start` to `end`."""
         outer = self.text, self.index, self.offset, self.heredocs, self._in_substitution
         self.offset += start if len(text) == end - start else _NO_POSITION
-        self.text, self.index, self.heredocs, self._in_substitution = text, 0, [], False
+        self.text = text
+        self.index = 0
+        self.heredocs = []
+        self._in_substitution = False
         self.spend(len(text) // CHARS_PER_WORK)
         yield
         self.text, self.index, self.offset, self.heredocs, self._in_substitution = outer
@@ -130,8 +133,11 @@ class BashWordParser(ABC):
         found = _PLAIN_WORD.match(self.text, self.index)
         if found is None:
             return None
-        group, start, self.index = found.lastindex or 0, self.offset + self.index, found.end()
-        text, quotes = found[group], int(group > 1)
+        group = found.lastindex or 0
+        start = self.offset + self.index
+        self.index = found.end()
+        text = found[group]
+        quotes = int(group > 1)
         end = start + len(text) + 2 * quotes
         return ShellWord([LiteralText(text, start + quotes, end - quotes, group > 1)], start, end, text)
 
@@ -155,13 +161,15 @@ class BashWordParser(ABC):
 
     def _literal(self, text: str, end: int, *, quoted: bool = True) -> LiteralText:
         """Return `text` as the value of the characters up to `end`, and move there."""
-        start, self.index = self.index, end
+        start = self.index
+        self.index = end
         return LiteralText(text, self.offset + start, self.offset + end, quoted)
 
     def _read_unquoted(self, parts: list[WordPart], plain: re.Pattern[str], *, quoted: bool = False) -> None:
         """Read text in which quotes may begin. It is itself `quoted` inside `"${...}"`."""
         while self.spend():
-            char, following = self.text[self.index], self.text[self.index + 1 : self.index + 2]
+            char = self.text[self.index]
+            following = self.text[self.index + 1 : self.index + 2]
             if run := plain.match(self.text, self.index):
                 parts.append(self._literal(run[0], run.end(), quoted=quoted))
             elif char in "'\"" or (char == "$" and following in ("'", '"')):
@@ -258,7 +266,8 @@ class BashWordParser(ABC):
 
     def read_arithmetic(self) -> ArithmeticExpansion | None:
         """Read `((...))`. Return None and stay in place if it is something else, such as `((a); b)`."""
-        start, error = self.index, self.error
+        start = self.index
+        error = self.error
         if not self.text.startswith("((", start):
             return None
         self.index += 1
@@ -266,13 +275,16 @@ class BashWordParser(ABC):
         self._read_brackets(arithmetic.parts, _IN_ARITHMETIC)
         if self.accept(")"):
             return arithmetic
-        length, self.index, self.error = self.index - start, start, error
+        length = self.index - start
+        self.index = start
+        self.error = error
         self.spend(length // CHARS_PER_WORK)
         return None
 
     def _read_brackets(self, parts: list[WordPart], plain: re.Pattern[str]) -> None:
         """Read from an opening bracket to the one that closes it."""
-        opening, depth = self.text[self.index], 0
+        opening = self.text[self.index]
+        depth = 0
         closing = ")" if opening == "(" else "]"
         while self.index < len(self.text):
             char = self.text[self.index]
@@ -286,7 +298,8 @@ class BashWordParser(ABC):
     def _read_substitution(self) -> list[Statement]:
         """Read statements and the closing parenthesis. A heredoc that began before them begins after their line."""
         outer = self.heredocs, self._in_substitution
-        self.heredocs, self._in_substitution = [], True
+        self.heredocs = []
+        self._in_substitution = True
         statements = self.read_statements(")")
         self.expect(")")
         if self.heredocs:
@@ -295,7 +308,8 @@ class BashWordParser(ABC):
         return statements
 
     def _read_backticks(self, escape: re.Pattern[str]) -> list[Statement]:
-        start, code = self.index, self._run(_IN_BACKTICKS)
+        start = self.index
+        code = self._run(_IN_BACKTICKS)
         self.index += len(code)
         with self._reading(escape.sub(r"\1", code), start, self.index):
             statements = self.read_statements()
@@ -306,9 +320,11 @@ class BashWordParser(ABC):
 
     def read_heredocs(self) -> None:
         """Read the bodies of the heredocs of the line that has just ended. Each replaces its delimiter."""
-        heredocs, self.heredocs = self.heredocs, []
+        heredocs = self.heredocs
+        self.heredocs = []
         for heredoc in heredocs:
-            start, delimiter = self.index, heredoc.target.literal or ""
+            start = self.index
+            delimiter = heredoc.target.literal or ""
             is_quoted = any(part.is_quoted for part in heredoc.target.parts)
             text, end = self._read_lines(delimiter, joins=not is_quoted, strips_tabs=heredoc.operator == "<<-")
             parts: list[WordPart] = [LiteralText(text, self.offset + start, self.offset + end, is_quoted=True)]

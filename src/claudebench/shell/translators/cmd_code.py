@@ -46,7 +46,8 @@ _VARIABLES = {  # as words of bash
 _EXPANSION = re.compile("[\ue100-\uefff]")  # stands for code of bash in a word
 _REDIRECT = "\ue0ff"  # after a redirection that needs a file
 _PRIVATE = re.compile("[\ue0ff-\uefff]")
-_FIRST_EXPANSION, _EXPANSIONS_MAX = 0xE100, 0xF00
+_FIRST_EXPANSION = 0xE100
+_EXPANSIONS_MAX = 0xF00
 _NOT_PARSED_WORD = chr(_FIRST_EXPANSION)
 
 _SAME_EFFECT = {
@@ -125,7 +126,8 @@ class _CmdReader:
             self.index = match.end()
 
     def _loop_values(self, match: re.Match[str]) -> str:
-        kind, values = (match["kind"] or "").lower(), match["values"].strip()
+        kind = (match["kind"] or "").lower()
+        values = match["values"].strip()
         if kind == "l":
             return "$?"  # a number
         command_quote, text_quote = "`'" if "usebackq" in (match["option"] or "").lower() else "'\""
@@ -134,7 +136,8 @@ class _CmdReader:
                 return NOT_PARSED
             return f"$({_CmdReader(values[1:-1], self.nested + 1).script()})"
         if kind == "f" and values[:1] == text_quote:
-            kind, values = "", values[1:-1]
+            kind = ""
+            values = values[1:-1]
         reader = _CmdReader(values if kind == "f" else values.replace(",", " "))
         reader.variables = self.variables
         words = [reader.to_bash(word) for word in reader._words()]
@@ -159,7 +162,8 @@ class _CmdReader:
             if self.tokens > TOKENS_MAX:
                 self.index = len(self.code)
                 return [_NOT_PARSED_WORD]
-            kind, following = match.lastgroup or "", self.code[match.end() : match.end() + 1]
+            kind = match.lastgroup or ""
+            following = self.code[match.end() : match.end() + 1]
             if kind == "quote":
                 in_string = not in_string
                 if match[0] == '"' or following in _ENDS_ARGUMENT:

@@ -61,12 +61,15 @@ class _FishReader:
 
     def script(self) -> str:
         """Translate up to the end of the code, or up to the `)` of a substitution."""
-        output, blocks, words = [""], [""], [""]
+        output = [""]
+        blocks = [""]
+        words = [""]
         after_condition = ""  # `then` or `do`
         while match := _TOKEN.match(self.code, self.index):
             self.index = match.end()
             self.tokens += 1
-            kind, text = match.lastgroup or "", match[0]
+            kind = match.lastgroup or ""
+            text = match[0]
             if kind == "unmatched" or self.tokens > TOKENS_MAX:
                 return self._stop()
             if kind == "close" and self.nested:
@@ -192,7 +195,8 @@ class _FishReader:
 
     def _variable(self, text: str, index: str) -> str:
         """Return the expansion of a variable within double quotes."""
-        name, number = text.lstrip("$"), index[1:-1]
+        name = text.lstrip("$")
+        number = index[1:-1]
         if name == "argv":
             return f"${number}" if re.fullmatch("[1-9]", number) else "$@"
         if name == "status":

@@ -102,12 +102,14 @@ class _NushellReader:
         """Return the words of a command, the code of its blocks, and the operator or bracket after it."""
         if assignment := _ASSIGNMENT.match(self.code, self.index):
             return self._assignment(assignment, joins_lines=joins_lines)
-        words, lists = [""], 0
+        words = [""]
+        lists = 0
         blocks: list[str] = []
         while match := _TOKEN.match(self.code, self.index):
             self.index = match.end()
             self.tokens += 1
-            kind, text = match.lastgroup or "", match[0]
+            kind = match.lastgroup or ""
+            text = match[0]
             if kind == "unmatched" or self.tokens > TOKENS_MAX:
                 self.index = len(self.code)
                 return [NOT_PARSED], [], ""
@@ -135,7 +137,8 @@ class _NushellReader:
         names = [found["name"] for found in _PARAMETER.finditer(parameters)]
         values = self.values
         if words[:1] == ["for"]:
-            names, values = words[1:2], words[3:]
+            names = words[1:2]
+            values = words[3:]
         self.lists -= set(names)
         if names and values:
             return f"for {names[0]} in {' '.join(values).replace(_VALUE, '')}\ndo\n{self._body()}\ndone"

@@ -30,7 +30,8 @@ if TYPE_CHECKING:
     from claudebench.work.model import Snapshot
     from claudebench.work.worktrees.worktrees import Worktrees
 
-SUBJECT_MAX, SIGNING_S = 72, 60
+SUBJECT_MAX = 72
+SIGNING_S = 60
 OPTIONS = ("-c", "i18n.commitEncoding=UTF-8", "-c", "user.useConfigOnly=true", "-c", "core.quotePath=false")
 
 
@@ -66,8 +67,10 @@ class LandingBranch:
     def __init__(
         self, worktrees: Worktrees, turn: Callable[[], AbstractAsyncContextManager[Any]] | None = None
     ) -> None:
-        checkout, self._project = worktrees.checkout, worktrees.project
-        self._worktrees, self._shared_turn = worktrees, turn or nullcontext
+        checkout = worktrees.checkout
+        self._project = worktrees.project
+        self._worktrees = worktrees
+        self._shared_turn = turn or nullcontext
         self._git = Git(checkout.top, OPTIONS)
         self._refs = LandingRefs(self._git, checkout.common_dir, self._project)
         self._commands = self._project.setup, self._project.check
@@ -206,7 +209,8 @@ class LandingBranch:
         async with self._turn():
             (tip, target), _ = await self._merge_target()
             local = await self._git.resolve(f"refs/heads/{self._project.target}")
-            tree, comparison = await self._tree(tip), await compare(self._git, tip, target, self._refs.target)
+            tree = await self._tree(tip)
+            comparison = await compare(self._git, tip, target, self._refs.target)
             if local and tree == await self._tree(local):
                 return 0
             if not self._has_passed(tree):
@@ -272,7 +276,9 @@ class LandingBranch:
         """Create the branch or bring it up to date with the target. Return the result of the check, if it has run."""
         while (tips := await self._refs.read()) != self._current:
             tip, target = tips
-            commit, name, check = target, self._refs.target_name, None
+            commit = target
+            name = self._refs.target_name
+            check = None
             if tip:
                 merged, _, settled, _ = await compare(self._git, tip, target, self._refs.target)
                 if not merged:
@@ -281,7 +287,8 @@ class LandingBranch:
                     # With the target as the first parent, its history reads as if the person had merged the branch.
                     message = f"Merge branch '{LANDED}'\n\n" + "".join(f"Task-Settled: {each}\n" for each in settled)
                     message += self._trailers(target, is_checked=not merged.conflicts)
-                    commit, name = await self._commit(merged.tree, [target, tip], message), f"{name} with {LANDED}"
+                    commit = await self._commit(merged.tree, [target, tip], message)
+                    name = f"{name} with {LANDED}"
                     if merged.conflicts:
                         raise LandingPaused(self._describe_conflict(commit, merged.conflicts))
             if not self._has_passed(await self._tree(commit)) or not tip:
@@ -293,7 +300,8 @@ class LandingBranch:
         return tips, None
 
     def _describe_conflict(self, commit: str, files: list[str]) -> str:
-        main, remote = self._worktrees.checkout.main, shlex.quote(self._project.remote or ".")
+        main = self._worktrees.checkout.main
+        remote = shlex.quote(self._project.remote or ".")
         folder = shlex.quote(str(main.with_name(f"{main.name}.conflict")))
         return (
             f"{self._refs.target_name} conflicts with {LANDED} in {fit(', '.join(files), 1000)}. To resolve it:\n"

@@ -16,7 +16,9 @@ if TYPE_CHECKING:
 
     from claudebench.work.git import Git
 
-READ_BYTES_MAX, WARNINGS_MAX, WARNING_BYTES_MAX = 2_000_000, 12, 300
+READ_BYTES_MAX = 2_000_000
+WARNINGS_MAX = 12
+WARNING_BYTES_MAX = 300
 DIFF = ("diff-tree", "-r", "-M", "-l1000", "--no-ext-diff", "--no-textconv")
 CI_FILE = re.compile(
     r"\.github/(workflows|actions)/|\.(circleci|buildkite|woodpecker|forgejo|gitea|gitlab/ci)/|(.*/)?Jenkinsfile$"
@@ -53,7 +55,9 @@ async def describe_change(git: Git, base: str, commit: str) -> CodeChange:
         git.run(*DIFF, "--numstat", "-z", base, commit), git.run(*DIFF, "-p", base, commit, bytes_max=READ_BYTES_MAX)
     )
     diff = fit(patch[:DIFF_BYTES_MAX], DIFF_BYTES_MAX)
-    change, size, paths = CodeChange(diff=diff, is_diff_cut=len(diff) < len(patch)), 0, []
+    change = CodeChange(diff=diff, is_diff_cut=len(diff) < len(patch))
+    size = 0
+    paths = []
     for added, deleted, path, old, new in re.findall(
         r"([-\d]+)\t([-\d]+)\t(?:([^\0]+)|\0([^\0]+)\0([^\0]+))\0", listed
     ):
@@ -95,7 +99,8 @@ def _warnings(paths: list[tuple[str, str]], patch: str) -> Iterator[str]:
 
 def _test_warnings(path: str, patch: str, added: set[str]) -> Iterator[str]:
     # A test that has moved to another file is not deleted, nor is one that has a new name.
-    tests, growth = [each for each in patch.split("\n") if TEST.match(each)], _growth(TEST, patch)
+    tests = [each for each in patch.split("\n") if TEST.match(each)]
+    growth = _growth(TEST, patch)
     gone = sum(each[0] == "-" and (each[1:].strip() not in added or "#[" in each) for each in tests)
     if (count := min(gone, -growth)) > 0:
         yield f"{count} test{'s are' if count > 1 else ' is'} deleted from {path}."

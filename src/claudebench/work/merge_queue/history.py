@@ -84,7 +84,8 @@ async def compare(git: Git, tip: str, target: str, target_ref: str) -> Compariso
     ahead = await log(git, "--topo-order", tip, f"^{target}")
     base = await _last_taken(git, ahead, target_ref) or await git.run("merge-base", tip, target)
     above = ahead if base == target else await log(git, "--topo-order", tip, f"^{base}")
-    ahead_ids, above_ids = {each.id for each in ahead}, {each.id for each in above}
+    ahead_ids = {each.id for each in ahead}
+    above_ids = {each.id for each in above}
     commits = [*reversed([each for each in ahead if each.id not in above_ids]), *reversed(above)]
     merges = [each for each in commits if len(each.parents) > 1]
     listed = {name for each in merges for key, name in TRAILER.findall(each.message) if key == "Task-Settled"}
@@ -121,7 +122,8 @@ def _first_merge(commits: list[LoggedCommit]) -> int:
 
 async def _adjust(git: Git, base: str, above: list[LoggedCommit], taken: set[str], pending: list[LoggedCommit]) -> str:
     """Return a commit like `base`, but with the commits that the target has `taken`, and without the pending ones."""
-    above_ids, merge = {each.id for each in above}, _first_merge(above)
+    above_ids = {each.id for each in above}
+    merge = _first_merge(above)
     below = {each.id for each in above[merge + 1 :]}
     if below & taken and not any(each.id in below for each in pending):
         base, above = above[merge].id, above[:merge]  # it can contain the resolution of a conflict

@@ -21,7 +21,9 @@ if TYPE_CHECKING:
     from claudebench.machine.project import Project
     from claudebench.work.model import CheckResult
 
-POLL_S, STALE_LOCK_S, NETWORK_S = 0.02, 10, 300
+POLL_S = 0.02
+STALE_LOCK_S = 10
+NETWORK_S = 300
 LOCAL = f"refs/heads/{LANDED}"
 FETCH = ("fetch", "--quiet", "--no-tags", "--no-write-fetch-head", "--no-auto-gc", "--no-recurse-submodules")
 NO_PROMPTS = {
@@ -34,7 +36,8 @@ class LandingPaused(Exception):
 
     def __init__(self, reason: str, check: CheckResult | None = None) -> None:
         super().__init__(reason)
-        self.reason, self.check = reason, check
+        self.reason = reason
+        self.check = check
 
 
 class Tips(NamedTuple):
@@ -48,9 +51,13 @@ class LandingRefs:
     """The two branches. With a remote, the local landing branch is a copy for the person to look at."""
 
     def __init__(self, git: Git, common_dir: Path, project: Project) -> None:
-        self._git, self._common_dir, self._remote, self._branch = git, common_dir, project.remote, project.target
+        self._git = git
+        self._common_dir = common_dir
+        self._remote = project.remote
+        self._branch = project.target
         prefix = f"refs/remotes/{project.remote}" if project.remote else "refs/heads"
-        self._landed, self.target = f"{prefix}/{LANDED}", f"{prefix}/{project.target}"
+        self._landed = f"{prefix}/{LANDED}"
+        self.target = f"{prefix}/{project.target}"
         self.target_name = f"{project.remote}/{project.target}".removeprefix("/")
         self.folder = common_dir / "claudebench-landing"
 

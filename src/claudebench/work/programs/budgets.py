@@ -27,7 +27,10 @@ class WorkerBudgets:
     """`amount` is the budget of the run, and `next_step` the command that goes on when it is used up."""
 
     def __init__(self, client: AsyncClient, pool: ProgramPool, amount: Amount | None, next_step: str) -> None:
-        self._client, self._pool, self._amount, self._next_step = client, pool, amount, next_step
+        self._client = client
+        self._pool = pool
+        self._amount = amount
+        self._next_step = next_step
         self._used = Counter(dict.fromkeys(COUNTS, 0))
         self._charged: Counter[str] = Counter()  # since the person last allowed the amount
         self._seen: dict[str, Counter[str]] = {}  # a task can have usage from before the run

@@ -29,7 +29,8 @@ if TYPE_CHECKING:
     from claudebench.worker.job import Job
     from claudebench.worker.task_loop import TaskLoop
 
-TICK_S, PUBLISH_S = 0.25, 1.0
+TICK_S = 0.25
+PUBLISH_S = 1.0
 REASON_MAX = 2_000  # characters
 AT_ONCE_S = 10.0
 FAILURES_MAX = 5
@@ -68,7 +69,8 @@ class ProgramPool:
 
     def __init__(self, programs: Sequence[Program], client: AsyncClient, on_event: Callable[[str, str], None]) -> None:
         self._states = {program: ProgramState(program) for program in programs}
-        self._client, self._on_event = client, on_event
+        self._client = client
+        self._on_event = on_event
         self._loop: TaskLoop | None = None
         self._queue_reason = ""
         self._queue_pause: asyncio.Future[None] | None = None
@@ -145,7 +147,8 @@ class ProgramPool:
         """Claim nothing until `until()` returns or the person ends the pause. Then call `on_resume`."""
         if reason != self._queue_reason:
             self._on_event("paused", reason)
-        self._queue_reason, self._on_resume = reason, on_resume
+        self._queue_reason = reason
+        self._on_resume = on_resume
         if self._queue_pause:
             self._queue_pause.cancel()
         self._queue_pause = asyncio.create_task(self._wait_for_queue(until))
@@ -162,7 +165,8 @@ class ProgramPool:
     def _resume_queue(self) -> None:
         if self._queue_pause:
             self._queue_pause.cancel()
-            self._queue_reason, self._queue_pause = "", None
+            self._queue_reason = ""
+            self._queue_pause = None
             self._on_resume()
             self._on_event("resumed", "the queue goes on")
             self._throttle()
@@ -175,7 +179,8 @@ class ProgramPool:
             return  # another run has reported the same limit
         state.pauses = 0 if is_ahead else state.pauses + 1
         state.until = resets_at if is_ahead else now + doubled_s(*LIMIT_PAUSE_S, state.pauses)
-        state.delay_s, state.is_awaited = 0, is_known
+        state.delay_s = 0
+        state.is_awaited = is_known
         end = strftime("%H:%M" if state.until < now + DAY_S else "%d %b %H:%M", localtime(state.until))
         self._announce(state, f"{state.program.name} has reached its usage limit, paused until {end}")
 
@@ -183,12 +188,14 @@ class ProgramPool:
         if not state.is_waiting:
             state.pauses += 1
             pause_s = doubled_s(*FAILING_PAUSE_S, state.pauses)
-            state.until, state.is_awaited = time() + pause_s, pause_s < PATIENCE_S
+            state.until = time() + pause_s
+            state.is_awaited = pause_s < PATIENCE_S
             state.delay_s = DELAY_S + 4 * pause_s  # the task may be at fault, so the next probes get other tasks
             self._announce(state, reason)
 
     def _announce(self, state: ProgramState, reason: str) -> None:
-        former, state.reason = state.reason, reason
+        former = state.reason
+        state.reason = reason
         if reason != former:
             others = [each.program.name for each in self._states.values() if not each.reason]
             go_on = f"; {join_names(others)} {'goes' if len(others) == 1 else 'go'} on" if others else ""
@@ -197,7 +204,10 @@ class ProgramPool:
 
     def _resume(self, state: ProgramState) -> None:
         if state.reason:
-            state.reason, state.failures, state.pauses, state.probe_began = "", 0, 0, 0
+            state.reason = ""
+            state.failures = 0
+            state.pauses = 0
+            state.probe_began = 0
             self._on_event("resumed", f"{state.program.name} goes on")
             self._throttle()
 

@@ -119,7 +119,8 @@ class _OutputReader:
     """Reads a pipe whenever it has content, so that the program never waits for a reader."""
 
     def __init__(self, pipe: int, on_output: Callable[[bytes], None]) -> None:
-        self._pipe, self._on_output = pipe, on_output
+        self._pipe = pipe
+        self._on_output = on_output
         os.set_blocking(pipe, False)
         asyncio.get_running_loop().add_reader(pipe, self._read)
 

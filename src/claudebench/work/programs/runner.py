@@ -35,7 +35,8 @@ END_CHARACTERS_MAX = 8_000  # up to 48,000 bytes of JSON, and a result can have 
 LINE_CHARACTERS_MAX = 1_048_576  # an agent prints each event as one line
 CUT = "[ClaudeBench: the output is longer than 1 MiB; the rest is not stored]"
 RETRY_S = 1.0
-RELEASED_FIRST_S, RELEASED_MAX_S = 10.0, 3600.0
+RELEASED_FIRST_S = 10.0
+RELEASED_MAX_S = 3600.0
 GIVEN_BACK_MAX = 3
 PARTS_COMPLETED = "Its parts are completed."
 
@@ -46,7 +47,9 @@ class ProgramOutput:
     def __init__(
         self, job: Job, on_line: Callable[[Job, str], None], read: Callable[[str], str | None] = lambda line: line
     ) -> None:
-        self._job, self._on_line, self._read = job, on_line, read
+        self._job = job
+        self._on_line = on_line
+        self._read = read
         self._decode = getincrementaldecoder("utf-8")(errors="replace").decode
         self._incomplete_line = ""
         self._left = OUTPUT_MAX - len(CUT) - 1  # bytes
@@ -159,7 +162,8 @@ class ProgramRunner:
         if self.budgets:
             await self.budgets.require(job)
         command, stdin, variables = program.launch(assignment)
-        ending, began_s = Ending(), monotonic()
+        ending = Ending()
+        began_s = monotonic()
         if not find_program(command[0]):
             raise ProgramNotStarted(job, f"the program {command[0]!r} was not found")
         limit = asyncio.timeout(self.timeout_s)
@@ -170,7 +174,8 @@ class ProgramRunner:
                 limit.reschedule(0)  # some agents would wait for the reset, and keep the task
             return text
 
-        output, is_running = ProgramOutput(job, self.on_line, read), True
+        output = ProgramOutput(job, self.on_line, read)
+        is_running = True
         env = await self._replace_token(job, program, {**environment, **self.variables, **variables})
         env |= _task_variables(job)
         watcher = asyncio.create_task(self.budgets.watch(job, ending, limit) if self.budgets else asyncio.sleep(0))
@@ -219,7 +224,8 @@ class ProgramRunner:
             AskPerson: it has a question, was left without an approval, or has used up the budget of its task.
             ReleaseTask: it gave the task back, or exited with 75.
         """
-        outcome, summary = ending.report.get("outcome"), ending.report.get("summary", "")
+        outcome = ending.report.get("outcome")
+        summary = ending.report.get("summary", "")
         if outcome == "failed":
             raise FailTask(summary)
         if outcome == "question":

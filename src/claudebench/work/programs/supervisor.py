@@ -27,7 +27,8 @@ END_WITHIN_S = 10.0
 NEVER = float("inf")
 CHECK_EVERY_S = 0.2  # where the system does not report the end of orphans
 NOT_FOUND, NOT_EXECUTABLE = 127, 126  # the exit codes of a shell
-PR_SET_PDEATHSIG, PR_SET_CHILD_SUBREAPER = 1, 36
+PR_SET_PDEATHSIG = 1
+PR_SET_CHILD_SUBREAPER = 36
 IS_LINUX = sys.platform == "linux"
 
 
@@ -50,7 +51,8 @@ class Supervisor:
 
     def run(self, worker_pipe: int) -> int:
         """Wait until all processes have ended, and return the exit code of the program."""
-        watched, kill_at_s = [self._wakeups, worker_pipe], NEVER
+        watched = [self._wakeups, worker_pipe]
+        kill_at_s = NEVER
         while self._has_processes():
             wait_s: float | None = None
             if monotonic() >= kill_at_s or self._end_requests > 1:

@@ -29,14 +29,16 @@ class SetupFailed(Exception):
 
     def __init__(self, command: str, output: str) -> None:
         super().__init__(f"the set-up `{command}` failed")
-        self.command, self.output = command, output
+        self.command = command
+        self.output = output
 
 
 async def run_shell(
     command: str, environment: Mapping[str, str], timeout_s: float, lock: int, on_output: Callable[[bytes], None]
 ) -> CheckResult:
     """Run a command in the directory `PWD`, without the variables of ClaudeBench. All its processes end with it."""
-    end, began_s = bytearray(), monotonic()
+    end = bytearray()
+    began_s = monotonic()
 
     def add(output: bytes) -> None:
         end[:] = COLOUR.sub(b"", end + output)[-CHECK_BYTES_MAX:]

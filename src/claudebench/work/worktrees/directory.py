@@ -85,7 +85,11 @@ class WorktreeDirectory:
     """A worktree whose `lock` this process holds. Without a branch, its HEAD is detached."""
 
     def __init__(self, checkout: Checkout, path: Path, branch: str, lock: int, record: WorktreeRecord) -> None:
-        self.checkout, self.path, self.branch, self.lock, self.record = checkout, path, branch, lock, record
+        self.checkout = checkout
+        self.path = path
+        self.branch = branch
+        self.lock = lock
+        self.record = record
         self.git_dir = checkout.common_dir / "worktrees" / f"claudebench-{path.name}"
         settings = ("-c", "core.sparseCheckout=false", "-c", "checkout.workers=0", *checkout.filters)
         self.git = Git(path, (f"--git-dir={self.git_dir}", f"--work-tree={path}", *settings), (lock,))
@@ -205,7 +209,8 @@ class WorktreeDirectory:
 
     def _copy(self, names: list[str]) -> None:
         for name in names:
-            source, copy = self.checkout.top / name, self.path / name
+            source = self.checkout.top / name
+            copy = self.path / name
             if not (self.is_behind_link(name) or name in (self.record.own or ()) or copy.is_dir()):
                 with suppress(FileExistsError, NotADirectoryError):  # the commit has a file in place of the directory
                     copy.parent.mkdir(parents=True, exist_ok=True)

@@ -52,9 +52,15 @@ class Worktree:
     """
 
     def __init__(self, files: WorktreeDirectory, project: Project, on_output: Callable[[bytes], None]) -> None:
-        self._files, self._git, self._project, self._on_output = files, files.git, project, on_output
-        self.path, self.branch, self.lock = files.path, files.branch, files.lock
-        self.is_new, self.memory = not files.record.base, files.record.memory
+        self._files = files
+        self._git = files.git
+        self._project = project
+        self._on_output = on_output
+        self.path = files.path
+        self.branch = files.branch
+        self.lock = files.lock
+        self.is_new = not files.record.base
+        self.memory = files.record.memory
         self._submodules: list[str] = []
 
     @property
@@ -165,7 +171,8 @@ class Worktree:
                 raise
 
     async def _save_work(self) -> Snapshot:
-        files, branch = self._files, f"refs/heads/{self.branch}"
+        files = self._files
+        branch = f"refs/heads/{self.branch}"
         if not self.path.is_dir() or self.path.is_symlink():
             commit = files.record.moving_to or await files.checkout.git.resolve(branch) or self.base
             await files.delete()
@@ -233,7 +240,8 @@ class Worktree:
 
     def _not_by_agent(self, names: list[str]) -> set[str]:
         """Return the files that are not the work of the agent. Included files can be secrets, and never are."""
-        files, included = self._files, set(self._files.record.included)
+        files = self._files
+        included = set(self._files.record.included)
         marked = tuple(f"{os.path.dirname(each)}/" for each in names if each.endswith(CACHE_MARKERS))  # noqa: PTH120
         return {
             each
@@ -254,7 +262,9 @@ class Worktrees:
     """The worktrees of a repository. `prefix` begins the names of those for the tasks of another workspace."""
 
     def __init__(self, checkout: Checkout, project: Project, prefix: str = "") -> None:
-        self.checkout, self.project, self._prefix = checkout, project, prefix
+        self.checkout = checkout
+        self.project = project
+        self._prefix = prefix
         self._folder = checkout.main.with_name(f"{checkout.main.name}.worktrees")
         self._records = checkout.common_dir / RECORDS
 
@@ -300,14 +310,17 @@ class Worktrees:
                     await files.set_up(self.project, setup, included, [], lambda _: None)
                 except SetupFailed as error:
                     return CheckResult("failed", error.command, 0, error.output)
-            check, timeout_s = self.project.check, self.project.timeout_s
+            check = self.project.check
+            timeout_s = self.project.timeout_s
             return await run_shell(check, files.environment, timeout_s, files.lock, lambda _: None)
 
     @asynccontextmanager
     async def _lock(self, name: str, branch: str, created_at: str) -> AsyncIterator[WorktreeDirectory | None]:
         """Wait for the lock of a worktree. Yield None if its name belongs to another task or to the user."""
         self._records.mkdir(exist_ok=True)
-        path, file, lock_file = self._folder / name, self._records / f"{name}.json", self._records / f"{name}.lock"
+        path = self._folder / name
+        file = self._records / f"{name}.json"
+        lock_file = self._records / f"{name}.lock"
         while True:
             with lock_file.open("a") as lock:
                 is_locked = try_to_lock(lock) and os.fstat(lock.fileno()).st_nlink  # a holder can delete the file

@@ -70,16 +70,19 @@ class Shop:
 
     async def snapshot(self, files: Mapping[str, str], base: str = "") -> Snapshot:
         """Return the work of an agent that began at `base`, or at the tip."""
-        base, work = base or await self.branch.tip(), Commit()
+        base = base or await self.branch.tip()
+        work = Commit()
         with Repo(self.path) as repository:  # without processes, which would be a third of all
-            store, changes = repository.object_store, []
+            store = repository.object_store
+            changes = []
             for name, text in files.items():
                 store.add_object(blob := Blob.from_string(text.encode()))
                 changes.append((name.encode(), 0o100644, blob.id))
             parent = repository[base.encode()]
             assert isinstance(parent, Commit)
             work.tree = commit_tree_changes(store, parent.tree, changes)
-            work.parents, work.message = [parent.id], b"work"
+            work.parents = [parent.id]
+            work.message = b"work"
             work.author = work.committer = b"agent <agent@example.com>"
             work.author_time = work.commit_time = int(time.time())
             work.author_timezone = work.commit_timezone = 0

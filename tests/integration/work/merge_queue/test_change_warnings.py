@@ -16,7 +16,8 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
     from pathlib import Path
 
-ONE, TWO = "def test_one():\n    assert one\n", "def test_two():\n    assert two\n"
+ONE = "def test_one():\n    assert one\n"
+TWO = "def test_two():\n    assert two\n"
 
 
 @pytest.fixture

@@ -32,7 +32,8 @@ async def work(shop: Shop, number: int, random: Random) -> None:
 
 async def act_as_person(shop: Shop, random: Random, name: str) -> set[str]:
     """Move the remote's target, and return the files that this adds."""
-    tip, pending = await shop.branch.tip(), await shop.branch.pending()
+    tip = await shop.branch.tip()
+    pending = await shop.branch.pending()
     shop.git("reset", "--hard", "origin/main")
     how = random.choice(("commit", "merge", "git merge", "squash", "squash with a message", "pick"))
     try:
@@ -57,7 +58,8 @@ async def run(path: Path, seed: int, rounds: int) -> None:
     random = Random(seed)
     remote, one, two = await open_clones(scratch_repository(path / "shop", FILES))
     landed: set[int] = set()
-    own, tip = set(FILES), await one.branch.tip()
+    own = set(FILES)
+    tip = await one.branch.tip()
     for round_ in range(rounds):
         first, second = 2 * round_, 2 * round_ + random.randrange(2)  # at times both have the same task
         await asyncio.gather(work(one, first, random), work(two, second, random))
@@ -69,7 +71,8 @@ async def run(path: Path, seed: int, rounds: int) -> None:
         own |= await act_as_person(random.choice((one, two)), random, f"own-{round_}")
         in_target = git(remote, "ls-tree", "--name-only", "main").split()
         assert set(await two.pending()) == {f"t-{each}" for each in landed if f"task-{each}" not in in_target}
-        before, tip = tip, await one.branch.tip()
+        before = tip
+        tip = await one.branch.tip()
         git(remote, "merge-base", "--is-ancestor", before, tip)
         assert set(git(remote, "ls-tree", "--name-only", tip).split()) == own | {f"task-{each}" for each in landed}
     commits = await log(one.checkout.git, tip)

@@ -36,7 +36,8 @@ def write_script(path: Path, text: str) -> str:
 async def test_changes_land_as_checked_commits(shop: Shop) -> None:
     """Each change is one commit of the user on top of the last, and only that commit is checked."""
     start = await shop.branch.tip()
-    first, second = await shop.land(1, edited(l1="one")), await shop.land(2, edited(l9="nine"), start)
+    first = await shop.land(1, edited(l1="one"))
+    second = await shop.land(2, edited(l9="nine"), start)
     commits = [first.change.commit, second.change.commit]
     assert shop.checked == [start, *commits]
     assert shop.git("rev-list", "--reverse", f"main..{LANDED}").split() == commits
@@ -158,7 +159,9 @@ async def test_a_stale_lock_and_a_checked_out_branch(shop: Shop) -> None:
 
 async def test_first_come_first_served(tmp_path: Path) -> None:
     """Those who wait for the lock get it in the order of their arrival, also if one of them gives up."""
-    folder, order, waiting = tmp_path / "queue", [], []
+    folder = tmp_path / "queue"
+    order = []
+    waiting = []
 
     async def take(number: int) -> None:
         async with queue_up(folder):

@@ -226,7 +226,8 @@ async def test_a_landing_branch_that_the_remote_has_deleted(shop: Shop) -> None:
 async def test_work_that_has_landed_without_the_remote(shop: Shop) -> None:
     """A colleague's commit on the same parent is no copy of ours, and a later `--remote` strands no local work."""
     _, one, two = await open_clones(shop.path)
-    alone, colleague = await open_shop(one.path), await open_shop(two.path)
+    alone = await open_shop(one.path)
+    colleague = await open_shop(two.path)
     await alone.land(1, {"x": "x"})
     await colleague.land(1, {"y": "y"})
     await colleague.branch.merge()

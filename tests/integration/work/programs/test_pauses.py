@@ -157,7 +157,8 @@ async def test_another_program_goes_on_with_the_task(api: AsyncClient, clock: Wa
 @pytest.mark.parametrize("resets_at", [0, 1e9, 1e15, inf, nan])
 async def test_an_unknown_reset_gives_growing_pauses(api: AsyncClient, clock: WallClock, resets_at: float) -> None:
     """A time that cannot be true counts as unknown. A second report during a pause does not lengthen it."""
-    program, job = Program(["claude"]), Job({"attempts": 1})
+    program = Program(["claude"])
+    job = Job({"attempts": 1})
     programs = ProgramPool([program], api, lambda *_: None)
     for pause_s in (60, 120, 240, 480, 960, 1800, 1800):
         with programs.use():
@@ -247,7 +248,8 @@ async def test_the_person_sees_a_pause_and_ends_it(api: AsyncClient, shared: Ser
 
 async def test_a_pause_of_the_queue_ends_with_its_cause(api: AsyncClient) -> None:
     """A waiting worker then goes on, also if the pause interrupted a claim. With `--until-empty`, it ends instead."""
-    worker, cause = PausingWorker(api, exit_code_in_text), asyncio.get_running_loop().create_future()
+    worker = PausingWorker(api, exit_code_in_text)
+    cause = asyncio.get_running_loop().create_future()
     async with worker.running(until_empty=False):
         await eventually(lambda: bool(worker.loop._waiting_claim))
         worker.pool.pause_queue("main conflicts", lambda: cause)

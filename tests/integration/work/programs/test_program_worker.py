@@ -80,7 +80,8 @@ async def test_a_program_that_cannot_start_uses_no_attempt(tmp_path: Path, share
     program = tmp_path / "agent"
     program.write_text("#!/bin/sh\nrm agent")
     program.chmod(0o755)
-    first, second = await create(asking, "0"), await create(asking, "0")
+    first = await create(asking, "0")
+    second = await create(asking, "0")
 
     done = await work(tmp_path, shared, asking, "./agent")
 

@@ -77,7 +77,8 @@ async def test_a_question_shows_everywhere(asking: RawClient) -> None:
     task = await ask(asking)
     after = (await asking.call("system.get_state"))["recentEvents"][0]["id"]
 
-    backlog, why = await asking.call("task.backlog"), await asking.call("task.why", id="t-1")
+    backlog = await asking.call("task.backlog")
+    why = await asking.call("task.why", id="t-1")
     assert (backlog["asking"], backlog["unserved"], backlog["waitingMs"]) == (1, [], 0)
     assert (why["reason"], why["explanation"]) == ("asking", "w asks: By default?")
     assert (await asking.call("task.get", id="t-1", archived=True, after=after))["question"] == task["question"]
@@ -131,7 +132,8 @@ async def test_a_split_task_returns_after_its_parts(asking: RawClient) -> None:
     assert (why["reason"], why["explanation"]) == ("blocked", "It waits for t-4 (failed).")
     await asking.call("task.retry", id="t-4")
     await asking.call("task.complete", **await claim(asking, "python"))
-    holder, task = await claim(asking, "python"), await asking.call("task.get", id="t-1")
+    holder = await claim(asking, "python")
+    task = await asking.call("task.get", id="t-1")
     assert (holder["id"], task["isSplit"], task["attempts"], task["neededBy"]) == ("t-1", True, 1, ["t-2"])
     with pytest.raises(LimitReached):
         await asking.call("task.split", **holder, parts=PARTS)

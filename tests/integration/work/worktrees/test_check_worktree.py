@@ -79,7 +79,8 @@ async def test_the_processes_of_a_check_end_with_it(shop: Path) -> None:
 )
 async def test_a_check_leaves_nothing_for_the_next(shop: Path, mess: str) -> None:
     """The next one finds the files of its commit and of the set-up, and no others."""
-    show, setup = "find . | sort; cat src/shop.py data/db; git rev-parse HEAD", "mkdir data; echo 1 > data/db"
+    show = "find . | sort; cat src/shop.py data/db; git rev-parse HEAD"
+    setup = "mkdir data; echo 1 > data/db"
     before = await check(shop, f"{show}; ({mess})", setup)
 
     assert (before.state, (await check(shop, show, setup)).output) == ("passed", before.output)
@@ -140,7 +141,8 @@ async def test_tools_in_the_checkout_of_the_user_are_not_used(shop: Path, monkey
 
 async def test_an_editable_installation_leads_to_the_commit(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A Python outside of the checkout imports the code that is checked, although it has the user's installed."""
-    venv, record = shop.with_name("venv"), json.dumps({"dir_info": {"editable": True}, "url": shop.as_uri()})
+    venv = shop.with_name("venv")
+    record = json.dumps({"dir_info": {"editable": True}, "url": shop.as_uri()})
     packages = venv / "lib" / f"python{sys.version_info.major}.{sys.version_info.minor}" / "site-packages"
     EnvBuilder(symlinks=True).create(venv)
     write_files(packages, {"shop.pth": f"{shop}/src\n", "shop-1.dist-info/direct_url.json": record})

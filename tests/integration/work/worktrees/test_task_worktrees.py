@@ -122,7 +122,9 @@ async def test_another_task_with_the_same_id_gets_another_worktree(shop: Path) -
     """After a reset of the server, a task continues no former work, and takes no branch or folder of the user."""
     git(shop, "branch", "claudebench/t-17-2")
     write_files(shop.parent, {"shop.worktrees/t-17-3/mine": ""})
-    own, other, names = await open_worktrees(shop), await open_worktrees(shop, prefix="billing-"), []
+    own = await open_worktrees(shop)
+    other = await open_worktrees(shop, prefix="billing-")
+    names = []
 
     for worktrees, task in ((own, TASK), (own, LATER_TASK), (other, LATER_TASK), (own, LATER_TASK)):
         async with check_out(worktrees, task) as worktree:
@@ -353,7 +355,8 @@ async def test_the_next_attempt_continues_after_a_kill(
 async def test_an_interrupted_checkout_is_no_change(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Files that a killed creation or update did not write do not count as deleted."""
     kill_before_cleanup(monkeypatch)
-    worktrees, set_head = await open_worktrees(shop), WorktreeDirectory.set_head
+    worktrees = await open_worktrees(shop)
+    set_head = WorktreeDirectory.set_head
 
     async def die(files: WorktreeDirectory, commit: str) -> None:
         if files.record.moving_to:
@@ -378,7 +381,8 @@ async def test_an_interrupted_checkout_is_no_change(shop: Path, monkeypatch: pyt
 async def test_the_setup_runs_until_it_has_finished_once(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """It runs again after a kill and for a changed manifest. What its first half made is no change."""
     kill_before_cleanup(monkeypatch)
-    runs, started = shop.parent / "runs", asyncio.Event()
+    runs = shop.parent / "runs"
+    started = asyncio.Event()
     worktrees = await open_worktrees(shop, f"echo >> {runs}; test -e half || {{ touch half; echo half; sleep 600; }}")
     start = git(shop, "rev-parse", "HEAD")
     killed = asyncio.create_task(worktrees.check_out(TASK, start, lambda _: started.set()).__aenter__())
@@ -411,7 +415,8 @@ async def test_a_failed_setup_stops_only_a_task_without_work(shop: Path) -> None
 async def test_the_environment_leads_into_the_worktree(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """No variable names the user's checkout, not even through a link. Each worktree has its own free port."""
     (link := shop.with_name("link")).symlink_to(shop)
-    worktrees, path = await open_worktrees(shop / "web"), os.environ["PATH"]
+    worktrees = await open_worktrees(shop / "web")
+    path = os.environ["PATH"]
     for name in ("PWD", "OLDPWD", "INIT_CWD", "VIRTUAL_ENV", "GIT_WORK_TREE"):
         monkeypatch.setenv(name, str(shop))
     monkeypatch.setenv("PATH", f"{link}/.venv/bin:{path}")
@@ -427,7 +432,8 @@ async def test_the_environment_leads_into_the_worktree(shop: Path, monkeypatch: 
 
 async def test_no_file_of_an_agent_makes_git_run_a_command(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The worker runs no hook, monitor or driver of a worktree, and the user's own filter goes on working."""
-    canary, attributes = shop.parent / "canary", "a filter=own merge=own diff=own\nevil filter=large\n"
+    canary = shop.parent / "canary"
+    attributes = "a filter=own merge=own diff=own\nevil filter=large\n"
     commit_files(shop, {"upper.sh": "tr a-z A-Z", "driver.sh": "exit 1", ".gitattributes": "a merge=own\n"})
     settings = {
         "core.hooksPath": ".husky", "core.fsmonitor": "./evil", "extensions.worktreeConfig": "true",

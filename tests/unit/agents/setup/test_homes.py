@@ -48,7 +48,8 @@ class Setup:
     """Adds to the settings of a home what `claudebench init` adds, and removes it again."""
 
     def __init__(self, home: Path, data: Path, url: str = "http://127.0.0.1:7420", token: str = "") -> None:
-        self.home, self.backups = home, SettingsFiles(data)
+        self.home = home
+        self.backups = SettingsFiles(data)
         self.files = settings_files(AGENTS.values(), ServerLink(url, token), home, None)
         self.failures: dict[str, str] = {}
 

@@ -16,7 +16,8 @@ from claudebench.domains.apps.runner import isolate_command
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-SHORT_S, LONG_S = 0.002, 600.0
+SHORT_S = 0.002
+LONG_S = 600.0
 
 
 class TimeIsOver(Exception):
@@ -101,7 +102,8 @@ async def test_a_call_that_its_client_cancels_at_the_deadline_stays_cancelled(*,
 
 async def test_each_of_two_nested_calls_has_its_own_deadline() -> None:
     """The outer call can handle the timeout of the inner one; if both are over, the outer call fails."""
-    inner, outer = limit(), limit(LONG_S)
+    inner = limit()
+    outer = limit(LONG_S)
 
     async def handle_inner_timeout() -> str:
         try:

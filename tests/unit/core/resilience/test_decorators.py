@@ -269,7 +269,8 @@ async def test_methods_keep_their_signature() -> None:
 
 async def test_a_key_can_depend_on_the_arguments() -> None:
     """The function for the key receives the arguments of the call, and each key has a limit of its own."""
-    first, second = Api("a"), Api("b")
+    first = Api("a")
+    second = Api("b")
     assert [await first.get("/x"), await first.get("/y"), await second.get("/x")] == ["a/x?1", "a/y?1", "b/x?1"]
     with pytest.raises(RateLimited):
         await first.get("/x", page=2)

@@ -124,9 +124,11 @@ async def test_a_caller_cannot_open_the_circuit_of_another_command() -> None:
 
 async def test_a_probe_of_a_dead_server_is_replaced_after_the_timeout_of_the_command() -> None:
     """So the command works again a few seconds later."""
-    now_s, service = 0.0, ResilienceService()
+    now_s = 0.0
+    service = ResilienceService()
     policy = Policy(timeout_s=5, breaker=Breaker(open_s=1, probes=1))
-    enforcer, strategy = service.make_enforcer("a.b", policy, changes=False), LocalStrategy(lambda: now_s)
+    enforcer = service.make_enforcer("a.b", policy, changes=False)
+    strategy = LocalStrategy(lambda: now_s)
     demand = enforcer.demands.find(PolicyCall("w", "c", "agent", ()))
     strategy.circuits.open("a.b", 1, now_s)
     now_s = 2.0
@@ -214,7 +216,8 @@ async def test_other_limits_can_apply_in_a_workspace() -> None:
 
 async def test_different_limits_with_the_same_key_are_counted_separately() -> None:
     """A command with a strict limit for the workspace does not use up the generous limit of another one."""
-    strict, generous = Calls(rate=RateLimit(1, 3600, key="workspace")), Calls(rate=RateLimit(100, key="workspace"))
+    strict = Calls(rate=RateLimit(1, 3600, key="workspace"))
+    generous = Calls(rate=RateLimit(100, key="workspace"))
     generous.strategy = strict.strategy
     await strict.run()
     await generous.run()

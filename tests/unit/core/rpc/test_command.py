@@ -24,7 +24,8 @@ from claudebench.server.app import COMMANDS
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-A, LINEARIZABLE = Pattern.CENTRALIZED, Consistency.LINEARIZABLE
+A = Pattern.CENTRALIZED
+LINEARIZABLE = Consistency.LINEARIZABLE
 
 
 class Request(msgspec.Struct, rename="camel", forbid_unknown_fields=True):

@@ -18,7 +18,9 @@ def command(*words: bytes) -> bytes:
     return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words)
 
 
-ONE, MULTI, EXEC = command(b"SET", b"a", b"x\r\n*1\r\n" * 100), command(b"MULTI"), command(b"EXEC")
+ONE = command(b"SET", b"a", b"x\r\n*1\r\n" * 100)
+MULTI = command(b"MULTI")
+EXEC = command(b"EXEC")
 TWO = MULTI + ONE + ONE + EXEC
 LONG = command(b"SET", b"a", b"\n" * 2 * CHUNK)
 VALID = [b"", ONE, ONE * 1000, ONE + TWO, LONG + ONE, LONG[:-1], MULTI + ONE, ONE + b"*3\r"]

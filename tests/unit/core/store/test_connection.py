@@ -142,7 +142,8 @@ async def time_out(connection: Connection, reply: asyncio.Future[Any]) -> None:
     """Assert that a call times out as `unknown`. Only this call has a short limit, since others must not reach it."""
     protocol = connection._protocol
     assert protocol
-    usual_ns, protocol._timeout_ns = protocol._timeout_ns, 100_000_000
+    usual_ns = protocol._timeout_ns
+    protocol._timeout_ns = 100_000_000
     assert await outcome(reply) == (TimedOut, "unknown")
     protocol._timeout_ns = usual_ns
 
@@ -174,7 +175,8 @@ async def test_a_socket_cut_at_every_byte_of_a_reply(kind: str) -> None:
     reply = REPLIES[kind]
     async with fake() as (store, connection):
         for at in range(len(reply)):
-            first, second = connection.command("GET", "first"), connection.command("GET", "second")
+            first = connection.command("GET", "first")
+            second = connection.command("GET", "second")
             await store.receive()
             await store.receive()
             await store.send_and_close(bulk(b"first") + reply[:at])
@@ -415,7 +417,9 @@ async def test_a_primary_that_became_a_replica_is_left() -> None:
 async def test_errors_of_a_script() -> None:
     """A list that starts with a negative code is an error with a message and fields."""
     async with fake(GET) as (store, connection):
-        stale, conflict, plain = connection.run(GET, "w", 1), connection.run(GET, "w", 2), connection.run(GET, "w", 3)
+        stale = connection.run(GET, "w", 1)
+        conflict = connection.run(GET, "w", 2)
+        plain = connection.run(GET, "w", 3)
         for _ in range(3):
             await store.receive()
         store.send(b"*4\r\n:-32012\r\n$5\r\nstale\r\n$7\r\ncurrent\r\n:3\r\n")

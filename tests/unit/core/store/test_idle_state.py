@@ -55,7 +55,8 @@ def test_a_view_does_not_age_while_the_store_is_known_to_be_unchanged(clock: Sim
     """Only a read after the last write stays current, and only until the last poll that found no change."""
     state = IdleState()
     poll(state, clock, 0)
-    before_s, after_s = clock.now_s - 1, clock.now_s + 1
+    before_s = clock.now_s - 1
+    after_s = clock.now_s + 1
     poll(state, clock, 60)
     assert (state.lag_s(before_s), state.lag_s(after_s)) == (61, 0)
 

@@ -43,7 +43,9 @@ def test_a_quantile_is_an_upper_bound_within_an_eighth(durations: list[int], sha
 @given(left=DURATIONS, right=DURATIONS)
 def test_two_histograms_are_merged_by_adding(left: list[int], right: list[int]) -> None:
     """The sum of two histograms equals the histogram of all samples."""
-    one, other, both = recorded(left), recorded(right), recorded(left + right)
+    one = recorded(left)
+    other = recorded(right)
+    both = recorded(left + right)
 
     assert [a + b for a, b in zip(one.buckets, other.buckets, strict=True)] == both.buckets
     assert (one.count + other.count, one.total_us + other.total_us) == (both.count, both.total_us)

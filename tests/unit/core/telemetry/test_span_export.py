@@ -22,7 +22,8 @@ class SlowSender:
     """A collector that accepts nothing before `may_end` is set, and then returns `problem`."""
 
     def __init__(self, problem: str = "") -> None:
-        self.may_end, self.problem = Event(), problem
+        self.may_end = Event()
+        self.problem = problem
 
     def send(self, _traces: Sequence[TracePart]) -> str:
         """Wait, and return the problem."""
@@ -42,7 +43,8 @@ def request(tracer: Tracer) -> None:
 def test_a_slow_collector_costs_spans_and_no_time(monkeypatch: pytest.MonkeyPatch) -> None:
     """The queue has a limit. Further spans are dropped and counted."""
     monkeypatch.setattr(span_export, "QUEUED_SPANS_MAX", 3)
-    tracer, sender = Tracer(), SlowSender()
+    tracer = Tracer()
+    sender = SlowSender()
     export = SpanExport(sender)
     tracer.on_end = export.add
 
@@ -58,7 +60,8 @@ def test_a_slow_collector_costs_spans_and_no_time(monkeypatch: pytest.MonkeyPatc
 def test_a_collector_that_is_away_is_reported_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """The log names the reason and what to do, and later that the collector is back."""
     monkeypatch.setattr(span_export, "RETRY_AFTER_S", 0)
-    tracer, sender = Tracer(), SlowSender("connection refused")
+    tracer = Tracer()
+    sender = SlowSender("connection refused")
     sender.may_end.set()
     export = SpanExport(sender)
     tracer.on_end = export.add

@@ -31,8 +31,10 @@ if TYPE_CHECKING:
     from claudebench.core.telemetry.tracing import TracePart
     from claudebench.errors import ClaudeBenchError
 
-CLIENT_TRACE, OTHER_TRACE = "4bf92f3577b34da6a3ce929d0e0e4736", "5bf92f3577b34da6a3ce929d0e0e4736"
-CLIENT, OTHER = f"00-{CLIENT_TRACE}-00f067aa0ba902b7-01", f"00-{OTHER_TRACE}-10f067aa0ba902b7-01"
+CLIENT_TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
+OTHER_TRACE = "5bf92f3577b34da6a3ce929d0e0e4736"
+CLIENT = f"00-{CLIENT_TRACE}-00f067aa0ba902b7-01"
+OTHER = f"00-{OTHER_TRACE}-10f067aa0ba902b7-01"
 
 
 @pytest.fixture
@@ -63,7 +65,8 @@ def names(trace: TracePart) -> list[str]:
 
 async def test_a_task_that_outlives_its_request_adds_nothing_to_its_trace() -> None:
     """A span is recorded only while the span above it runs."""
-    tracer, has_ended = Tracer(), asyncio.Event()
+    tracer = Tracer()
+    has_ended = asyncio.Event()
 
     async def follow() -> None:
         begin_span("script", "during").end()
@@ -93,7 +96,8 @@ def test_work_that_a_request_leaves_behind_is_a_part_of_its_trace() -> None:
 
 def test_a_trace_is_complete_when_its_last_span_has_ended() -> None:
     """The reply of a script can arrive after the end of its request. The trace is reported once, after that."""
-    tracer, ended = Tracer(), list[list[str]]()
+    tracer = Tracer()
+    ended = list[list[str]]()
     tracer.on_end = lambda trace: ended.append(names(trace))
     with tracer.begin("request", "POST /rpc"):
         script = begin_span("script", "tasks.claim")
@@ -224,12 +228,14 @@ def test_a_dropped_trace_leaves_the_memory_at_once() -> None:
 
 def test_a_request_that_waits_for_a_task_is_not_slow() -> None:
     """The time that a caller wanted to wait does not make its trace slow; a slow store does."""
-    tracer, long_ago_ns = Tracer(), perf_counter_ns() - 2 * SLOW_NS
+    tracer = Tracer()
+    long_ago_ns = perf_counter_ns() - 2 * SLOW_NS
     traces = []
     for waited_ns in (2 * SLOW_NS, 0):
         with tracer.begin("request", "POST /rpc") as request:
             assert isinstance(request, Span)
-            request.started_ns, request.trace.waited_ns = long_ago_ns, waited_ns
+            request.started_ns = long_ago_ns
+            request.trace.waited_ns = waited_ns
             record_wait("silent store", long_ago_ns)
             record_wait("nothing", perf_counter_ns())
             traces.append(request.trace)
@@ -241,7 +247,8 @@ def test_a_request_that_waits_for_a_task_is_not_slow() -> None:
 def test_a_slow_trace_shows_when_the_event_loop_was_blocked() -> None:
     """A time in which the event loop ran nothing else is a wait in the traces of that time."""
     event_loop = EventLoopMonitor()
-    tracer, now_ns = Tracer(event_loop), perf_counter_ns()
+    tracer = Tracer(event_loop)
+    now_ns = perf_counter_ns()
     event_loop.stalls += [Stall(now_ns - 5 * SLOW_NS, now_ns - 4 * SLOW_NS), Stall(now_ns - 2 * SLOW_NS, now_ns)]
     with tracer.begin("request", "POST /rpc") as request:
         assert isinstance(request, Span)

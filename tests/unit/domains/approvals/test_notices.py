@@ -13,7 +13,8 @@ from claudebench.domains.approvals.notices import show_notification
 if TYPE_CHECKING:
     from pathlib import Path
 
-TITLE, TEXT = "claude-1 in shop asks for your approval", "-e <b> & 'quit' \"$(id)\""
+TITLE = "claude-1 in shop asks for your approval"
+TEXT = "-e <b> & 'quit' \"$(id)\""
 
 
 @pytest.mark.parametrize(

@@ -111,7 +111,8 @@ def test_the_names_of_commands(write: Write, name: str) -> None:
 
 def test_several_modules(write: Write) -> None:
     """Modules are separated by commas."""
-    first, second = write(handler("one.ask")), write(handler("two.ask"))
+    first = write(handler("one.ask"))
+    second = write(handler("two.ask"))
     assert names(load(f"{first}, {second},")) == ["one.ask", "two.ask"]
 
 
@@ -232,7 +233,8 @@ def test_invalid_names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: st
 
 def test_a_command_in_two_modules(write: Write) -> None:
     """A command that two modules declare is rejected; the error names both modules."""
-    first, second = write(handler("probe.ask")), write(handler("probe.ask"))
+    first = write(handler("probe.ask"))
+    second = write(handler("probe.ask"))
     with pytest.raises(SettingsError, match=rf"--app {second}: .*probe\.ask is declared twice.*--app {first}"):
         load(f"{first},{second}")
 

@@ -63,7 +63,8 @@ def find_tampering(
 
 
 def alter(rng: random.Random, rows: list[AuditRow]) -> tuple[list[AuditRow], set[str]]:
-    at, column = rng.randrange(len(rows)), rng.choice(COLUMNS)
+    at = rng.randrange(len(rows))
+    column = rng.choice(COLUMNS)
     was = getattr(rows[at], column)
     now = was + rng.choice((1, 2, 1000)) if isinstance(was, int) else _other(rng, was)
     changed = msgspec.structs.replace(rows[at], **{column: now})
@@ -151,7 +152,8 @@ def _numbered(rows: list[AuditRow]) -> list[AuditRow]:
 
 
 def _signed(secret: bytes, rows: list[AuditRow]) -> list[AuditRow]:
-    before, signed = "", []
+    before = ""
+    signed = []
     for row in rows:
         before = compute_mac(secret, WORKSPACE, before, row)
         signed.append(msgspec.structs.replace(row, mac=before))

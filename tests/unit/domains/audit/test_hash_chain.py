@@ -44,7 +44,8 @@ ROUNDS = 100
 
 def test_rows_depend_only_on_events() -> None:
     """The same events give the same chain, however they are divided into batches."""
-    head, pieces = EMPTY_HEAD, []
+    head = EMPTY_HEAD
+    pieces = []
     for at in range(0, 50, 7):
         batch = list(
             build_rows(create_keys(b"the installation's"), WORKSPACE, head, map(event, range(at, min(at + 7, 50))))
@@ -89,9 +90,11 @@ def test_manipulation_is_detected(tampering: Tampering) -> None:
 
 def test_no_findings_after_crash() -> None:
     """A crash between the commit of a batch and the update of the head causes no findings."""
-    rng, alarms = random.Random(5), []
+    rng = random.Random(5)
+    alarms = []
     for _ in range(ROUNDS):
-        chain, sizes = build_chain(120), [rng.randint(1, 9) for _ in range(12)]
+        chain = build_chain(120)
+        sizes = [rng.randint(1, 9) for _ in range(12)]
         ends = [sum(sizes[:at]) for at in range(13)]
         for noted, committed in pairwise(ends):
             for end in (noted, committed):
@@ -133,7 +136,8 @@ def test_findings_name_the_rows() -> None:
 
 def test_unknown_key_is_reported() -> None:
     """Rows signed with an unknown key are reported with the id of that key."""
-    chain, other = build_chain(5), create_keys(b"another's")
+    chain = build_chain(5)
+    other = create_keys(b"another's")
 
     found = find_tampering(chain, head_of(chain[-1]), other)
 
@@ -165,7 +169,8 @@ def rotated() -> tuple[list[AuditRow], AuditKeys, list[AuditKeyRange]]:
         chain += build_rows(
             signing, WORKSPACE, head_of(chain[-1]) if chain else EMPTY_HEAD, map(event, range(first, end))
         )
-    known, lost = create_keys(texts[0], texts[2]), create_keys(texts[1]).current[0]
+    known = create_keys(texts[0], texts[2])
+    lost = create_keys(texts[1]).current[0]
     key_ranges = [AuditKeyRange(seq, chain[seq - 1].key) for seq in (1, 11, 21)]
     return chain, AuditKeys(known.secrets, frozenset({lost})), key_ranges
 

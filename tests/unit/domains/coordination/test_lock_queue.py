@@ -15,7 +15,9 @@ class WaitingCall:
     """A call that waits for the lock, and then tries to take it until `end` is set."""
 
     def __init__(self, queues: LockQueues, instance: str, wait_s: float = 60) -> None:
-        self.is_first, self.end, self._closed = asyncio.Event(), asyncio.Event(), asyncio.Event()
+        self.is_first = asyncio.Event()
+        self.end = asyncio.Event()
+        self._closed = asyncio.Event()
         self.task = asyncio.create_task(self._run(queues, instance, monotonic() + wait_s))
 
     async def _run(self, queues: LockQueues, instance: str, end_s: float) -> None:

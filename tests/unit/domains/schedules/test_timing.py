@@ -24,8 +24,12 @@ if TYPE_CHECKING:
 
     from claudebench.domains.schedules.timing import Timing
 
-MINUTE, HOUR, DAY = 60_000, 3_600_000, 86_400_000
-BERLIN, NEW_YORK, LORD_HOWE = "Europe/Berlin", "America/New_York", "Australia/Lord_Howe"
+MINUTE = 60_000
+HOUR = 3_600_000
+DAY = 86_400_000
+BERLIN = "Europe/Berlin"
+NEW_YORK = "America/New_York"
+LORD_HOWE = "Australia/Lord_Howe"
 
 
 def to_ms(text: str, zone: str = "UTC") -> int:
@@ -108,7 +112,8 @@ def minute_by_minute(expression: str, zone: ZoneInfo, start_ms: int, end_ms: int
     minutes, hours = (
         range(24) if field == "*" else [int(each) for each in field.split(",")] for field in expression.split()[:2]
     )
-    found, newest = list[int](), datetime.fromtimestamp(start_ms / 1000, zone).replace(tzinfo=None, fold=0)
+    found = list[int]()
+    newest = datetime.fromtimestamp(start_ms / 1000, zone).replace(tzinfo=None, fold=0)
     for ms in range(start_ms + MINUTE, end_ms, MINUTE):
         local = datetime.fromtimestamp(ms / 1000, zone).replace(tzinfo=None, fold=0)
         leap = (local - newest) // timedelta(minutes=1)
@@ -133,7 +138,8 @@ def minute_by_minute(expression: str, zone: ZoneInfo, start_ms: int, end_ms: int
 )
 def test_the_times_agree_with_the_clock_in_each_minute(zone: str, change: str) -> None:
     """Around a clock change, each expression runs at the minutes that an independent calculation finds."""
-    start_ms, end_ms = to_ms(change) - 3 * HOUR, to_ms(change) + 4 * HOUR
+    start_ms = to_ms(change) - 3 * HOUR
+    end_ms = to_ms(change) + 4 * HOUR
     for expression in ("50 * * * *", "0,30 * * * *", "30 0,1,2,3 * * *", "10,45 1,23 * * *", "0 0,2 * * *"):
         timing = CronTiming(expression, ZoneInfo(zone))
         found = list(takewhile(lambda ms: ms < end_ms, occurrences(timing, start_ms)))
@@ -189,7 +195,8 @@ def test_the_newest_occurrences_are_found_after_any_outage(expression: str) -> N
 
 def test_a_long_outage_costs_no_more_than_a_short_one(monkeypatch: pytest.MonkeyPatch) -> None:
     """The newest occurrences are found without the 260,000 before them, even if the last one is months ago."""
-    timing, calls = CronTiming("* * * 1-6 *", ZoneInfo(BERLIN)), list[int]()
+    timing = CronTiming("* * * 1-6 *", ZoneInfo(BERLIN))
+    calls = list[int]()
     next_after = CronTiming.next_after
 
     def count(self: CronTiming, ms: int) -> int:

@@ -72,7 +72,8 @@ def test_a_call_that_has_ended_is_not_shown() -> None:
 
 def test_a_parallel_call_is_still_shown() -> None:
     """After one of two calls has ended, the session still runs the other one."""
-    session, calls = Session("w", "claude-1", "s", "claude-code"), RunningCalls()
+    session = Session("w", "claude-1", "s", "claude-code")
+    calls = RunningCalls()
     ended = ObservedHook("hook.post_tool", {"tool": "Bash", "toolUseId": "b"}, {})
     for id_, command in (("a", "make all"), ("b", "ls")):
         hook = use("Bash", command=command)
@@ -87,8 +88,10 @@ def test_a_parallel_call_is_still_shown() -> None:
 
 def test_a_call_that_a_person_has_denied_does_not_run() -> None:
     """The denial in a dialog has no id, and ends only the call with its parameters."""
-    session, calls = Session("w", "claude-1", "s", "claude-code"), RunningCalls()
-    allowed, denied = use("Bash", command="make all"), use("Bash", command="git push --force")
+    session = Session("w", "claude-1", "s", "claude-code")
+    calls = RunningCalls()
+    allowed = use("Bash", command="make all")
+    denied = use("Bash", command="git push --force")
     for id_, hook in (("a", allowed), ("b", denied)):
         calls.update(session, hook._replace(params=hook.params | {"toolUseId": id_}))
 

@@ -78,7 +78,8 @@ def test_an_event_is_between_its_script_and_its_subscribers() -> None:
 
 def test_events_without_spans_are_below_the_event_that_caused_them() -> None:
     """The events of a trace whose spans were dropped are still a tree."""
-    first, second = event(0), event(1, type="x.build.done", subject="-", causation_id=f"{BEGIN_MS}-0")
+    first = event(0)
+    second = event(1, type="x.build.done", subject="-", causation_id=f"{BEGIN_MS}-0")
 
     assert tree([], [first, second]) == [(0, "task.created", "t-1"), (1, "x.build.done", "")]
 

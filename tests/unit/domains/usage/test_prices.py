@@ -24,7 +24,8 @@ def request(model: str, microdollars: int | None = None) -> ReportedRequest:
 
 async def test_listed_prices_are_those_of_the_library() -> None:
     """The estimate equals that of the library, with both kinds of cache writes and on both sides of a tier."""
-    model, sizes = "claude-sonnet-4-5-20250929", (5_000, 200_000, 200_001)
+    model = "claude-sonnet-4-5-20250929"
+    sizes = (5_000, 200_000, 200_001)
     requests = [ReportedRequest("r", 0, model, 1000, size - 4000, 3000, 500, 2000) for size in sizes]
     counts = {"cache_write_tokens": 3000, "cache_write_1h_tokens": 2000, "output_tokens": 500}
     usages = [Usage(input_tokens=size, cache_read_tokens=size - 4000, **counts) for size in sizes]

@@ -313,7 +313,8 @@ def test_all_non_global_addresses_are_rejected() -> None:
 
 async def test_slow_lookups_block_no_others(monkeypatch: pytest.MonkeyPatch) -> None:
     """A slow lookup times out but keeps running, and later calls for the same host share it."""
-    resume, hosts = threading.Event(), list[str]()
+    resume = threading.Event()
+    hosts = list[str]()
 
     def getaddrinfo(host: str, *_: object, **__: object) -> list[tuple[int, int, int, str, tuple[str, int]]]:
         hosts.append(host)

@@ -233,7 +233,8 @@ async def test_large_messages_are_not_sent() -> None:
 
 async def test_every_connection_checks_the_address() -> None:
     """A host that resolves to a private address after it was added gets no request."""
-    replies, hosts = [["93.184.215.14"], ["127.0.0.1"]], list[str]()
+    replies = [["93.184.215.14"], ["127.0.0.1"]]
+    hosts = list[str]()
 
     async def rebinding(host: str) -> list[str]:
         hosts.append(host)
@@ -291,7 +292,8 @@ def test_retry_after_accepts_dates() -> None:
 def test_messages_are_reproducible() -> None:
     """Each attempt has the same id and body. Another webhook has another id."""
     event = Event(id="1-0", type="x.a", subject="s", payload=b"{}", time=iso(0))  # type: ignore[arg-type]
-    one, other = webhook("https://a.example"), webhook("https://a.example")
+    one = webhook("https://a.example")
+    other = webhook("https://a.example")
     other.doc.nonce = "other"
     assert WebhookMessage.from_event(one, event, "w") == WebhookMessage.from_event(one, event, "w")
     assert WebhookMessage.from_event(one, event, "w").id != WebhookMessage.from_event(other, event, "w").id
@@ -321,10 +323,8 @@ async def test_certificates_are_checked_for_the_host_name(certificate: tuple[Pat
     async def local(_host: str) -> list[str]:
         return ["127.0.0.1"]
 
-    trusting, strict = (
-        WebhookSender(AllowedHosts.parse("127.0.0.1"), look_up=local),
-        WebhookSender(AllowedHosts.parse("127.0.0.1"), look_up=local),
-    )
+    trusting = WebhookSender(AllowedHosts.parse("127.0.0.1"), look_up=local)
+    strict = WebhookSender(AllowedHosts.parse("127.0.0.1"), look_up=local)
     trusting.tls = ssl.create_default_context(cafile=str(certificate[0]))
     async with receiver(tls) as server:
         good, other = (f"https://{name}:{server.port}/" for name in ("hooks.example", "other.example"))

@@ -308,7 +308,8 @@ async def test_a_folder_that_does_not_answer_asks(repository: Repository, monkey
     """A dead network drive does not delay calls from other folders, and its own only shortly. The user's rules stay."""
     repository.write(repository.user_file, rule("no-make", "make"))
     assert await repository.decide("make") == "deny"
-    dead, answer = str(repository.subfolder), threading.Event()
+    dead = str(repository.subfolder)
+    answer = threading.Event()
 
     def realpath(path: str) -> str:
         if path == dead:
@@ -410,7 +411,8 @@ async def test_a_linked_folder_has_the_rules_of_both_paths(repository: Repositor
     """The rules above the link and above the real folder apply, and only the latter can loosen."""
     signed = repository.root.parent / "signed"
     signed.mkdir()
-    above, text = signed / ".claudebench" / "rules.toml", LOOSE + rule("no-cargo", "cargo")
+    above = signed / ".claudebench" / "rules.toml"
+    text = LOOSE + rule("no-cargo", "cargo")
     repository.write(above, text)
     repository.signer.sign(str(above), text)
     repository.write(repository.rules_file, rule("no-make", "make"))

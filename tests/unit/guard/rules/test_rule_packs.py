@@ -100,7 +100,8 @@ def rules_matching_file(path: str, text: str) -> set[str]:
 
 
 def rules_matching_call(text: str) -> set[str]:
-    paths, call = PathClassifier("/srv/shop"), ToolCall("mcp__postgres__query", {"sql": text})
+    paths = PathClassifier("/srv/shop")
+    call = ToolCall("mcp__postgres__query", {"sql": text})
     return {hit.rule.id for rules in PACKS.values() for hit in rules.match_call(call, paths, other=True)}
 
 
@@ -137,7 +138,8 @@ def test_every_pack_rule_has_a_case() -> None:
 
     for kind, name, cases in (("command", "LINES", LINES), ("file", "FILES", FILES), ("call", "CALLS", CALLS)):
         ids = {rule.id for rule in rules if getattr(rule, kind)}
-        missing, unused = sorted(ids - cases.keys()), sorted(cases.keys() - ids)
+        missing = sorted(ids - cases.keys())
+        unused = sorted(cases.keys() - ids)
         assert not missing, f"{missing}: add a row with a match and a near miss to {name} in {Path(__file__).name}"
         assert not unused, f"{unused}: no such rule has a [[rule.{kind}]]; remove the row from {name}"
 

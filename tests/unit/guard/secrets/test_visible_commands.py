@@ -17,7 +17,8 @@ from claudebench.guard.secrets.call_summary import summarise_call
 from claudebench.guard.secrets.redaction import mask_json, masked
 from claudebench.shell import parse
 
-BEGIN, END = "-----BEGIN RSA PRIVATE KEY-----", "-----END RSA PRIVATE KEY-----"
+BEGIN = "-----BEGIN RSA PRIVATE KEY-----"
+END = "-----END RSA PRIVATE KEY-----"
 RANDOM = "q7Rk2ZpX9vLm4TnB8sWd3HyJ"
 BAITS = (
     "Cookie: ", "'Cookie: a=b; c=d' ", "Authorization: ", "TOKEN=", "TOKEN=a ", "TOKEN='a;b' ", "--password ",
@@ -63,7 +64,8 @@ printf '«abc\\\\nabc»' | smbpasswd -s
 def test_only_secrets_are_masked(form: str) -> None:
     """A question, the summary of a call and the parameters of a tool lose their secrets and nothing else."""
     form = re.sub(r"(?<!\\)\\n", "\n", form).replace("\\\\", "\\")
-    params, expected = {"command": re.sub("[«»]", "", form)}, {"command": re.sub("«.*?»", "***", form)}
+    params = {"command": re.sub("[«»]", "", form)}
+    expected = {"command": re.sub("«.*?»", "***", form)}
 
     assert summarise_call(ToolCall("Bash", params)) == expected
     assert mask_json(params) == expected

@@ -32,9 +32,11 @@ class PageOfEqualLogs:
 @pytest.mark.asyncio
 async def test_events_at_equal_positions_are_on_the_same_page() -> None:
     """Workspaces write at the same time, so a page that ends between equal positions would lose events."""
-    read, before = 0, None
+    read = 0
+    before = None
     while before != "":
         page: Any = PageOfEqualLogs()
         found = await read_log(page, ["shop", "site", "docs"], {}, 100, after={}, before=before or "")
-        read, before = read + len(found.events), found.searched_to
+        read = read + len(found.events)
+        before = found.searched_to
     assert read == 3 * EVENTS

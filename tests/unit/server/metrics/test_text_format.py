@@ -12,7 +12,8 @@ from claudebench.server.metrics.prometheus import BUCKETS_US, MetricSamples
 
 def test_values_and_labels_survive() -> None:
     """A parser returns the value, and the labels with quotes, backslashes and line breaks."""
-    samples, label = MetricSamples(), 'a "b" \\ c\nd'
+    samples = MetricSamples()
+    label = 'a "b" \\ c\nd'
     samples.add(catalogue.QUEUE_TASKS, 7, label)
     families = {each.name: each for each in text_string_to_metric_families(samples.text())}
 
@@ -23,7 +24,8 @@ def test_values_and_labels_survive() -> None:
 
 def test_buckets_of_a_histogram_are_cumulative() -> None:
     """Each bucket counts the durations below its edge, and the last one all of them."""
-    samples, histogram = MetricSamples(), Histogram()
+    samples = MetricSamples()
+    histogram = Histogram()
     for edge_us in BUCKETS_US:
         histogram.record(edge_us - 1)
     histogram.record(2**30)

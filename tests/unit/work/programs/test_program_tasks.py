@@ -60,7 +60,8 @@ def test_a_task_does_not_need_a_reader_of_the_display(monkeypatch: pytest.Monkey
     os.close(reader)
     pipe = os.fdopen(writer, "w", buffering=1)
     monkeypatch.setattr("sys.stdout", pipe)
-    display, job = WorkerDisplay(json=False), Job(TASK | {"attempts": 1})
+    display = WorkerDisplay(json=False)
+    job = Job(TASK | {"attempts": 1})
 
     display.start(job)
     display.end(job, "failed", "exited with 3")
@@ -72,7 +73,8 @@ def test_a_task_does_not_need_a_reader_of_the_display(monkeypatch: pytest.Monkey
 
 def test_long_output_is_cut() -> None:
     """The task keeps the first 1 MiB with a note, and the result has the end."""
-    job, lines = Job(TASK), []
+    job = Job(TASK)
+    lines = []
     output = ProgramOutput(job, lambda _job, line: lines.append(line))
     for number in range(300):
         output.add(b"%d \xff\0\n" % number + b"x" * 9_999)

@@ -101,7 +101,8 @@ async def _read_store_facts(address: StoreAddress, settings: Settings) -> StoreF
 
 async def _read_clock(primary: Connection) -> tuple[float, float]:
     """Return the round trip, and how far the clock of the store is ahead, in seconds."""
-    began, clock_s = time.perf_counter(), time.time()
+    began = time.perf_counter()
+    clock_s = time.time()
     seconds, micros = await primary.command("TIME")
     latency_s = time.perf_counter() - began
     return latency_s, int(seconds) + int(micros) / 1e6 - clock_s - latency_s / 2

@@ -41,8 +41,10 @@ RECORD_MARGIN = 64 * MB  # for its write-ahead log, and its growth between two c
 _FILE_KINDS = (("record", "record.db"), ("store", "appendonly"), ("logs", ".log"), ("backups", "backup"))
 GROUP_AND_OTHERS = 0o077
 
-MEMORY_ERROR, MEMORY_WARNING = 128 * MB, 512 * MB
-FILES_ERROR, FILES_WARNING = 256, 1024
+MEMORY_ERROR = 128 * MB
+MEMORY_WARNING = 512 * MB
+FILES_ERROR = 256
+FILES_WARNING = 1024
 _REQUIREMENT = re.compile(r"([\w.-]+)[^;]*>=([\d.]+)[^;]*$")
 
 
@@ -111,7 +113,8 @@ def check_token(installation: Installation) -> Finding:
 
 
 def check_data(installation: Installation) -> Finding:
-    directory, holder = DataDir(installation.settings.data_dir), installation.holder
+    directory = DataDir(installation.settings.data_dir)
+    holder = installation.holder
     if installation.settings.redis_url:
         return ok("in the external store of redis_url")
     if not directory.path.is_dir():
@@ -161,7 +164,8 @@ def check_disk(installation: Installation) -> Finding:
 
 
 def check_sizes(installation: Installation) -> Finding:
-    settings, sizes = installation.settings, dict.fromkeys(("record", "store", "logs", "backups", "other"), 0)
+    settings = installation.settings
+    sizes = dict.fromkeys(("record", "store", "logs", "backups", "other"), 0)
     for path in settings.data_dir.rglob("*"):
         if (top := path.relative_to(settings.data_dir).parts[0]) == "undo":  # has its own check
             continue
@@ -178,7 +182,9 @@ def check_sizes(installation: Installation) -> Finding:
 
 
 def check_port(installation: Installation) -> Finding:
-    host, port, holder = installation.settings.host, installation.settings.port, installation.holder
+    host = installation.settings.host
+    port = installation.settings.port
+    holder = installation.holder
     if holder and holder.url and holder.url.endswith(f":{port}"):
         return ok(f"{host}:{port} is used by this server")
     with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_STREAM) as probe:
@@ -252,7 +258,8 @@ def check_memory() -> Finding:
 def _free_memory() -> Iterable[int]:
     """Yield the free memory of the machine and of the control group."""
     yield psutil.virtual_memory().available
-    limit, used = _read_text("/sys/fs/cgroup/memory.max").strip(), _read_text("/sys/fs/cgroup/memory.current").strip()
+    limit = _read_text("/sys/fs/cgroup/memory.max").strip()
+    used = _read_text("/sys/fs/cgroup/memory.current").strip()
     if limit.isdigit() and used.isdigit():
         yield int(limit) - int(used)
 

@@ -60,10 +60,13 @@ def check_halts(installation: Installation) -> Finding:
         return ok("unknown, because no server answers")
     if not halts:
         return ok("none")
-    workspace, reason = halts[0]["workspace"], halts[0]["reason"]
-    message, command = f"a person has halted {halted_agents(workspace)}", resume_command(workspace)
+    workspace = halts[0]["workspace"]
+    reason = halts[0]["reason"]
+    message = f"a person has halted {halted_agents(workspace)}"
+    command = resume_command(workspace)
     if member := halts[0].get("member"):
-        message, command = f"{member} has halted their own agents", f"{command} --member {member}"
+        message = f"{member} has halted their own agents"
+        command = f"{command} --member {member}"
     return warning(f"{message}: {reason}", installation.client_command(command))
 
 

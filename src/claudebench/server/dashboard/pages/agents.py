@@ -60,10 +60,8 @@ class AgentGroup(NamedTuple):
 async def read_agents(page: PageRequest) -> PageContent:
     """Return the page `/agents`, or that of one agent: `/agents/WORKSPACE/INSTANCE`."""
     workspace, _, instance = page.path.removeprefix("/agents").strip("/").partition("/")
-    workspace, text = (
-        page.app.resolve_workspace(workspace, page.identity) if workspace else "",
-        page.query.get("q", "").strip(),
-    )
+    workspace = page.app.resolve_workspace(workspace, page.identity) if workspace else ""
+    text = page.query.get("q", "").strip()
     (rows, _), workers, halts, leases = await asyncio.gather(
         read_agents_and_questions(page), read_workers(page), page.read("agent.list_halts"), page.read_all("lease.list")
     )
@@ -240,7 +238,8 @@ def _describe(event: Event) -> AgentCall:
     verb = "Run" if call.command else call.tool
     object_ = call.command or " ".join(paths) or describe_input(call.input or "")[:INPUT_CHARACTERS]
     if stopped := STOPPED.get(call.decision):
-        verb, object_ = stopped, object_ if call.command else f"{call.tool} {object_}"
+        verb = stopped
+        object_ = object_ if call.command else f"{call.tool} {object_}"
     reason = (
         call.reason if call.decision == "deny" else call.would_be and f"the guard would {call.would_be}: {call.reason}"
     )

@@ -45,7 +45,8 @@ class FormField(NamedTuple):
     @property
     def hint(self) -> str:
         """Its bounds and its default, in a few words."""
-        low, high = self.attributes.get("min"), self.attributes.get("max")
+        low = self.attributes.get("min")
+        high = self.attributes.get("max")
         bounds = f"{low:,} to {high:,}" if low is not None and high is not None else ""
         form = {"list": "separated by commas", "json": "JSON"}.get(self.kind, bounds)
         default = f"default {self.default}" if self.default and self.kind != "checkbox" else ""

@@ -258,8 +258,10 @@ async def read_events(page: PageRequest) -> PageContent:
             return await _read_event(page, workspace, position)
         case [_, *_]:
             raise NotFound(f"there is no page at {page.path[:100]}")
-    search, kind = parse_search(page.query.get("q", ""), FIELDS), page.query.get("kind", "")
-    after, before = parse_positions(page.query.get("after", "")), page.query.get("before", "")
+    search = parse_search(page.query.get("q", ""), FIELDS)
+    kind = page.query.get("kind", "")
+    after = parse_positions(page.query.get("after", ""))
+    before = page.query.get("before", "")
     if before:
         check_position(before)
     workspaces = await page.workspaces(search.fields.get("repo", ""))
@@ -345,7 +347,8 @@ async def _find_event(page: PageRequest, workspace: str, position: str, *, archi
 
 
 def _filters(search: SearchText, kind: str) -> dict[str, Any]:
-    type_, text = search.fields.get("type", ""), search.words.split()
+    type_ = search.fields.get("type", "")
+    text = search.words.split()
     if kind == "denied":
         text.append(DENIED_TEXT)
     types = list(KINDS.get(kind, ()))

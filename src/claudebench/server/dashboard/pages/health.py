@@ -94,7 +94,8 @@ def _describe_services(health: Health) -> list[HealthRow]:
         if name != "views"  # each late one has a row of its own
     ]
     if health.paused:
-        message, why = f"Paused: {health.paused}", "Webhooks, subscribers and schedules send nothing"
+        message = f"Paused: {health.paused}"
+        why = "Webhooks, subscribers and schedules send nothing"
         rows.append(HealthRow("warning", "Deliveries", message, why, "claudebench delivery resume"))
     return rows
 

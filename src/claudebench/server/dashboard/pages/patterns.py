@@ -25,10 +25,17 @@ if TYPE_CHECKING:
     from claudebench.server.dashboard.page import PageRequest
     from claudebench.server.dashboard.pattern_figures import PatternFigures, StrategyFigures
 
-NODES, NAME_MAX = 3, 11
-BOX_WIDTH, BOX_HEIGHT, LEFT, MIDDLE, RIGHT = 76, 28, 1, 122, 243
+NODES = 3
+NAME_MAX = 11
+BOX_WIDTH = 76
+BOX_HEIGHT = 28
+LEFT = 1
+MIDDLE = 122
+RIGHT = 243
 TOPS = (1, 52, 103)
-WIDTH, TOP, BOTTOM = 320, 8.5, 84.5
+WIDTH = 320
+TOP = 8.5
+BOTTOM = 84.5
 SCALE_STEPS = (1, 1.2, 1.6, 2, 3, 4, 6, 8, 10)
 
 NAMES_SHOWN = 2
@@ -174,8 +181,10 @@ def _box(left: int, top: int, name: str, css_class: str = "") -> Markup:
 
 def _edge(left: int, top: int, end_top: int, css_class: str = "") -> Markup:
     """Return a curve from the box at `left` to one on the right side."""
-    begin, middle = left + BOX_WIDTH, (left + BOX_WIDTH + RIGHT) / 2
-    y, end_y = top + BOX_HEIGHT / 2, end_top + BOX_HEIGHT / 2
+    begin = left + BOX_WIDTH
+    middle = (left + BOX_WIDTH + RIGHT) / 2
+    y = top + BOX_HEIGHT / 2
+    end_y = end_top + BOX_HEIGHT / 2
     curve = f"M{begin} {y:g}C{middle:g} {y:g} {middle:g} {end_y:g} {RIGHT} {end_y:g}"
     return Markup('<path class="{}" d="{}"/>').format(css_class, curve)
 

@@ -27,13 +27,15 @@ SOME_REPOSITORY = "/srv/repository"  # a command needs a directory, or the guard
 
 async def read_rules(page: PageRequest) -> PageContent:
     """Return the page `/rules?command=`. With one workspace, the rules files of its repository apply too."""
-    names, loader = await page.workspaces(), page.app.services[RuleLoader]
+    names = await page.workspaces()
+    loader = page.app.services[RuleLoader]
     folder = await _find_folder(page, names[0]) if len(names) == 1 else None
     effective, (stopped, is_cut), remembered = await asyncio.gather(
         loader.load(folder), _read_stopped(page, names), page.read_all("approval.list_remembered")
     )
     # A decision can depend on files of the server's machine, so it needs the right that the hooks need.
-    may_try, command = page.identity.has_right("work"), page.query.get("command", "").strip()[:COMMAND_MAX]
+    may_try = page.identity.has_right("work")
+    command = page.query.get("command", "").strip()[:COMMAND_MAX]
     values = {
         "effective": effective,
         "folder": folder,
@@ -62,7 +64,8 @@ async def _read_stopped(page: PageRequest, names: list[str]) -> tuple[dict[str, 
     filters = ({"types": ["hook.decided"], "text": [f'":"{each}"']} for each in DECISIONS)  # also finds `wouldBe`
     logs = await asyncio.gather(*(read_log(page, names, each, CALLS_MAX, after=after) for each in filters))
     found = {(name, event.id): event for log in logs for name, event in log.events}
-    stopped, catalogue = defaultdict(list), page.app.services[EventLog].catalogue
+    stopped = defaultdict(list)
+    catalogue = page.app.services[EventLog].catalogue
     for (name, _), event in sorted(found.items(), key=lambda each: each[1].time, reverse=True):
         if (event.data.get("wouldBe") or event.data["decision"]) in DECISIONS:
             stopped[event.data["ruleId"]].append(EventRow(name, event, describe_event(event, catalogue, "")))

@@ -69,7 +69,8 @@ ICONS = {
 }
 
 ATTEMPTS_SHOWN = 20
-EVENTS_MAX, EVENTS_SHOWN = 1000, 200
+EVENTS_MAX = 1000
+EVENTS_SHOWN = 200
 SESSIONS_READ = 5
 SEARCHES_MAX = 10  # each reads 2,000 events
 OUTPUT_LINES = 40
@@ -140,7 +141,8 @@ def read_attempts(events: Sequence[Event]) -> list[Attempt]:
         if event.type == "task.claimed":
             attempts.append(Attempt(event.data["assignedTo"], unix_ms(event.time)))
         elif event.type in OUTCOMES and attempts and not attempts[-1].end_ms:
-            last, data = attempts[-1], event.data
+            last = attempts[-1]
+            data = event.data
             last.end_ms = unix_ms(event.time)
             has_failed = event.type == "task.failed" or "error" in data
             last.outcome = "Failed" if has_failed and event.type == "task.released" else OUTCOMES[event.type]
@@ -251,7 +253,8 @@ async def read_task(page: PageRequest) -> PageContent:
         "result": describe_json(task.result) if task.result else "",
     }
     if attempts:
-        begin_ms, end_ms = attempts[0].begin_ms, attempts[-1].end_ms or page.now_ms
+        begin_ms = attempts[0].begin_ms
+        end_ms = attempts[-1].end_ms or page.now_ms
         values["axis"] = (begin_ms, max(end_ms, begin_ms + AXIS_MIN_MS))
     return PageContent("task.html", id_, values)
 
@@ -290,13 +293,15 @@ async def _read_events(page: PageRequest, workspace: str, task: Task) -> list[Ev
 
 async def _read_output(page: PageRequest, workspace: str, task: Task) -> str:
     """Return the last lines of the output."""
-    text, after = "", ""
+    text = ""
+    after = ""
     if not task.attempts:
         return text
     with suppress(ClaudeBenchError):
         for _ in range(OUTPUT_PAGES):
             part = await page.read("task.output", workspace, id=task.id, after=after, timeoutMs=OUTPUT_WAIT_MS)
-            text, after = "\n".join((text + part.text).splitlines()[-OUTPUT_LINES:]), part.next_after
+            text = "\n".join((text + part.text).splitlines()[-OUTPUT_LINES:])
+            after = part.next_after
             if not part.has_more:
                 break
     return text

@@ -30,7 +30,8 @@ STATUSES = ("failed", "in_progress", "pending", "completed", "cancelled")
 PENDING_KINDS = ("blocked", "reserved")
 OPEN = STATUSES[:3]
 BOARD = ("pending", "in_progress", "failed", "completed")
-ROWS_MIN, ROWS_MAX = 100, 500
+ROWS_MIN = 100
+ROWS_MAX = 500
 ROWS = {str(rows): rows for rows in range(ROWS_MIN, ROWS_MAX + 1, ROWS_MIN)}
 GROUP_ROWS = 40
 CARDS = 20
@@ -116,13 +117,15 @@ async def read_tasks(page: PageRequest) -> PageContent:
     if page.path.count("/") > 1:
         return await read_task(page)
     search = parse_search(page.query.get("q", ""), FIELDS)
-    state, repository = search.fields.get("state", ""), search.fields.get("repo", "")
+    state = search.fields.get("state", "")
+    repository = search.fields.get("repo", "")
     is_board = page.query.get("view") == "board"
     is_oldest = page.query.get("sort") == "oldest"
     statuses: tuple[str, ...] = BOARD if is_board else OPEN
     limit = CARDS if is_board else GROUP_ROWS
     if state in {*STATUSES, *PENDING_KINDS}:
-        statuses, limit = (state,), ROWS.get(page.query.get("rows", ""), ROWS_MIN)
+        statuses = (state,)
+        limit = ROWS.get(page.query.get("rows", ""), ROWS_MIN)
     counts = await count_tasks(page, await page.workspaces(repository))
     filters = _read_filters(search)
     orders = {"failed": NEWEST, "completed": NEWEST, "cancelled": NEWEST, "pending": OLDEST if is_oldest else URGENT}

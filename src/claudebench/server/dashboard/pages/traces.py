@@ -82,7 +82,8 @@ def _step_rows(page: PageRequest, trace: TraceTree, rows: list[TraceRow]) -> lis
     servers = list(dict.fromkeys(span.server for span in trace.spans))
     step_rows = []
     for row in rows:
-        step, is_event = row.first, row.first.kind == "event"
+        step = row.first
+        is_event = row.first.kind == "event"
         is_elsewhere = step.server and step.server != servers[0]
         step_rows.append(
             StepRow(

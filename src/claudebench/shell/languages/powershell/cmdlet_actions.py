@@ -76,7 +76,8 @@ def move(shell: PowerShellVisitor, bound: Bound) -> Value:
 
 
 def create(shell: PowerShellVisitor, bound: Bound) -> Value:
-    path, kind = bound.get("path"), bound.get("itemtype").text.lower()
+    path = bound.get("path")
+    kind = bound.get("itemtype").text.lower()
     if bound.get("name").items:
         path = join_path(path if path.items else text_value("."), bound.get("name"))
     if kind.startswith("d"):

@@ -96,7 +96,8 @@ class PowerShellVisitor:
         if arguments is None:
             name, *words = split_line(program.text) or [""]
         else:
-            name, words = program.text, split_line(arguments.text)
+            name = program.text
+            words = split_line(arguments.text)
         if any(name in command.words for command in self.state.commands):
             name = f"./{name}" if "/" not in to_path(name) else name  # a file from earlier in the line
         self.record([*(["sudo"] if elevated else []), _program_name(to_path(name)), *words])
@@ -211,8 +212,10 @@ class PowerShellVisitor:
     # -- pipelines and commands
 
     def pipeline(self, pipeline: Pipeline) -> Value:
-        commands, scope = self.state.commands, self.visitor.scope
-        start, before = len(commands), (scope.upstream, scope.stdin)
+        commands = self.state.commands
+        scope = self.visitor.scope
+        start = len(commands)
+        before = (scope.upstream, scope.stdin)
         value = NOTHING
         for index, element in enumerate(pipeline.elements):
             if index:
@@ -328,7 +331,8 @@ class PowerShellVisitor:
     def writing(self, written: str, redirects: Sequence[Redirect]) -> Iterator[None]:
         """Give the commands that are recorded in this block their text and redirections."""
         before = self._written, self._redirects
-        self._written, self._redirects = written, redirects
+        self._written = written
+        self._redirects = redirects
         yield
         self._written, self._redirects = before
 
