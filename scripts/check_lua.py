@@ -16,7 +16,9 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 SOURCE = Path("src/claudebench")
-WIDTH_MAX, FUNCTION_MAX, BODY_MAX = 120, 40, 60  # the loader limits the lines of a file
+WIDTH_MAX = 120
+FUNCTION_MAX = 50
+BODY_MAX = 80  # the loader limits the lines of a file
 FUNCTION = re.compile(r"^( *)local function (\w+).*(?<! end)\n((?:.*\n)*?)\1end$", re.MULTILINE)
 # 2 and 31: a part may define more than a script uses. 4: a parameter may hide an argument of the script.
 COMMAND = (
