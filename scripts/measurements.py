@@ -109,7 +109,7 @@ def page() -> str:
 def assessment() -> str:
     """Return the page about the assessment with the latest figures."""
     sources = {
-        "claudebench pattern shares": _shares(),
+        "claudebench server pattern shares": _shares(),
         "claudebench bench": _command_figures(),
         "taskset -c 0 claudebench bench --only task.create": _core_figures(),
         "claudebench bench patterns": chain(_call_figures(), _pattern_figures()),

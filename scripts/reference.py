@@ -96,7 +96,8 @@ QUESTIONS = {
 """Whether an agent can ask, always and in a terminal."""
 EXIT_MEANINGS = {0: "success", FAILED: "failure", USAGE: "invalid usage or setting", UNREACHABLE: "no server answers"}
 LIMITS = (
-    "`claudebench limit list` shows the rate limits that apply in a workspace, and `claudebench limit set` changes "
+    "`claudebench server limit list` shows the rate limits that apply in a workspace, and "
+    "`claudebench server limit set` changes "
     "them. Some commands are unlimited, because a refused call would do harm. See "
     "[Rate limits and circuits](../how-to/limits.md)."
 )
@@ -614,7 +615,7 @@ def _scripts_page() -> str:
     introduction = (
         "Each Lua script makes one change atomically: it checks the current state, changes it and writes the event. "
         "The header of the file declares its keys and arguments, and is checked when the script is loaded. "
-        "`claudebench scripts` shows the hash, the number of calls and the latency of each script on a running server. "
+        "`claudebench server scripts` shows each script's hash, number of calls and latency on a running server. "
         "*Parts* are shared code that is included in the scripts that list them under *uses*."
     )
     ordered = sorted(SCRIPTS, key=lambda script: script.title)
@@ -815,7 +816,7 @@ def _cli_page() -> str:
         "On a terminal, results are printed as tables; in a pipe, as lines with tab-separated columns. With `--json`, "
         "the output is the JSON reply of the server. Errors are printed to stderr as one line, and set the "
         "[exit code](errors.md#exit-codes-of-the-command-line). To complete commands and options in bash, zsh or "
-        "fish, run `claudebench completion`."
+        "fish, run `claudebench config completion`."
     )
     found = list(_command_lines(command_line.load_all(), PROGRAM_NAME))
     rows = Counter(_option(each, command) for _, command in found for each in _shown(command))
@@ -859,7 +860,8 @@ def _option(each: Any, command: Any) -> tuple[str, str]:
 
 def _alerts_page() -> str:
     introduction = (
-        "`claudebench metrics alerts` prints these rules for Prometheus. An alert fires when its condition has been "
+        "`claudebench server metrics alerts` prints these rules for Prometheus. "
+        "An alert fires when its condition has been "
         "true for the given time. A critical alert means that agents or workers cannot work, or that data is at risk. "
         "See [Monitor your servers](../how-to/monitoring.md)."
     )

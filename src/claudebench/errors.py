@@ -25,7 +25,7 @@ class ClaudeBenchError(Exception):
         """Create an error; `data` becomes `error.data` of the reply, without the fields that are None."""
         super().__init__(message or (self.__doc__ or "").strip())
         self.outcome: Outcome = outcome
-        self.trace_id = ""  # set by a client: what `claudebench trace` shows of the failed call
+        self.trace_id = ""  # set by a client: what `claudebench server trace` shows of the failed call
         self.data = {name: value for name, value in data.items() if value is not None}
 
     @property

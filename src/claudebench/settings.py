@@ -113,7 +113,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     ] = "on"
     tracing: Annotated[
         Literal["on", "off"],
-        Meta(description="record what each request did, for `claudebench trace`"),
+        Meta(description="record what each request did, for `claudebench server trace`"),
     ] = "on"
     otlp_endpoint: Annotated[
         Annotated[str, Meta(pattern=r"^https?://[^\s/]+\S*\Z")] | None,

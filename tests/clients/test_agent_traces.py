@@ -43,7 +43,7 @@ async def server(tmp_path: Path, collector: Collector) -> AsyncIterator[Server]:
 async def test_a_trace_leads_from_a_task_to_the_webhook_of_a_denied_call(
     user: User, server: Server, collector: Collector
 ) -> None:
-    """`claudebench trace` and the collector show the same tree. The collector also has the spans of Claude Code."""
+    """`claudebench server trace` and the collector show the same tree. The collector also has Claude Code's spans."""
     workspace = find_workspace(create_repository(user.repository))
     async with receiver() as to, server.client(workspace=workspace, token=server.operator_token) as client:
         await client.call("webhook.add", url=to.url, events=["hook.decided"])
@@ -58,7 +58,7 @@ async def test_a_trace_leads_from_a_task_to_the_webhook_of_a_denied_call(
         await user.work("claude-code", shell("claude-code", DANGEROUS), **telemetry)
         host = f"127.0.0.1:{to.port}"
         await eventually(lambda: collector.find(host) and collector.find("task.complete"))
-    tree = await user.claudebench("trace", "t-1")
+    tree = await user.claudebench("server", "trace", "t-1")
 
     steps = ["task.create", "POST /hooks/claude-code", "hook.pre_tool", "webhook.wh-1", host]
     assert [span.name for span in collector.path(host) if span.name in steps] == steps
@@ -71,7 +71,7 @@ async def test_a_trace_leads_from_a_task_to_the_webhook_of_a_denied_call(
 
 @pytest.mark.parametrize("agent", ["codex", "opencode", "opencode2"])
 async def test_the_hooks_of_other_agents_continue_the_trace_of_a_task(agent: str, user: User, server: Server) -> None:
-    """So `claudebench trace t-1` shows what the agent did for the task."""
+    """So `claudebench server trace t-1` shows what the agent did for the task."""
     workspace = find_workspace(create_repository(user.repository))
     async with server.client(workspace=workspace) as client:
         await client.call("task.create", text="Clean up")

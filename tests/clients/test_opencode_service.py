@@ -110,6 +110,6 @@ async def test_the_files_of_a_session_are_leased(service: Service, user: User) -
     assert file.read_text() == "opencode"
 
     async def is_free() -> bool:
-        return not json.loads(await user.claudebench("lease", "list", "--json"))["leases"]
+        return not json.loads(await user.claudebench("agent", "lease", "list", "--json"))["leases"]
 
     await eventually(is_free)

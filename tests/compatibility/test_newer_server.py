@@ -130,7 +130,7 @@ async def test_the_command_line(url: str, asking: RawClient, tmp_path: Path) -> 
     await asking.call("system.register", instanceId="w1", roles=[])
     await asking.call("system.quorum.vote", instanceId="w1", decision="ship", value="yes", electorate=["w1"])
 
-    @for_each_row("line", ["task list", "task get t-1", "task history t-1", "event list", "vote show ship"])
+    @for_each_row("line", ["task list", "task get t-1", "task history t-1", "event list", "coordinate vote show ship"])
     async def check(line: str) -> None:
         done = await run_command(tmp_path, *line.split(), **server)
         assert (done.code, "novel" in done.out) == (0, True), done

@@ -36,7 +36,7 @@ async def test_the_commands_of_the_page_work(server: Server, tmp_path: Path) -> 
             if program == "git":
                 git(shop, *arguments)
                 continue
-            if line == "claudebench lease list":
+            if line == "claudebench agent lease list":
                 await first.join()
                 await second.join()
                 await first.use("next_task")

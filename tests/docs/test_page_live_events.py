@@ -70,6 +70,6 @@ async def test_the_python_example_continues_after_a_restart(server: Server, clie
 async def test_the_curl_example_prints_events(server: Server, client: RawClient) -> None:
     """The curl example prints events."""
     async with lines_of(
-        "curl", "-sN", CURL.replace("http://127.0.0.1:7420/w/$(claudebench workspace)", server.url)
+        "curl", "-sN", CURL.replace("http://127.0.0.1:7420/w/$(claudebench config workspace)", server.url)
     ) as output:
         await eventually(lambda: is_printed(client, output, "event: task.created"))

@@ -323,7 +323,9 @@ async def test_a_backup_has_all_shards(tmp_path: Path) -> None:
                 async with server.client(workspace=name) as client:
                     await client.call("task.create", text=name)
         for command, folder, url in (("backup", "data", old.url), ("restore", "restored", new.url)):
-            result = await run_command(tmp_path, command, "file", "--data-dir", folder, "--redis-url", url, "--json")
+            result = await run_command(
+                tmp_path, "data", command, "file", "--data-dir", folder, "--redis-url", url, "--json"
+            )
             assert result.code == 0, result.err
         doctor = await run_command(tmp_path, "doctor", "--json", CLAUDEBENCH_REDIS_URL=new.url, HOME=str(tmp_path))
         assert "Cluster: " in json.dumps(json.loads(doctor.out))

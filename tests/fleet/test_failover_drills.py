@@ -1,4 +1,4 @@
-"""`claudebench drill` with Sentinel, a Cluster and etcd."""
+"""`claudebench fleet drill` with Sentinel, a Cluster and etcd."""
 
 from __future__ import annotations
 

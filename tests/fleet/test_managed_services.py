@@ -99,7 +99,7 @@ async def test_the_documented_user_with_a_certificate_is_enough(
         checked, found = await doctor(tmp_path, **environment)
         results = [
             await run_command(tmp_path, *command.split(), environment=environment)
-            for command in ("backup --json file", "config show --json")
+            for command in ("data backup --json file", "config show --json")
         ]
     denied = {each[each.index("object") + 1] for each in await store[0].command("ACL", "LOG", 128)}
     printed = "".join(each.out + each.err for each in (checked, *results)) + one.log_path.read_text()

@@ -49,7 +49,7 @@ async def test_a_colleague_joins_works_and_is_removed(tmp_path: Path, monkeypatc
         assert "alice/claude" in str(await owner.read("command", "call", "session.list"))
         assert (await alice.run("open", "--print")).out.startswith(f"{nginx.url}/login")
 
-        workspace = (await alice.read("workspace"))["workspace"]
+        workspace = (await alice.read("config", "workspace"))["workspace"]
         monkeypatch.setenv("SSL_CERT_FILE", str(nginx.certificate))
         async with AsyncClient(nginx.url, workspace=workspace, token=added["agentToken"]) as client:
             events = client.events("task.created", after="0-0")

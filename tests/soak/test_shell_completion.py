@@ -37,7 +37,9 @@ def environment(tmp_path: Path) -> dict[str, str]:
 
 
 def install(shell: str, environment: dict[str, str]) -> None:
-    subprocess.run(["claudebench", "completion", shell, "--install"], env=environment, check=True, capture_output=True)
+    subprocess.run(
+        ["claudebench", "config", "completion", shell, "--install"], env=environment, check=True, capture_output=True
+    )
 
 
 @pytest.mark.parametrize(("typed", "completed"), TYPED)

@@ -130,8 +130,8 @@ def test_the_demo_runs(installed: Installed) -> None:
 
 
 def test_templates_are_installed(installed: Installed) -> None:
-    """`claudebench new` finds its templates in the wheel."""
-    done = installed.run("claudebench", "new", "handler", "jottings")
+    """`claudebench command new` finds its templates in the wheel."""
+    done = installed.run("claudebench", "command", "new", "jottings")
     assert done.returncode == 0, done.stderr
     assert (installed.folder / "jottings" / "jottings" / "scripts" / "add.lua").is_file()
 

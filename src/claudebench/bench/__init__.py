@@ -1,1 +1,1 @@
-"""Measures the server and its store (`claudebench bench`), and a fleet whose processes fail (`claudebench drill`)."""
+"""The demo, the benchmarks of `claudebench bench`, and the failure drills of `claudebench fleet drill`."""

@@ -18,7 +18,7 @@ from claudebench import __version__
 from claudebench.agents.programs.light_http import DEFAULT_URL
 from claudebench.cli import output
 from claudebench.cli.output import errors, streams
-from claudebench.cli.parsing.groups import SectionedGroup, lazy
+from claudebench.cli.parsing.groups import SectionedGroup, create_group, lazy
 from claudebench.cli.parsing.options import (
     COMPLETE_VARIABLE,
     NO_WRAP,
@@ -38,7 +38,7 @@ FIRST_HELP = frozenset({
     "task", "agent", "approval", "open", "halt", "resume", "undo", "guard", "init", "demo", "up", "status", "stop",
     "doctor", "uninstall", "work", "review", "restart",
 })  # fmt: skip
-WITHOUT_UPDATE_NOTE = frozenset({"init", "restart", "stop", "uninstall", "help", "completion"})
+WITHOUT_UPDATE_NOTE = frozenset({"init", "restart", "stop", "uninstall", "help", "config"})
 
 
 @click.group(
@@ -54,7 +54,7 @@ WITHOUT_UPDATE_NOTE = frozenset({"init", "restart", "stop", "uninstall", "help",
 @json_option
 @click.pass_context
 def app(context: click.Context, url: str, token_file: Path | None, json: bool) -> None:
-    """Coordinate coding agents: a task queue, a guard for tool calls, and an audit log.
+    """ClaudeBench turns a backlog into checked commits, using your coding agents and a merge queue.
 
     Without a command, it shows what all agents do, and asks the questions that wait for you.
     """
@@ -118,13 +118,49 @@ def serve_tools(agent: str, url: str, token_file: str) -> None:
     mcp_stdio.main(["--agent", agent, "--url", url, "--token-file", token_file])
 
 
+coordinate = create_group(
+    "coordinate",
+    "claudebench coordinate lock run deploy -- ./deploy.sh",
+    "Use locks, shared state, votes and batches in scripts.",
+)
+coordinate.add_section(
+    "Commands",
+    lazy("lock", "commands.lock", "Let one program at a time do something, on any machine."),
+    lazy("state", "commands.coordination", "Share small values between instances."),
+    lazy("vote", "commands.coordination", "Decide something by a majority."),
+    lazy("batch", "commands.batch", "Run a command once for each line of a file."),
+)
+
+server = create_group(
+    "server", "claudebench server trace t-17", "Inspect and tune a server: traces, limits and strategies."
+)
+server.add_section(
+    "Commands",
+    lazy("trace", "commands.trace", "Show what happened to a request, and what it waited for."),
+    lazy("limit", "commands.resilience", "Show and set rate limits."),
+    lazy("circuit", "commands.resilience", "Show, open and close circuit breakers."),
+    lazy("pattern", "commands.pattern", "Show and switch a component's strategy."),
+    lazy("metrics", "commands.monitoring", "Print alert rules for Prometheus and a dashboard for Grafana."),
+    lazy("scripts", "commands.monitoring", "List the Lua scripts and their latencies on all servers."),
+)
+
+data = create_group("data", "claudebench data backup monday.backup", "Back up, restore and verify the server's data.")
+data.add_section(
+    "Commands",
+    lazy("backup", "commands.backup", "Write a backup to one file."),
+    lazy("restore", "commands.backup", "Restore a backup into an empty data directory."),
+    lazy("audit", "commands.audit", "Read and verify the audit log. Needs the operator token."),
+    lazy("record", "commands.record", "Check and rebuild the SQL record, a copy of tasks and events."),
+    lazy("loss", "commands.record", "Show what the store has lost, and accept it. Needs the operator token."),
+)
+
 app.listed = FIRST_HELP
 app.add_section(
     "Daily work",
     lazy("task", "commands.task", "Create tasks, follow them, and do them."),
-    lazy("work", "commands.worker", "Let agents do the tasks, and collect their checked changes."),
+    lazy("work", "commands.worker", "Let agents do the tasks, and land them in a merge queue."),
     lazy("review", "commands.review", "Read the work of agents, then merge or reject it."),
-    lazy("undo", "undo", "Take back what a call, an agent or a task did to your files."),
+    lazy("undo", "undo", "Undo what a call, an agent or a task did to your files."),
     lazy("agent", "commands.agent", "Show what the agents do, and write to one."),
     lazy("approval", "commands.approval", "Answer the questions of agents. Needs the operator token."),
     lazy("open", "commands.monitoring", "Open the dashboard in a web browser."),
@@ -132,13 +168,11 @@ app.add_section(
     lazy("resume", "commands.agent", "Let the agents work again after a halt."),
     lazy("budget", "usage.budget", "Limit what agents use for a task and on a day."),
     lazy("usage", "usage.report", "Show the tokens that agents have used, and what they cost."),
-    lazy("lease", "commands.lease", "Show and release the files that agents are changing."),
     lazy("guard", "guard", "Explain how the guard decides, and change its rules."),
-    lazy("workspace", "setup.config", "Print the workspace that commands in this directory use."),
     show_help,
 )
 app.add_section(
-    "Set up",
+    "Setup",
     lazy("init", "setup.init", "Guard your coding agents and give them the shared task list."),
     lazy("member", "setup.team", "Share this server with other people."),
     lazy("join", "setup.join", "Use a shared server for your agents and all commands."),
@@ -150,46 +184,26 @@ app.add_section(
     lazy("stop", "setup.background", "Stop the server on this machine."),
     lazy("doctor", "setup.doctor.run", "Check the installation and suggest fixes."),
     lazy("uninstall", "setup.init", "Restore the settings of the agents."),
-    lazy("config", "setup.config", "Show the settings and where they come from."),
-    lazy("completion", "parsing.completion", "Print or install the completion script of a shell."),
+    lazy("config", "setup.config", "Show settings and the workspace, or set up tab completion."),
     serve_tools,
 )
 app.add_section(
     "Automate",
     lazy("worker", "commands.worker", "Run a program for each task."),
     lazy("schedule", "commands.schedule", "Create tasks at given times."),
-    lazy("batch", "commands.batch", "Run a command once for each line of a file."),
-    lazy("event", "commands.event", "Read and follow the event log."),
-    lazy("webhook", "commands.webhook", "Send events to URLs. Changes need the operator token."),
-    lazy("lock", "commands.lock", "Let one program at a time do something, on any machine."),
-    lazy("state", "commands.coordination", "Share small values between instances."),
-    lazy("vote", "commands.coordination", "Decide something by a majority."),
+    lazy("event", "commands.event", "Read the event log, and send events to webhooks."),
+    coordinate,
 )
 app.add_section(
     "Operate",
-    lazy("instance", "commands.fleet", "List registered workers, servers and agent sessions."),
-    lazy("fleet", "commands.fleet", "Show the servers, and whether they reach each other."),
-    lazy("trace", "commands.trace", "Show what happened to a request, and what it waited for."),
-    lazy("audit", "commands.audit", "Read and verify the audit log. Needs the operator token."),
-    lazy("backup", "commands.backup", "Write a backup to one file."),
-    lazy("restore", "commands.backup", "Restore a backup into an empty data directory."),
-    lazy(
-        "delivery", "commands.webhook", "Pause and start webhooks, subscribers and schedules. Needs the operator token."
-    ),
-    lazy("loss", "commands.record", "Show what the store has lost, and accept it. Needs the operator token."),
-    lazy("record", "commands.record", "Check and rebuild the SQL record, a copy of tasks and events."),
-    lazy("limit", "commands.resilience", "Show and set the rate limits of the commands."),
-    lazy("circuit", "commands.resilience", "Show, open and close the circuit breakers of the commands."),
-    lazy("pattern", "commands.pattern", "Show and switch the delivery strategy of a component."),
-    lazy("metrics", "commands.monitoring", "Print alert rules for Prometheus and a dashboard for Grafana."),
+    server,
+    data,
+    lazy("fleet", "commands.fleet", "Show servers and workers, and run failure drills."),
 )
 app.add_section(
     "Develop",
-    lazy("new", "commands.command", "Create an app from a template."),
-    lazy("command", "commands.command", "List and call any command of the server."),
-    lazy("scripts", "commands.monitoring", "List the Lua scripts and their latencies on all servers."),
+    lazy("command", "commands.command", "List and call the API's commands, or add your own."),
     lazy("bench", "commands.bench", "Measure the throughput and latency of a fresh server."),
-    lazy("drill", "commands.drill", "Break parts of a test fleet, and check that no work is lost."),
 )
 
 

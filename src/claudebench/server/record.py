@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 
 log = structlog.get_logger("claudebench")
 HURRY_TOPIC = "record"
-AUDIT_PROBLEM = "The audit log was changed. Run `claudebench audit verify` to find the rows."
+AUDIT_PROBLEM = "The audit log was changed. Run `claudebench data audit verify` to find the rows."
 
 
 class ServerRecord:

@@ -277,7 +277,7 @@ def _print_ready(app: App, url: str, *, json: bool) -> None:
     print(jsonlib.dumps({"ready": True, **facts}) if json else _escape_controls(text), flush=True)
     if app.paused_reason and not json:
         paused = f"webhooks, subscribers and schedules are paused: {_escape_controls(app.paused_reason)}"
-        print(f"{paused}; see: claudebench delivery resume --dry-run", flush=True)
+        print(f"{paused}; see: claudebench event delivery resume --dry-run", flush=True)
 
 
 def _configure_logs(stream: LogStream, *, to_terminal: bool) -> None:

@@ -1,4 +1,4 @@
-"""`claudebench drill` with a small fleet, and with the one of the acceptance test."""
+"""`claudebench fleet drill` with a small fleet, and with the one of the acceptance test."""
 
 from __future__ import annotations
 

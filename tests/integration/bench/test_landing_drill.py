@@ -1,4 +1,4 @@
-"""`claudebench drill --landing`, and whether its promises can fail."""
+"""`claudebench fleet drill --landing`, and whether its promises can fail."""
 
 from __future__ import annotations
 

@@ -87,7 +87,7 @@ async def test_help_lists_the_main_commands(tmp_path: Path) -> None:
 
 async def test_every_command_has_help(tmp_path: Path) -> None:
     """The help of each command lists its options."""
-    commands = ("up", "demo", "scripts", "bench")
+    commands = ("up", "demo", "server", "bench")
     results = await asyncio.gather(*(run_command(tmp_path, command, "--help") for command in commands))
 
     assert [(each.code, each.err, "--json" in each.out) for each in results] == [(DONE, "", True)] * len(commands)
@@ -107,7 +107,7 @@ async def test_version_is_printed(tmp_path: Path) -> None:
     [
         (("up", "--prot", "1"), "--port"),
         (("up", "--data-dri", "x"), "--data-dir"),
-        (("drill", "--task", "20"), "--tasks"),
+        (("fleet", "drill", "--task", "20"), "--tasks"),
         (("dmeo",), "demo"),
     ],
 )
@@ -156,9 +156,12 @@ async def test_an_unknown_setting_in_the_file_offers_the_nearest(tmp_path: Path)
         (("up", "--port", "0", "--data-dir", __file__), "is a file; choose another --data-dir"),
         (("up", "--port", "0", "--rules-file", "/missing.toml"), "--rules-file /missing.toml does not exist"),
         (("task", "list", "--token-file", "/dev/zero"), "the token is not a single line of ASCII"),
-        (("drill", "--tasks", "1"), "tasks"),
-        (("drill", "--tasks", "x"), "Invalid value for '--tasks': use a number; see: claudebench drill --help"),
-        (("drill", "--tasks", "1"), "Invalid value for '--tasks': use a number from 10 to 100000; see: "),
+        (("fleet", "drill", "--tasks", "1"), "tasks"),
+        (
+            ("fleet", "drill", "--tasks", "x"),
+            "Invalid value for '--tasks': use a number; see: claudebench fleet drill --help",
+        ),
+        (("fleet", "drill", "--tasks", "1"), "Invalid value for '--tasks': use a number from 10 to 100000; see: "),
     ],
 )
 async def test_invalid_values_are_usage_errors(tmp_path: Path, args: tuple[str, ...], message: str) -> None:
@@ -183,7 +186,7 @@ async def test_a_foreign_address_is_a_usage_error(tmp_path: Path) -> None:
 
 async def test_an_unreachable_server_is_exit_code_3(tmp_path: Path) -> None:
     """A command that cannot reach a server names the URL and how to start one."""
-    result = await run_command(tmp_path, "scripts", "--json", "--url", "http://127.0.0.1:1")
+    result = await run_command(tmp_path, "server", "scripts", "--json", "--url", "http://127.0.0.1:1")
 
     assert (result.code, result.out) == (UNREACHABLE, "")
     assert "http://127.0.0.1:1" in result.err
@@ -195,9 +198,9 @@ async def test_scripts_lists_the_lua_scripts(tmp_path: Path, server: Server) -> 
     """`scripts` lists each Lua script with its hash and number of calls, as JSON or as a table."""
     async with server.client() as client:
         await client.call("task.create", text="a")
-    listed = await run_command(tmp_path, "scripts", "--json", "--url", server.url)
-    by_variable = await run_command(tmp_path, "scripts", "--json", CLAUDEBENCH_URL=server.url)
-    table = await run_command(tmp_path, "scripts", "--url", server.url)
+    listed = await run_command(tmp_path, "server", "scripts", "--json", "--url", server.url)
+    by_variable = await run_command(tmp_path, "server", "scripts", "--json", CLAUDEBENCH_URL=server.url)
+    table = await run_command(tmp_path, "server", "scripts", "--url", server.url)
 
     scripts = {each["script"]: each for each in json.loads(listed.out)}
     assert (listed.code, by_variable.code, table.code) == (DONE, DONE, DONE)
@@ -210,8 +213,10 @@ async def test_scripts_lists_the_lua_scripts(tmp_path: Path, server: Server) -> 
 async def test_scripts_requires_the_token(tmp_path: Path) -> None:
     """With a wrong token of a protected server `scripts` fails with one error line; without one it finds the token."""
     async with serve(tmp_path / "data", env={"CLAUDEBENCH_TOKEN": "t" * 20}) as server:
-        result = await run_command(tmp_path, "scripts", "--json", "--url", server.url, CLAUDEBENCH_TOKEN="w" * 20)
-        found = await run_command(tmp_path, "scripts", "--json", "--url", server.url)
+        result = await run_command(
+            tmp_path, "server", "scripts", "--json", "--url", server.url, CLAUDEBENCH_TOKEN="w" * 20
+        )
+        found = await run_command(tmp_path, "server", "scripts", "--json", "--url", server.url)
 
     assert found.code == 0
 

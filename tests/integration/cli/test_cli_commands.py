@@ -170,18 +170,18 @@ async def test_claim_lists_the_claimed_tasks(shell: Shell) -> None:
 
 
 async def test_instances_are_listed_and_shown(shell: Shell) -> None:
-    """`instance list` lists the instances; `instance show` adds the tasks that the instance holds."""
+    """`instance list` lists the instances; `fleet instance show` adds the tasks that the instance holds."""
     await shell.call("system.register", instanceId="worker-1", roles=["docs"], deadAfterMs=600_000)
     for number in range(2):
         await shell.call("task.create", text=f"task {number}")
         await shell.call("task.claim", instanceId="worker-1")
     await shell.call("task.complete", id="t-1", instanceId="worker-1")
     table, listed, shown, output, wrong = await asyncio.gather(
-        shell("instance", "list"),
-        shell.json("instance", "list"),
-        shell("instance", "show", "worker-1"),
-        shell.json("instance", "show", "worker-1"),
-        shell("instance", "show", "worker-2"),
+        shell("fleet", "instance", "list"),
+        shell.json("fleet", "instance", "list"),
+        shell("fleet", "instance", "show", "worker-1"),
+        shell.json("fleet", "instance", "show", "worker-1"),
+        shell("fleet", "instance", "show", "worker-2"),
     )
 
     assert table.out.splitlines()[1].split("\t") == ["worker-1", "ACTIVE", "1", "10", "1", "docs"]
@@ -223,9 +223,9 @@ async def test_commands_are_listed(shell: Shell) -> None:
         ("command call task.crate", NOT_FOUND, "did you mean task.create?"),
         ("task delete t-1", CONFLICT, "claudebench task get"),
         ("task complete t-1 --instance-id w --epoch 9", CONFLICT, "the current epoch is 1"),
-        ("lock release deploy ada", CONFLICT, "acquire it again\n"),
+        ("coordinate lock release deploy ada", CONFLICT, "acquire it again\n"),
         ("task finish completed x --id t-1", CONFLICT, "with this --id to take it"),
-        ("lock run --lease 5ms deploy true", USAGE, "--lease cannot be 5ms; use 1s to 24h"),
+        ("coordinate lock run --lease 5ms deploy true", USAGE, "--lease cannot be 5ms; use 1s to 24h"),
         ("task create x --priority 700", USAGE, "--priority: must be a whole number from 0 to 100, not 700"),
         ("task update t-1 --status pendig", USAGE, "--status"),
         ("task create x --priority much", USAGE, '--priority: must be a whole number from 0 to 100, not "much"'),
@@ -241,7 +241,7 @@ async def test_commands_are_listed(shell: Shell) -> None:
         ("command call task.create txt=x", USAGE, "did you mean text?"),
         ("task list --statu pending", USAGE, "--status"),
         ("schedule add nightly x", USAGE, "either --cron,"),
-        ("lock run deploy /etc/passwd", USAGE, "is not executable; run: chmod +x /etc/passwd\n"),
+        ("coordinate lock run deploy /etc/passwd", USAGE, "is not executable; run: chmod +x /etc/passwd\n"),
         ("task creat x", USAGE, "create"),
         ("tsak list", USAGE, "task"),
         ("task add x", USAGE, "did you mean: claudebench task create\n"),

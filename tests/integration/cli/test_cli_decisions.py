@@ -1,4 +1,4 @@
-"""`claudebench vote` and `claudebench state` as people use them."""
+"""`claudebench coordinate vote` and `claudebench coordinate state` as people use them."""
 
 from __future__ import annotations
 
@@ -26,10 +26,10 @@ async def _run(server: Server, client: RawClient, cwd: Path, *arguments: str) ->
 
 async def test_people_decide_by_a_majority(shared: Server, asking: RawClient, tmp_path: Path) -> None:
     """Each output states how far the vote is; a vote after the decision fails."""
-    vote = partial(_run, shared, asking, tmp_path, "vote")
+    vote = partial(_run, shared, asking, tmp_path, "coordinate", "vote")
 
     first = await vote("cast", "release", "yes", "--instance-id", "ada", "--electorate", "ada,bob,eve")
-    listed = await _run(shared, asking, tmp_path, "vote", "list")
+    listed = await _run(shared, asking, tmp_path, "coordinate", "vote", "list")
     second = await vote("cast", "release", "yes", "--instance-id", "bob")
     late = await vote("cast", "release", "no", "--instance-id", "eve")
     shown = await vote("show", "release")
@@ -44,7 +44,7 @@ async def test_people_decide_by_a_majority(shared: Server, asking: RawClient, tm
 
 async def test_people_share_values(shared: Server, asking: RawClient, tmp_path: Path) -> None:
     """A value can be written, read, listed and deleted. A write must name the current version."""
-    state = partial(_run, shared, asking, tmp_path, "state")
+    state = partial(_run, shared, asking, tmp_path, "coordinate", "state")
     await asking.call("task.create", text="creates the workspace")
 
     assert await state("get", "builds") == (REFUSED, "version\t0\nThe key has no value.\n")

@@ -24,8 +24,7 @@ if TYPE_CHECKING:
 
 DONE = 0
 USAGE = 2
-GROUPS = [name for name, each in app.load_all().commands.items() if isinstance(each, click.Group)]
-SECTIONS = ["Daily work", "Set up", "Automate", "Operate", "Develop"]
+SECTIONS = ["Daily work", "Setup", "Automate", "Operate", "Develop"]
 LATE = {"asyncio", "hiredis", "pydantic", "rich", "structlog", "re2", "websockets", "uvloop"}
 HEAVY = LATE | {"email", "http", "msgspec"}
 PRINT_IMPORTS = """
@@ -40,17 +39,26 @@ for args in json.loads(sys.argv[1]):
     print("imported:", *sorted({name.partition(".")[0] for name in sys.modules}))
 """
 TAB = """
-eval "$(claudebench completion bash)"
+eval "$(claudebench config completion bash)"
 COMP_WORDS=(claudebench "$@") COMP_CWORD=$# COMPREPLY=()
 _claudebench_completion claudebench "${@: -1}"
 echo "${COMPREPLY[*]}"
 """
 
 
+def _group_names(parent: click.Group) -> list[str]:
+    names = []
+    for name, command in parent.commands.items():
+        if isinstance(command, click.Group):
+            names.append(name)
+            names += [f"{name} {inner}" for inner in _group_names(command)]
+    return names
+
+
 @pytest.mark.parametrize(
     ("command_lines", "unwanted"),
     [
-        ([f"{group} --help" for group in ("", "up", *GROUPS)], HEAVY),
+        ([f"{group} --help" for group in ("", "up", *_group_names(app.load_all())) if group != "guard rules"], HEAVY),
         (["task create --help", "task get t-1 --url http://127.0.0.1:1", "event tail --url http://127.0.0.1:1"], LATE),
         (["up --port x"], {"pydantic", "rich"}),
     ],
@@ -92,11 +100,14 @@ async def test_the_first_help_is_short(tmp_path: Path) -> None:
     assert sum(map(len, few.values())) <= 18
     assert "claudebench help all" in first.out
     assert list(every) == SECTIONS
+    assert len(app.commands) <= 35
     assert [name for names in every.values() for name in names] == list(app.commands)
     assert "...\n" not in whole.out.partition("\n")[2], "a first sentence is too long for its line"
 
 
-@for_each_row("command", ["", "task", "task create", "guard rules show", "worker", "lock run", "mcp", "bench"])
+@for_each_row(
+    "command", ["", "task", "task create", "guard rules show", "worker", "coordinate lock run", "mcp", "bench"]
+)
 async def test_help_has_three_spellings(tmp_path: Path, command: str) -> None:
     """`COMMAND --help`, `COMMAND -h` and `help COMMAND` print the same text."""
     lines = (f"{command} --help", f"{command} -h", f"help {command}")
@@ -118,12 +129,21 @@ def test_every_help_is_written_for_people() -> None:
         assert not re.search(r"\bthe user\b|\w_tasks?\b", text), command.name
 
 
-async def test_task_help_separates_people_from_workers(tmp_path: Path) -> None:
-    """`task --help` lists the commands that the program of a worker calls in the last section."""
+async def test_task_help_leaves_out_the_commands_of_workers(tmp_path: Path) -> None:
+    """`task --help` does not list the commands that only a worker's program calls, but they have their own help."""
     sections = _sections((await run_command(tmp_path, "task", "--help")).out)
 
-    assert list(sections) == ["Add and follow tasks", "Do a task yourself", "For the program of a worker"]
-    assert sections["For the program of a worker"] == ["claim", "renew", "report", "complete", "fail", "release"]
+    assert list(sections) == ["Add and follow tasks", "Do a task yourself"]
+    assert (await run_command(tmp_path, "task", "claim", "--help")).code == DONE
+
+
+@for_each_row("name", ["data backup", "event webhook", "server trace", "fleet drill"])
+async def test_a_command_without_its_group_is_refused_with_its_full_name(tmp_path: Path, name: str) -> None:
+    """A user who guesses `claudebench backup` learns where the command is."""
+    result = await run_command(tmp_path, name.split()[1])
+
+    assert result.code == USAGE
+    assert f"did you mean: claudebench {name}" in result.err
 
 
 @for_each_row(
@@ -180,7 +200,7 @@ async def test_help_describes_the_options(tmp_path: Path) -> None:
         (["task", "c"], "create comment cancel claim complete"),
         (["task", "list", "--status", ""], "asking blocked cancelled completed failed in_progress pending reserved"),
         (["guard", "rules", "s"], "show sign"),
-        (["completion", ""], "bash zsh fish"),
+        (["config", "completion", ""], "bash zsh fish"),
     ],
 )
 async def test_tab_completes_in_bash(tmp_path: Path, typed: list[str], suggestions: str) -> None:
@@ -192,7 +212,7 @@ async def test_tab_completes_in_bash(tmp_path: Path, typed: list[str], suggestio
 async def test_zsh_and_fish_are_completed(tmp_path: Path, shell: str) -> None:
     """The completion scripts of zsh and fish request suggestions and receive them."""
     script, offered = await asyncio.gather(
-        _run_in_shell(tmp_path, "claudebench", "completion", shell),
+        _run_in_shell(tmp_path, "claudebench", "config", "completion", shell),
         _run_in_shell(
             tmp_path, "claudebench", _CLAUDEBENCH_COMPLETE=f"{shell}_complete",
             COMP_WORDS="claudebench task cr", COMP_CWORD="2" if shell == "zsh" else "cr",
@@ -206,7 +226,7 @@ async def test_zsh_and_fish_are_completed(tmp_path: Path, shell: str) -> None:
 
 async def test_the_first_tab_in_zsh_completes(tmp_path: Path) -> None:
     """The completion file that zsh loads at the first Tab also completes that Tab (see `tests/soak`)."""
-    await _run_in_shell(tmp_path, "claudebench", "completion", "zsh", "--install", HOME=str(tmp_path))
+    await _run_in_shell(tmp_path, "claudebench", "config", "completion", "zsh", "--install", HOME=str(tmp_path))
     script = (tmp_path / ".zfunc" / "_claudebench").read_text()
 
     assert script.startswith("#compdef claudebench\n")
@@ -216,7 +236,9 @@ async def test_the_first_tab_in_zsh_completes(tmp_path: Path) -> None:
 
 async def test_completion_is_installed(tmp_path: Path) -> None:
     """`completion bash --install` writes the script to the home directory, where bash loads it."""
-    output = await _run_in_shell(tmp_path, "claudebench", "completion", "bash", "--install", HOME=str(tmp_path))
+    output = await _run_in_shell(
+        tmp_path, "claudebench", "config", "completion", "bash", "--install", HOME=str(tmp_path)
+    )
     offered = await _run_in_shell(
         tmp_path, "bash", "-c", f". {tmp_path}/.bashrc; {TAB.partition(')')[2][1:]}", "bash", "ta", HOME=str(tmp_path)
     )

@@ -1,4 +1,4 @@
-"""`claudebench new handler` creates a working app and overwrites nothing."""
+"""`claudebench command new` creates a working app and overwrites nothing."""
 
 from __future__ import annotations
 
@@ -32,14 +32,14 @@ def run_python(*args: str, cwd: Path) -> CompletedProcess[str]:
 
 
 def new(*args: str, cwd: Path) -> CommandResult:
-    """Run `claudebench new handler`."""
-    return asyncio.run(run_command(cwd, "new", "handler", *args))
+    """Run `claudebench command new`."""
+    return asyncio.run(run_command(cwd, "command", "new", *args))
 
 
 @pytest.mark.soak
 async def test_a_new_app_works_unchanged(tmp_path: Path) -> None:
     """A new app passes its own test, and a server that loads it serves its commands."""
-    created = await run_command(tmp_path, "new", "handler", "notes", "--directory", "apps", "--json")
+    created = await run_command(tmp_path, "command", "new", "notes", "--directory", "apps", "--json")
     output = json.loads(created.out)
     folder = tmp_path / output["directory"]
     written = sorted(str(path.relative_to(tmp_path)) for path in folder.rglob("*") if path.is_file())

@@ -1,4 +1,4 @@
-"""`claudebench record`: status, verify and rebuild on a running server."""
+"""`claudebench data record`: status, verify and rebuild on a running server."""
 
 from __future__ import annotations
 
@@ -18,33 +18,33 @@ if TYPE_CHECKING:
 
 
 async def test_verify_and_rebuild(server: Server, client: RawClient, tmp_path: Path) -> None:
-    """`record verify` reports a changed row and suggests `record rebuild`, which repairs it."""
+    """`record verify` reports a changed row and suggests `data record rebuild`, which repairs it."""
     for at in range(3):
         await client.call("task.create", text=f"task {at}")
     await eventually(lambda: is_caught_up(server))
     options = ("--url", server.url, "--token-file", str(server.data_dir / "token"))
-    status = await run_command(tmp_path, "record", "status", *options, "--json")
+    status = await run_command(tmp_path, "data", "record", "status", *options, "--json")
     assert (status.code, json.loads(status.out)["behindMs"]) == (0, 0)
-    sound = await run_command(tmp_path, "record", "verify", *options, "--json")
+    sound = await run_command(tmp_path, "data", "record", "verify", *options, "--json")
     assert (sound.code, json.loads(sound.out)["differences"]) == (0, [])
 
     with sqlite3.connect(server.data_dir / "record.db") as connection:
         connection.execute("UPDATE tasks SET text = 'other' WHERE n = 2")
-    changed = await run_command(tmp_path, "record", "verify", *options)
+    changed = await run_command(tmp_path, "data", "record", "verify", *options)
     assert changed.code == 1
     assert "t-2" in changed.out
-    assert "record rebuild" in changed.err
-    assert (await run_command(tmp_path, "record", "rebuild", *options)).code == 0
-    assert (await run_command(tmp_path, "record", "verify", *options)).code == 0
+    assert "data record rebuild" in changed.err
+    assert (await run_command(tmp_path, "data", "record", "rebuild", *options)).code == 0
+    assert (await run_command(tmp_path, "data", "record", "verify", *options)).code == 0
 
 
 async def test_verify_finds_the_operator_token(server: Server, tmp_path: Path) -> None:
     """`record verify` finds the operator token of a server of the same user; a wrong one fails and names the file."""
     (tmp_path / "wrong").write_text("not-the-operator-token")
 
-    verified = await run_command(tmp_path, "record", "verify", "--url", server.url)
+    verified = await run_command(tmp_path, "data", "record", "verify", "--url", server.url)
     refused = await run_command(
-        tmp_path, "record", "verify", "--url", server.url, "--token-file", str(tmp_path / "wrong")
+        tmp_path, "data", "record", "verify", "--url", server.url, "--token-file", str(tmp_path / "wrong")
     )
     assert verified.code == 0
     assert refused.code == 1

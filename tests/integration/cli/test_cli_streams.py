@@ -177,7 +177,7 @@ def test_a_user_without_home_directory(tmp_path: Path) -> None:
             [sys.executable, "-P", "-c", program, *command], cwd=tmp_path, env=bare,
             capture_output=True, text=True, timeout=TIMEOUT_S, check=False,
         )
-        for command in (EXPLAIN, ("up", "--port", "0"), ("completion", "bash", "--install"))
+        for command in (EXPLAIN, ("up", "--port", "0"), ("config", "completion", "bash", "--install"))
     )  # fmt: skip
 
     assert (explained.returncode, explained.stderr) == (0, "")

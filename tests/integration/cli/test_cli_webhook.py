@@ -1,4 +1,4 @@
-"""`claudebench webhook`: output, secrets and errors."""
+"""`claudebench event webhook`: output, secrets and errors."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ DONE, FAILED, USAGE, UNREACHABLE, NOT_FOUND, CONFLICT = range(6)
 
 
 class Shell:
-    """Runs `claudebench webhook` against one server."""
+    """Runs `claudebench event webhook` against one server."""
 
     def __init__(self, server: Server, cwd: Path) -> None:
         """Set the server and the current folder."""
@@ -33,7 +33,13 @@ class Shell:
         """Run a command, with the operator token unless `token` is false."""
         token_option = ("--token-file", str(self.server.data_dir / "token")) if token else ()
         return await run_command(
-            self.cwd, "webhook", *args, *token_option, CLAUDEBENCH_URL=self.server.url, CLAUDEBENCH_WORKSPACE=workspace
+            self.cwd,
+            "event",
+            "webhook",
+            *args,
+            *token_option,
+            CLAUDEBENCH_URL=self.server.url,
+            CLAUDEBENCH_WORKSPACE=workspace,
         )
 
     async def json(self, *args: str, token: bool = True) -> Any:
@@ -96,7 +102,7 @@ async def test_every_webhook_command_works(shell: Shell) -> None:
         (("add", "https://127.0.0.1/"), USAGE, "--events"),
         (("add", "https://127.0.0.1/", "--events", "task.craeted"), USAGE, "did you mean task.created?"),
         (("add", "https://127.0.0.1/", "--events", "*", "--retries", "101"), USAGE, "--retries"),
-        (("show", "wh-99"), NOT_FOUND, "list webhooks with: claudebench webhook list"),
+        (("show", "wh-99"), NOT_FOUND, "list webhooks with: claudebench event webhook list"),
         (("remove", "wh-99"), NOT_FOUND, "list webhooks with"),
         (("rotate", "99"), USAGE, "ID: must be wh-<number>"),
         (("test", "wh-99"), NOT_FOUND, "list webhooks with"),

@@ -38,7 +38,7 @@ def shop(tmp_path: Path) -> Path:
 async def test_each_repository_has_its_own_tasks(shared: Server, shop: Path, tmp_path: Path) -> None:
     """A task that is created in a repository is not listed outside it, and `--workspace` and the variable win."""
     url = ("--url", shared.url)
-    name = (await run_command(shop, "workspace")).out.strip()
+    name = (await run_command(shop, "config", "workspace")).out.strip()
     await run_command(shop, "task", "create", "Fix", "login", *url)
 
     inside = await run_command(shop, "task", "list", *url)
@@ -57,7 +57,7 @@ async def test_all_lists_every_workspace(shared: Server, shop: Path, tmp_path: P
     other = uuid4().hex
     await run_command(tmp_path, "task", "create", title, *url, "--workspace", other)
     await run_command(shop, "task", "create", title, *url)
-    name = (await run_command(shop, "workspace", "--json")).out
+    name = (await run_command(shop, "config", "workspace", "--json")).out
 
     listed = json.loads((await run_command(tmp_path, "task", "list", "--all", *url, "--json")).out)["tasks"]
 
@@ -65,8 +65,8 @@ async def test_all_lists_every_workspace(shared: Server, shop: Path, tmp_path: P
 
 
 async def test_outside_a_repository_the_settings_name_the_workspace(tmp_path: Path) -> None:
-    """`claudebench workspace` prints the default workspace where there is no repository."""
-    assert (await run_command(tmp_path, "workspace")).out == "default\n"
+    """`claudebench config workspace` prints the default workspace where there is no repository."""
+    assert (await run_command(tmp_path, "config", "workspace")).out == "default\n"
 
 
 async def test_a_name_of_another_repository_is_reported(shared: Server, shop: Path, tmp_path: Path) -> None:
@@ -99,4 +99,4 @@ async def test_an_agent_finds_the_tasks_of_its_repository(server: Server, shop: 
 
         session = await eventually(listed)
 
-    assert session["workspace"] == (await run_command(shop, "workspace")).out.strip()
+    assert session["workspace"] == (await run_command(shop, "config", "workspace")).out.strip()

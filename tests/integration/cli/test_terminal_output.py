@@ -60,7 +60,7 @@ async def test_no_command_prints_control_characters(server: Server, tmp_path: Pa
         ("guard", "explain", f"deploy '{HOSTILE}'"),
         ("guard", "explain", f"echo {HOSTILE}"),
         ("guard", "test", f"{HOSTILE}.toml"),
-        ("restore", HOSTILE),
+        ("data", "restore", HOSTILE),
         ("config", "show", "--data-dir", HOSTILE),
     ):
         shown = await run_command(tmp_path, *arguments, environment=environment)

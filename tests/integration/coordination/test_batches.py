@@ -97,7 +97,7 @@ async def test_a_file_is_run_once_from_the_command_line(tmp_path: Path, shared: 
 
     async def run(*arguments: str) -> CommandResult:
         return await run_command(
-            tmp_path, "batch", *arguments, CLAUDEBENCH_URL=shared.url, CLAUDEBENCH_WORKSPACE="batch-run"
+            tmp_path, "coordinate", "batch", *arguments, CLAUDEBENCH_URL=shared.url, CLAUDEBENCH_WORKSPACE="batch-run"
         )
 
     first, second = [await run("run", "task.create", "my tasks.jsonl") for _ in range(2)]

@@ -1,4 +1,4 @@
-"""Locks over HTTP, and `claudebench lock`."""
+"""Locks over HTTP, and `claudebench coordinate lock`."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ async def test_waiting_calls_get_a_released_lock_in_their_order(shared: Server, 
 
 
 class LockRuns:
-    """Runs `claudebench lock` in a workspace of the shared server."""
+    """Runs `claudebench coordinate lock` in a workspace of the shared server."""
 
     def __init__(self, folder: Path, client: RawClient, url: str) -> None:
         self.folder = folder
@@ -81,7 +81,7 @@ class LockRuns:
     def start(self, *arguments: str, url: str = "") -> asyncio.Task[Any]:
         """Start a command."""
         environment = {"CLAUDEBENCH_URL": url or self.url, "CLAUDEBENCH_WORKSPACE": self.workspace}
-        return asyncio.create_task(run_command(self.folder, "lock", *arguments, environment=environment))
+        return asyncio.create_task(run_command(self.folder, "coordinate", "lock", *arguments, environment=environment))
 
     async def hold(self, *options: str, url: str = "") -> tuple[asyncio.Task[Any], str]:
         """Start a program that runs for a long time under the lock, and return the holder."""
@@ -106,7 +106,7 @@ async def test_nohup_protects_the_command_and_its_program(runs: LockRuns) -> Non
     """Both go on after SIGHUP to their process group."""
     program = ("sh", "-c", "kill -HUP 0; exit 7")
     process = await asyncio.create_subprocess_exec(
-        *("nohup", sys.executable, "-m", "claudebench", "lock", "run", "deploy", "--", *program),
+        *("nohup", sys.executable, "-m", "claudebench", "coordinate", "lock", "run", "deploy", "--", *program),
         cwd=runs.folder,
         env={**os.environ, "CLAUDEBENCH_URL": runs.url, "CLAUDEBENCH_WORKSPACE": runs.workspace},
         start_new_session=True,

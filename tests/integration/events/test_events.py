@@ -207,7 +207,7 @@ async def test_a_gap_degrades_health_until_it_is_resolved(server: Server, client
         with pytest.raises(Unauthorized):
             await client.call("event.group.resolve_gaps", group="digest")
         client.token = server.operator_token
-        with pytest.raises(Conflict, match="claudebench record rebuild"):
+        with pytest.raises(Conflict, match="claudebench data record rebuild"):
             await client.call("event.group.resolve_gaps", group="record")
         with pytest.raises(NotFound) as caught:
             await client.call("event.group.resolve_gaps", group="digets")

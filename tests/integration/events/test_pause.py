@@ -62,7 +62,7 @@ async def back_up_with_backlog(folder: Path, to: WebhookReceiver) -> Path:
         await eventually(lambda: all_handled(server))
         await operate(server, "delivery.pause")
         await emit(server, "waits-1", "waits-2")
-        assert (await run_command(folder, "backup", file, "--data-dir", server.data_dir)).code == 0
+        assert (await run_command(folder, "data", "backup", file, "--data-dir", server.data_dir)).code == 0
     return file
 
 
@@ -76,8 +76,8 @@ async def test_a_restored_server_sends_nothing_until_it_is_resumed(tmp_path: Pat
     """Webhooks of a restored server wait, also after a restart; tasks work, and a resume sends each event once."""
     async with receiver() as to:
         file = await back_up_with_backlog(tmp_path, to)
-        restored = await run_command(tmp_path, "restore", file, "--data-dir", "copy")
-        assert "claudebench delivery resume" in restored.err
+        restored = await run_command(tmp_path, "data", "restore", file, "--data-dir", "copy")
+        assert "claudebench event delivery resume" in restored.err
         for _ in range(2):
             async with serve(tmp_path / "copy", *ALLOW) as server, server.client() as client:
                 assert "restored" in (await health(server))["paused"]
@@ -86,11 +86,11 @@ async def test_a_restored_server_sends_nothing_until_it_is_resumed(tmp_path: Pat
                 await emit(server, "after")
         async with serve(tmp_path / "copy", *ALLOW) as server:
             options = ("--url", server.url, "--token-file", server.data_dir / "token")
-            preview = await run_command(tmp_path, "delivery", "resume", "--dry-run", *options)
+            preview = await run_command(tmp_path, "event", "delivery", "resume", "--dry-run", *options)
             assert preview.out == "paused: 1 webhook, 4 events waiting\n"
             assert sorted(to.subjects()) == ["sent-1", "sent-2"]
 
-            resumed = await run_command(tmp_path, "delivery", "resume", *options)
+            resumed = await run_command(tmp_path, "event", "delivery", "resume", *options)
             assert resumed.out == "started: 1 webhook, 4 events waiting\n"
             await eventually(lambda: all_handled(server))
             assert sorted(to.subjects()) == ["after", "after", "sent-1", "sent-2", "waits-1", "waits-2"]
@@ -108,14 +108,14 @@ async def test_a_resume_can_skip_the_backlog(tmp_path: Path) -> None:
             async with server.client() as client:
                 await client.call("delivery.resume")
         options = ("--url", server.url, "--token-file", server.data_dir / "token")
-        skipped = await run_command(tmp_path, "delivery", "resume", "--skip-backlog", *options)
+        skipped = await run_command(tmp_path, "event", "delivery", "resume", "--skip-backlog", *options)
         assert skipped.out == "started at the newest event, skipped: 1 webhook, 1 subscriber, 4 events waiting\n"
         await emit(server, "new")
         await eventually(lambda: all_handled(server))
 
         assert to.subjects() == ["new"]
         assert (tmp_path / "notes").read_text() == "new\n"
-        with pytest.raises(Conflict, match="claudebench delivery pause"):
+        with pytest.raises(Conflict, match="claudebench event delivery pause"):
             await operate(server, "delivery.resume", skipBacklog=True)
 
 

@@ -315,7 +315,7 @@ async def check_refused_drops(diary: Diary, server: Server) -> None:
     hook = await diary.operator.call("webhook.add", url="https://93.184.215.14/", events=["x.hook.*"])
     for group, message in (
         ("record", "--database-url none"),
-        (f"webhook.{hook['id']}", "claudebench webhook remove wh-1"),
+        (f"webhook.{hook['id']}", "claudebench event webhook remove wh-1"),
     ):
         with pytest.raises(Conflict, match=message):
             await diary.operator.call("event.group.drop", group=group)

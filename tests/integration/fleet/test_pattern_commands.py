@@ -249,12 +249,12 @@ async def test_command_line_runs_switchovers(shared: Server, operator: RawClient
     await operator.call("task.create", text="creates the workspace")
     async with members(shared, workspace_of(operator), "a", "b") as connection:
         await wait_until_running(operator, "hybrid", "a", "b")
-        shown = await shell("pattern", "show")
-        switched = await shell("pattern", "switch", "events", "A")
-        again = await shell("pattern", "switch", "events", "A")
+        shown = await shell("server", "pattern", "show")
+        switched = await shell("server", "pattern", "switch", "events", "A")
+        again = await shell("server", "pattern", "switch", "events", "A")
         await connection.command("SADD", key_of(workspace_of(operator), "faults"), "b verify distributed")
-        failed = await shell("pattern", "switch", "events", "B", "--json")
-        listed = await shell("pattern", "history")
+        failed = await shell("server", "pattern", "switch", "events", "B", "--json")
+        listed = await shell("server", "pattern", "history")
 
     lines = [line.split("\t") for line in shown.out.splitlines()]
     assert lines[0][:6] == ["component", "strategy", "epoch", "phase", "process", "state"]
@@ -270,10 +270,10 @@ async def test_command_line_runs_switchovers(shared: Server, operator: RawClient
 async def test_command_line_exit_codes(shell: Shell) -> None:
     """Unknown components, unknown strategies, a wrong token and a missing server have their exit codes."""
     unknown, invalid, unauthorised, unreachable = await asyncio.gather(
-        shell("pattern", "switch", "event", "A"),
-        shell("pattern", "switch", "events", "D"),
-        shell("pattern", "switch", "events", "A", CLAUDEBENCH_TOKEN="not-the-operator-token"),
-        shell("pattern", "switch", "events", "A", CLAUDEBENCH_URL="http://127.0.0.1:1"),
+        shell("server", "pattern", "switch", "event", "A"),
+        shell("server", "pattern", "switch", "events", "D"),
+        shell("server", "pattern", "switch", "events", "A", CLAUDEBENCH_TOKEN="not-the-operator-token"),
+        shell("server", "pattern", "switch", "events", "A", CLAUDEBENCH_URL="http://127.0.0.1:1"),
     )
 
     assert (unknown.code, "events" in unknown.err) == (NOT_FOUND, True)
@@ -283,8 +283,8 @@ async def test_command_line_exit_codes(shell: Shell) -> None:
 async def test_shares_are_shown(operator: RawClient, shell: Shell) -> None:
     """The shares are lines of text in a pipe and bars on a terminal."""
     await operator.call("task.create", text="creates the workspace")
-    piped = await shell("pattern", "shares")
-    shown = await shell.on_a_terminal("pattern", "shares")
+    piped = await shell("server", "pattern", "shares")
+    shown = await shell.on_a_terminal("server", "pattern", "shares")
 
     assert piped.code == DONE
     assert ["A centralized", "52%"] in [line.split("\t")[::3] for line in piped.out.splitlines()]
@@ -297,7 +297,7 @@ async def test_terminal_shows_progress(shared: Server, operator: RawClient, shel
     async with members(shared, workspace_of(operator), "a", "b") as connection:
         await wait_until_running(operator, "hybrid", "a", "b")
         await connection.command("SADD", key_of(workspace_of(operator), "faults"), "b hang drain")
-        shown = await shell.on_a_terminal("pattern", "switch", "events", "A")
+        shown = await shell.on_a_terminal("server", "pattern", "switch", "events", "A")
 
     assert "hybrid -> centralized: draining, " in shown
     assert "completed" in shown

@@ -230,27 +230,27 @@ async def test_an_agent_can_change_the_files_of_the_one_that_has_started_it(aski
 
 
 async def test_a_person_releases_a_file(shared: Server, asking: RawClient, shop: Path) -> None:
-    """`claudebench lease` shows who changes which file, and releases one."""
+    """`claudebench agent lease` shows who changes which file, and releases one."""
     workspace = asking.path.split("/")[2]
     first, second = await join(asking, shop, shop)
     await first.edit("src/auth.py")
     environment = {"CLAUDEBENCH_URL": shared.url, "CLAUDEBENCH_WORKSPACE": workspace}
 
-    shown = await run_command(shop, "lease", "list", environment=environment)
+    shown = await run_command(shop, "agent", "lease", "list", environment=environment)
     assert shown.out.splitlines()[1].split("\t")[:2] == ["src/auth.py", first.name]
-    released = await run_command(shop, "lease", "release", "src/auth.py", environment=environment)
+    released = await run_command(shop, "agent", "lease", "release", "src/auth.py", environment=environment)
     assert released.out.startswith(f"released src/auth.py from {first.name}")
-    again = await run_command(shop, "lease", "release", str(shop / "src/auth.py"), environment=environment)
+    again = await run_command(shop, "agent", "lease", "release", str(shop / "src/auth.py"), environment=environment)
     assert (again.code, again.out) == (
         1,
-        "no agent is changing this file; see claudebench lease list --all-workspaces\n",
+        "no agent is changing this file; see claudebench agent lease list --all-workspaces\n",
     )
     assert (await second.edit("src/auth.py")).decision == "allow"
 
 
 async def test_the_list_of_all_repositories_says_where_a_file_is(server: Server, shop: Path) -> None:
     """Also the only file has its full path there, and an empty list does not suggest the option that was given."""
-    command = ("lease", "list", "--all-workspaces")
+    command = ("agent", "lease", "list", "--all-workspaces")
     environment = {"CLAUDEBENCH_URL": server.url}
     empty = await run_command(shop.parent, *command, environment=environment)
     async with server.client(workspace="shop") as client:

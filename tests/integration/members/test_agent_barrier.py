@@ -112,7 +112,7 @@ async def test_a_client_that_closes_at_once_is_refused(team: Team) -> None:
     assert REFUSAL in refusal["payload"]["message"]
 
 
-@pytest.mark.parametrize("words", ["command call agent.resume", "batch run agent.resume -"])
+@pytest.mark.parametrize("words", ["command call agent.resume", "coordinate batch run agent.resume -"])
 async def test_generic_commands_do_not_find_the_operator_token(team: Team, tmp_path: Path, words: str) -> None:
     """The refusal names the option with which a person passes it."""
     line = (*words.split(), "--url", team.server.url, "--workspace", team.workspace)
@@ -168,7 +168,7 @@ async def test_a_server_that_only_names_the_data_directory_gets_no_token(team: T
 
     async with await asyncio.start_server(relay, "127.0.0.1", 0) as tunnel:
         url = f"http://127.0.0.1:{tunnel.sockets[0].getsockname()[1]}"
-        refused = await run_command(tmp_path, "audit", "tail", "--url", url)
+        refused = await run_command(tmp_path, "data", "audit", "tail", "--url", url)
 
     assert b"claudebench-data-dir" in received
     assert team.server.operator_token.encode() not in received

@@ -48,7 +48,7 @@ async def test_two_clones_have_one_list_until_the_member_is_removed(shared: Serv
     rotated = await owner.read("member", "rotate", name)
     assert "claudebench join" in (await alice.run("task", "list")).err
     assert "it refuses your token" in (await alice.run("status")).out
-    assert "its owner" in (await alice.run("backup", "b")).err
+    assert "its owner" in (await alice.run("data", "backup", "b")).err
     assert (await alice.join(added["command"])).code == 1
     assert (await alice.join(rotated["command"])).code == 0
     assert "deny" not in await alice.judge("ls")
@@ -62,7 +62,7 @@ async def test_two_clones_have_one_list_until_the_member_is_removed(shared: Serv
 async def test_the_command_of_a_person_is_not_recorded_as_refused(server: Server, tmp_path: Path) -> None:
     """A refusal in the log means that an agent has tried something."""
     owner, *_ = _create_people(tmp_path, server)
-    workspace = (await owner.run("workspace")).out.strip()
+    workspace = (await owner.run("config", "workspace")).out.strip()
     await owner.read("halt")
 
     async def read_types() -> set[str]:
@@ -111,7 +111,7 @@ async def test_an_agent_of_a_worker_lists_tasks_and_its_member_retries_one(share
     agent.chmod(0o700)
 
     await alice.run("worker", "--until-empty", "--", agent)
-    line = ("task", "retry", "t-1", "--workspace", (await alice.run("workspace")).out.strip())
+    line = ("task", "retry", "t-1", "--workspace", (await alice.run("config", "workspace")).out.strip())
     async with run_on_terminal(*line, HOME=str(alice.home), CLAUDEBENCH_DATA_DIR=str(alice.data_dir)) as terminal:
         await terminal.shows("Do it as the member?")
         terminal.type("y\r")

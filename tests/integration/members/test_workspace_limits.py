@@ -170,7 +170,7 @@ async def test_only_the_audit_has_the_address(team: Team, tmp_path: Path) -> Non
         "--token-file",
         str(team.server.data_dir / "token"),
     )
-    assert f"({ada.name} on laptop, {ADDRESS})" in (await run_command(tmp_path, "audit", "tail", *access)).out
+    assert f"({ada.name} on laptop, {ADDRESS})" in (await run_command(tmp_path, "data", "audit", "tail", *access)).out
     for words in (("event", "list"), ("task", "history", "t-1")):
         assert f"({ada.name} on laptop)" in (await run_command(tmp_path, *words, *access)).out
 

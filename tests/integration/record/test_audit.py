@@ -123,7 +123,7 @@ async def test_tampering_degrades_health(server: Server, operator: RawClient) ->
     detail = json.loads(row["detail"])
     assert (row["id"], detail["reason"], detail["total"]) == (accepted, "a test", len(answer["found"]))
     assert {each["kind"] for each in detail["found"]} == {each["kind"] for each in answer["found"]} != set()
-    assert (await cli(server, "audit", "verify"))[0] == 0
+    assert (await cli(server, "data", "audit", "verify"))[0] == 0
 
 
 async def has_status(client: RawClient, status: str) -> bool:
@@ -132,8 +132,8 @@ async def has_status(client: RawClient, status: str) -> bool:
 
 
 async def failed_verification(server: Server) -> tuple[int, str, str] | None:
-    """Return the result of `audit verify`, once it finds something."""
-    result = await cli(server, "audit", "verify", "--json")
+    """Return the result of `data audit verify`, once it finds something."""
+    result = await cli(server, "data", "audit", "verify", "--json")
     return result if result[0] else None
 
 
@@ -148,17 +148,17 @@ async def test_an_export_is_verified_without_a_server(
     await audit_rows(operator)
     export = tmp_path / "export"
     key = server.data_dir / "audit.key"
-    assert (await cli(server, "audit", "export", "--out", export, "--format", form))[0] == 0
+    assert (await cli(server, "data", "audit", "export", "--out", export, "--format", form))[0] == 0
     assert stat.S_IMODE(export.stat().st_mode) == 0o600
     await server.stop()
 
-    code, out, errors = await cli(server, "audit", "verify", "--file", export, "--key", key, "--json")
+    code, out, errors = await cli(server, "data", "audit", "verify", "--file", export, "--key", key, "--json")
     assert (code, json.loads(out)["rows"] >= 30) == (0, True), errors
     export.write_text(export.read_text().replace("t-7", "t-8", 1))
-    code, out, _ = await cli(server, "audit", "verify", "--file", export, "--key", key)
+    code, out, _ = await cli(server, "data", "audit", "verify", "--file", export, "--key", key)
     assert (code, "altered" in out) == (1, True)
     key.write_text("0" * 64)
-    code, out, _ = await cli(server, "audit", "verify", "--file", export, "--key", key)
+    code, out, _ = await cli(server, "data", "audit", "verify", "--file", export, "--key", key)
     assert (code, "which is not in" in out) == (1, True)
 
 
@@ -193,9 +193,9 @@ async def test_a_backup_includes_the_audit_log(request: pytest.FixtureRequest, t
         first, second = [("--database-url", await running.create_database()) for _ in range(2)]
     async with serve(tmp_path / "data", *first) as server, ServerLoad(server) as fleet:
         await fleet.wait_for_progress(100)
-        code, _, errors = await cli(server, "backup", tmp_path / "b", "--data-dir", server.data_dir, *first)
+        code, _, errors = await cli(server, "data", "backup", tmp_path / "b", "--data-dir", server.data_dir, *first)
         assert code == 0, errors
-    code, _, errors = await cli(server, "restore", tmp_path / "b", "--data-dir", tmp_path / "other", *second)
+    code, _, errors = await cli(server, "data", "restore", tmp_path / "b", "--data-dir", tmp_path / "other", *second)
     assert code == 0, errors
 
     async with serve(tmp_path / "other", *second) as other, other.client(token=other.operator_token) as client:

@@ -64,7 +64,7 @@ async def cli(*args: object) -> tuple[int, str, str]:
 
 async def take_backup(server: Server, file: Path, *args: object) -> dict[str, Any]:
     """Back up a server and return the summary."""
-    code, out, errors = await cli("backup", file, "--data-dir", server.data_dir, "--json", *args)
+    code, out, errors = await cli("data", "backup", file, "--data-dir", server.data_dir, "--json", *args)
     assert code == 0, errors
     summary: dict[str, Any] = json.loads(out)
     return summary
@@ -72,7 +72,7 @@ async def take_backup(server: Server, file: Path, *args: object) -> dict[str, An
 
 async def restore_backup(file: Path, data_dir: Path, *args: object) -> dict[str, Any]:
     """Restore a backup with the command line and return the summary."""
-    code, out, errors = await cli("restore", file, "--data-dir", data_dir, "--json", *args)
+    code, out, errors = await cli("data", "restore", file, "--data-dir", data_dir, "--json", *args)
     assert code == 0, errors
     summary: dict[str, Any] = json.loads(out)
     return summary
@@ -119,7 +119,7 @@ async def test_a_stopped_server_is_backed_up_too(server: Server, client: RawClie
     """The data directory of a stopped server can be backed up; the file is readable by its owner only."""
     await client.call("task.create", text="kept")
     await server.stop()
-    code, _, errors = await cli("backup", tmp_path / "b", "--data-dir", server.data_dir)
+    code, _, errors = await cli("data", "backup", tmp_path / "b", "--data-dir", server.data_dir)
     assert (code, "as safe as a private key" in errors) == (0, True)
     assert stat.S_IMODE((tmp_path / "b").stat().st_mode) == 0o600
 
@@ -142,7 +142,7 @@ async def test_a_failed_snapshot_is_reported(server: Server, client: RawClient, 
     await client.call("task.create", text="a")
     async with store_of(server) as connection:
         await connection.command("CONFIG", "SET", "rdb-key-save-delay", 10_000_000)
-        backup = await start_command("backup", tmp_path / "b", "--data-dir", server.data_dir)
+        backup = await start_command("data", "backup", tmp_path / "b", "--data-dir", server.data_dir)
         (snapshot,) = await eventually(psutil.Process(server.store_pid).children)
         snapshot.kill()
         _, errors = await backup.communicate()
@@ -153,7 +153,9 @@ async def test_a_failed_snapshot_is_reported(server: Server, client: RawClient, 
 async def test_a_killed_backup_leaves_no_copies(server: Server, tmp_path: Path) -> None:
     """The next backup deletes the copies of one that was killed, but not those of one that runs."""
     server.pause_store()
-    killed, running = [await start_command("backup", tmp_path / name, "--data-dir", server.data_dir) for name in "kr"]
+    killed, running = [
+        await start_command("data", "backup", tmp_path / name, "--data-dir", server.data_dir) for name in "kr"
+    ]
     await eventually(lambda: len(list(tmp_path.glob(".claudebench-backup-*/record.db"))) == 2)
     killed.kill()
     await killed.wait()
@@ -174,7 +176,7 @@ async def test_an_external_store_is_copied_by_its_keys(tmp_path: Path, into: str
             created = set(fleet.created)
             summary = await take_backup(server, tmp_path / "b", *options)
             assert summary["store"]["kind"] == "keys"
-            code, _, errors = await cli("restore", tmp_path / "b", "--data-dir", tmp_path / "no", *options)
+            code, _, errors = await cli("data", "restore", tmp_path / "b", "--data-dir", tmp_path / "no", *options)
             assert (code, "is in use" in errors) == (1, True)
         target_options = ("--redis-url", f"unix://{empty}") if into == "another store" else ()
         await restore_backup(tmp_path / "b", tmp_path / "other", *target_options)
@@ -194,11 +196,13 @@ async def test_a_backup_warns_about_missing_parts(server: Server, client: RawCli
     for path in server.data_dir.glob("record.db*"):
         path.unlink()
 
-    code, out, errors = await cli("backup", tmp_path / "b", "--data-dir", server.data_dir, "--json")
+    code, out, errors = await cli("data", "backup", tmp_path / "b", "--data-dir", server.data_dir, "--json")
     warnings = json.loads(out)["warnings"]
     assert (code, [each[:21] for each in warnings]) == (0, ["the backup has NO REC", "the backup has NO AUD"])
     assert errors.count("warning: ") == 2
-    _, _, errors = await cli("backup", tmp_path / "none", "--data-dir", server.data_dir, "--database-url", "none")
+    _, _, errors = await cli(
+        "data", "backup", tmp_path / "none", "--data-dir", server.data_dir, "--database-url", "none"
+    )
     assert ("NO RECORD" in errors, "the audit key" in errors) == (False, False)
 
 
@@ -209,10 +213,10 @@ async def test_a_damaged_record_is_not_backed_up(server: Server, tmp_path: Path)
         path.unlink()
     (server.data_dir / "record.db").write_bytes(random.Random(1).randbytes(50_000))
 
-    code, _, errors = await cli("backup", tmp_path / "b", "--data-dir", server.data_dir)
+    code, _, errors = await cli("data", "backup", tmp_path / "b", "--data-dir", server.data_dir)
     assert (code, errors.count("\n"), "no backup was written: file is not a database" in errors) == (1, 1, True)
     away = ("--database-url", "postgresql://u@127.0.0.1:1/db")
-    code, _, errors = await cli("backup", tmp_path / "b", "--data-dir", server.data_dir, *away)
+    code, _, errors = await cli("data", "backup", tmp_path / "b", "--data-dir", server.data_dir, *away)
     assert (code, "is not known" in errors) == (1, False)
     assert not (tmp_path / "b").exists()
 
@@ -273,7 +277,7 @@ async def test_a_restore_prints_the_start_command(external_backup: bytes, postgr
     with private_store() as socket:
         url = (await postgresql.create_database()).replace("postgres@", "postgres:hunter2@")
         options = ("--redis-url", f"unix://{socket}", "--database-url", url)
-        code, _, errors = await cli("restore", tmp_path / "b", "--data-dir", tmp_path / "data", *options)
+        code, _, errors = await cli("data", "restore", tmp_path / "b", "--data-dir", tmp_path / "data", *options)
     shown = shlex.join(("--data-dir", str(tmp_path / "data"), *options)).replace("hunter2", "***")
     command = f"start the server with: claudebench up {shown}".replace("'", "")
     assert (code, errors.strip().replace("'", "").splitlines()[-1]) == (0, command)
@@ -551,7 +555,7 @@ async def test_data_of_an_older_development_version_is_refused(server: Server, t
     """A data directory that no server can start from is not backed up, and an older backup of it is not restored."""
     async with store_of(server) as connection:
         await connection.command("HSET", "cb:{_}:meta", "schema", 3)
-        code, _, errors = await cli("backup", tmp_path / "old", "--data-dir", server.data_dir)
+        code, _, errors = await cli("data", "backup", tmp_path / "old", "--data-dir", server.data_dir)
         assert (code, "earlier development version" in errors) == (1, True)
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr("claudebench.backup.take.read_schema_version", pretend_current_version)
@@ -573,7 +577,7 @@ async def test_a_backup_follows_no_link(server: Server, tmp_path: Path, *, force
     (tmp_path / "victim").write_text("unchanged")
     for name in ("b", "b.partial"):
         (tmp_path / name).symlink_to(tmp_path / "victim")
-    code, _, errors = await cli("backup", tmp_path / "b", "--data-dir", server.data_dir, *["--force"] * force)
+    code, _, errors = await cli("data", "backup", tmp_path / "b", "--data-dir", server.data_dir, *["--force"] * force)
 
     assert (tmp_path / "victim").read_text() == "unchanged"
     assert (code, "already exists" in errors) == ((0, False) if force else (2, True))
@@ -584,7 +588,7 @@ async def test_a_backup_follows_no_link(server: Server, tmp_path: Path, *, force
 async def test_a_device_is_not_replaced(server: Server, tmp_path: Path) -> None:
     """A backup to something other than a file is refused, also with `--force`."""
     os.mkfifo(tmp_path / "pipe")
-    code, _, errors = await cli("backup", tmp_path / "pipe", "--data-dir", server.data_dir, "--force")
+    code, _, errors = await cli("data", "backup", tmp_path / "pipe", "--data-dir", server.data_dir, "--force")
     assert (code, "not a regular file" in errors, "pipe" in file_names(tmp_path)) == (2, True, True)
 
 
@@ -593,7 +597,7 @@ async def test_a_device_is_not_replaced(server: Server, tmp_path: Path) -> None:
 async def test_the_store_of_a_killed_server_is_stopped(good: bytes, tmp_path: Path, command: str) -> None:
     """The store outlives a killed server, but not `stop` or a restore into its directory."""
     (tmp_path / "b").write_bytes(good)
-    words = ("restore", tmp_path / "b", "--force") if command == "restore" else ("stop",)
+    words = ("data", "restore", tmp_path / "b", "--force") if command == "restore" else ("stop",)
     async with serve(tmp_path / "killed") as server:
         store = psutil.Process(server.store_pid)
         await server.kill()
@@ -612,7 +616,7 @@ async def test_a_store_that_does_not_reply_prevents_a_restore(good: bytes, tmp_p
         await server.kill()
         store.suspend()
         try:
-            code, _, errors = await cli("restore", tmp_path / "b", "--force", "--data-dir", server.data_dir)
+            code, _, errors = await cli("data", "restore", tmp_path / "b", "--force", "--data-dir", server.data_dir)
         finally:
             store.kill()
 
@@ -624,7 +628,7 @@ async def test_a_store_that_does_not_reply_prevents_a_restore(good: bytes, tmp_p
 async def test_a_restore_elsewhere_names_its_directory_for_other_commands(good: bytes, tmp_path: Path) -> None:
     """After a restore into another directory, the output has the variable with which commands reach it."""
     (tmp_path / "b").write_bytes(good)
-    _, _, errors = await cli("restore", tmp_path / "b", "--data-dir", tmp_path / "new")
+    _, _, errors = await cli("data", "restore", tmp_path / "b", "--data-dir", tmp_path / "new")
     assert f"export CLAUDEBENCH_DATA_DIR={tmp_path / 'new'}" in errors
 
 
@@ -656,13 +660,13 @@ async def test_existing_data_is_not_overwritten(server: Server, client: RawClien
     """A restore refuses a data directory in use or with data; `--force` moves the data aside."""
     await client.call("task.create", text="then")
     await take_backup(server, tmp_path / "b")
-    assert (await cli("backup", tmp_path / "b", "--data-dir", server.data_dir))[0] == 2
+    assert (await cli("data", "backup", tmp_path / "b", "--data-dir", server.data_dir))[0] == 2
     await client.call("task.create", text="now")
 
-    code, _, errors = await cli("restore", tmp_path / "b", "--data-dir", server.data_dir, "--force")
+    code, _, errors = await cli("data", "restore", tmp_path / "b", "--data-dir", server.data_dir, "--force")
     assert (code, "stop it first" in errors) == (1, True)
     await server.stop()
-    code, _, errors = await cli("restore", tmp_path / "b", "--data-dir", server.data_dir)
+    code, _, errors = await cli("data", "restore", tmp_path / "b", "--data-dir", server.data_dir)
     assert (code, "move it aside with --force" in errors) == (2, True)
     summary = await restore_backup(tmp_path / "b", server.data_dir, "--force")
 
@@ -711,7 +715,7 @@ async def test_a_killed_restore_leaves_old_or_new_data(good: bytes, server: Serv
     (tmp_path / "b").write_bytes(good)
     cut_short = 0
     for reached in RESTORE_STAGES:
-        process = await start_command("restore", tmp_path / "b", "--data-dir", server.data_dir, "--force")
+        process = await start_command("data", "restore", tmp_path / "b", "--data-dir", server.data_dir, "--force")
         await eventually(partial(has_reached, process, tmp_path, reached))
         with suppress(ProcessLookupError):
             process.kill()

@@ -40,7 +40,9 @@ DETAILS = {
 
 async def loss(server: Server, *options: str) -> CommandResult:
     token = server.data_dir / "token"
-    return await run_command(server.data_dir.parent, "loss", "--url", server.url, "--token-file", token, *options)
+    return await run_command(
+        server.data_dir.parent, "data", "loss", "--url", server.url, "--token-file", token, *options
+    )
 
 
 async def review(server: Server, **params: Any) -> Any:

@@ -54,11 +54,11 @@ async def test_old_rows_are_deleted(tmp_path: Path, request: pytest.FixtureReque
         assert await rows(server, "SELECT n FROM tasks ORDER BY n", postgres) == [(1,), (3,), (4,)]
         assert await rows(server, "SELECT DISTINCT n FROM task_history ORDER BY n", postgres) == [(1,), (3,), (4,)]
         assert await differences(server) == []
-        assert (await cli(server, "audit", "verify"))[0] == 0
+        assert (await cli(server, "data", "audit", "verify"))[0] == 0
         export = tmp_path / "export"
         key = server.data_dir / "audit.key"
-        await cli(server, "audit", "export", "--out", export, "--format", "csv")
-        assert (await cli(server, "audit", "verify", "--file", export, "--key", key))[0] == 0
+        await cli(server, "data", "audit", "export", "--out", export, "--format", "csv")
+        assert (await cli(server, "data", "audit", "verify", "--file", export, "--key", key))[0] == 0
 
 
 @pytest.mark.soak
@@ -78,5 +78,5 @@ async def test_the_file_stays_below_its_limit(tmp_path: Path) -> None:
         await eventually(is_small)
         counts = dict(await rows(server, "SELECT workspace, count(*) FROM events GROUP BY workspace"))
         assert counts["earlier"] == short_record.EVENTS_IN_LOG < counts["default"] < 200
-        code, out, _ = await cli(server, "audit", "verify", "--json")
+        code, out, _ = await cli(server, "data", "audit", "verify", "--json")
         assert (code, len(json.loads(out)["chains"])) == (0, 2)

@@ -391,20 +391,22 @@ async def test_command_line_shows_limits_and_circuits(shared: Server, tmp_path: 
         assert (result.code, result.err) == (0, "")
         return result.out.splitlines()
 
-    assert (await lines("limit", "set", "task.create", "50/s", "--burst", 500, *token))[1].startswith(
+    assert (await lines("server", "limit", "set", "task.create", "50/s", "--burst", 500, *token))[1].startswith(
         "task.create\t50/s\t500\teach caller\toperator\t0"
     )
-    assert (await lines("limit", "list"))[1].startswith("task.create\t50/s")
-    assert (await lines("circuit", "trip", "task.create", "--for", "10m", *token))[1:] == [
+    assert (await lines("server", "limit", "list"))[1].startswith("task.create\t50/s")
+    assert (await lines("server", "circuit", "trip", "task.create", "--for", "10m", *token))[1:] == [
         "task.create\topen\t0\tin 600 s\tthe operator opened it"
     ]
-    assert "store\tclosed\t0\t\t" in await lines("circuit", "list")
-    assert json.loads((await lines("circuit", "reset", "task.create", "--json", *token))[0])["state"] == "closed"
+    assert "store\tclosed\t0\t\t" in await lines("server", "circuit", "list")
+    assert (
+        json.loads((await lines("server", "circuit", "reset", "task.create", "--json", *token))[0])["state"] == "closed"
+    )
     too_long = await run_command(
-        tmp_path, "circuit", "trip", "task.create", "--for", "48h", *token, environment=settings
+        tmp_path, "server", "circuit", "trip", "task.create", "--for", "48h", *token, environment=settings
     )
     assert (too_long.code, too_long.err) == (2, "claudebench: --for must be at most 24 h, not 48h\n")
-    unknown = await run_command(tmp_path, "limit", "set", "task.creat", "off", *token, environment=settings)
+    unknown = await run_command(tmp_path, "server", "limit", "set", "task.creat", "off", *token, environment=settings)
     assert (unknown.code, unknown.err.count("\n")) == (4, 1)
     assert "did you mean task.create?" in unknown.err
 

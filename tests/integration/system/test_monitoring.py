@@ -21,7 +21,7 @@ async def test_a_server_has_each_metric_of_the_printed_files(shared: Server, tmp
     async with shared.client() as client:
         metrics = set(re.findall(r"# TYPE (\w+)", (await client.get("/metrics")).body.decode()))
     for file in ("alerts", "grafana"):
-        printed = await run_command(tmp_path, "metrics", file)
+        printed = await run_command(tmp_path, "server", "metrics", file)
         named = {re.sub("_(bucket|count|sum)$", "", name) for name in re.findall(r"claudebench_\w+", printed.out)}
         assert len(named) > 10
         assert named <= metrics

@@ -90,12 +90,12 @@ async def test_each_occurrence_runs_once_when_a_server_stops_responding(tmp_path
 @pytest.mark.soak
 @pytest.mark.valkey
 async def test_a_restored_server_runs_no_schedule_until_it_is_resumed(tmp_path: Path) -> None:
-    """After a restore, due schedules wait for `claudebench delivery resume`, which can leave out what was missed."""
+    """After a restore, due schedules wait for `claudebench event delivery resume`, which can skip missed runs."""
     async with serve(tmp_path / "original") as server, server.client() as client:
         for name in ("a", "b"):
             await client.call("schedule.create", name=name, cron="0 0 1 1 *", task={"text": name})
-        assert (await run_command(tmp_path, "backup", "b", "--data-dir", server.data_dir)).code == 0
-    assert (await run_command(tmp_path, "restore", "b", "--data-dir", "copy")).code == 0
+        assert (await run_command(tmp_path, "data", "backup", "b", "--data-dir", server.data_dir)).code == 0
+    assert (await run_command(tmp_path, "data", "restore", "b", "--data-dir", "copy")).code == 0
 
     async with serve(tmp_path / "copy") as server, server.client() as client:
         store = await store_of(server)
@@ -104,9 +104,9 @@ async def test_a_restored_server_runs_no_schedule_until_it_is_resumed(tmp_path: 
         await client.call("schedule.trigger", name="b")  # a request works during the pause
         assert (await client.call("task.count"))["pending"] == 1
 
-        assert "run claudebench delivery resume" in (await client.call("schedule.get", name="a"))["problem"]
+        assert "run claudebench event delivery resume" in (await client.call("schedule.get", name="a"))["problem"]
 
-        await run_command(tmp_path, "delivery", "resume", "--skip-backlog", *options)
+        await run_command(tmp_path, "event", "delivery", "resume", "--skip-backlog", *options)
 
         async def is_handled() -> bool:
             return bool((await client.call("schedule.get", name="a"))["history"])

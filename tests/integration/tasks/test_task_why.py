@@ -40,5 +40,5 @@ async def test_paused_deliveries_explain_a_free_task(server: Server, client: Raw
 
     found = await client.call("task.why", id="t-1")
 
-    assert (found["reason"], found["nextStep"]) == ("paused", "claudebench delivery resume")
+    assert (found["reason"], found["nextStep"]) == ("paused", "claudebench event delivery resume")
     assert "because deliveries are paused" in found["explanation"]

@@ -121,7 +121,7 @@ async def test_a_command_runs_in_its_folder(tmp_path: Path) -> None:
     """A command runs in its folder, which is not on the module path."""
     (tmp_path / "here.py").touch()
     (tmp_path / "mine.toml").touch()
-    created = await run_command(tmp_path, "new", "handler", "here")
+    created = await run_command(tmp_path, "command", "new", "here")
     checked = await run_command(tmp_path, "guard", "rules", "check", "mine.toml")
 
     assert (created.code, (tmp_path / "here" / "README.md").exists()) == (0, True)

@@ -132,10 +132,12 @@ async def test_the_events_of_steps_that_were_not_recorded_are_still_found(asking
 
 
 async def test_the_command_line_shows_the_trace_of_a_task(asking: RawClient, shared: Server, tmp_path: Path) -> None:
-    """`claudebench trace t-1` shows the request that created the task, and names later ones."""
+    """`claudebench server trace t-1` shows the request that created the task, and names later ones."""
     await asking.call("task.create", text="Fix login")
     await asking.call("task.comment", id="t-1", text="soon", instanceId="ada")
-    shown = await run_command(tmp_path, "trace", "t-1", "--url", shared.url, "--workspace", workspace_of(asking))
+    shown = await run_command(
+        tmp_path, "server", "trace", "t-1", "--url", shared.url, "--workspace", workspace_of(asking)
+    )
 
     assert shown.code == 0, shown.err
     assert " · task.create · " in shown.out.splitlines()[0]

@@ -207,7 +207,7 @@ async def is_denied(client: RawClient, path: str) -> bool:
 
 
 @other_user.needs_root
-@pytest.mark.parametrize("command", ["event tail", "record verify"])
+@pytest.mark.parametrize("command", ["event tail", "data record verify"])
 async def test_a_token_is_not_sent_to_the_server_of_another_user(tmp_path: Path, command: str) -> None:
     """The command line sends no token to another user who listens on the port, unless the caller trusts this user."""
     received = []

@@ -153,7 +153,7 @@ async def test_doctor_shows_the_snapshots_and_a_backup_has_none(ada: Developer, 
     (folder / DAMAGED).touch()
     damaged = await check()
     (folder / DAMAGED).unlink()
-    await run_command(shop, "backup", shop.parent / "backup", environment=settings)
+    await run_command(shop, "data", "backup", shop.parent / "backup", environment=settings)
 
     assert (healthy["level"], damaged["level"]) == ("ok", "warning")
     assert healthy["message"].endswith(f"of at most 2,048 MB in {folder}, kept for 7 days")

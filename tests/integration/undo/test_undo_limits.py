@@ -125,7 +125,7 @@ async def test_contents_stay_in_the_snapshots(tmp_path: Path, shop: Path) -> Non
         assert secret in (await operator.call("undo.diff", target=call["id"]))["diff"]
         await undo(operator, call["id"])
         written = [await operator.call("event.list"), await operator.call("undo.status")]
-        assert (await run_command(tmp_path, "backup", "backup", "--data-dir", server.data_dir)).code == 0
+        assert (await run_command(tmp_path, "data", "backup", "backup", "--data-dir", server.data_dir)).code == 0
         process = find_process(server)
     await eventually(lambda: has_ended(process))
 

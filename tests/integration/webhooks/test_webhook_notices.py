@@ -83,12 +83,14 @@ async def test_one_notice_names_the_waiting_questions(server: Server) -> None:
 
 
 async def test_a_sample_notice(server: Server, tmp_path: Path) -> None:
-    """`webhook test` sends a notice in the format of the webhook, and `webhook list` shows that format."""
+    """`webhook test` sends a notice in the format of the webhook, and `event webhook list` shows that format."""
     async with receiver() as ntfy:
         where = "--url", server.url, "--workspace", "sample"
-        await run_command(tmp_path, "webhook", "add", ntfy.url, "--format", "ntfy", "--member", "owner", *where)
+        await run_command(
+            tmp_path, "event", "webhook", "add", ntfy.url, "--format", "ntfy", "--member", "owner", *where
+        )
         results = [
-            await run_command(tmp_path, "webhook", *each, *where)
+            await run_command(tmp_path, "event", "webhook", *each, *where)
             for each in (["test", "wh-1"], ["list"], ["remove", "wh-1"])
         ]
 

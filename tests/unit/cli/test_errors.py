@@ -20,8 +20,8 @@ def test_refused_calls_have_a_next_step() -> None:
     refused = format_error(circuit_open("task.create", 30))
 
     assert limited.count("500 ms") == refused.count("30 s") == 1
-    assert "claudebench limit list" in limited
-    assert "claudebench circuit list" in refused
+    assert "claudebench server limit list" in limited
+    assert "claudebench server circuit list" in refused
 
 
 def test_an_unexpected_error_leads_to_its_trace() -> None:
@@ -29,4 +29,4 @@ def test_an_unexpected_error_leads_to_its_trace() -> None:
     error = Internal(reference="a1b2c3d4")
     error.trace_id = "4bf92f3577b34da6a3ce929d0e0e4736"
 
-    assert "claudebench trace 4bf92f3577b3" in format_error(error)
+    assert "claudebench server trace 4bf92f3577b3" in format_error(error)

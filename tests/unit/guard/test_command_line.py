@@ -30,8 +30,8 @@ WITHOUT_SERVER = (
     "join",
     "uninstall",
     "stop",
-    "backup",
-    "restore",
+    "data backup",
+    "data restore",
     "config show",
     "open",
     "guard rules sign",
@@ -102,7 +102,11 @@ def _options(command: click.Command, *, are_flags: bool) -> list[str]:
 
 def test_the_commands_of_the_operator_are_found() -> None:
     """The search finds commands that are generated from a request, and those that are written by hand."""
-    assert {"limit set", "halt", "approval allow", "record verify", "guard rules revoke"} <= {*PROTECTED} <= {*ALL}
+    assert (
+        {"server limit set", "halt", "approval allow", "data record verify", "guard rules revoke"}
+        <= {*PROTECTED}
+        <= {*ALL}
+    )
 
 
 @for_each_row("name", PROTECTED)
@@ -128,7 +132,7 @@ def test_the_program_is_recognised_however_it_is_started(program: str) -> None:
 @for_each_row("method", sorted(OPERATOR_COMMANDS))
 def test_no_generic_command_runs_a_method_of_the_operator(method: str) -> None:
     """A batch is denied like a single call."""
-    lines = (f"batch run {method} x.jsonl", f"command call system.batch.process method={method}")
+    lines = (f"coordinate batch run {method} x.jsonl", f"command call system.batch.process method={method}")
 
     assert {decide(f"claudebench {each}") for each in lines} == {"deny"}
 

@@ -1,4 +1,4 @@
-"""`claudebench drill --landing`: workers in two clones land the changes of scripted agents on one remote.
+"""`claudebench fleet drill --landing`: workers in two clones land the changes of scripted agents on one remote.
 
 The changes conflict, fail the check alone or only together, and depend on each other. The promises are checked in git
 and in the journal of the agents, and not in what the workers report.

@@ -8,7 +8,7 @@ import click
 
 from claudebench.cli import output
 from claudebench.cli.caller import author_name, person_name
-from claudebench.cli.parsing.groups import create_group
+from claudebench.cli.parsing.groups import create_group, lazy
 from claudebench.cli.parsing.options import example, json_option, token_file_option, url_option, with_global_client
 from claudebench.cli.parsing.request_options import RequestCommand, add_commands
 from claudebench.cli.screen.pages import (
@@ -166,10 +166,13 @@ def resume(client: TerminalClient, workspace: str, member: str, json: bool) -> N
     _print_unconfirmed(answer)
     if paused := client.call("system.health").get("paused"):
         output.print_note(
-            f"webhooks, subscribers and schedules are paused ({paused}); see: claudebench delivery resume"
+            f"webhooks, subscribers and schedules are paused ({paused}); see: claudebench event delivery resume"
         )
 
 
 def _print_unconfirmed(answer: dict[str, Any]) -> None:
     for url in answer["unconfirmed"]:
         output.print_note(f"the server {url} did not confirm this; it follows as soon as it reaches the store")
+
+
+app.add_command(lazy("lease", "commands.lease", "Show and release the files that agents are changing."))

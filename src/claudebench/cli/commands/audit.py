@@ -1,4 +1,4 @@
-"""`claudebench audit`: read, verify and export the audit log. All commands need the operator token."""
+"""`claudebench data audit`: read, verify and export the audit log. All commands need the operator token."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ PAGE_SIZE = 1000
 VERIFY_ROWS_MAX = 20_000
 EXIT_TAMPERED = 1
 COLUMNS = ("row", "time", "action", "subject", "actor", "role", "outcome", "detail")
-app = create_group("audit", "claudebench audit verify")
+app = create_group("audit", "claudebench data audit verify")
 
 add_commands(
     app,
@@ -41,12 +41,12 @@ add_commands(
         command="audit.accept",
         request_type="claudebench.domains.audit.model:AuditAcceptRequest",
         help="Accept the audit log as it is and clear the alarm. The findings are recorded in an event.",
-        example="claudebench audit accept --reason 'restored the table from the night before'",
+        example="claudebench data audit accept --reason 'restored the table from the night before'",
     ),
 )
 
 
-@app.command(epilog=example("claudebench audit verify --file audit.jsonl --key audit.key"))
+@app.command(epilog=example("claudebench data audit verify --file audit.jsonl --key audit.key"))
 @click.option("--file", type=PATH, help="Verify this exported file instead of the server.")
 @click.option("--key", type=PATH, help="Key for --file: `audit.key` in the data directory.")
 @server_options
@@ -114,7 +114,7 @@ def _print_result(result: dict[str, Any]) -> None:
         output.print_table(("workspace", "finding", "from row", "to row", "message"), rows)
 
 
-@app.command(epilog=example("claudebench audit tail --follow"))
+@app.command(epilog=example("claudebench data audit tail --follow"))
 @click.option("--count", type=click.IntRange(1, PAGE_SIZE), default=20, show_default=True, help="Number of rows.")
 @click.option("--follow", is_flag=True, help="Print new rows until interrupted.")
 @with_client
@@ -149,7 +149,7 @@ def _row_cells(row: dict[str, Any]) -> tuple[Any, ...]:
     return row["seq"], row["at"], row["action"], row["subject"], by, row["role"], row["outcome"], row["detail"]
 
 
-@app.command(epilog=example("claudebench audit export --out audit.jsonl"))
+@app.command(epilog=example("claudebench data audit export --out audit.jsonl"))
 @click.option("--out", type=PATH, help="Output file [default: standard output].")
 @click.option(
     "--format",

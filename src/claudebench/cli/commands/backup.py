@@ -1,4 +1,4 @@
-"""`claudebench backup` and `claudebench restore`."""
+"""`claudebench data backup` and `claudebench data restore`."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ T = TypeVar("T")
 SECRETS_NOTE = "the file contains {}, unencrypted: keep it as safe as a private key"
 
 
-@click.command(epilog=example("claudebench backup ~/claudebench-2026-03-01.backup"))
+@click.command(epilog=example("claudebench data backup ~/claudebench-2026-03-01.backup"))
 @click.argument("file", type=PATH, help="File to write.")
 @data_dir_option
 @redis_url_option
@@ -79,8 +79,8 @@ def _describe_secrets(names: list[str]) -> str:
     return " and ".join(filter(None, (", ".join(secrets), "the text of your tasks")))
 
 
-@click.command("restore", epilog=example("claudebench restore ~/claudebench-2026-03-01.backup --data-dir ./data"))
-@click.argument("file", type=PATH, help="A file written by `claudebench backup`.")
+@click.command("restore", epilog=example("claudebench data restore ~/claudebench-2026-03-01.backup --data-dir ./data"))
+@click.argument("file", type=PATH, help="A file written by `claudebench data backup`.")
 @data_dir_option
 @redis_url_option
 @database_url_option
@@ -103,7 +103,7 @@ def restore_backup(file: Path, force: bool, trust: bool, json: bool, **locations
     output.print_fields({name: value for name, value in msgspec.to_builtins(result).items() if value})
     output.print_note(
         "webhooks, subscribers and schedules are paused, so that they repeat nothing that the original has sent; "
-        "start them with: claudebench delivery resume"
+        "start them with: claudebench event delivery resume"
     )
     output.print_note("members have the tokens that they had at the backup, also those whom you have removed since")
     if settings.data_dir != load().data_dir:

@@ -1,4 +1,4 @@
-"""`claudebench batch`: run a command once for each line of a file."""
+"""`claudebench coordinate batch`: run a command once for each line of a file."""
 
 from __future__ import annotations
 
@@ -71,10 +71,10 @@ def print_batches(answer: dict[str, Any]) -> None:
     output.print_table(("batch", "state", "items", "failed", "created"), rows)
 
 
-app = create_group("batch", "claudebench batch run task.create tasks.jsonl")
+app = create_group("batch", "claudebench coordinate batch run task.create tasks.jsonl")
 
 
-@app.command(epilog=example("claudebench batch run task.create tasks.jsonl"))
+@app.command(epilog=example("claudebench coordinate batch run task.create tasks.jsonl"))
 @click.argument("method", help="Command to run, such as task.create.")
 @click.argument("file", type=PATH, help="File with the parameters of one call in each line, as JSON; - for stdin.")
 @click.option("--id", "id_", metavar="NAME", help="Name of the batch [default: made from the file].")
@@ -94,7 +94,7 @@ def run(client: TerminalClient, method: str, file: Path, id_: str | None, json: 
     try:
         batch = _wait(client, batch)
     except KeyboardInterrupt:
-        output.print_note(f"the batch continues; to stop it, run: claudebench batch cancel {batch_id}")
+        output.print_note(f"the batch continues; to stop it, run: claudebench coordinate batch cancel {batch_id}")
         raise
     if json:
         output.print_json(batch)
@@ -202,7 +202,7 @@ add_commands(
         command="batch.list",
         request_type="claudebench.core.rpc.empty_request:EmptyRequest",
         help="List the 50 newest batches.",
-        example="claudebench batch list",
+        example="claudebench coordinate batch list",
         changes=False,
         show=print_batches,
     ),
@@ -211,7 +211,7 @@ add_commands(
         command="batch.get",
         request_type=f"{MODEL}:BatchStatusRequest",
         help="Show the progress of a batch and the errors of its items.",
-        example="claudebench batch show import-7",
+        example="claudebench coordinate batch show import-7",
         arguments=("batchId",),
         changes=False,
         show=print_batch,
@@ -221,7 +221,7 @@ add_commands(
         command="batch.cancel",
         request_type=f"{MODEL}:BatchRequest",
         help="Cancel a batch. A few items may still run.",
-        example="claudebench batch cancel import-7",
+        example="claudebench coordinate batch cancel import-7",
         arguments=("batchId",),
         show=print_batch,
     ),

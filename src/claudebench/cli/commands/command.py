@@ -1,4 +1,4 @@
-"""`claudebench command` lists and calls any command of the server. `claudebench new` creates an app with more."""
+"""`claudebench command` lists and calls any command of the server, and creates an app with more."""
 
 from __future__ import annotations
 
@@ -27,8 +27,6 @@ if TYPE_CHECKING:
 
 STDIN_ARGUMENT = "-"
 command_group = create_group("command", "claudebench command list")
-
-new_group = create_group("new", "claudebench new handler notes")
 
 
 @command_group.command("list", epilog=example("claudebench command list"))
@@ -92,11 +90,11 @@ def _is_text(schema: dict[str, Any]) -> bool:
     return kinds == {"string"}
 
 
-@new_group.command(epilog=example("claudebench new handler notes"))
+@command_group.command(epilog=example("claudebench command new notes"))
 @click.argument("name", help="Name of the app, such as notes. Its package and commands get the same name.")
 @click.option("--directory", type=PATH, default=Path(), show_default=True, help="Parent directory, created if missing.")
 @json_option
-def handler(name: str, directory: Path, json: bool) -> None:
+def new(name: str, directory: Path, json: bool) -> None:
     """Create an app with commands, Lua scripts and a test."""
     from claudebench.domains.apps.loader import reserved_domains
     from claudebench.domains.apps.scaffold import write_app

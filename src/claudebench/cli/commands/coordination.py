@@ -1,4 +1,4 @@
-"""`claudebench vote` and `claudebench state`: decisions by a majority, and small values that all instances share."""
+"""`claudebench coordinate vote` and `state`: majority decisions, and small values that all instances share."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def _describe(answer: dict[str, Any]) -> str:
     return f"{end} {votes}."
 
 
-vote_group = create_group("vote", "claudebench vote cast release-1.4 yes --electorate ada,bob,eve")
+vote_group = create_group("vote", "claudebench coordinate vote cast release-1.4 yes --electorate ada,bob,eve")
 
 add_commands(
     vote_group,
@@ -65,7 +65,7 @@ add_commands(
         command="system.quorum.vote",
         request_type=f"{VOTES}:VoteRequest",
         help="Vote for a value. Without --instance-id, you vote with your login name.",
-        example="claudebench vote cast release-1.4 yes --electorate ada,bob,eve --timeout 1m",
+        example="claudebench coordinate vote cast release-1.4 yes --electorate ada,bob,eve --timeout 1m",
         arguments=("decision", "value"),
         defaults=lambda: {"instanceId": getpass.getuser()},
         show=print_vote,
@@ -76,7 +76,7 @@ add_commands(
         command="vote.list",
         request_type="claudebench.core.rpc.empty_request:EmptyRequest",
         help="List the questions that are not decided yet.",
-        example="claudebench vote list",
+        example="claudebench coordinate vote list",
         changes=False,
         show=print_votes,
     ),
@@ -85,7 +85,7 @@ add_commands(
         command="vote.get",
         request_type=f"{VOTES}:VoteIdRequest",
         help="Show the votes on a question, and who has not voted.",
-        example="claudebench vote show release-1.4",
+        example="claudebench coordinate vote show release-1.4",
         arguments=("decision",),
         changes=False,
         show=print_tally,
@@ -97,12 +97,14 @@ def print_value(answer: dict[str, Any]) -> None:
     if not answer["version"]:
         output.print_note("The key has no value.")
     if siblings := answer.pop("siblings", None):
-        output.print_note(f"{len(siblings)} sites wrote this key apart. To keep one value: claudebench state merge")
+        output.print_note(
+            f"{len(siblings)} sites wrote this key apart. To keep one value: claudebench coordinate state merge"
+        )
         output.print_table(("site", "data"), ((each["site"], json.dumps(each["data"])) for each in siblings))
     output.print_fields(answer)
 
 
-state_group = create_group("state", "claudebench state set limits/builds 4 --expected-version 0")
+state_group = create_group("state", "claudebench coordinate state set limits/builds 4 --expected-version 0")
 
 add_commands(
     state_group,
@@ -111,7 +113,7 @@ add_commands(
         command="state.get",
         request_type=f"{STATE}:StateGet",
         help="Show a value and its version. Exits with 1 if there is none.",
-        example="claudebench state get limits/builds",
+        example="claudebench coordinate state get limits/builds",
         arguments=("key",),
         changes=False,
         show=print_value,
@@ -122,7 +124,7 @@ add_commands(
         command="state.sync",
         request_type=f"{STATE}:StateSync",
         help="Write a value. It fails if somebody else has changed the value since the version that you name.",
-        example="claudebench state set limits/builds 4 --expected-version 0",
+        example="claudebench coordinate state set limits/builds 4 --expected-version 0",
         arguments=("key", "data"),
         hidden=(*COPY_FIELDS, "merge"),
     ),
@@ -131,7 +133,7 @@ add_commands(
         command="state.sync",
         request_type=f"{STATE}:StateSync",
         help="Make one value of those that several sites wrote apart. Exits with 1 if there is none.",
-        example="claudebench state merge colours union",
+        example="claudebench coordinate state merge colours union",
         arguments=("key", "merge"),
         hidden=(*COPY_FIELDS, "data", "expectedVersion", "site"),
         show=print_value,
@@ -142,7 +144,7 @@ add_commands(
         command="state.list",
         request_type=f"{STATE}:StateList",
         help="List the keys.",
-        example="claudebench state list",
+        example="claudebench coordinate state list",
         changes=False,
         pagination=Pagination(items_field="keys", cursor_param="after", next_cursor_field="nextAfter"),
         show=lambda answer: output.print_table(
@@ -154,7 +156,7 @@ add_commands(
         command="state.delete",
         request_type=f"{STATE}:StateDelete",
         help="Delete a value of which you know the version.",
-        example="claudebench state delete limits/builds --expected-version 1",
+        example="claudebench coordinate state delete limits/builds --expected-version 1",
         arguments=("key",),
     ),
 )

@@ -1,4 +1,4 @@
-"""`claudebench drill` and `claudebench bench recovery`: their progress on the terminal, and their results."""
+"""`claudebench fleet drill` and `claudebench bench recovery`: their progress on the terminal, and their results."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ COMPARISON = ("failure", "claimed in 2025", "measured", "")
 FAULTS = ("what fails", "lost", "noticed after", "tasks with others after", "completed after")
 
 
-@click.command(epilog=example("claudebench drill --workers 40 --tasks 5000"))
+@click.command(epilog=example("claudebench fleet drill --workers 40 --tasks 5000"))
 @click.option("--servers", type=click.IntRange(1, 9), help="Number of servers [default: 3].")
 @click.option("--workers", type=click.IntRange(2, 200), help="Number of workers [default: 12].")
 @click.option("--tasks", type=click.IntRange(10, 100_000), help="Number of tasks [default: 700].")

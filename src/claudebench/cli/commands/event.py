@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from claudebench.cli import output
-from claudebench.cli.parsing.groups import create_group
+from claudebench.cli.parsing.groups import create_group, lazy
 from claudebench.cli.parsing.options import example, with_creating_client
 from claudebench.cli.parsing.request_options import Pagination, RequestCommand, add_commands
 from claudebench.errors import TimedOut, Unavailable
@@ -25,8 +25,8 @@ DEAD_LETTER_COLUMNS = ("group", "id", "dead-lettered", "type", "subject", "attem
 LAG_COLUMNS = ("group", "partition", "position", "consumer", "fence", "lag", "lag ms", "gap")
 
 READERS = {
-    "record": "the SQL record; see: claudebench record status",
-    "audit": "the audit; see: claudebench audit verify",
+    "record": "the SQL record; see: claudebench data record status",
+    "audit": "the audit; see: claudebench data audit verify",
     "consumer": "the consumer group {name}; see: claudebench event lag --group {name}",
     "server": "the server {name}, which is slow, cut off or has just stopped",
 }
@@ -264,3 +264,14 @@ def _gap_message(data: str) -> str:
     if trimmed := gap.get("trimmed"):
         return f"the log was trimmed up to {trimmed}, after the requested position {gap['after']}"
     return f"the log ends at {gap['logEnd']}, before the requested position {gap['after']}"
+
+
+app.add_section(
+    "Delivery",
+    lazy("webhook", "commands.webhook", "Send events to URLs. Changes need the operator token."),
+    lazy(
+        "delivery",
+        "commands.webhook",
+        "Pause and resume webhooks, subscribers and schedules. Needs the operator token.",
+    ),
+)

@@ -1,4 +1,4 @@
-"""`claudebench fleet` and `claudebench instance`: the servers of a store, and all that is registered there."""
+"""`claudebench fleet` and `claudebench fleet instance`: the servers of a store, and all that is registered there."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from claudebench.cli import output
-from claudebench.cli.parsing.groups import create_group
+from claudebench.cli.parsing.groups import create_group, lazy
 from claudebench.cli.parsing.options import example, json_option, with_client
 from claudebench.cli.parsing.request_options import PAGE_SIZE, RequestCommand, add_commands
 from claudebench.cli.screen.pages import name_agent
@@ -93,7 +93,9 @@ def print_health(answer: dict[str, Any]) -> None:
         output.print_note(f"{answer['overdue']} instances are silent for too long; their tasks are free in a moment")
 
 
-instance_group = create_group("instance", "claudebench instance list")
+instance_group = create_group(
+    "instance", "claudebench fleet instance list", "List registered workers, servers and agent sessions."
+)
 
 add_commands(
     instance_group,
@@ -102,7 +104,7 @@ add_commands(
         command="instance.list",
         request_type="claudebench.domains.instances.model:ListInstances",
         help="List instances, including those that went offline in the last day.",
-        example="claudebench instance list",
+        example="claudebench fleet instance list",
         hidden=("metadata",),
         changes=False,
         show=print_instances,
@@ -112,14 +114,14 @@ add_commands(
         command="instance.check_health",
         request_type="claudebench.domains.instances.health:CheckHealthRequest",
         help="Show which instances are alive, and the tasks of dead ones.",
-        example="claudebench instance health",
+        example="claudebench fleet instance health",
         changes=False,
         show=print_health,
     ),
 )
 
 
-@instance_group.command("show", epilog=example("claudebench instance show worker-1"))
+@instance_group.command("show", epilog=example("claudebench fleet instance show worker-1"))
 @click.argument("instance_id", metavar="ID", help="Id of the instance.")
 @with_client
 @json_option
@@ -128,7 +130,7 @@ def show_instance(client: TerminalClient, instance_id: str, json: bool) -> None:
     instances = {each["instanceId"]: each for each in client.call("instance.list", limit=PAGE_SIZE)["instances"]}
     if instance_id not in instances:
         raise NotFound(
-            f"there is no instance {instance_id!r}; list them with: claudebench instance list",
+            f"there is no instance {instance_id!r}; list them with: claudebench fleet instance list",
             nearest=nearest(instance_id, instances),
         )
     held = list(islice(_held_tasks(client, instance_id), instances[instance_id]["held"]))
@@ -146,3 +148,7 @@ def _held_tasks(client: TerminalClient, instance_id: str) -> Iterator[dict[str, 
         if not page["hasMore"]:
             return
         params["cursor"] = page["nextCursor"]
+
+
+fleet_group.add_command(instance_group)
+fleet_group.add_command(lazy("drill", "commands.drill", "Break parts of a test fleet, and check that no work is lost."))

@@ -1,4 +1,4 @@
-"""`claudebench lease`: the files that agents are changing."""
+"""`claudebench agent lease`: the files that agents are changing."""
 
 from __future__ import annotations
 
@@ -38,10 +38,10 @@ def print_released(answer: dict[str, Any]) -> None:
     for lease in answer["released"]:
         output.print_text(f"released {lease['path']} from {lease['instanceId']}")
     if not answer["released"]:
-        output.print_text("no agent is changing this file; see claudebench lease list --all-workspaces")
+        output.print_text("no agent is changing this file; see claudebench agent lease list --all-workspaces")
 
 
-app = create_group("lease", "claudebench lease list")
+app = create_group("lease", "claudebench agent lease list")
 
 add_commands(
     app,
@@ -50,7 +50,7 @@ add_commands(
         command="lease.list",
         request_type=f"{MODEL}:ListLeases",
         help="Show the files that agents are changing.",
-        example="claudebench lease list",
+        example="claudebench agent lease list",
         changes=False,
         show=print_leases,
     ),
@@ -59,7 +59,7 @@ add_commands(
         command="lease.release",
         request_type=f"{MODEL}:ReleaseLeases",
         help="Let other agents change a file that one agent still holds. Needs the operator token.",
-        example="claudebench lease release src/auth.py",
+        example="claudebench agent lease release src/auth.py",
         arguments=("path",),
         show=print_released,
         is_failure=lambda answer: not answer["released"],

@@ -1,4 +1,4 @@
-"""`claudebench lock`: locks with a lease, for programs on any machine."""
+"""`claudebench coordinate lock`: locks with a lease, for programs on any machine."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def print_locks(answer: dict[str, Any]) -> None:
         output.print_note(f"{answer['total']} locks are held; these are {len(answer['locks'])} of them")
 
 
-app = create_group("lock", "claudebench lock run deploy -- ./deploy.sh")
+app = create_group("lock", "claudebench coordinate lock run deploy -- ./deploy.sh")
 
 add_commands(
     app,
@@ -27,7 +27,7 @@ add_commands(
         command="lock.list",
         request_type="claudebench.core.rpc.empty_request:EmptyRequest",
         help="Show the held locks and their holders.",
-        example="claudebench lock list",
+        example="claudebench coordinate lock list",
         changes=False,
         show=print_locks,
     ),
@@ -36,7 +36,7 @@ add_commands(
         command="lock.release",
         request_type=f"{MODEL}:LockRequest",
         help="Release a lock of a holder that cannot do so itself. Its command is stopped.",
-        example="claudebench lock release deploy build-1-4711",
+        example="claudebench coordinate lock release deploy build-1-4711",
         arguments=("name", "instanceId"),
         hidden=("term",),
         show=lambda _: output.print_text("released"),

@@ -1,4 +1,4 @@
-"""`claudebench lock run`: holds a lock while a program runs.
+"""`claudebench coordinate lock run`: holds a lock while a program runs.
 
 The lease is renewed after a third of its time. Without a renewal after two thirds, the program gets SIGTERM, and at the
 end of the lease SIGKILL. So it has ended before another holder can start, unless this machine was suspended.
@@ -38,7 +38,7 @@ RELEASE_WITHIN_S = 5.0
 
 @click.command(
     context_settings={"allow_interspersed_args": False},
-    epilog=example("claudebench lock run deploy -- ./deploy.sh"),
+    epilog=example("claudebench coordinate lock run deploy -- ./deploy.sh"),
 )
 @click.argument("name", help="Name of the lock.")
 @click.argument("command", metavar="PROGRAM...", nargs=-1, required=True, help="Program to run, with its arguments.")
@@ -62,7 +62,7 @@ def run(name: str, command: tuple[str, ...], wait: str | None, lease: str, **ser
     if not command or command[0].startswith("-"):
         raise SettingsError(
             "write the options before the name of the lock, and the program after it: "
-            "claudebench lock run --wait 10m deploy -- ./deploy.sh"
+            "claudebench coordinate lock run --wait 10m deploy -- ./deploy.sh"
         )
     lease_s = parse_duration(lease, "--lease").total_seconds()
     if not 1 <= lease_s <= LEASE_MAX_S:

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 OPEN_WITHIN_S = 30.0
 REQUEST_WITHIN_S = 2.0
 
-app = create_group("metrics", "claudebench metrics alerts > claudebench.rules.yml")
+app = create_group("metrics", "claudebench server metrics alerts > claudebench.rules.yml")
 
 
 @click.command("open", epilog=example("claudebench open"))
@@ -102,7 +102,7 @@ def _open_browser(url: str) -> bool:
     return False
 
 
-@app.command(epilog=example("claudebench metrics alerts > claudebench.rules.yml"))
+@app.command(epilog=example("claudebench server metrics alerts > claudebench.rules.yml"))
 def alerts() -> None:
     """Print the alert rules for Prometheus."""
     from claudebench.server.metrics.alerts import rule_file
@@ -110,7 +110,7 @@ def alerts() -> None:
     output.print_text(rule_file(), end="")
 
 
-@app.command(epilog=example("claudebench metrics grafana > claudebench.dashboard.json"))
+@app.command(epilog=example("claudebench server metrics grafana > claudebench.dashboard.json"))
 def grafana() -> None:
     """Print the Grafana dashboard."""
     from claudebench.server.metrics.grafana import dashboard
@@ -118,7 +118,7 @@ def grafana() -> None:
     output.print_text(dashboard(), end="")
 
 
-@click.command(epilog=example("claudebench scripts"))
+@click.command(epilog=example("claudebench server scripts"))
 @with_creating_client
 @json_option
 def scripts(client: TerminalClient, json: bool) -> None:

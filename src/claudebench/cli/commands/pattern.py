@@ -1,4 +1,4 @@
-"""`claudebench pattern`: the strategies of the components, and live switchover between them."""
+"""`claudebench server pattern`: the strategies of the components, and live switchover between them."""
 
 from __future__ import annotations
 
@@ -103,7 +103,7 @@ def _share_rows(each: dict[str, Any], *, bars: bool) -> Iterator[tuple[Any, ...]
         yield "", "", "", "", "\u2591" * round(assessed * BAR_WIDTH)
 
 
-app = create_group("pattern", "claudebench pattern switch events distributed")
+app = create_group("pattern", "claudebench server pattern switch events distributed")
 
 add_commands(
     app,
@@ -112,7 +112,7 @@ add_commands(
         command="pattern.get",
         request_type=f"{MODEL}:PatternShow",
         help="Show the strategy of each component. Includes each server process and the progress of a switchover.",
-        example="claudebench pattern show",
+        example="claudebench server pattern show",
         changes=False,
         show=print_components,
     ),
@@ -121,7 +121,7 @@ add_commands(
         command="pattern.history",
         request_type=f"{MODEL}:PatternHistory",
         help="List the steps of past switchovers, oldest first.",
-        example="claudebench pattern history --component events",
+        example="claudebench server pattern history --component events",
         changes=False,
         pagination=Pagination(items_field="steps", cursor_param="after", next_cursor_field="nextAfter"),
         show=print_switchover_steps,
@@ -131,14 +131,14 @@ add_commands(
         command="pattern.shares",
         request_type="claudebench.core.rpc.empty_request:EmptyRequest",
         help="Count the commands of each pattern and consistency. Compares them with the 2025 assessment.",
-        example="claudebench pattern shares",
+        example="claudebench server pattern shares",
         changes=False,
         show=print_pattern_shares,
     ),
 )
 
 
-@app.command(epilog=example("claudebench pattern switch events distributed"))
+@app.command(epilog=example("claudebench server pattern switch events distributed"))
 @click.argument("component", help="Component, such as events.")
 @click.argument(
     "to", metavar=f"{'|'.join(STRATEGIES)}|A|B|C", shell_complete=complete_from(STRATEGIES), help="New strategy."

@@ -1,4 +1,4 @@
-"""`claudebench record`: the SQL record, a copy of tasks and events. `claudebench loss` reads lost tasks from it."""
+"""`claudebench data record` and `loss`: the SQL copy of tasks and events, and the tasks that the store has lost."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ EXIT_DIFFERENT = 1
 LOSS_WITHIN_S = 600.0
 DIFFERENCES_MAX = 1_000
 COLUMNS = ("workspace", "type", "id", "store", "record")
-app = create_group("record", "claudebench record status")
+app = create_group("record", "claudebench data record status")
 
 add_commands(
     app,
@@ -32,13 +32,13 @@ add_commands(
         command="record.status",
         request_type="claudebench.core.rpc.empty_request:EmptyRequest",
         help="Show the lag, writer and errors of the record.",
-        example="claudebench record status",
+        example="claudebench data record status",
         changes=False,
     ),
 )
 
 
-@app.command(epilog=example("claudebench record verify"))
+@app.command(epilog=example("claudebench data record verify"))
 @server_options
 @json_option
 def verify(json: bool, **server: Any) -> None:
@@ -52,7 +52,7 @@ def verify(json: bool, **server: Any) -> None:
         raise Exit(EXIT_DIFFERENT)
 
 
-@app.command(epilog=example("claudebench record rebuild"))
+@app.command(epilog=example("claudebench data record rebuild"))
 @server_options
 @json_option
 def rebuild(json: bool, **server: Any) -> None:
@@ -64,7 +64,7 @@ def rebuild(json: bool, **server: Any) -> None:
     output.print_json(result) if json else output.print_fields({"rebuilt": result["checked"]})
 
 
-@command(epilog=example("claudebench loss"))
+@command(epilog=example("claudebench data loss"))
 @with_global_client
 @option("--recreate", is_flag=True, help="Create the lost tasks again that were not finished. Safe to repeat.")
 @option("--accept", is_flag=True, help="Accept the losses that were shown with CODE.")
@@ -76,7 +76,7 @@ def loss(client: TerminalClient, recreate: bool, accept: bool, code: str, json: 
     Covers all workspaces. With --recreate, it exits with 1 if tasks could not be read or created.
     """
     if accept != bool(code):
-        raise UsageError("to accept a loss, type --accept and the code that claudebench loss shows")
+        raise UsageError("to accept a loss, type --accept and the code that claudebench data loss shows")
     client.timeout_s = LOSS_WITHIN_S
     result = client.call("loss.review", recreate=recreate, accept=code)
     tasks = [task for each in result["losses"] for task in each["tasks"]]
@@ -88,8 +88,8 @@ def loss(client: TerminalClient, recreate: bool, accept: bool, code: str, json: 
         for each in result["losses"]:
             _print_loss(each)
         if any(each["now"] == "lost" and each["before"] in {"pending", "in_progress"} for each in tasks):
-            output.print_text("to create the unfinished lost tasks again: claudebench loss --recreate")
-        output.print_text(f"to accept the loss, and end its report: claudebench loss --accept {result['code']}")
+            output.print_text("to create the unfinished lost tasks again: claudebench data loss --recreate")
+        output.print_text(f"to accept the loss, and end its report: claudebench data loss --accept {result['code']}")
     return int(recreate and any(each["problem"] for each in (*result["losses"], *tasks)))
 
 
@@ -145,4 +145,4 @@ def _print_differences(result: dict[str, Any]) -> None:
         names = ("workspace", "what", "id", "store", "record")
         output.print_table(COLUMNS, (tuple(each[name] for name in names) for each in result["differences"]))
     if result["total"]:
-        output.print_note("repair the record with: claudebench record rebuild")
+        output.print_note("repair the record with: claudebench data record rebuild")

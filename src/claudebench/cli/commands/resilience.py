@@ -1,4 +1,4 @@
-"""`claudebench circuit` and `claudebench limit`: the circuit breakers and rate limits of the commands."""
+"""`claudebench server circuit` and `claudebench server limit`: the circuit breakers and rate limits of the commands."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def _circuit_row(circuit: dict[str, Any]) -> tuple[Any, ...]:
     return circuit["circuit"], circuit["state"], circuit.get("failures", 0), probe, circuit.get("cause")
 
 
-circuit_group = create_group("circuit", "claudebench circuit list")
+circuit_group = create_group("circuit", "claudebench server circuit list")
 
 add_commands(
     circuit_group,
@@ -34,7 +34,7 @@ add_commands(
         command="circuit.list",
         request_type=f"{MODEL}:CircuitList",
         help="Show the circuits with failures, and the connection to the store.",
-        example="claudebench circuit list",
+        example="claudebench server circuit list",
         changes=False,
         show=print_circuits,
     ),
@@ -43,7 +43,7 @@ add_commands(
         command="circuit.trip",
         request_type=f"{MODEL}:CircuitTrip",
         help="Open a circuit: all servers refuse its calls for a time. Needs the operator token.",
-        example="claudebench circuit trip task.create --for 10m",
+        example="claudebench server circuit trip task.create --for 10m",
         arguments=("circuit",),
         show=lambda answer: print_circuits({"circuits": [answer]}),
     ),
@@ -52,7 +52,7 @@ add_commands(
         command="circuit.reset",
         request_type=f"{MODEL}:CircuitReset",
         help="Close a circuit: all servers admit its calls at once. Needs the operator token.",
-        example="claudebench circuit reset task.create",
+        example="claudebench server circuit reset task.create",
         arguments=("circuit",),
         show=lambda answer: print_circuits({"circuits": [answer]}),
     ),
@@ -76,7 +76,7 @@ def _limit_rows(command: dict[str, Any]) -> list[tuple[Any, ...]]:
     ]
 
 
-limit_group = create_group("limit", "claudebench limit set task.create 50/s --burst 500")
+limit_group = create_group("limit", "claudebench server limit set task.create 50/s --burst 500")
 
 add_commands(
     limit_group,
@@ -85,7 +85,7 @@ add_commands(
         command="limit.list",
         request_type=f"{MODEL}:LimitList",
         help="Show the rate limits, and the callers that they have refused.",
-        example="claudebench limit list --command task.create",
+        example="claudebench server limit list --command task.create",
         changes=False,
         show=print_limits,
     ),
@@ -94,7 +94,7 @@ add_commands(
         command="limit.set",
         request_type=f"{MODEL}:LimitSet",
         help="Set the rate limit of a command in this workspace. Needs the operator token.",
-        example="claudebench limit set task.create 50/s --burst 500",
+        example="claudebench server limit set task.create 50/s --burst 500",
         arguments=("command", "rate"),
         show=lambda answer: output.print_table(LIMIT_COLUMNS, _limit_rows(answer)),
     ),

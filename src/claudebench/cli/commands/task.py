@@ -477,5 +477,7 @@ add_commands(
         arguments=("id",),
         hidden=("taskId",),
     ),
-    section="For the program of a worker",
+    section="For a worker's program",
 )
+# Only the authors of workers need these commands. The reference page lists them.
+app.listed = app.commands.keys() - {"claim", "renew", "report", "complete", "fail", "release"}

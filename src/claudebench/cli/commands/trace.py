@@ -1,4 +1,4 @@
-"""`claudebench trace`: what the servers did for a request, as a tree of timed steps."""
+"""`claudebench server trace`: what the servers did for a request, as a tree of timed steps."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ SINGLE_SUBJECT = re.compile(rf"t-[0-9]+|toolu_\w+|{POSITION_PATTERN}")
 """A task, a tool call or an event. Its first trace is shown, while agents, sessions and commands get a list."""
 
 
-@click.command(epilog=example("claudebench trace t-403"))
+@click.command(epilog=example("claudebench server trace t-403"))
 @click.argument(
     "about",
     metavar="[ID]",
@@ -82,7 +82,7 @@ def _show_first_trace(client: TerminalClient, about: str, traces: list[TraceSumm
     _show_trace(client, {"id": first.id, "around": f"{first.begin_us // 1000}-0"}, json=json)
     for other in () if json else others[:OTHERS_MAX]:
         what = " · ".join(describe_summary(other))
-        output.print_note(f"also about {about}: claudebench trace {other.id[:ID_LENGTH]}  ({what})")
+        output.print_note(f"also about {about}: claudebench server trace {other.id[:ID_LENGTH]}  ({what})")
 
 
 def _show_trace(client: TerminalClient, params: dict[str, Any], *, json: bool) -> None:
@@ -99,7 +99,7 @@ def _show_trace(client: TerminalClient, params: dict[str, Any], *, json: bool) -
 def print_traces(traces: list[TraceSummary], missing: list[str]) -> None:
     if traces:
         output.print_table(COLUMNS, map(_trace_row, traces))
-        output.print_note("to show the steps of one: claudebench trace ID")
+        output.print_note("to show the steps of one: claudebench server trace ID")
     else:
         output.print_note("there are no traces yet; each request creates one, unless the setting tracing is off")
     print_missing(missing)

@@ -1,4 +1,4 @@
-"""`claudebench webhook`: URLs that receive events. `claudebench delivery` pauses them and other deliveries."""
+"""`claudebench event webhook` and `delivery`: URLs that receive events, and pausing all deliveries."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ MODEL = "claudebench.domains.webhooks.model"
 
 POLL_EVERY_S = 0.5
 
-delivery_group = create_group("delivery", "claudebench delivery pause")
+delivery_group = create_group("delivery", "claudebench event delivery pause")
 
 
 def print_webhooks(answer: dict[str, Any]) -> None:
@@ -35,7 +35,9 @@ def _webhook_row(each: dict[str, Any]) -> tuple[Any, ...]:
     return each["id"], each["state"], events, each["retries"], each["url"], each["description"]
 
 
-webhook_group = create_group("webhook", "claudebench webhook add https://hooks.example.com/tasks --events 'task.*'")
+webhook_group = create_group(
+    "webhook", "claudebench event webhook add https://hooks.example.com/tasks --events 'task.*'"
+)
 
 add_commands(
     webhook_group,
@@ -44,7 +46,7 @@ add_commands(
         command="webhook.add",
         request_type=f"{MODEL}:WebhookAddRequest",
         help="Send events, or notices for a phone, to a URL. Prints the signing secret, which is not shown again.",
-        example="claudebench webhook add https://hooks.example.com/tasks --events 'task.*'",
+        example="claudebench event webhook add https://hooks.example.com/tasks --events 'task.*'",
         arguments=("url",),
     ),
     RequestCommand(
@@ -52,7 +54,7 @@ add_commands(
         command="webhook.list",
         request_type=f"{MODEL}:ListWebhooks",
         help="List webhooks. Full URLs are shown only with the operator token.",
-        example="claudebench webhook list",
+        example="claudebench event webhook list",
         changes=False,
         show=print_webhooks,
     ),
@@ -61,7 +63,7 @@ add_commands(
         command="webhook.get",
         request_type=f"{MODEL}:WebhookIdRequest",
         help="Show a webhook with its lag and number of dead letters.",
-        example="claudebench webhook show wh-1",
+        example="claudebench event webhook show wh-1",
         arguments=("id",),
         changes=False,
     ),
@@ -70,7 +72,7 @@ add_commands(
         command="webhook.remove",
         request_type=f"{MODEL}:WebhookIdRequest",
         help="Delete a webhook and its dead letters.",
-        example="claudebench webhook remove wh-1",
+        example="claudebench event webhook remove wh-1",
         arguments=("id",),
     ),
     RequestCommand(
@@ -78,7 +80,7 @@ add_commands(
         command="webhook.rotate",
         request_type=f"{MODEL}:WebhookRotateRequest",
         help="Create a new signing secret. The old one stays valid for --keep-seconds.",
-        example="claudebench webhook rotate wh-1 --keep-seconds 3600",
+        example="claudebench event webhook rotate wh-1 --keep-seconds 3600",
         arguments=("id",),
     ),
     RequestCommand(
@@ -86,7 +88,7 @@ add_commands(
         command="webhook.test",
         request_type=f"{MODEL}:WebhookIdRequest",
         help="Send a test event or notice, and print the response. Exits with 1 if it was not accepted.",
-        example="claudebench webhook test wh-1",
+        example="claudebench event webhook test wh-1",
         arguments=("id",),
         changes=False,
         is_failure=lambda answer: not answer["delivered"],
@@ -94,13 +96,13 @@ add_commands(
 )
 
 
-@delivery_group.command(epilog=example("claudebench delivery pause --token-file ./data/token"))
+@delivery_group.command(epilog=example("claudebench event delivery pause --token-file ./data/token"))
 @with_global_client
 @json_option
 def pause(client: TerminalClient, json: bool) -> None:
     """Pause the webhooks, subscribers and schedules of all servers.
 
-    Their events wait. Do this before you copy a store by other means than `claudebench backup`.
+    Their events wait. Do this before you copy a store by other means than `claudebench data backup`.
     """
     answer = client.call("delivery.pause")
     if json:
@@ -109,7 +111,7 @@ def pause(client: TerminalClient, json: bool) -> None:
         output.print_text(f"webhooks, subscribers and schedules are paused: {answer['paused']}")
 
 
-@delivery_group.command(epilog=example("claudebench delivery resume --skip-backlog --token-file ./data/token"))
+@delivery_group.command(epilog=example("claudebench event delivery resume --skip-backlog --token-file ./data/token"))
 @click.option("--skip-backlog", is_flag=True, help="Start at the newest event, without sending those that wait.")
 @click.option("--dry-run", is_flag=True, help="Only print what would be sent.")
 @with_global_client
@@ -117,7 +119,7 @@ def pause(client: TerminalClient, json: bool) -> None:
 def resume(client: TerminalClient, skip_backlog: bool, dry_run: bool, json: bool) -> None:
     """Resume webhooks, subscribers and schedules.
 
-    Needed after `claudebench delivery pause` and after a restore. Prints what will be sent.
+    Needed after `claudebench event delivery pause` and after a restore. Prints what will be sent.
     """
     answer = client.call("delivery.resume", skipBacklog=skip_backlog, dryRun=dry_run)
     if json:

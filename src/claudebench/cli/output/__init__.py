@@ -18,7 +18,8 @@ if TYPE_CHECKING:
 NAME_WIDTH = 16
 _WORKSPACE_OPTION = re.compile(r" --workspace[ =]([a-z0-9-]+)")
 _HINT = re.compile(
-    r": claudebench (task|lease|schedule|webhook|batch|event|state|instance|limit|circuit|undo) [^;,]*\Z"
+    r": claudebench (task|schedule|undo|agent lease|event(?! delivery)|coordinate (batch|state)|fleet instance"
+    r"|server (limit|circuit)) [^;,]*\Z"
 )
 WIDTH_MIN = 80  # a narrower terminal wraps the lines; rich would leave out the text
 

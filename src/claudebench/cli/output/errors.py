@@ -53,8 +53,8 @@ OTHER_NAMES = {
     "start": "up --detach", "serve": "up", "update": "restart", "upgrade": "restart", "down": "stop",
     "log": "logs", "version": "--version", "setup": "init", "install": "init", "settings": "config show",
     "dashboard": "open", "ui": "open", "pause": "halt", "rules": "guard rules list", "explain": "guard explain",
-    "agents": "agent list", "sessions": "agent list", "ps": "agent list", "workers": "instance list",
-    "approve": "approval allow", "deny": "approval deny", "events": "event list", "ballot": "vote",
+    "agents": "agent list", "sessions": "agent list", "ps": "agent list", "workers": "fleet instance list",
+    "approve": "approval allow", "deny": "approval deny", "events": "event list", "ballot": "coordinate vote",
     "list": "task list", "ls": "task list", "tasks": "task list", "add": "task create", "create": "task create",
     "next": "task next", "agent ls": "agent list", "agent halt": "halt", "agent stop": "halt", "agent pause": "halt",
     "agent resume": "resume", "task ls": "task list", "task add": "task create", "task new": "task create",
@@ -63,21 +63,21 @@ OTHER_NAMES = {
     "task take": "task next --id ID", "task start": "task next --id ID", "task status": "task get",
     "task comments": "task get", "cancel": "task cancel", "retry": "task retry", "comment": "task comment",
     "message": "agent message", "agent send": "agent message", "task message": "agent message", "watch": "event tail",
-    "schedule delete": "schedule remove", "webhook delete": "webhook remove",
+    "schedule delete": "schedule remove", "event webhook delete": "event webhook remove",
 }  # fmt: skip
 """What a new user guesses, and the command to use instead. A guess never runs, so the guard need not know it."""
 REGISTER_HINT = "for example: claudebench command call system.register instanceId={} 'roles=[]'"
 HINTS = (
-    (RateLimited, "too many calls", "the limits are in: claudebench limit list"),
-    (Unavailable, "circuit", "see: claudebench circuit list"),
-    (NotFound, "there is no workspace", "to see the name of one, run in its repository: claudebench workspace"),
+    (RateLimited, "too many calls", "the limits are in: claudebench server limit list"),
+    (Unavailable, "circuit", "see: claudebench server circuit list"),
+    (NotFound, "there is no workspace", "to see the name of one, run in its repository: claudebench config workspace"),
     (NotFound, "there is no schedule", "list schedules with: claudebench schedule list"),
     (NotFound, "there is no such batch", "a batch is deleted a day after its end"),
     (NotFound, "there is no circuit", "a circuit has the name of its command; see: claudebench command list"),
     (NotFound, "there is no command", "list commands with: claudebench command list"),
     (NotFound, "would read the message", "list agents with: claudebench agent list"),
     (NotFound, "task", "each repository has its own tasks; list them with: claudebench task list"),
-    (NotFound, "webhook", "list webhooks with: claudebench webhook list"),
+    (NotFound, "webhook", "list webhooks with: claudebench event webhook list"),
     (Unavailable, "cannot connect to the store", "start it, or correct redis_url (see: claudebench config show)"),
 )
 """Error type, text in its message, hint."""
@@ -117,11 +117,23 @@ def format_usage_error(error: click.ClickException) -> str:
         return message
     if isinstance(error, click.NoSuchCommand):
         typed = " ".join((*context.command_path.split()[1:], error.command_name))
-        if name := OTHER_NAMES.get(typed):
+        if name := OTHER_NAMES.get(typed) or _find_subcommand(context, error.command_name):
             return f"claudebench: No such command {typed!r}; did you mean: claudebench {name}"
     for pattern, text in NUMBER_MESSAGES.items():
         message = re.sub(f"(?<=: ){pattern}", text, message)
     return f"claudebench: {_join((message.rstrip('.'), f'see: {context.command_path} --help'))}"
+
+
+def _find_subcommand(context: click.Context, name: str) -> str | None:
+    """Return the full name of a command that was typed without its group, such as `data backup` for `backup`."""
+    if context.parent or not isinstance(context.command, click.Group):
+        return None
+    matches = []
+    for group_name in context.command.list_commands(context):
+        _, group, _ = context.command.resolve_command(context, [group_name])
+        if isinstance(group, click.Group) and name in group.commands:
+            matches.append(f"{group_name} {name}")
+    return matches[0] if len(matches) == 1 else None
 
 
 def _join(parts: Iterable[str]) -> str:
@@ -136,7 +148,7 @@ def _error_parts(error: ClaudeBenchError) -> Iterator[str]:
     if hint := _hint(error, error.data) or _hint_by_message(error):
         yield hint
     if error.trace_id and isinstance(error, Internal | TimedOut):
-        yield f"see what happened: claudebench trace {error.trace_id[:12]}"
+        yield f"see what happened: claudebench server trace {error.trace_id[:12]}"
     if error.outcome == "unknown":
         yield "the result is not known: check whether the command was executed before you repeat it"
 

@@ -1,4 +1,4 @@
-"""`claudebench completion`: tab completion for bash, zsh and fish."""
+"""`claudebench config completion`: tab completion for bash, zsh and fish."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ SHELLS = {
 """The script in the home directory, and the startup file with the line that loads it."""
 
 
-@click.command(epilog=example("claudebench completion bash --install"))
+@click.command(epilog=example("claudebench config completion bash --install"))
 @click.argument("shell", metavar="|".join(SHELLS), shell_complete=complete_from(SHELLS), help="Name of the shell.")
 @click.option("--install", is_flag=True, help="Install the script instead of printing it.")
 def completion(shell: str, install: bool) -> None:

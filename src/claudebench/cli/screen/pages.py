@@ -47,7 +47,10 @@ NO_TASKS = (
 TASKS_WAIT = ('Tasks are waiting. Write to an agent: "take the next task"',)
 UNGUARDED = ("Sessions that are not guarded run every command. To find the reason:", "  claudebench doctor")
 NO_FILES = "No agent is changing a file."
-FILES = "Other agents cannot change these files now. To release one:\n  claudebench lease release FILE --workspace NAME"
+FILES = (
+    "Other agents cannot change these files now. To release one:\n"
+    "  claudebench agent lease release FILE --workspace NAME"
+)
 NONE_DENIED = "The guard has denied no call in the last seven days."
 EXPLAIN = "To see the reason: claudebench guard explain 'COMMAND'"
 
@@ -98,7 +101,8 @@ def _describe_deadlocks(sessions: Iterable[dict[str, Any]]) -> list[str]:
     """Return a line for each circle of sessions that wait for each other's files."""
     return [
         f"{join_names(sorted(each['holder'] for each in files))} wait for each other's files; unless "
-        f"{files[0]['holder']} hands its file over: claudebench lease release {shlex.quote(files[0]['absolutePath'])}"
+        f"{files[0]['holder']} hands its file over: "
+        f"claudebench agent lease release {shlex.quote(files[0]['absolutePath'])}"
         for session in sessions
         if (files := session.get("deadlock"))
     ]

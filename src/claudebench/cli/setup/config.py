@@ -1,4 +1,4 @@
-"""`claudebench config` and `claudebench workspace`: the settings that apply here, and their sources."""
+"""`claudebench config`: the settings that apply here, and their sources."""
 
 from __future__ import annotations
 
@@ -6,11 +6,9 @@ import os
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-import click
-
 from claudebench.cli import output
 from claudebench.cli.caller import current_workspace, default_workspace
-from claudebench.cli.parsing.groups import create_group
+from claudebench.cli.parsing.groups import create_group, lazy
 from claudebench.cli.parsing.options import example, json_option
 
 if TYPE_CHECKING:
@@ -61,9 +59,12 @@ def _displayed_value(name: str, value: Any) -> Any:
     return str(value) if isinstance(value, Path) else value
 
 
-@click.command("workspace", epilog=example('curl -s "http://127.0.0.1:7420/w/$(claudebench workspace)/task/list"'))
+@app.command("workspace", epilog=example('curl -s "http://127.0.0.1:7420/w/$(claudebench config workspace)/task/list"'))
 @json_option
 def show_workspace(json: bool) -> None:
     """Print the workspace that commands in this directory use."""
     name = default_workspace()
     output.print_json({"workspace": name}) if json else output.print_text(name)
+
+
+app.add_command(lazy("completion", "parsing.completion", "Print or install a shell's completion script."))

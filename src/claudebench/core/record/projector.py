@@ -145,7 +145,7 @@ class Projector:
             until = iso(parse_position(self.gaps[name])[0])
             return (
                 f"The SQL copy of workspace {name} lacks events up to {until}, which the log no longer has. Run "
-                f"`claudebench record rebuild --workspace {name}` to copy what the store has."
+                f"`claudebench data record rebuild --workspace {name}` to copy what the store has."
             )
         if self.last_error:
             return "The SQL copy cannot be written. Commands are not affected. The log of the server has the error."

@@ -53,7 +53,7 @@ EVENTS = (
     ),
     EventType(
         "record.gap",
-        "events were trimmed from the log before they were recorded; run: claudebench record rebuild",
+        "events were trimmed from the log before they were recorded; run: claudebench data record rebuild",
         RecordGap,
     ),
 )
@@ -94,7 +94,7 @@ class RecordRecovery:
         # A workspace with an open gap is not reported again when the gap grows.
         is_new = workspace not in await self.database.read(read_gaps)
         if is_new and await self.log_reader.append_once(workspace, "record.gap", end, _encode(payload)):
-            log.error("events were trimmed before they were recorded; run: claudebench record rebuild", **payload)
+            log.error("events were trimmed before they were recorded; run: claudebench data record rebuild", **payload)
         await self.database.write(partial(_save_gap, workspace=workspace, gap=end))
         return end
 

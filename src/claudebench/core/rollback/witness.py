@@ -153,7 +153,7 @@ class Witness(ChangeObserver):
             entry.position = report if report and entry.position == position else entry.position
             self._file.save(entry)
         if report:
-            log.error("the store has lost changes, or may have; run: claudebench loss", workspace=workspace)
+            log.error("the store has lost changes, or may have; run: claudebench data loss", workspace=workspace)
             self._connection.on_change(workspace)
             with suppress(ClaudeBenchError):  # the list of workspaces may have lost this one
                 self._connection.run(ADD, NO_WORKSPACE, workspace).add_done_callback(asyncio.Future.exception)

@@ -184,7 +184,9 @@ class AuditWriter:
     def _raise_alarm(self, workspace: str, finding: AuditFinding) -> None:
         alarm = f"row {finding.seq}: {finding.kind}: {finding.message}"
         if self.alarms.get(workspace) != alarm:
-            log.critical("the audit was manipulated; run: claudebench audit verify", workspace=workspace, finding=alarm)
+            log.critical(
+                "the audit was manipulated; run: claudebench data audit verify", workspace=workspace, finding=alarm
+            )
         self.alarms[workspace] = alarm
 
     async def head(self, workspace: str) -> AuditHead | None:

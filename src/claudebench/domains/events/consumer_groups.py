@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 IN_USE_HINT = "stop the server that serves it, or take the subscriber out of its app"
 RECORD_GROUP_HINT = "the SQL record uses this group; to run without a record, start the server with --database-url none"
-REBUILD_HINT = "the SQL record uses this group; to add the missing data, run: claudebench record rebuild"
+REBUILD_HINT = "the SQL record uses this group; to add the missing data, run: claudebench data record rebuild"
 PAGE_BYTES_MAX = 1_000_000
 
 
@@ -44,7 +44,7 @@ async def drop_group(
         if group not in groups:
             raise unknown_group(group, groups)
         webhook_id = group.removeprefix("webhook.")
-        raise Conflict(f"a webhook uses this group; run: claudebench webhook remove {webhook_id}", group=group)
+        raise Conflict(f"a webhook uses this group; run: claudebench event webhook remove {webhook_id}", group=group)
     try:
         dropped = await cursors.drop_if_idle(context.origin(), group)
     except NotFound:

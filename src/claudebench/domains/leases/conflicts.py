@@ -51,7 +51,7 @@ def describe_denial(held: Sequence[HeldFile], session: str, times: int, *, is_na
     if times == 1:
         return f"{holder} is changing {files}{_purpose(first)}. {_alternatives(first, session)}"
     name = " ".join(first.location.absolute.partition(":")[2].splitlines())
-    release = f"Only the user can free the file earlier: claudebench lease release {shlex.quote(name)}"
+    release = f"Only the user can free the file earlier: claudebench agent lease release {shlex.quote(name)}"
     if times == 2:  # noqa: PLR2004 - the second time
         return (
             f"{holder} is still changing {files}, and repeating the call does not help. The file becomes free when "

@@ -343,7 +343,7 @@ async def get(
     _, stored, task, history = await schedules.get(context.workspace, request.name, context.given_ms)
     if not stored.problem and await pause.is_paused():
         stored = replace(
-            stored, problem=f"deliveries are paused ({pause.state.reason}); run claudebench delivery resume"
+            stored, problem=f"deliveries are paused ({pause.state.reason}); run claudebench event delivery resume"
         )
     upcoming = islice(_runs_from(stored), model.UPCOMING if stored.zone else 0)
     return model.ScheduleDetails(

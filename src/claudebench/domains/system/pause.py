@@ -120,7 +120,7 @@ async def resume_deliveries(  # noqa: PLR0917 - the services
     if request.skip_backlog:
         if not result.paused:
             raise Conflict(
-                "deliveries run, so no event waits; to skip events, pause first with: claudebench delivery pause"
+                "deliveries run, so no event waits; to skip events, pause first with: claudebench event delivery pause"
             )
         for workspace, each in served:
             await cursors.skip_to_end(workspace, each.group, each.partitions)

@@ -299,7 +299,7 @@ async def why(
     found = await explanations.explain(context.workspace, task_number(request.id), context.given_ms, halt)
     if found.reason == "next" and await pause.is_paused():
         found.reason = "paused"
-        found.next_step = "claudebench delivery resume"
+        found.next_step = "claudebench event delivery resume"
         found.explanation += f" Subscribers get no events, because deliveries are paused: {pause.state.reason}."
     is_open = found.reason in CLAIMABLE or found.status == "in_progress"
     if is_open and (use := (await halts.check_budgets(context.call, taskId=found.id)).reached):

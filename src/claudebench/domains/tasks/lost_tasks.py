@@ -93,7 +93,8 @@ class OpenLosses:
                 more = [f"{len(names) - NAMES_MAX} more"] if names[NAMES_MAX:] else []
                 parts.append(f"{verb} changes of {join_names(names[:NAMES_MAX] + more)}")
         noticed = iso(min(int(each.at_ms) for each in self.known.values()))
-        return f"The store {', and '.join(parts)} (noticed at {noticed}). Run `claudebench loss` to see and accept it."
+        losses = ", and ".join(parts)
+        return f"The store {losses} (noticed at {noticed}). Run `claudebench data loss` to see and accept it."
 
 
 class ReviewLosses(msgspec.Struct, forbid_unknown_fields=True):
@@ -231,7 +232,7 @@ async def review(  # noqa: PLR0917 - the services
     seen = sorted(losses.known.items())
     code = sha256(repr(seen).encode()).hexdigest()[:8]
     if seen and request.accept not in {"", code}:
-        raise Conflict("the losses are not those of this code; to see the present ones, run: claudebench loss")
+        raise Conflict("the losses are not those of this code; to see the present ones, run: claudebench data loss")
     context.has_changed = bool(seen and (request.accept or request.recreate))  # an error can leave a part undone
 
     async def review_one(name: str, loss: OpenLoss) -> WorkspaceLoss:

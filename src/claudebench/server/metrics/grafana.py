@@ -1,4 +1,4 @@
-"""The Grafana dashboard. `claudebench metrics grafana` prints it as JSON, which Grafana's import page accepts.
+"""The Grafana dashboard. `claudebench server metrics grafana` prints it as JSON, which Grafana's import page accepts.
 
 The descriptions of the panels come from the catalogue of metrics. Every server of a store reports the same tasks and
 agents, so queries take the maximum of the servers, and add up only what each server counts for itself.

@@ -104,7 +104,7 @@ def result_headers(position: str, age_ms: int) -> tuple[Header, ...]:
 
 
 def add_trace(response: HttpResponse, trace_id: str) -> HttpResponse:
-    """Return a response with the id of its trace, for `claudebench trace`. `trace_id` is empty without a trace."""
+    """Return a response with its trace id, for `claudebench server trace`. `trace_id` is empty without a trace."""
     if not trace_id:
         return response
     return HttpResponse(response.status, response.body, (*response.headers, (TRACE_HEADER, trace_id.encode())))

@@ -93,7 +93,8 @@ _SUBCOMMAND_OPTIONS: dict[str, str] = {
     "poetry": "-C -P --directory --project", "hatch": "-e --env -p --project", "conda": "", "mamba": "",
     "micromamba": "", "direnv": "", "nix": "", "bundle": "", "pipenv": "", "pdm": "-p --project", "pipx": "",
     "mise": "-C --cd -E --env", "rbenv": "", "pyenv": "", "aws-vault": "", "doppler": "", "op": "", "lxc": "",
-    "vagrant": "", "perf": "", "cargo": "", "uv tool": "", "claudebench": "--url --token-file", "claudebench lock": "",
+    "vagrant": "", "perf": "", "cargo": "", "uv tool": "", "claudebench": "--url --token-file",
+    "claudebench coordinate": "", "claudebench coordinate lock": "",
     **dict.fromkeys(("npm run", "npm run-script", "yarn run", "yarn workspaces", "pnpm run", "bun", "bun run"), ""),
     **dict.fromkeys(("dotenvx", "infisical", "chamber", "saml2aws", "sops", "teller", "foreman", "honcho"), ""),
     **dict.fromkeys(("asdf", "rtx", "volta", "fnm", "rye", "pixi", "devbox", "composer", "flatpak", "toolbox"), ""),
@@ -242,6 +243,6 @@ WRAPPERS: dict[str, Wrapper] = {
     "nix run": _wrapper("-f -I --file --expr", versioned=True),
     **_for_each("nix develop, nix shell", _wrapper(tail="-c --command", anywhere=True)),
     "claudebench worker": _wrapper(_CLAUDEBENCH_WORKER),
-    "claudebench lock run": _wrapper("--wait --lease --url --workspace --token-file", skip=1),
+    "claudebench coordinate lock run": _wrapper("--wait --lease --url --workspace --token-file", skip=1),
     **_for_each("xterm, urxvt, konsole", _wrapper(tail="-e", anywhere=True)),
 }  # fmt: skip

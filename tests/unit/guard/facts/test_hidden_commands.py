@@ -33,7 +33,8 @@ wait-for-it db:5432 -- | ./wait-for.sh db:5432 -- | dockerize -wait tcp://db:543
 tmux new-window | xvfb-run | ddtrace-run | py-spy record -- | kubectl exec pod -- | docker exec c | docker run --rm x
 podman exec c | docker compose exec web | lxc exec c -- | multipass exec vm -- | limactl shell vm | wsl | wsl -e
 wsl -d Ubuntu -- | distrobox enter x -- | toolbox run | flatpak-spawn --host | ssh host | pdsh -w a | fakeroot
-arch -arm64 | rr record | claudebench lock run x | just --command | foo | foo run | foo exec -- | foo --opt=x a
+arch -arm64 | rr record | claudebench coordinate lock run x
+just --command | foo | foo run | foo exec -- | foo --opt=x a
 /opt/x/run
 """
 # Each runs the text in the next word.

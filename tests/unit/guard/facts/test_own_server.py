@@ -122,9 +122,19 @@ def test_signals_and_jobs_are_no_process_ids(data_dir: Path) -> None:
 TYPED = {
     "agent.halt": "halt",
     "agent.resume": "resume",
-    "delivery.pause": "delivery pause",
-    "delivery.resume": "delivery resume",
-    "record.list_workspaces": "record verify",
+    "delivery.pause": "event delivery pause",
+    "delivery.resume": "event delivery resume",
+    "record.list_workspaces": "data record verify",
+}
+GROUPS = {
+    "audit": "data",
+    "loss": "data",
+    "record": "data",
+    "circuit": "server",
+    "limit": "server",
+    "pattern": "server",
+    "lease": "agent",
+    "webhook": "event",
 }
 
 
@@ -132,6 +142,8 @@ TYPED = {
 def test_operator_commands_are_denied(data_dir: Path, command: CommandSpec) -> None:
     """Agents may run every command of the command line except those that need the operator token."""
     typed = TYPED.get(command.name) or command.name.removeprefix("system.").replace(".", " ").replace("_", "-")
+    if group := GROUPS.get(typed.split()[0]):
+        typed = f"{group} {typed}"
     called = decide(data_dir, "Bash", command=f"claudebench command call {command.name}")
 
     ends_session = command.name in {"instance.unregister", "hook.session_end"}  # its processes would count as a person
@@ -142,14 +154,13 @@ def test_operator_commands_are_denied(data_dir: Path, command: CommandSpec) -> N
 
 
 USER_COMMANDS = {
-    "init", "uninstall", "stop", "audit", "backup", "restore", "config", "delivery", "open", "halt", "resume",
-    "approval", "restart", "logs", "work", "loss", "undo", "join",
+    "init", "uninstall", "stop", "open", "halt", "resume", "approval", "restart", "logs", "work", "undo", "join",
+    "data audit", "data backup", "data restore", "data loss", "config show", "event delivery",
 }  # fmt: skip
 AGENT_COMMANDS = {
-    "up", "status", "mcp", "workspace", "demo", "scripts", "doctor", "completion", "bench", "new",
-    "task", "instance", "event", "webhook", "record", "pattern", "command", "guard", "worker",
-    "schedule", "circuit", "limit", "drill", "lock", "batch", "fleet", "vote", "agent", "help", "state", "lease",
-    "trace", "metrics", "review", "member", "budget", "usage",
+    "up", "status", "mcp", "demo", "doctor", "bench", "task", "event", "command", "guard", "worker", "schedule",
+    "fleet", "agent", "help", "review", "member", "budget", "usage", "server", "coordinate",
+    "config workspace", "config completion", "data record",
 }  # fmt: skip
 
 
@@ -157,7 +168,7 @@ def test_each_command_of_the_command_line_is_for_agents_or_not(data_dir: Path) -
     """Commands that change the guard, the server or its data are denied to agents. Each command needs a decision."""
     commands = app.load_all().commands
 
-    assert set(commands) == USER_COMMANDS | AGENT_COMMANDS
+    assert set(commands) == {name.split()[0] for name in USER_COMMANDS | AGENT_COMMANDS}
     for name in USER_COMMANDS:
         assert decide(data_dir, "Bash", command=f"claudebench {name}") == "deny"
         assert decide(data_dir, "Bash", command=f"claudebench {name} --help") != "deny"

@@ -46,4 +46,4 @@ def test_the_advice_of_alerts_names_commands_that_work() -> None:
             found = found.commands[word]
         options = {option for each in found.params for option in each.opts}
         assert {word for word in words if word.startswith("--")} <= options
-        assert "--workspace" in words or "--workspace" not in options or words[0] in OF_ALL_WORKSPACES, words
+        assert "--workspace" in words or "--workspace" not in options or found.name in OF_ALL_WORKSPACES, words

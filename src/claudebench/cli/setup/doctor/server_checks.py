@@ -44,7 +44,7 @@ def check_server(installation: Installation) -> Finding:
     if health.get("paused"):
         return warning(
             f"webhooks, subscribers and schedules are paused: {health['paused']}",
-            installation.client_command("claudebench delivery resume"),
+            installation.client_command("claudebench event delivery resume"),
             why="they send nothing",
         )
     if health["version"] != __version__:

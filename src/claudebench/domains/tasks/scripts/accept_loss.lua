@@ -7,6 +7,6 @@
 -- Returns {position}; '' if there is no loss. `seen` has the fields of an `OpenLoss`, separated by spaces.
 local loss = redis.call('HMGET', k_loss, 'atMs', 'certain', 'from', 'to', 'count')
 if not loss[1] then return {''} end
-if table.concat(loss, ' ') ~= seen then return refuse(CONFLICT, 'the store has lost more; run: claudebench loss') end
+if table.concat(loss, ' ') ~= seen then return refuse(CONFLICT, 'the store has lost more; run: claudebench data loss') end
 redis.call('DEL', k_loss)
 return {emit('loss.accepted', '-', cjson.encode({from = loss[3], to = loss[4], certain = loss[2] == '1'}))}

@@ -96,7 +96,7 @@ def _describe_services(health: Health) -> list[HealthRow]:
     if health.paused:
         message = f"Paused: {health.paused}"
         why = "Webhooks, subscribers and schedules send nothing"
-        rows.append(HealthRow("warning", "Deliveries", message, why, "claudebench delivery resume"))
+        rows.append(HealthRow("warning", "Deliveries", message, why, "claudebench event delivery resume"))
     return rows
 
 
