@@ -63,7 +63,48 @@ def test_a_list_is_read_as_people_write_it() -> None:
     assert [each.text for each in (publish, add, write)] == ["**Publish**", "Add is_slug()", "Write the guide"]
     assert (publish.after, add.after, skipped) == ([add, write], [], [21])
     assert "and quickly\n  - [ ] with a test" in add.description
-    assert add.description.endswith("- (after: nothing)\n  ```\n\nListed under: Parser")
+    assert "- (after: nothing)\n  ```\n\nListed under: Parser" in add.description
+
+
+@for_each_row(
+    "markdown",
+    [
+        "# To do\n- Open\n\n# Done\n- Old\n",
+        "To do\n-----\n- Open\n\nDone\n----\n- Old\n",
+        "## To do\n- Open\n\n## Completed\n### March\n- Old\n",
+        "## **Done** (12)\n- Old\n## To do\n- Open\n",
+        "---\ntags:\n  - backend\n---\n\n- Open\n",
+        "---\n- Open\n---\n",
+        "An example:\n\n    - code\n\n- Open\n",
+        "> - a quotation\n\n- Open\n",
+        "1. Open\n  - a detail with too little indentation\n",
+        "-\n  Open\n",
+        "    - Open\r",
+    ],
+)
+def test_only_open_items_become_tasks(markdown: str) -> None:
+    """Finished sections with their subsections, front matter, code, quotations and details create no task."""
+    items, _ = read_list(markdown)
+
+    assert [item.text for item in items] == ["Open"]
+
+
+async def test_a_task_has_the_text_above_its_list(asking: RawClient) -> None:
+    """The introduction reaches every task, a section's text reaches only its own tasks, and a comment reaches none."""
+    markdown = (
+        "# Backlog\nAdd a test.\n<!-- private -->\n"
+        "## Rules\n- Update the changelog.\n"
+        "## Tax\nRates are in tax.py.\n- [ ] Add the tax\n"
+        "## Money\n- [ ] Add euros\n\nA footer.\n"
+    )
+
+    await import_list(asking, markdown)
+
+    tax = await asking.call("task.get", id="t-1")
+    euros = await asking.call("task.get", id="t-2")
+    shared_text = ":\nAdd a test.\n\n## Rules\n\n- Update the changelog."
+    assert tax["description"].endswith(f"{shared_text}\n\nRates are in tax.py.")
+    assert euros["description"].endswith(shared_text)
 
 
 @for_each_row(
@@ -79,10 +120,14 @@ def test_a_list_is_read_as_people_write_it() -> None:
         ("- Add it\n- add  `it`", "line 2: line 1 has the same text"),
         ("".join(f"- a{n}\n" for n in range(1001)), "line 1001: a list can have 1000 tasks"),
         (f"- a\n  {'x' * 70_000}", "line 1: the item has more than"),
+        ("x" * 10_001 + "\n- a", "line 2: each task gets the text above its list"),
+        ("x" * 9_000 + "".join(f"\n- a{n}" for n in range(300)), "the tasks have more than 2000000 characters"),
+        ("- " * 10 + "a\n- b", "line 1: lists can be nested 9 deep"),
+        ("\n" * 20_001, "a backlog can have 20000 lines"),
     ],
 )
 def test_a_wrong_list_is_refused_with_its_line(markdown: str, message: str) -> None:
-    """An unknown or ambiguous dependency, a circle, a repeated text and too much text are errors."""
+    """An unknown or ambiguous dependency, a cycle, a repeated text and too much text are errors."""
     with pytest.raises(InvalidParams, match=message):
         read_list(markdown)
 

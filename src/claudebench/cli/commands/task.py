@@ -74,7 +74,8 @@ def _read_output(client: TerminalClient, id_: str, *, follow: bool) -> Iterator[
 def import_list(client: TerminalClient, file: IO[str], as_json: bool) -> None:
     """Create a task for each open item of a Markdown list. A second run adds only new items.
 
-    In an item, (after: 3), (after: Add the parser) or (after: t-7) names what must be completed first.
+    In an item, (after: 3), (after: Add the parser) or (after: t-7) names what must be completed first. The text
+    above a list is added to each of its tasks. Checked items, and those below a heading such as Done, are left out.
     """
     answer = client.call("task.import", markdown=file.read())
     if as_json:

@@ -15,14 +15,15 @@ from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Change, Context
 from claudebench.core.store.script import LuaScript
-from claudebench.domains.tasks.markdown_list import comparable, line_error, read_list
+from claudebench.domains.tasks.markdown_items import line_error
+from claudebench.domains.tasks.markdown_list import comparable, read_list
 from claudebench.domains.tasks.model import TaskCreateRequest, TaskRequest
 from claudebench.domains.tasks.store import TaskStore
 from claudebench.domains.tasks.stored_task import task_to_create
 from claudebench.errors import LimitReached, NotFound
 
 if TYPE_CHECKING:
-    from claudebench.domains.tasks.markdown_list import ListItem
+    from claudebench.domains.tasks.markdown_items import ListItem
 
 IMPORT = LuaScript(__package__, "import")
 SCRIPTS = (IMPORT,)
@@ -59,7 +60,7 @@ async def import_(request: TaskImportRequest, context: Context, tasks: TaskStore
         position, *found = await tasks.connection.change(IMPORT, context.origin(), *arguments)
     except NotFound as error:
         problem = f"it waits for {error.data['id']}, which does not exist; remove the dependency"
-        raise line_error(items[int(str(error.data["item"])) - 1], problem) from None
+        raise line_error(items[int(str(error.data["item"])) - 1].line, problem) from None
     await tasks.connection.witness.reserve(context.workspace)
     imported = [
         ImportedItem(item.line, f"t-{n}", state.decode()) for item, (n, state) in zip(items, found, strict=True)
