@@ -72,7 +72,7 @@ killed worker within a second.
 
 ## Traces and metrics
 
-`python benchmarks/tracing.py`: the CPU time of the server for a request, and what metrics and traces add to it.
+`python -m benchmarks.server.tracing`: the CPU time of the server for a request, and what metrics and traces add to it.
 
 {tracing}
 """

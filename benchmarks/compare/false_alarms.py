@@ -1,6 +1,6 @@
-"""How often `claudebench bench compare` reports a difference between a commit and itself on this machine.
+"""How often `python -m benchmarks.compare` reports a difference between a commit and itself on this machine.
 
-    .venv/bin/python -m benchmarks.compare.false_alarms --rounds 20
+    python -m benchmarks.compare.false_alarms --rounds 20
 
 Measures rounds of equal commits. Then it draws comparisons from them at random, in which either side can be the earlier
 one, and counts those that report a slower command.

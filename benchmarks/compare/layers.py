@@ -1,4 +1,4 @@
-"""The layers of the server to which `claudebench bench compare` attributes CPU time."""
+"""The layers of the server to which `python -m benchmarks.compare` attributes CPU time."""
 
 from __future__ import annotations
 

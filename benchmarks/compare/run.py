@@ -1,4 +1,4 @@
-"""Runs `claudebench bench compare`: measures two commits, and reports which layer needs more CPU time."""
+"""Runs `python -m benchmarks.compare`: measures two commits, and reports which layer needs more CPU time."""
 
 from __future__ import annotations
 

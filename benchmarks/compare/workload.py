@@ -1,4 +1,4 @@
-"""The workload of `claudebench bench compare`: blocks of equal commands, whose replies are checked.
+"""The workload of `python -m benchmarks.compare`: blocks of equal commands, whose replies are checked.
 
 Each of 16 connections sends a command, all replies are read, and this repeats. So both servers receive the same
 requests in the same groups, however fast they and the machine are.

@@ -1,6 +1,6 @@
 """ClaudeBench beside other task queues: the same tasks on one machine, with the same durability.
 
-    python benchmarks/queues/run.py [--only claudebench,bullmq] [--rounds 3] [--kill]
+    python -m benchmarks.queues.run [--only claudebench,bullmq] [--rounds 3] [--kill]
 
 The other systems run on Valkey or Redis with an append-only file that is synced every second, as the store of
 ClaudeBench is. Their pinned packages are installed into the directory `--peers`. A round enqueues tasks while the
@@ -19,14 +19,12 @@ from statistics import median
 from typing import Any
 
 import msgspec
-from rich.console import Console
-from rich.table import Table
-
-sys.path.insert(0, str(Path(__file__).parents[2]))
 from benchmarks.queues.measure import WORKERS, measure, measure_recovery
 from benchmarks.queues.running import SystemFailed
 from benchmarks.queues.systems import PEERS, SYSTEMS, install, versions
 from benchmarks.queues.targets import BULLMQ_TARGETS
+from rich.console import Console
+from rich.table import Table
 
 from claudebench.bench.machine import describe_machine
 

@@ -1,11 +1,11 @@
-"""Rows of `benchmarks/failovers.py`: two servers under load, while Sentinel replaces the primary."""
+"""Rows of `benchmarks/fleet/failovers.py`: two servers under load, while Sentinel replaces the primary."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
 import pytest
-from benchmarks.failovers import ROWS, run_row
+from benchmarks.fleet.failovers import ROWS, run_row
 
 if TYPE_CHECKING:
     from pathlib import Path

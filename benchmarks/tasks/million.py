@@ -1,6 +1,6 @@
 """Claims from a ledger of a million tasks, and past a hundred thousand that the claimer may not take.
 
-    .venv/bin/python benchmarks/million.py [--tasks 1000000] [--blocked 100000] [--claims 2000] [--save FILE]
+    python -m benchmarks.tasks.million [--tasks 1000000] [--blocked 100000] [--claims 2000] [--save FILE]
 
 Four workspaces of one store: nothing but what is claimed; a million tasks; tasks of a foreign role at the head; tasks
 denied to the claimer at the head. They are filled by our own scripts, pipelined on the store's socket, the bound of the

@@ -1,6 +1,6 @@
 """What counting adds to a tool call whose transcript has 50 MB, without a budget and with one.
 
-    .venv/bin/python benchmarks/usage.py [--calls 500] [--rounds 3]
+    python -m benchmarks.agents.usage [--calls 500] [--rounds 3]
 
 Calls without a transcript alternate with calls whose transcript has grown by one request. The server has no budget in
 the first half of each round, and one for the day and for each task in the second. Each request must be counted once.

@@ -1,6 +1,6 @@
 """What the record costs: rows a second, its CPU at full create load, and how many creates there are without it.
 
-    .venv/bin/python -m benchmarks.record [--rounds 3] [--seconds 3] [--events 100000] [--postgres] [--save FILE]
+    python -m benchmarks.server.record [--rounds 3] [--seconds 3] [--events 100000] [--postgres] [--save FILE]
 
 Each round takes the limit anew (our create script, called by redis-benchmark over 64 connections), then lets 64
 connections create tasks on a server with a record and on one without; the server that begins changes from round to

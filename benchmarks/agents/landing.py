@@ -1,6 +1,6 @@
 """The time that `claudebench work` adds to a task, beside plain git.
 
-    .venv/bin/python benchmarks/landing.py --files 2000 50000
+    python -m benchmarks.agents.landing --files 2000 50000
 
 The agent writes one file and the check is `true`, so the time from one landed task to the next is ours: claim,
 worktree, commit, the checkout for the check, landing, clean-up and completion. The limit is what any tool with a

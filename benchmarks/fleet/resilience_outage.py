@@ -1,6 +1,6 @@
 """What callers see while the store stands still for ten seconds, second by second, under each strategy.
 
-    .venv/bin/python -m benchmarks.resilience_outage [--pause 10] [--json]
+    python -m benchmarks.fleet.resilience_outage [--pause 10] [--json]
 
 Three servers on one store. Callers of each strategy add orders, which needs the store, and read prices, which does not;
 both commands have a full policy with a timeout of 5 s. The exit code is 1 if a call took longer, if an order was
@@ -22,14 +22,14 @@ from dataclasses import dataclass, field
 from time import perf_counter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from benchmarks.resilience import start_fleet
+from benchmarks.fleet.resilience import start_fleet
 
 from claudebench.bench.machine import describe_machine
 from claudebench.core.patterns.label import Pattern
 from claudebench.errors import ClaudeBenchError
 
 if TYPE_CHECKING:
-    from benchmarks.resilience import Fleet
+    from benchmarks.fleet.resilience import Fleet
 
 SERVERS, CALLERS, DELAY_S = 3, 3, 0.1  # callers of each command on each server
 BEFORE_S = 3.0

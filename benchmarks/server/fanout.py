@@ -1,6 +1,6 @@
 """One event to 500 sockets: on the server where it happened, and on another one of the same store.
 
-    .venv/bin/python benchmarks/fanout.py --save benchmarks/results/fanout.json
+    python -m benchmarks.server.fanout --save benchmarks/results/fanout.json
 
 Once more on the same server with one socket beside them that takes nothing at all: it must cost the others nothing.
 Two loads on each server, every frame counted: single events, 20 a second, timed from the write of the command to the

@@ -1,6 +1,6 @@
 """What a new task, a tool call and the task of a worker cost in each layer, in all processes.
 
-    python benchmarks/layers.py [--only create] [--seconds 5] [--functions 15]
+    python -m benchmarks.server.layers [--only create] [--seconds 5] [--functions 15]
 
 Each load runs twice. The first run measures the CPU time of each process, until the SQL record has caught up. In the
 second, py-spy samples the main thread of the server, and the samples divide that thread's time. A sample belongs to the
@@ -21,8 +21,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 import psutil
-
-sys.path.insert(0, str(Path(__file__).parents[1]))
 from benchmarks.queues.measure import WARM_UP_S, WORKERS
 from benchmarks.queues.running import RunningSystem, run_system
 from benchmarks.queues.systems import PEERS

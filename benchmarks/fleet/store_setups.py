@@ -1,6 +1,6 @@
 """The CPU and latency of `task.create` on a plain store, with confirmation by a replica, and on a Cluster.
 
-    .venv/bin/python benchmarks/store_setups.py --rounds 3
+    python -m benchmarks.fleet.store_setups --rounds 3
 
 Each round starts every set-up anew, on loopback and without a SQL record. The table has the medians.
 `store µs` is the CPU of the primary that has the workspace. All nodes share the processors.

@@ -2,7 +2,7 @@
 
 `export` is a server that also sends its traces to an OpenTelemetry collector, which accepts them and does nothing.
 
-    .venv/bin/python benchmarks/tracing.py [--rounds 15] [--seconds 1] [--json]
+    python -m benchmarks.server.tracing [--rounds 15] [--seconds 1] [--json]
 
 Four servers with a store each get the same load in turn, so that each round compares neighbouring measurements. The
 figures are medians over the rounds. `bytes per event` is what the event log takes in the memory of the store.

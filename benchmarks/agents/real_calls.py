@@ -1,7 +1,7 @@
 """Replays the shell calls in transcripts of Claude Code, and counts how often the built-in rules would interrupt.
 
-    .venv/bin/python benchmarks/real_calls.py ~/.claude/projects
-    .venv/bin/python benchmarks/real_calls.py --list FOLDER...
+    python -m benchmarks.agents.real_calls ~/.claude/projects
+    python -m benchmarks.agents.real_calls --list FOLDER...
 
 The calls are only judged, never run. A transcript does not name the repository, so the working directory of a call
 counts as its root. `--list` prints each stopped call, with its secrets. Only a reader can tell which were in vain.

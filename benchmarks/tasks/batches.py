@@ -1,6 +1,6 @@
 """A batch by 1, 4 and 16 processors on two servers, of which one is killed, beside single commands.
 
-    .venv/bin/python benchmarks/batches.py [--items 10000]
+    python -m benchmarks.tasks.batches [--items 10000]
 
 Each item creates a task. Afterwards each task must exist exactly once. Half of the processors are on the server that is
 killed when a third of the items are done; a single processor is.

@@ -1,6 +1,6 @@
 """The CPU of a server and its store with many instances, and with many workspaces that nobody uses.
 
-    .venv/bin/python benchmarks/fleet_cost.py --instances 1000 --workspaces 1000,10000
+    python -m benchmarks.fleet.fleet_cost --instances 1000 --workspaces 1000,10000
 
 Each instance has its own connection, and sends a heartbeat every second. Each workspace gets one task; its idle time
 begins when the SQL record has it, and the strategies of the workspaces have stopped. `--calls` also prints which

@@ -1,6 +1,6 @@
 """The CPU time of a request with 1, 2 and 4 processes, and how many processes one store carries.
 
-    python benchmarks/processes.py [--seconds 5] [--rounds 3]
+    python -m benchmarks.server.processes [--seconds 5] [--rounds 3]
 
 A store runs scripts on one core. It is therefore full when the server has `server / store` busy processes, and then
 serves `1 s / store` requests a second. Workspaces that need more belong on the shards of a Cluster.

@@ -1,4 +1,4 @@
-"""An app that turns off what a server measures, for `benchmarks/tracing.py`."""
+"""An app that turns off what a server measures, for `benchmarks/server/tracing.py`."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Pages of a hundred from a large ledger, in every order and by every filter, and what a task takes in memory.
 
-    .venv/bin/python benchmarks/list.py [--tasks 100000] [--seconds 2] [--connections 16 64] [--save FILE]
+    python -m benchmarks.tasks.list [--tasks 100000] [--seconds 2] [--connections 16 64] [--save FILE]
 
 One workspace is filled by our own scripts, pipelined on the store's socket: four of ten tasks pending, four completed,
 one failed, one in progress of `w1`, priorities evenly from 0 to 100. The limit (our create script, called by

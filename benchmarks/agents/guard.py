@@ -1,7 +1,7 @@
 """Measures the CPU time of decisions: with more rules, and on everyday, long and hostile lines.
 
-    .venv/bin/python benchmarks/guard.py --save benchmarks/results/guard.json
-    .venv/bin/python benchmarks/guard.py --against ../other/src
+    python -m benchmarks.agents.guard --save benchmarks/results/guard.json
+    python -m benchmarks.agents.guard --against ../other/src
 
 Each line is checked in a folder of its own, so that no cached decision helps. A decision blocks the event loop for at
 least the time that is printed.
@@ -34,7 +34,7 @@ from claudebench.guard.rules.rule_set import RuleSet
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-CORPUS = Path(__file__).parent.parent / "tests" / "unit" / "guard" / "corpus.toml"
+CORPUS = Path(__file__).parents[2] / "tests" / "unit" / "guard" / "corpus.toml"
 LENGTH = 16 * 1024
 RULES = (10, 100, 1_000)
 HOSTILE = {
@@ -113,7 +113,7 @@ def measure_pass() -> None:
 
 def compare(sources: Path, rounds: int) -> None:
     """Print the mean time per decision of other sources and of these, and the ratio."""
-    trees = (sources.resolve(), Path(__file__).parent.parent / "src")
+    trees = (sources.resolve(), Path(__file__).parents[2] / "src")
     passes: dict[Path, list[list[list[float]]]] = {tree: [] for tree in trees}
     for _ in range(rounds):
         for tree in trees:

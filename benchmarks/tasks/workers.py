@@ -1,6 +1,6 @@
 """How soon an idle worker begins a new task, and what a task costs with 16 workers.
 
-    .venv/bin/python benchmarks/workers.py [--tasks 8000] [--rounds 3]
+    python -m benchmarks.tasks.workers [--tasks 8000] [--rounds 3]
 
 Each worker has one connection. It sends the outcome of its last task and its next claim in one request; each task is
 created with a request of its own.

@@ -1,6 +1,6 @@
 """What a full resilience policy costs: the same command bare and with it, under each strategy.
 
-    .venv/bin/python benchmarks/resilience.py [--rounds 7] [--callers 1000] [--json]
+    python -m benchmarks.fleet.resilience [--rounds 7] [--callers 1000] [--json]
 
 Two servers on one store. Each round measures, under each strategy, a change, a query and a command that needs no store,
 bare and with the policy directly after each other, so that `ratio` compares neighbouring measurements. The figures are

@@ -1,6 +1,6 @@
 """The time that undo adds to a tool call, and its disk and memory, in real checkouts.
 
-    .venv/bin/python -m benchmarks.undo DIR... [--calls 200] [--seconds 3] [--save FILE]
+    python -m benchmarks.agents.undo DIR... [--calls 200] [--seconds 3] [--save FILE]
 
 A server with undo and one without get the hooks of Claude Code in turn. The time of a call is that of its two hooks;
 the table has the differences of the percentiles. The server is then restarted without inotify, and has to scan.

@@ -1,6 +1,6 @@
 """What a failover of a store with Sentinel loses, whether the loss is reported, and for how long the fleet pauses.
 
-    .venv/bin/python -m benchmarks.failovers [--rows killed,planned] [--runs 3] [--program /usr/bin/redis-server]
+    python -m benchmarks.fleet.failovers [--rows killed,planned] [--runs 3] [--program /usr/bin/redis-server]
 
 Two servers create and claim up to 60 tasks a second, and grant a lock 20 times a second. A call that fails is not
 repeated. Each row is a fault in a set-up, and each run has a fleet of its own. The result is a Markdown table:

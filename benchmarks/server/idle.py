@@ -1,6 +1,6 @@
 """What a server costs while nobody uses it: scripts, wake-ups and writes to disk. Linux only.
 
-    .venv/bin/python benchmarks/idle.py --seconds 300
+    python -m benchmarks.server.idle --seconds 300
 
 Each of five workspaces has completed and pending tasks, and an agent session that made some tool calls and is still
 open. A wake-up is a voluntary context switch of a thread. An idle server marks its workspaces every five minutes, so a

@@ -1,4 +1,4 @@
-"""Three commands, each bare and with a full resilience policy, for `benchmarks/resilience.py`."""
+"""Three commands, each bare and with a full resilience policy, for `benchmarks/fleet/resilience.py`."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """How soon 20 servers agree that one of them has died, and how soon a partition of 8 and 12 is detected and healed.
 
-    .venv/bin/python -m benchmarks.gossip --rounds 20
-    .venv/bin/python -m benchmarks.gossip --alarms 60 --load 4
+    python -m benchmarks.fleet.gossip --rounds 20
+    python -m benchmarks.fleet.gossip --alarms 60 --load 4
 
 The servers serve nothing but `/ping`. They are in one process, with sockets and a store of their own. With `--alarms`,
 each is a process, others take the processors, and nothing fails for so many minutes: each event is a false alarm.
