@@ -16,7 +16,7 @@ import pytest_asyncio
 import structlog
 from hypothesis import HealthCheck, is_hypothesis_test, settings
 from tests.scripts.private_store import private_store
-from tests.support import leftovers, stores, time_limit, workers
+from tests.support import leftovers, stores, time_limit
 from tests.support.fork_launcher import ForkLauncher
 from tests.support.numbers import restart_numbers
 from tests.support.postgres import Postgres, postgres
@@ -33,12 +33,10 @@ OBJECTS_PER_COLLECTION = 20_000  # as in a server
 
 
 def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
-    """Add `--store`, `--counts` and `--workers`."""
+    """Add `--store` and `--counts`."""
     parser.addoption("--store", choices=stores.ENGINES, help="run all tests on this engine")
     parser.addoption("--counts", choices=("totals", "functions", "write"), help="print or record those of test_counts")
-    parser.addoption("--workers", type=int, default=0, help="run so many files at once")
     pluginmanager.register(stores)
-    pluginmanager.register(workers)
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -7,7 +7,6 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-import pytest
 from tests.conformance.delivery_guarantees import GUARANTEES, table
 from tests.conformance.delivery_processes import MINE, QUICK
 from tests.conformance.subscriber_worker import RESUMED, SLOW, history_of
@@ -121,7 +120,6 @@ def is_in_order(recorder: EventRecorder) -> bool:
     return True
 
 
-@pytest.mark.soak
 async def test_a_process_leaves_and_another_joins(
     processes: DeliveryProcesses, check_guarantee: CheckGuarantee
 ) -> None:
@@ -146,7 +144,6 @@ async def test_a_process_leaves_and_another_joins(
     check_guarantee("clean-handover", handled() == sorted([*subjects, "last"]))
 
 
-@pytest.mark.soak
 async def test_a_process_stops_while_it_handles_an_event(
     processes: DeliveryProcesses, check_guarantee: CheckGuarantee
 ) -> None:
@@ -190,7 +187,6 @@ async def test_a_failing_handler(processes: DeliveryProcesses, check_guarantee: 
     check_guarantee("dead-letters", not await dead_letters())
 
 
-@pytest.mark.soak
 async def test_a_hanging_handler(processes: DeliveryProcesses, check_guarantee: CheckGuarantee) -> None:
     """A handler that hangs blocks neither writers nor other subscribers, and its queue is bounded."""
     stuck = EventRecorder()
@@ -286,7 +282,6 @@ async def test_the_order_across_partitions(processes: DeliveryProcesses, check_g
     check_guarantee("log-order", not overtook and recorder.subjects == ["slow", other])
 
 
-@pytest.mark.soak
 async def test_events_written_without_a_process(processes: DeliveryProcesses, check_guarantee: CheckGuarantee) -> None:
     """Events that were written while no process ran are delivered, or lost if the strategy does not catch up."""
     first = await processes.spawn("one")

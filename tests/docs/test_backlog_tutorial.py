@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-import pytest
 from tests.docs.newcomer import start_newcomer, write, write_test
 
 TUTORIAL = Path(__file__).parents[2] / "docs" / "tutorial" / "first-backlog.md"
@@ -39,7 +38,6 @@ def normalize(line: str) -> str:
     return " ".join(VARIES.sub("", line).split())
 
 
-@pytest.mark.soak
 async def test_the_backlog_tutorial_prints_what_it_shows(tmp_path: Path) -> None:
     """Each line of output that the page shows comes from the commands before it, and only the budget fails one."""
     home = tmp_path / "ada"

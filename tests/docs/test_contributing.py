@@ -10,7 +10,6 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
 from tests.support.stores import python_path
 
 from claudebench.testing import serve
@@ -31,7 +30,6 @@ def follow_page(root: Path) -> str:
     return str(call)
 
 
-@pytest.mark.soak
 async def test_add_a_domain(tmp_path: Path) -> None:
     """The domain that the page describes works."""
     line = follow_page(tmp_path).split()

@@ -8,8 +8,6 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
 HOW_TO = Path(__file__).parents[2] / "docs" / "how-to"
 FILES = {
     "mysite/settings.py": """
@@ -72,7 +70,6 @@ def read_programs(page: str) -> list[str]:
     return re.findall(r"```python\n(.*?)```", (HOW_TO / page).read_text(), re.DOTALL)
 
 
-@pytest.mark.soak
 def test_the_programs_run_against_the_server_of_the_fixture(tmp_path: Path) -> None:
     """The Django project, the FastAPI program and the test of a task work, and use no server of the user."""
     files = FILES | {each.split()[1]: each for each in read_programs("django-fastapi.md")}

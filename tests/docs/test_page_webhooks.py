@@ -27,7 +27,6 @@ def free_port() -> int:
         return int(found.getsockname()[1])
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("name", RECEIVERS)
 async def test_a_receiver_of_the_page_works(tmp_path: Path, name: str) -> None:
     """A receiver accepts signed requests, also during a rotation of the secret, and answers others with 401."""

@@ -88,7 +88,6 @@ async def test_lists_are_ordered_by_plain_priority(aging: Ledger) -> None:
     assert [task_number(task) for task in (await aging.list(orderBy="priority")).tasks] == [new, old]
 
 
-@pytest.mark.soak
 async def test_a_changed_setting_orders_waiting_tasks_again(aging: Ledger) -> None:
     """A server that starts with another setting applies it to all waiting, reserved and denied tasks."""
     old = [await aging.create(priority=10) for _ in range(1_100)]

@@ -104,7 +104,6 @@ async def test_a_dead_letter_event_causes_no_further_event(group: FailingGroup) 
     assert await group.payloads("event.dead") == []
 
 
-@pytest.mark.soak
 @pytest.mark.one_store
 async def test_the_oldest_dead_letters_are_dropped(group: FailingGroup) -> None:
     """Above 10,000 dead letters the oldest are dropped and counted, with at most one event a minute."""

@@ -96,7 +96,6 @@ async def test_an_expired_key_can_be_used_again(ledger: Ledger) -> None:
     assert await ledger.total() == 5
 
 
-@pytest.mark.soak
 @pytest.mark.one_store
 async def test_a_million_keys_do_not_stop_new_ones(ledger: Ledger) -> None:
     """Above the limit new keys replace the oldest ones, but none that is younger than two minutes."""

@@ -95,7 +95,6 @@ async def filled(ledger: Ledger) -> list[model.Task]:
     return await fill(ledger)
 
 
-@pytest.mark.soak
 @for_each_row("name", FILTERS)
 async def test_every_filter_in_every_order(ledger: Ledger, filled: list[model.Task], name: str) -> None:
     """The pages of a list join into what the model returns, and the total is exact or a lower bound."""
@@ -160,7 +159,6 @@ async def test_an_unchanged_task_is_listed_once(ledger: Ledger) -> None:
         assert sorted(number for number in found if number in unchanged) == sorted(unchanged), (by, way)
 
 
-@pytest.mark.soak
 async def test_a_page_scans_at_most_500_tasks(ledger: Ledger) -> None:
     """A page ends after 500 scanned tasks, even without a match, and its cursor continues there."""
     for _ in range(1_100):

@@ -48,7 +48,6 @@ def questions(ledger: Ledger) -> Questions:
     return Questions(ledger)
 
 
-@pytest.mark.soak
 async def test_the_queue_has_a_limit(questions: Questions) -> None:
     """A workspace has at most 1,000 open questions. One that nobody has answered for a day makes room."""
     for call in range(OPEN_MAX):

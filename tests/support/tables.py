@@ -51,14 +51,6 @@ def for_each_row(names: str | tuple[str, ...], values: Iterable[Any]) -> Callabl
     return decorate
 
 
-def sample(values: Iterable[Any], *, every: int) -> list[Any]:
-    """Return the rows for `pytest.mark.parametrize`. The first and each `every`th run by default, others in `soak`."""
-    return [
-        pytest.param(*(each if type(each) is tuple else (each,)), marks=pytest.mark.soak if index % every else ())
-        for index, each in enumerate(values)
-    ]
-
-
 @contextmanager
 def recorded(failures: Failures, row: dict[str, Any]) -> Iterator[None]:
     """Record the error of a row, so that the next one runs."""

@@ -4,12 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import pytest
 from scripts.near_tests import READERS, ROOT, find_near_tests
 from tests.support.tables import for_each_row
 
 
-@pytest.mark.soak
 @for_each_row(
     ("changed", "test"),
     [

@@ -49,7 +49,6 @@ def test_a_test_that_ends_in_time_does_not_fail() -> None:
         asyncio.run(asyncio.sleep(0))
 
 
-@pytest.mark.soak
 async def test_tests_that_hang_fail_alone() -> None:
     """Wherever a test hangs, it fails with its line, the other tests pass, and the run ends without leftovers."""
     command = [*PYTEST, "-k", "not killed"]

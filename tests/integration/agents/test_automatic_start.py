@@ -13,7 +13,6 @@ from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
 import psutil
-import pytest
 import pytest_asyncio
 from tests.integration.command_line import run_command
 
@@ -127,7 +126,6 @@ def call(tool: str) -> dict[str, Any]:
     return {"hook_event_name": "PreToolUse", "session_id": "s-1", "tool_name": tool, "tool_input": {"command": "ls"}}
 
 
-@pytest.mark.soak
 async def test_ten_prompts_start_one_server_as_the_user_left_it(machine: Machine, tmp_path: Path) -> None:
     """It has the port, options and variables of the last start, nothing of the agent, and no dead peer."""
     (tmp_path / "mine.py").write_text("from claudebench import on\n@on('task.created')\ndef see(event): ...")
@@ -153,7 +151,6 @@ async def test_ten_prompts_start_one_server_as_the_user_left_it(machine: Machine
     assert machine.starter.read(REMEMBERED)["options"] == {"limits": "off"}
 
 
-@pytest.mark.soak
 async def test_a_hook_does_not_wait_for_a_slow_start(machine: Machine) -> None:
     """The call is denied before the agent would give up and run it, and the start goes on without the hook."""
     machine.remember(0)
@@ -164,7 +161,6 @@ async def test_a_hook_does_not_wait_for_a_slow_start(machine: Machine) -> None:
     await eventually(lambda: machine.pid)
 
 
-@pytest.mark.soak
 async def test_a_session_repairs_a_crash_but_not_a_stop(machine: Machine) -> None:
     """The MCP program starts the server without a call. A halt outlasts this, and a stop lasts until a reboot."""
     await machine.run("up", "--detach")
@@ -185,7 +181,6 @@ async def test_a_session_repairs_a_crash_but_not_a_stop(machine: Machine) -> Non
     assert (await machine.run("resume")).code == 0
 
 
-@pytest.mark.soak
 async def test_a_failed_start_is_explained_and_given_up(machine: Machine) -> None:
     """The person reads the reason and a command that needs no PATH. After three failures, nothing more is tried."""
     with socket.socket() as taken:
@@ -239,7 +234,6 @@ async def test_no_server_starts_during_a_restore(machine: Machine) -> None:
     assert not (machine.data / "lock").exists()
 
 
-@pytest.mark.soak
 async def test_a_call_during_a_restart_waits_for_the_new_server(machine: Machine) -> None:
     """A server that is ending does not count as ready, or the call would be denied with the advice to restart."""
     await machine.run("up", "--detach")

@@ -56,7 +56,6 @@ async def test_a_server_runs_in_the_background(shell: Shell, tmp_path: Path) -> 
     assert (ended.code, ended.out) == (NOT_RUNNING, "not running; start it with: claudebench up --detach\n")
 
 
-@pytest.mark.soak
 async def test_commands_use_the_server_of_the_user(shell: Shell) -> None:
     """Without `--url`, commands reach the server that `init` started, whatever its port is."""
     started = json.loads((await shell(*INIT, "--json")).out)["server"]["url"]
@@ -110,7 +109,6 @@ async def test_a_service_needs_no_agent(shell: Shell, tmp_path: Path) -> None:
     assert (await shell("status")).code == 0
 
 
-@pytest.mark.soak
 async def test_a_failed_start_has_a_reason(shell: Shell, tmp_path: Path) -> None:
     """If the server cannot start, `up --detach` and `init` print why, and `init` changes no settings."""
     async with serve(tmp_path / "other") as server:
@@ -145,7 +143,6 @@ async def test_init_and_uninstall(shell: Shell, tmp_path: Path) -> None:
     assert not (tmp_path / ".claude.json").exists()
 
 
-@pytest.mark.soak
 async def test_two_inits_at_once(shell: Shell, tmp_path: Path) -> None:
     """Two `init` at the same time start one server and write one set of hooks."""
     results = await asyncio.gather(shell(*INIT), shell(*INIT))

@@ -8,7 +8,6 @@ import shutil
 from typing import TYPE_CHECKING
 
 import pytest
-from tests.support.tables import sample
 
 from claudebench.agents.opencode.settings import add
 from claudebench.agents.setup.server_link import ServerLink
@@ -58,8 +57,7 @@ async def test_only_reading_is_allowed_while_the_server_is_away(tmp_path: Path) 
     assert "claudebench up --detach" in await call_bash(tmp_path, 9, "ls")
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize("body", sample([b"<html>", b"[]", b"null", b"5", b'{"ok":true}', b'"text"'], every=2))
+@pytest.mark.parametrize("body", [b"<html>", b"[]", b"null", b"5", b'{"ok":true}', b'"text"'])
 async def test_another_program_on_the_port_allows_nothing(tmp_path: Path, body: bytes) -> None:
     """A call is stopped if the reply comes from a program that is no ClaudeBench server."""
 

@@ -44,7 +44,6 @@ async def answer(person: Person, line: str, how: str) -> None:
         await agent.send("hook.post_tool", tool="Bash", toolUseId=call_id, result="")
 
 
-@pytest.mark.soak
 async def test_only_a_rule_that_a_person_always_allowed_is_offered(person: Person, tmp_path: Path) -> None:
     """An offer needs five answers, which a burst in a dialog does not give, and only a terminal can accept it."""
     elsewhere = Person(person.server)

@@ -105,7 +105,6 @@ async def test_the_watch_asks_about_each_question(server: Server, person: Person
     assert "use staging" in decision["reason"]
 
 
-@pytest.mark.soak
 async def test_open_screens_survive_a_store_that_hangs(server: Server) -> None:
     """They state the problem, and go on as soon as the store replies."""
     async with (
@@ -150,7 +149,6 @@ async def test_the_status_names_what_waits_for_the_user(server: Server, person: 
     assert "claudebench approval watch" in result.out
 
 
-@pytest.mark.soak
 async def test_the_desktop_shows_a_question_that_waits(tmp_path: Path, store_socket: str) -> None:
     """With `--notify on`, the server shows a notification for the owner's questions that have waited for 20 s."""
     program = tmp_path / "notify-send"

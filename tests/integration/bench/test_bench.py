@@ -11,7 +11,6 @@ import pytest
 from claudebench.bench.usage import read_usage
 
 
-@pytest.mark.soak
 def test_bench_measures_the_requested_rows() -> None:
     """Each requested row of the benchmark has requests, and every reply was correct."""
     args = ["bench", "--only", "alone", "--seconds", "0.5", "--rounds", "1", "--json"]

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-import pytest
-
 from claudebench.bench.patterns.calls import CALL_ROWS, measure_calls
 from claudebench.bench.patterns.measure import LoadPlan, measure_pattern
 from claudebench.core.patterns.label import Pattern
@@ -16,7 +14,6 @@ if TYPE_CHECKING:
 SMALL = LoadPlan(rate=10, steady_s=2, failure_s=0, saturated_s=1, callers=2)
 
 
-@pytest.mark.soak
 async def test_each_task_and_event_of_the_benchmark_has_its_effect_once(tmp_path: Path) -> None:
     """All components use the measured pattern, and their figures are complete."""
     run = await measure_pattern(Pattern.CENTRALIZED, 1, SMALL, tmp_path)
@@ -28,7 +25,6 @@ async def test_each_task_and_event_of_the_benchmark_has_its_effect_once(tmp_path
     assert run.roles["store"].network_kb_per_s > 0
 
 
-@pytest.mark.soak
 async def test_each_single_call_has_the_expected_reply(tmp_path: Path) -> None:
     """A server with the default limits answers all rows correctly, and counts the tasks that the batches created."""
     calls = await measure_calls(0.2, tmp_path)

@@ -30,7 +30,6 @@ faults = [
 """
 
 
-@pytest.mark.soak
 def test_a_drill_injects_its_faults_and_passes(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -193,7 +193,6 @@ async def test_an_unreachable_server_is_exit_code_3(tmp_path: Path) -> None:
     assert "claudebench up" in result.err
 
 
-@pytest.mark.soak
 async def test_scripts_lists_the_lua_scripts(tmp_path: Path, server: Server) -> None:
     """`scripts` lists each Lua script with its hash and number of calls, as JSON or as a table."""
     async with server.client() as client:
@@ -240,7 +239,6 @@ async def test_the_ready_line_describes_the_server(server: Server) -> None:
     assert ready["durability"].startswith("always")
 
 
-@pytest.mark.soak
 async def test_garbage_collection_is_enabled_after_the_imports(tmp_path: Path) -> None:
     """The garbage collector skips the objects of the imports and is enabled afterwards."""
     look = "import gc\nprint(gc.isenabled(), gc.get_freeze_count() > 10_000, flush=True)\n"

@@ -426,7 +426,6 @@ async def test_tail_starts_after_a_position_and_stops_at_a_count(shell: Shell) -
     assert (result.code, [line.split("\t")[3] for line in result.out.splitlines()]) == (DONE, ["t-2", "t-3"])
 
 
-@pytest.mark.soak
 async def test_commands_that_follow_outlast_a_restart(tmp_path: Path) -> None:
     """They report that the server is away, and then print what is new, and nothing twice."""
     async with serve(tmp_path / "data") as own:

@@ -92,7 +92,6 @@ async def test_no_check_fails_for_a_running_server(tmp_path: Path) -> None:
     assert "missing.toml does not exist" in server.log_path.read_text()
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize(
     ("variables", "args", "failed_checks"),
     [
@@ -173,18 +172,14 @@ def _replace_file_by_folder(name: str, data: Path) -> None:
     ("damage", "check", "seen"),
     [
         (_remove_manifest, "data", "manifest is missing"),
-        pytest.param(_remove_files, "data", "manifest is missing", marks=pytest.mark.soak),
+        (_remove_files, "data", "manifest is missing"),
         (_damage_engine_file, "data", "engine.json is damaged"),
-        pytest.param(
-            partial(_replace_file_by_folder, "engine.json"), "data", "engine.json is damaged", marks=pytest.mark.soak
-        ),
+        (partial(_replace_file_by_folder, "engine.json"), "data", "engine.json is damaged"),
         (_damage_log, "data", "is damaged after byte"),
         (_empty_token, "token", "token is empty"),
-        pytest.param(partial(_replace_file_by_folder, "token"), "token", "token is not a file", marks=pytest.mark.soak),
+        (partial(_replace_file_by_folder, "token"), "token", "token is not a file"),
         (partial(_replace_file_by_folder, "lock"), "lock", "lock is a directory"),
-        pytest.param(
-            partial(_replace_file_by_folder, "store.lock"), "lock", "store.lock is a directory", marks=pytest.mark.soak
-        ),
+        (partial(_replace_file_by_folder, "store.lock"), "lock", "store.lock is a directory"),
         (_replace_folder_by_file, "data dir", "data is not a directory"),
     ],
 )

@@ -192,7 +192,6 @@ async def test_help_describes_the_options(tmp_path: Path) -> None:
     assert "\n  Example: claudebench task list --status pending --order-by priority\n" in listed.out
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize(
     ("typed", "suggestions"),
     [

@@ -36,7 +36,6 @@ def new(*args: str, cwd: Path) -> CommandResult:
     return asyncio.run(run_command(cwd, "command", "new", *args))
 
 
-@pytest.mark.soak
 async def test_a_new_app_works_unchanged(tmp_path: Path) -> None:
     """A new app passes its own test, and a server that loads it serves its commands."""
     created = await run_command(tmp_path, "command", "new", "notes", "--directory", "apps", "--json")

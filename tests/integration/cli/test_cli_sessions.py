@@ -103,7 +103,6 @@ async def test_a_comment_names_its_author(shell: TaskShell, asking: RawClient) -
     assert f"\n{session.name}, {comments[1]['at']}:\nfrom an agent\n" in shown.out
 
 
-@pytest.mark.soak
 async def test_a_person_is_not_addressed_like_a_model(shell: TaskShell, asking: RawClient) -> None:
     """The hints that models get with each tool do not reach a terminal, only their facts do."""
     agent = await AgentSession(asking).join()
@@ -133,7 +132,6 @@ async def test_a_message_has_the_name_of_the_person(shell: TaskShell, asking: Ra
     assert [each["by"] for each in (await asking.call("task.get", id="t-1"))["comments"]] == [getpass.getuser()]
 
 
-@pytest.mark.soak
 async def test_a_cancelled_task_has_a_reason_and_no_error(shell: TaskShell, asking: RawClient) -> None:
     """`task cancel` and `task get` do not show a cancelled task like a failed one."""
     for text in "ab":

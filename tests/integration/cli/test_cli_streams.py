@@ -12,7 +12,6 @@ from pathlib import Path
 
 import psutil
 import pytest
-from tests.support.tables import sample
 
 from claudebench.errors import ClaudeBenchError
 from claudebench.testing import Server, eventually, serve
@@ -49,7 +48,6 @@ def environment(**variables: str) -> dict[str, str]:
     return {name: value for name, value in os.environ.items() if name not in {"LC_ALL", "LANG"}} | variables
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("encoding", ["ascii", "iso8859-2"])
 def test_a_missing_character_is_replaced(tmp_path: Path, encoding: str) -> None:
     """A character that the encoding of the terminal does not have is printed as a question mark."""
@@ -62,7 +60,6 @@ def test_a_missing_character_is_replaced(tmp_path: Path, encoding: str) -> None:
     assert "zażółć ☃".encode(encoding, errors="replace") in result.stdout
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("command", COMMANDS)
 def test_a_closed_output_ends_a_command_like_sigpipe(tmp_path: Path, command: tuple[str, ...]) -> None:
     """If the reader of the output has ended, as after `| head -1`, the command ends by SIGPIPE without a message."""
@@ -81,7 +78,6 @@ def test_a_closed_output_ends_a_command_like_sigpipe(tmp_path: Path, command: tu
     assert (result.returncode, result.stderr) == (-signal.SIGPIPE, b"")
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("command", COMMANDS)
 def test_streams_can_be_closed(tmp_path: Path, command: tuple[str, ...]) -> None:
     """A command works without standard streams, and an error message never goes to the output."""
@@ -98,7 +94,6 @@ def test_streams_can_be_closed(tmp_path: Path, command: tuple[str, ...]) -> None
     assert (refused.returncode, refused.stdout) == (2, b"")
 
 
-@pytest.mark.soak
 @pytest.mark.skipif(not Path("/dev/full").exists(), reason="only Linux has /dev/full")
 @pytest.mark.parametrize("command", COMMANDS)
 def test_a_full_disk_is_an_error(tmp_path: Path, command: tuple[str, ...]) -> None:
@@ -134,8 +129,7 @@ def test_a_deleted_working_directory_is_reported(tmp_path: Path) -> None:
     assert (result.returncode, "the working directory was deleted" in result.stderr) == (1, True)
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize("number", sample([signal.SIGTERM, signal.SIGHUP], every=2))
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
 async def test_a_terminated_demo_stops_its_server(tmp_path: Path, number: signal.Signals) -> None:
     """A demo that is terminated stops its server and removes its files."""
     environment = {**os.environ, "TMPDIR": str(tmp_path)}
@@ -156,7 +150,6 @@ async def test_a_terminated_demo_stops_its_server(tmp_path: Path, number: signal
     await eventually(lambda: not list(tmp_path.glob("claudebench-demo-*")))
 
 
-@pytest.mark.soak
 async def test_a_server_under_nohup_ignores_a_hangup(tmp_path: Path) -> None:
     """A server that `nohup` has started survives the end of its terminal."""
     async with serve(tmp_path / "data", program=("nohup", sys.executable, "-P", "-m", "claudebench")) as server:
@@ -167,7 +160,6 @@ async def test_a_server_under_nohup_ignores_a_hangup(tmp_path: Path) -> None:
                 assert await client.is_healthy()
 
 
-@pytest.mark.soak
 def test_a_user_without_home_directory(tmp_path: Path) -> None:
     """A user without a home directory can run commands, and `up` asks for a data directory."""
     program = "import pwd; pwd.getpwuid = {}.__getitem__; from claudebench.cli.main import run; run()"

@@ -63,7 +63,6 @@ async def test_a_session_without_hooks_is_marked(server: Server, shop: RawClient
         assert "claudebench doctor" in terminal.text
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize(
     ("end", "code"),
     [
@@ -102,7 +101,6 @@ async def test_the_keys_select_a_page(server: Server, shop: RawClient) -> None:
     assert "\x07" not in terminal.output
 
 
-@pytest.mark.soak
 async def test_long_texts_are_cut_at_any_size(server: Server, shop: RawClient) -> None:
     """Every row takes one line, also after the terminal has changed its size."""
     await shop.call("task.create", text="Fix login " * 50)
@@ -120,7 +118,6 @@ async def test_long_texts_are_cut_at_any_size(server: Server, shop: RawClient) -
     assert terminal.lines[0].startswith("  claude-1")
 
 
-@pytest.mark.soak
 async def test_a_new_user_sees_what_to_do(tmp_path: Path) -> None:
     """The screen states the next step without a server, without agents and without tasks, and goes on by itself."""
     async with serve(tmp_path / "data") as server:

@@ -116,7 +116,6 @@ class SseFollower(Follower):
                 self.seen.append((await opened.next_event())["id"])
 
 
-@pytest.mark.soak
 async def test_clients_resume_at_another_server(tmp_path: Path) -> None:
     """Clients that disconnect fifty times and resume at the other server receive each event once."""
     async with two_servers(tmp_path) as (one, two, _), one.client() as first, two.client() as second:
@@ -222,7 +221,6 @@ async def can_create(client: RawClient) -> bool:
     return True
 
 
-@pytest.mark.soak
 async def test_old_events_are_read_from_the_log(tmp_path: Path) -> None:
     """A client that starts before the events in memory receives every event once, in order."""
     async with two_servers(tmp_path) as (one, two, _), one.client() as client, open_subscribed(two, "x.nothing.*"):

@@ -119,7 +119,6 @@ async def test_a_resume_can_skip_the_backlog(tmp_path: Path) -> None:
             await operate(server, "delivery.resume", skipBacklog=True)
 
 
-@pytest.mark.soak
 async def test_a_copied_data_directory_is_paused(tmp_path: Path) -> None:
     """A server on a copy of a data directory is paused; on the original it is not, however often it restarts."""
     for _ in range(2):

@@ -99,7 +99,6 @@ async def denials_if(server: Server, count: int) -> list[dict[str, Any]] | None:
     return found if total(found) == count else None
 
 
-@pytest.mark.soak
 async def test_repeated_refusals_share_events(server: Server, client: RawClient) -> None:
     """A thousand refusals of one caller are recorded in a few events."""
     for _ in range(1000):

@@ -253,7 +253,6 @@ async def calls(client: RawClient, tool: str, params: dict[str, Any], times: int
     return answers
 
 
-@pytest.mark.soak
 async def test_full_spool_denies_dangerous_tools(tmp_path: Path) -> None:
     """While the spool is full, shells and writing tools are denied and other tools are allowed."""
     env = {"PYTEST_PLANTED": small_spool.__name__}

@@ -246,7 +246,6 @@ async def open_diary(server: Server) -> AsyncIterator[Diary]:
         yield Diary(server, client, client)
 
 
-@pytest.mark.soak
 async def test_retry_survives_a_server_kill(tmp_path: Path) -> None:
     """A pending retry is delivered after the server was killed and restarted."""
     async with serve(tmp_path / "data", *APP, env=paths()) as server:
@@ -264,7 +263,6 @@ async def test_retry_survives_a_server_kill(tmp_path: Path) -> None:
             assert await diary.attempts("hang") > 4
 
 
-@pytest.mark.soak
 async def test_effect_before_a_kill_happens_once(tmp_path: Path) -> None:
     """An effect happens once even if the process dies directly after it."""
     async with serve(tmp_path / "data", *APP, env=paths()) as server:
@@ -387,7 +385,6 @@ async def stay(event: Event) -> None:
 """
 
 
-@pytest.mark.soak
 async def test_server_stops_despite_a_stuck_handler(tmp_path: Path) -> None:
     """A handler that ignores its cancellation does not keep the server from stopping with exit code 0."""
     (tmp_path / "stubborn.py").write_text(STUBBORN)

@@ -60,7 +60,6 @@ async def test_a_failed_case_of_2025_passes(runs: Runs, name: str) -> None:
     await runs[name]
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("name", CASES)
 async def test_a_case_fails_with_the_old_behaviour(planted_runs: Runs, name: str) -> None:
     """Each case fails if our script behaves like the old one, so it tests what it names."""

@@ -44,7 +44,6 @@ async def test_all_servers_lose_one_that_died(store_socket: str) -> None:
         await eventually(lambda: all(each.lost == {"d"} for each in observers.values()))
 
 
-@pytest.mark.soak
 async def test_a_partition_degrades_the_health_until_it_is_healed(store_socket: str, tmp_path: Path) -> None:
     """A server whose address no longer answers still uses the store: `/health` names both, and so does `fleet show`."""
     async with AsyncExitStack() as stack:

@@ -164,7 +164,6 @@ async def test_suspended_worker_loses_its_task(server: Server, client: RawClient
     assert (beat["alive"], beat["incarnation"], beat["held"]) == (True, 2, [])
 
 
-@pytest.mark.soak
 async def test_paused_store_ends_no_instance(server: Server) -> None:
     """A store pause longer than `deadAfterMs` does not mark live instances as dead."""
     async with Beating(server, [f"w{at}" for at in range(10)], 2500, beats=1.5) as instances:
@@ -180,7 +179,6 @@ async def test_paused_store_ends_no_instance(server: Server) -> None:
     assert {row.epoch for row in found.tasks.values()} == {1}
 
 
-@pytest.mark.soak
 async def test_server_outage_ends_no_live_instance(server: Server) -> None:
     """After a server outage, only instances without heartbeats are marked as dead."""
     async with Beating(server, [f"w{at}" for at in range(3)], 1000) as instances:

@@ -273,7 +273,6 @@ FORWARD = (BEGIN, SWITCH, COMPLETE)
 BACKWARD = (GIVE_UP, UNDO)
 
 
-@pytest.mark.soak
 async def test_killed_coordinator_is_replaced(members: Members) -> None:
     """When the coordinator is killed before or after any step, another process completes the switchover."""
     members.start_processes("a", "b", "c")

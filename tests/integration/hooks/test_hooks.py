@@ -24,12 +24,6 @@ HOOKS_PATH = "/hooks/claude-code"
 FIXTURES: dict[str, dict[str, Any]] = json.loads(
     (Path(__file__).parents[2] / "fixtures" / "claude_code_hooks.json").read_text()
 )
-SHARED = [
-    (f"shared {path.stem}", json.loads(path.read_text()))
-    for path in sorted((Path(__file__).parents[4] / "shared" / "fixtures" / "claude_code_hooks").glob("*.json"))
-]
-BEFORE = [*FIXTURES["preToolUse"].items(), *(each for each in SHARED if each[1]["hook_event_name"] == "PreToolUse")]
-OTHERS = [*FIXTURES["others"].items(), *(each for each in SHARED if each[1]["hook_event_name"] != "PreToolUse")]
 KNOWN_FIELDS = {"hookEventName", "permissionDecision", "permissionDecisionReason", "updatedInput", "additionalContext"}
 
 Json = dict[str, Any]
@@ -82,13 +76,13 @@ def is_denied(answer: RawResponse) -> bool:
     return decision.get("permissionDecision") == "deny" and len(decision["permissionDecisionReason"]) > 10
 
 
-@for_each_row("event", [event for _, event in BEFORE])
+@for_each_row("event", list(FIXTURES["preToolUse"].values()))
 async def test_harmless_calls_get_an_empty_reply(client: RawClient, event: Json) -> None:
     """A harmless tool call gets `{}`, so the user's own permission rules apply."""
     assert output(await post(client, event)) == {}
 
 
-@for_each_row("event", [event for _, event in OTHERS])
+@for_each_row("event", list(FIXTURES["others"].values()))
 async def test_other_events_are_never_blocked(client: RawClient, event: Json) -> None:
     """Every other event gets 200 and a reply that decides nothing, but can have context for the model."""
     answer = await post(client, event)

@@ -276,7 +276,6 @@ async def test_of_simultaneous_editors_one_gets_the_file(shared: Server, shop: P
     assert sorted(await asyncio.gather(*(edit(start) for _ in range(5)))) == ["allow", *["deny"] * 4]
 
 
-@pytest.mark.soak
 async def test_without_the_store_the_last_answer_decides(server: Server, shop: Path) -> None:
     """While the store does not reply, an agent that works alone gets a warning. Others have to repeat the call."""
     async with server.client(workspace="shop") as client, server.client(workspace="shop") as lonely:

@@ -83,7 +83,6 @@ async def rows_with(operator: RawClient, action: str) -> list[dict[str, Any]] | 
     return rows if any(row["action"] == action for row in rows) else None
 
 
-@pytest.mark.soak
 async def test_the_audit_log_survives_kills_under_load(server: Server) -> None:
     """After each kill under load the audit log is intact and has one row for each event."""
     async with ServerLoad(server) as fleet:
@@ -102,7 +101,6 @@ async def test_the_audit_log_survives_kills_under_load(server: Server) -> None:
         assert (await operator.call("audit.verify", limit=100_000))["intact"]
 
 
-@pytest.mark.soak
 async def test_tampering_degrades_health(server: Server, operator: RawClient) -> None:
     """Deleted audit rows are found, and health is degraded until the operator accepts them."""
     for number in range(20):
@@ -137,7 +135,6 @@ async def failed_verification(server: Server) -> tuple[int, str, str] | None:
     return result if result[0] else None
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("form", ["jsonl", "csv"])
 async def test_an_export_is_verified_without_a_server(
     server: Server, operator: RawClient, tmp_path: Path, form: str
@@ -182,7 +179,7 @@ async def differences(operator: RawClient) -> list[dict[str, Any]]:
     return found
 
 
-@pytest.mark.parametrize("kind", ["sqlite", pytest.param("postgresql", marks=pytest.mark.soak)])
+@pytest.mark.parametrize("kind", ["sqlite", "postgresql"])
 @pytest.mark.valkey
 async def test_a_backup_includes_the_audit_log(request: pytest.FixtureRequest, tmp_path: Path, kind: str) -> None:
     """A backup taken under load restores an intact audit log that can be continued."""

@@ -136,7 +136,6 @@ async def test_backups_can_run_at_the_same_time(server: Server, tmp_path: Path) 
     assert all("store.rdb" in str(summary["parts"]) for summary in summaries)
 
 
-@pytest.mark.soak
 async def test_a_failed_snapshot_is_reported(server: Server, client: RawClient, tmp_path: Path) -> None:
     """If the store cannot write its snapshot, the backup fails and names the log of the store."""
     await client.call("task.create", text="a")
@@ -149,7 +148,6 @@ async def test_a_failed_snapshot_is_reported(server: Server, client: RawClient, 
     assert "could not write its snapshot" in errors.decode()
 
 
-@pytest.mark.soak
 async def test_a_killed_backup_leaves_no_copies(server: Server, tmp_path: Path) -> None:
     """The next backup deletes the copies of one that was killed, but not those of one that runs."""
     server.pause_store()
@@ -165,7 +163,7 @@ async def test_a_killed_backup_leaves_no_copies(server: Server, tmp_path: Path) 
     assert not [name for name in file_names(tmp_path) if name.startswith(".")]
 
 
-@pytest.mark.parametrize("into", [pytest.param("another store", marks=pytest.mark.soak), "an embedded store"])
+@pytest.mark.parametrize("into", ["another store", "an embedded store"])
 @pytest.mark.valkey
 async def test_an_external_store_is_copied_by_its_keys(tmp_path: Path, into: str) -> None:
     """A backup of an external store can be restored into another external store or an embedded one."""
@@ -245,7 +243,6 @@ async def count_keys(socket: str) -> int:
         return int(await connection.command("DBSIZE"))
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("how", ["filled", "away"])
 @pytest.mark.valkey
 async def test_a_failed_database_restore_leaves_the_store_empty(
@@ -509,7 +506,6 @@ DAMAGED_BACKUPS: dict[str, tuple[Any, str]] = {
 }
 
 
-@pytest.mark.soak
 @for_each_row("defect", DAMAGED_BACKUPS)
 @pytest.mark.valkey
 async def test_a_damaged_backup_is_refused(good: bytes, tmp_path: Path, defect: str) -> None:
@@ -707,7 +703,6 @@ async def test_a_restore_does_not_disturb_another(good: bytes, tmp_path: Path) -
     assert finished == [str(tmp_path / "data")]
 
 
-@pytest.mark.soak
 @pytest.mark.valkey
 async def test_a_killed_restore_leaves_old_or_new_data(good: bytes, server: Server, tmp_path: Path) -> None:
     """A killed restore leaves the old data or the new, and the next restore removes its leftovers."""

@@ -9,7 +9,6 @@ import pytest
 from tests.integration.record_checks import check_record, differences, is_caught_up, rows, run_steps
 from tests.integration.tasks.test_retention import backdate, finished, is_gone
 from tests.scripts.server_load import ServerLoad, store_of
-from tests.support.tables import sample
 
 from claudebench.errors import InvalidParams, NotFound, TimedOut, Unauthorized, Unavailable
 from claudebench.testing import RawClient, Server, eventually, serve
@@ -132,8 +131,7 @@ async def test_archived_tasks_have_all_fields_and_filters(asking: RawClient) -> 
     assert blocked["text"] == "next"
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize("statement", sample([
+@pytest.mark.parametrize("statement", [
     "UPDATE tasks SET status = 'completed' WHERE n = 1",
     "UPDATE tasks SET result = '1' WHERE n = 1",
     "DELETE FROM tasks WHERE n = 2",
@@ -147,7 +145,7 @@ async def test_archived_tasks_have_all_fields_and_filters(asking: RawClient) -> 
     "FROM events WHERE subject = 't-1'"),
     "UPDATE instances SET incarnation = 7",
     "DELETE FROM instances",
-], every=2))  # fmt: skip
+])  # fmt: skip
 async def test_altered_row_is_found_and_rebuilt(server: Server, client: RawClient, statement: str) -> None:
     """A row that was changed, deleted or inserted is found, and a rebuild restores it."""
     for at in range(3):
@@ -163,7 +161,6 @@ async def test_altered_row_is_found_and_rebuilt(server: Server, client: RawClien
     await check_record(server)
 
 
-@pytest.mark.soak
 async def test_verify_under_load(server: Server) -> None:
     """A verification under load finds no differences."""
     async with ServerLoad(server, creators=2, workers=4) as load:

@@ -43,7 +43,6 @@ async def test_killed_under_load(server: Server) -> None:
     await check_record(server)
 
 
-@pytest.mark.soak
 async def test_database_outage_under_load(tmp_path: Path, postgresql: Postgres) -> None:
     """While PostgreSQL is down, commands succeed and health is degraded; afterwards the record catches up."""
     url = await postgresql.create_database()
@@ -70,7 +69,6 @@ async def is_record_degraded(client: RawClient) -> bool:
     return bool(health["status"] == "degraded" and not health["services"]["record"])
 
 
-@pytest.mark.soak
 async def test_server_stops_while_its_database_hangs(tmp_path: Path, postgresql: Postgres) -> None:
     """A server whose database hangs serves commands and exits with 0 in time."""
     url = await postgresql.create_database()
@@ -133,7 +131,6 @@ async def projector_of(server: Server) -> str:
         return str((await client.call("record.status"))["holder"])
 
 
-@pytest.mark.soak
 async def test_one_projector_at_a_time(tmp_path: Path, postgresql: Postgres) -> None:
     """One of two servers records the changes of both; when it is killed, the other takes over."""
     async with two_servers(tmp_path, postgresql) as (one, two):
@@ -155,7 +152,6 @@ async def took_over(server: Server, former: str) -> bool:
     return await projector_of(server) not in {"", former}
 
 
-@pytest.mark.soak
 async def test_projector_suspended_beyond_its_lease(tmp_path: Path, postgresql: Postgres) -> None:
     """A projector that is suspended past its lease writes nothing twice and loses nothing."""
     async with two_servers(tmp_path, postgresql) as (one, two):
@@ -174,7 +170,6 @@ async def test_projector_suspended_beyond_its_lease(tmp_path: Path, postgresql: 
         await check_record(one, postgresql)
 
 
-@pytest.mark.soak
 async def test_a_server_without_its_database_hands_the_record_over(tmp_path: Path, postgresql: Postgres) -> None:
     """When only the projector loses the connection to the database, another server writes the record."""
     url = await postgresql.create_database()
@@ -197,7 +192,6 @@ async def test_a_server_without_its_database_hands_the_record_over(tmp_path: Pat
                 assert event.subject == former
 
 
-@pytest.mark.soak
 async def test_a_read_only_database_is_not_passed_back_and_forth(tmp_path: Path, postgresql: Postgres) -> None:
     """When no server can write the record, each one gives up the role once, and stays degraded until it can write."""
     url = await postgresql.create_database()
@@ -386,9 +380,7 @@ def _replace_content(path: Path) -> None:
     path.write_bytes(b"not a database, not at all" * 1000)
 
 
-@pytest.mark.parametrize(
-    "damage", [_truncate, *(pytest.param(each, marks=pytest.mark.soak) for each in (_clear_pages, _replace_content))]
-)
+@pytest.mark.parametrize("damage", [_truncate, _clear_pages, _replace_content])
 async def test_a_damaged_record_is_set_aside_and_rebuilt(
     server: Server, client: RawClient, damage: Callable[[Path], None]
 ) -> None:
@@ -472,7 +464,6 @@ async def snapshot_events(server: Server) -> list[Any]:
 # -- records of other stores
 
 
-@pytest.mark.soak
 async def test_record_of_another_store_is_refused(tmp_path: Path, postgresql: Postgres) -> None:
     """An empty store adopts an existing record only if a setting allows it; a store with tasks never does."""
     url = await postgresql.create_database()

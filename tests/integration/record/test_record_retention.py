@@ -29,7 +29,6 @@ async def call_tools(client: RawClient, count: int) -> None:
         await client.call("hook.pre_tool", tool="Read", params={"file_path": f"/srv/{number}"})
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("kind", ["sqlite", "postgresql"])
 async def test_old_rows_are_deleted(tmp_path: Path, request: pytest.FixtureRequest, kind: str) -> None:
     """Old rows leave every table, what the store has stays, and the record and the audit still verify."""
@@ -61,7 +60,6 @@ async def test_old_rows_are_deleted(tmp_path: Path, request: pytest.FixtureReque
         assert (await cli(server, "data", "audit", "verify", "--file", export, "--key", key))[0] == 0
 
 
-@pytest.mark.soak
 async def test_the_file_stays_below_its_limit(tmp_path: Path) -> None:
     """A record that outgrows its size loses the oldest rows of all workspaces, and keeps the newer ones."""
     env = {**SHORT, "CLAUDEBENCH_RECORD_DAYS": "36500", "CLAUDEBENCH_RECORD_MAX_MB": "1"}

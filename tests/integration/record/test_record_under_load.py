@@ -67,7 +67,6 @@ async def check_audit(server: Server) -> None:
         await eventually(has_head)
 
 
-@pytest.mark.soak
 @NEEDS_CORES
 async def test_second_process_writes_while_there_is_load(tmp_path: Path) -> None:
     """A process writes the record under load, is replaced after a kill and ends with the load; no event is lost."""
@@ -85,7 +84,6 @@ async def test_second_process_writes_while_there_is_load(tmp_path: Path) -> None
 
 
 @NEEDS_CORES
-@pytest.mark.soak
 async def test_second_process_ends_with_the_server(tmp_path: Path, postgresql: Postgres) -> None:
     """The process ends with a killed server although its database hangs, and with a stopped server."""
     async with serve(tmp_path / "data", "--database-url", await postgresql.create_database(), env=PLANTED) as server:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 from uuid import uuid4
 
-import pytest
 from tests.scripts.server_load import store_of
 from tests.support.numbers import restart_numbers
 
@@ -38,7 +37,6 @@ async def outcomes(client: RawClient) -> list[str]:
     return found
 
 
-@pytest.mark.soak
 async def test_commands_reply_as_with_the_default_strategy(shared: Server) -> None:
     """Every command has the same outcome with the strategies hybrid and distributed."""
     name = uuid4().hex

@@ -206,7 +206,6 @@ async def test_agent_in_a_loop_is_refused(asking: RawClient) -> None:
         await session.use("add_tasks", tasks=[{"text": "new"}, {"text": "again"}])
 
 
-@pytest.mark.soak
 async def test_agent_that_changes_the_title_is_refused(shared: Server, asking: RawClient, tmp_path: Path) -> None:
     """After 500 different tasks, `task create` fails in the shell of that agent, and still works for a person."""
     call = {"jsonrpc": "2.0", "method": "task.create", "metadata": {"sessionId": "looping"}}
@@ -239,7 +238,6 @@ async def test_producer_meets_no_default_limit(asking: RawClient) -> None:
         assert all(each["burst"] >= 100_000 for each in (await limits_of(asking, command))["limits"]), command
 
 
-@pytest.mark.soak
 async def test_flooding_caller_does_not_starve_another(shared: Server, asking: RawClient) -> None:
     """A small batch that arrives after eight large ones ends long before them, and no call is refused."""
     call = {"jsonrpc": "2.0", "id": 1, "method": "task.create", "params": {"text": "resize", "type": "resize"}}

@@ -87,7 +87,6 @@ async def test_a_change_that_timed_out_can_be_repeated_with_its_idempotency_key(
     assert (await api.call("task.count"))["pending"] == 1
 
 
-@pytest.mark.soak
 async def test_with_the_store_down_the_last_result_is_marked_as_degraded(running: Server, api: RawClient) -> None:
     """JSON-RPC, plain HTTP, the Python client and the command line all report its age. Metrics have no such result."""
     known = await count(api)

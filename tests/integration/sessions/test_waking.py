@@ -117,7 +117,6 @@ async def test_a_task_wakes_one_session_that_was_told_to_keep_going(shared: Serv
         assert await sessions[1].check() == "over"
 
 
-@pytest.mark.soak
 async def test_the_hook_outlasts_a_restart(server: Server, tmp_path: Path) -> None:
     """It exits with 2 only for its reason. In a script, or without a server at its start, it ends at once."""
     async with server.client() as client:

@@ -6,7 +6,6 @@ import asyncio
 from functools import partial
 from typing import TYPE_CHECKING
 
-import pytest
 from tests.scripts.server_load import ServerLoad, snapshot
 
 from claudebench.testing import eventually, serve
@@ -104,7 +103,6 @@ async def test_a_restart_keeps_the_state(server: Server) -> None:
     assert after.instances == before.instances
 
 
-@pytest.mark.soak
 async def test_an_unresponsive_store_causes_refusals(server: Server) -> None:
     """While the store does not respond, health is 503 and commands are refused; both recover with it."""
     async with server.client(timeout_s=60) as client:

@@ -72,7 +72,6 @@ async def test_a_server_uses_the_database_of_the_url(tmp_path: Path, url: str) -
     assert sizes[1] > 0
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize(
     ("scheme", "answer", "message"),
     [

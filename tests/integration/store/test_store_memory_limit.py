@@ -40,7 +40,6 @@ async def test_full_store_refuses_only_creates(tmp_path: Path) -> None:
         assert (await client.call("task.list", limit=1))["tasks"]
 
 
-@pytest.mark.soak
 async def test_a_restarted_worker_drains_a_full_store(tmp_path: Path) -> None:
     """A full store accepts everything that a new worker process needs to complete tasks."""
     async with serve(tmp_path / "data", "--max-memory", "16mb", "--limits", "off") as server, server.client() as client:
@@ -56,7 +55,6 @@ async def test_a_restarted_worker_drains_a_full_store(tmp_path: Path) -> None:
         assert (task["id"], done["status"]) == ("t-1", "completed")
 
 
-@pytest.mark.soak
 async def test_an_agent_finishes_its_tasks_in_a_full_store(tmp_path: Path) -> None:
     """In a full store an agent takes, gives back and finishes tasks. It can only add none."""
     async with serve(tmp_path / "data", "--max-memory", "16mb", "--limits", "off") as server, server.client() as client:

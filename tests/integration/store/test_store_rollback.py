@@ -131,7 +131,8 @@ async def restart_without_database(
     "restart",
     [
         restart_all,
-        *(pytest.param(each, marks=pytest.mark.soak) for each in (restart_projector, restart_without_database)),
+        restart_projector,
+        restart_without_database,
     ],
     ids=lambda each: each.__name__,
 )

@@ -91,7 +91,6 @@ async def test_data_of_a_development_version_is_refused(tmp_path: Path, files: t
     assert record.read_bytes() == before
 
 
-@pytest.mark.soak
 async def test_interrupted_migration_is_repeated(tmp_path: Path) -> None:
     """A migration that was interrupted is completed at the next start."""
     async with serve(tmp_path / "data") as current:
@@ -141,7 +140,6 @@ async def test_a_store_of_another_version_is_refused(tmp_path: Path, field: str,
     assert re.search(message, error)
 
 
-@pytest.mark.soak
 @on_redis
 async def test_two_servers_of_one_version_under_load(tmp_path: Path) -> None:
     """Clients that move between two servers under load lose no change and repeat none."""
@@ -161,7 +159,6 @@ async def test_two_servers_of_one_version_under_load(tmp_path: Path) -> None:
         assert second.created <= {f"t-{n}" for n in found.tasks}
 
 
-@pytest.mark.soak
 @on_redis
 async def test_newer_server_replaces_an_older_one(tmp_path: Path) -> None:
     """Once a newer server has migrated the store, the older one refuses commands and nothing is lost."""

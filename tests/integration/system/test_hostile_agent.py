@@ -81,7 +81,6 @@ async def test_the_size_of_a_registration_is_limited(client: RawClient) -> None:
         await client.call("system.register", instanceId="w", roles=[], metadata={"payload": "x" * 70_000})
 
 
-@pytest.mark.soak
 async def test_many_workspaces_do_not_delay_the_sweep(client: RawClient) -> None:
     """With hundreds of other workspaces the task of a dead instance is still released."""
     for at in range(300):
@@ -110,7 +109,6 @@ async def test_a_removed_data_directory_is_detected(server: Server, client: RawC
     assert await server.stop() == 0
 
 
-@pytest.mark.soak
 async def test_a_second_server_names_the_first(server: Server) -> None:
     """A second server with the same port and data directory fails and names the URL of the first."""
     args = ("-m", "claudebench", "up", "--port", str(server.port), "--data-dir", str(server.data_dir))
@@ -128,7 +126,6 @@ async def test_a_duplicate_key_does_not_hide_a_command(client: RawClient) -> Non
     assert answer["hookSpecificOutput"]["permissionDecision"] == "deny"
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("end", ["stop", "kill"])
 async def test_the_process_of_the_guard_ends_with_the_server(server: Server, client: RawClient, end: str) -> None:
     """A long command starts a second process, which ends when the server is stopped or killed."""

@@ -84,7 +84,6 @@ async def idle(tmp_path_factory: pytest.TempPathFactory, postgresql: Postgres) -
             yield IdleServer(server, connection, clock)
 
 
-@pytest.mark.soak
 async def test_an_idle_server_is_quiet_until_anybody_writes_to_the_store(idle: IdleServer) -> None:
     """A worker that comes back without a notification, and then dies again, is declared dead."""
     await eventually(partial(idle.count_events, "workers", "instance.offline"))
@@ -95,7 +94,6 @@ async def test_an_idle_server_is_quiet_until_anybody_writes_to_the_store(idle: I
     await eventually(partial(idle.count_events, "workers", "instance.offline", above=1))
 
 
-@pytest.mark.soak
 async def test_a_schedule_runs_while_the_server_is_idle(idle: IdleServer) -> None:
     """An idle server wakes when the next run of a schedule is due."""
     async with idle.server.client(workspace="schedules") as client:
@@ -107,7 +105,6 @@ async def test_a_schedule_runs_while_the_server_is_idle(idle: IdleServer) -> Non
         await client.call("schedule.delete", name="s")
 
 
-@pytest.mark.soak
 async def test_a_jump_of_the_clock_wakes_an_idle_server(idle: IdleServer) -> None:
     """After the machine slept, a delayed task becomes ready at once, and the open session stays alive."""
     if not idle.clock:
@@ -119,7 +116,6 @@ async def test_a_jump_of_the_clock_wakes_an_idle_server(idle: IdleServer) -> Non
     assert not await idle.count_events("agents", "instance.offline")
 
 
-@pytest.mark.soak
 async def test_a_new_server_finds_the_idle_one(idle: IdleServer, tmp_path: Path) -> None:
     """A new server and an idle one find each other, and the idle one keeps the role of the projector."""
     async with idle.server.client(token=idle.server.operator_token) as client:

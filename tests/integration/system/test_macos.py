@@ -63,7 +63,6 @@ async def test_agent_completes_a_task(server: Server) -> None:
     assert (server.data_dir / "reserve").stat().st_blocks * 512 >= 16 * 2**20
 
 
-@pytest.mark.soak
 async def test_restarted_server_adopts_its_store(server: Server) -> None:
     """A restarted server adopts the store of the killed one and stops it at its own end."""
     store = server.store_pid

@@ -153,7 +153,6 @@ async def test_status_shows_the_processes(server: Server, tmp_path: Path) -> Non
     assert f"process {server.pid}, the main one of 2" in result.out
 
 
-@pytest.mark.soak
 async def test_a_killed_child_is_replaced(server: Server) -> None:
     """Another process takes the place of a killed one, and the counters of the server do not fall."""
     series = 'claudebench_command_seconds_count{command="process.get"'

@@ -97,7 +97,6 @@ async def folder(tmp_path: Path) -> AsyncIterator[Path]:
             psutil.Process(pid).kill()
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("step", STEPS)
 async def test_failed_start_stops_the_store(folder: Path, step: str) -> None:
     """An error after the store was started is reported, and the store is stopped."""
@@ -108,7 +107,6 @@ async def test_failed_start_stops_the_store(folder: Path, step: str) -> None:
     assert not server.stores
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("step", HANGS)
 async def test_interrupted_start_stops_the_store(folder: Path, step: str) -> None:
     """SIGTERM during a start stops the store, and the server exits with 0."""

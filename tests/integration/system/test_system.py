@@ -193,7 +193,6 @@ async def test_metrics_list_every_script(client: RawClient) -> None:
     assert scripts["tasks.assign"]["replaces"] == "ASSIGN_TASK_WITH_LOAD_BALANCING"
 
 
-@pytest.mark.soak
 async def test_discover_lists_every_command_with_valid_schemas(client: RawClient) -> None:
     """Each command is listed with a summary, labels, transports and valid JSON schemas."""
     found = (await client.call("command.list"))["commands"]
@@ -341,7 +340,6 @@ async def test_queries_and_empty_claims_have_no_position(client: RawClient) -> N
         assert "claudebench-position" not in answer.headers, method
 
 
-@pytest.mark.soak
 async def test_unresponsive_store_is_reported(tmp_path: Path) -> None:
     """While the store does not respond, health is 503, the outcome of a change is unknown, and no number is old."""
     async with serve(tmp_path / "data") as running, running.client() as client, running.client() as other:

@@ -84,7 +84,6 @@ async def test_init_finishes_an_update(shell: Shell, tmp_path: Path) -> None:
     assert not (copy / "undo").exists()
 
 
-@pytest.mark.soak
 @pytest.mark.skipif(sys.platform == "darwin", reason="imitates systemd")
 async def test_restart_under_the_login_service(shell: Shell, tmp_path: Path) -> None:
     """The service gets the new process, and the same build makes no copy. A server in a terminal is left alone."""

@@ -86,7 +86,6 @@ async def test_inactive_workspace_is_cleaned(server: Server) -> None:
         await eventually(lambda: is_gone(quiet, id_))
 
 
-@pytest.mark.soak
 async def test_cleaning_resumes_after_a_store_kill(server: Server, client: RawClient) -> None:
     """A store killed while it deletes thousands of tasks keeps its indexes intact and deletes the rest later."""
     open_ = (await client.call("task.create", text="open"))["id"]

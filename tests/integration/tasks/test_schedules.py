@@ -52,7 +52,6 @@ async def runs(client: RawClient) -> Counter[tuple[str, str]]:
     return Counter((task["metadata"]["schedule"], task["metadata"]["scheduledFor"]) for task in tasks)
 
 
-@pytest.mark.soak
 @pytest.mark.skipif(shutil.which("redis-server") is None, reason="redis-server is not on PATH")
 async def test_each_occurrence_runs_once_when_a_server_stops_responding(tmp_path: Path) -> None:
     """A second server finishes the work of one that was suspended in its midst, and the first one repeats nothing."""
@@ -87,7 +86,6 @@ async def test_each_occurrence_runs_once_when_a_server_stops_responding(tmp_path
         await store.close()
 
 
-@pytest.mark.soak
 @pytest.mark.valkey
 async def test_a_restored_server_runs_no_schedule_until_it_is_resumed(tmp_path: Path) -> None:
     """After a restore, due schedules wait for `claudebench event delivery resume`, which can skip missed runs."""

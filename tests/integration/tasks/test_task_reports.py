@@ -129,7 +129,6 @@ async def test_the_command_line_follows_output(shared: Server, asking: RawClient
     assert following.returncode == 0
 
 
-@pytest.mark.soak
 async def test_output_without_a_record(tmp_path: Path) -> None:
     """A server without an SQL record returns the output from its event log."""
     options = ("--database-url", "none", "--limits", "off")

@@ -13,7 +13,6 @@ import pytest
 import pytest_asyncio
 from tests.integration.command_line import run_command
 from tests.support.fork_launcher import ForkedProcess, ForkLauncher
-from tests.support.tables import sample
 
 from claudebench.testing import Server, eventually, serve
 
@@ -24,9 +23,7 @@ SOURCE = Path(__file__).parents[3] / "src"
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 
-@pytest_asyncio.fixture(
-    loop_scope="module", scope="module", params=sample([False, True], every=2), ids=["forked", "fresh"]
-)
+@pytest_asyncio.fixture(loop_scope="module", scope="module", params=[False, True], ids=["forked", "fresh"])
 async def server(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Server]:
     """A server, forked or started from the command line, which each test leaves running."""
     async with serve(tmp_path_factory.mktemp("fork") / "data", fresh=request.param) as running:
@@ -139,7 +136,6 @@ async def test_another_claudebench_is_not_forked(tmp_path: Path) -> None:
     assert not Server.launcher.can_start({**environment, "PYTHONPATH": f"{tmp_path}/other:{SOURCE}"})
 
 
-@pytest.mark.soak
 async def test_forked_servers_outlive_the_fork_server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A forked server keeps running when the fork server ends."""
     with ForkLauncher() as forks:

@@ -497,7 +497,6 @@ MANGLED = st.fixed_dictionaries(
 BODIES = CALLS | MANGLED | st.lists(CALLS | MANGLED | JSON, max_size=8)
 
 
-@pytest.mark.soak
 @settings(max_examples=40)
 @given(body=BODIES)
 async def test_no_json_causes_an_internal_error(server: Server, body: object) -> None:
@@ -523,7 +522,6 @@ async def _send_json(server: Server, body: object) -> None:
         assert reply.get("error", {}).get("code") != -32603, reply
 
 
-@pytest.mark.soak
 @for_each_row("method", METHODS)
 async def test_every_command_accepts_or_refuses_empty_params(server: Server, method: str) -> None:
     """Every command answers empty params with a result or with -32602."""

@@ -51,7 +51,6 @@ def read_to_end(connection: socket.socket) -> bytes:
     return b""
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize(
     "sent",
     [b"", HEAD, HEAD + b"Content-Length: 100\r\n\r\n", HEAD + b"Content-Length: 9\r\n\r\n{"],
@@ -251,7 +250,6 @@ async def test_bodies_without_access_do_not_use_up_the_limit(tmp_path: Path) -> 
             assert "result" in (await client.post("/rpc", body)).json
 
 
-@pytest.mark.soak
 async def test_fewer_connections_are_allowed_if_few_files_may_be_open(tmp_path: Path) -> None:
     """A low hard limit of open files lowers `max_connections`, and the log reports how to raise it."""
     command = f"ulimit -n 1000; exec {sys.executable} -m claudebench up --json --port 0 --data-dir {tmp_path / 'data'}"

@@ -19,8 +19,7 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
-LOCAL = Path(__file__).parents[2] / "fixtures" / "contract.json"
-SHARED = Path(__file__).parents[4] / "shared" / "contracts" / "jsonrpc-contract.json"
+CONTRACT_FILE = Path(__file__).parents[2] / "fixtures" / "contract.json"
 NOT_IMPLEMENTED = {"mcp.tool.execute", "mcp.tool.list"}
 STEPS: list[tuple[str, dict[str, Any]]] = [
     ("system.health", {}),
@@ -59,22 +58,16 @@ async def client(server: Server) -> AsyncIterator[RawClient]:
         yield connected
 
 
-@pytest.fixture(params=[LOCAL, SHARED], ids=["own", "shared"])
-def contract(request: pytest.FixtureRequest) -> Contract:
-    """The part of the contract in this repository, and the full contract if its file is available."""
-    path: Path = request.param
-    if not path.is_file():
-        pytest.skip(f"{path} is not here")
-    found: Contract = json.loads(path.read_text())
-    return (
-        {**found, "events": {name: expand(name, **own) for name, own in found["methods"].items()}}
-        if path == LOCAL
-        else found
-    )
+@pytest.fixture
+def contract() -> Contract:
+    """The contract, with a request schema and a response schema for each method."""
+    document = json.loads(CONTRACT_FILE.read_text())
+    schemas = {name: expand(name, **method) for name, method in document["methods"].items()}
+    return {"definitions": document["definitions"], "events": schemas}
 
 
 def expand(method: str, params: object = None, result: object = None) -> Contract:
-    """Return the request and response schemas of a method in the form of the full contract."""
+    """Return the request and response schemas of a method."""
     request = {"method": {"const": method}} | ({"params": params} if params else {})
     schemas = {"request": {"allOf": [{"$ref": "#/definitions/jsonrpcRequest"}], "properties": request}}
     if result:

@@ -160,7 +160,6 @@ async def read_to_end(reader: asyncio.StreamReader) -> bytes:
     return received
 
 
-@pytest.mark.soak
 async def test_stalled_reader_is_disconnected(tmp_path: Path) -> None:
     """A stream whose client does not read ends with a `lagged` event that contains the last position."""
     async with (

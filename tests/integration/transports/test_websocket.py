@@ -336,7 +336,6 @@ async def test_pings_are_not_read_while_their_replies_are_not(server: Server) ->
         assert is_made_to_wait(opened.line.transport, pings)
 
 
-@pytest.mark.soak
 async def test_stopping_server_closes_its_sockets(tmp_path: Path) -> None:
     """At SIGTERM each socket is closed with 1001 after its commands were answered."""
     async with serve(tmp_path / "data") as server, server.client() as client:
@@ -364,7 +363,6 @@ async def heard_until_closed(opened: WebSocketClient) -> tuple[list[dict[str, An
         return received, closed.rcvd.code if closed.rcvd else 0
 
 
-@pytest.mark.soak
 async def test_stalled_reader_is_disconnected(tmp_path: Path) -> None:
     """A socket that does not read gets a `lagged` frame with its position and is closed; others miss no event."""
     async with serve(tmp_path / "data", "--limits", "off") as server, server.client() as client:
@@ -392,7 +390,6 @@ async def test_stalled_reader_is_disconnected(tmp_path: Path) -> None:
         assert len(created) > len(events)
 
 
-@pytest.mark.soak
 async def test_unread_replies_are_limited(tmp_path: Path) -> None:
     """A socket that does not read its replies uses limited memory."""
     async with serve(tmp_path / "data") as server, server.client() as client:

@@ -152,7 +152,6 @@ def _small_files_are_linked(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(scanner, "COPIED_BYTES_MAX", 20_000)
 
 
-@pytest.mark.soak
 @pytest.mark.usefixtures("_small_files_are_linked")
 @pytest.mark.parametrize(("name", "part"), [("files", "end"), ("kinds", "undo"), (".git", "undo")])
 def test_a_kill_at_some_steps_loses_nothing(tmp_path: Path, name: str, part: str) -> None:
@@ -199,7 +198,6 @@ async def test_the_process_is_killed_during_a_call(
     assert (call["instanceId"], read_tree(shop)) == (ada.name, before)
 
 
-@pytest.mark.soak
 async def test_the_server_is_killed_during_a_call(server: Server, workspace: str, shop: Path) -> None:
     """The call is saved. A person may have worked before the next start, so files come back only if they are named."""
     before = read_tree(shop)

@@ -72,9 +72,7 @@ async def test_a_stopped_and_then_killed_process(tmp_path: Path, shop: Path) -> 
         assert "it was killed" in str((await client.call("undo.status"))["problems"])
 
 
-@pytest.mark.parametrize(
-    "damage", ["start", *(pytest.param(each, marks=pytest.mark.soak) for each in ("middle", "end"))]
-)
+@pytest.mark.parametrize("damage", ["start", "middle", "end"])
 async def test_a_damaged_database(shared: Server, ada: Developer, operator: RawClient, shop: Path, damage: str) -> None:
     """It is deleted with its contents, the status reports that, and a new one takes its place."""
     await ada.execute("touch a")
@@ -93,7 +91,6 @@ async def test_a_damaged_database(shared: Server, ada: Developer, operator: RawC
     (shared.data_dir / "undo/damaged").unlink()
 
 
-@pytest.mark.soak
 async def test_a_deleted_folder(shared: Server, ada: Developer, operator: RawClient, shop: Path) -> None:
     """The process does not go on with a database that is gone."""
     await ada.execute("touch a")
@@ -138,7 +135,6 @@ async def test_contents_stay_in_the_snapshots(tmp_path: Path, shop: Path) -> Non
     assert {stat.S_IMODE(each.stat().st_mode) & 0o077 for each in (folder, *folder.glob("*.*"))} == {0}
 
 
-@pytest.mark.soak
 async def test_nothing_is_saved_when_it_is_off(tmp_path: Path, shop: Path) -> None:
     """No folder is created, and the event of a call has the reason."""
     async with (

@@ -120,7 +120,6 @@ async def test_a_loss_stays_until_it_is_settled(
     assert f"Undid {app['call']} in 1 file. To take it back:" in events
 
 
-@pytest.mark.soak
 async def test_a_page_does_not_depend_on_the_snapshots(tmp_path: Path, shop: Path) -> None:
     """Only the operator sees the calls. A page appears while the process is dead or hangs, and does not start it."""
     async with AsyncExitStack() as closing:

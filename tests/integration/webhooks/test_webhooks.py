@@ -211,7 +211,6 @@ async def has_ended(hooks: WebhookWorkspace) -> bool:
     return True
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("status", ["429 Too Many Requests", "503 Service Unavailable"])
 async def test_retry_after_is_respected(hooks: WebhookWorkspace, status: str) -> None:
     """The next attempt waits for the time in the `Retry-After` header."""
@@ -440,7 +439,6 @@ def dump(record: Path) -> bytes:
 # -- several servers
 
 
-@pytest.mark.soak
 async def test_every_server_delivers_webhooks(tmp_path: Path) -> None:
     """A webhook that was added or removed at one server takes effect on the others."""
     with private_store() as socket:

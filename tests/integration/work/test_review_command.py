@@ -165,7 +165,6 @@ async def test_a_merge_by_hand_is_noticed(morning: Morning) -> None:
     assert task["metadata"]["merged"] == task["result"]["commit"]
 
 
-@pytest.mark.soak
 async def test_a_rejected_task_returns_with_the_reason_and_can_land_again(morning: Morning) -> None:
     """The tasks that depend on it are named, and a merged task is under review again after its next landing."""
     await morning.land("Add a", {"a": "1\n"})
@@ -220,7 +219,6 @@ async def test_a_repeated_rejection_finishes_the_first(morning: Morning) -> None
     assert (task["status"], len(task["comments"]), git(morning.top, "rev-parse", LANDED)) == ("pending", 1, tip)
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize(("later", "cause"), [("a", "later work has changed a"), ("needs-a", "a is missing")])
 async def test_a_revert_that_cannot_land_changes_nothing(morning: Morning, later: str, cause: str) -> None:
     """The error has the conflict or the output of the check, and the task to reject first."""

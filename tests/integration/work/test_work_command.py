@@ -195,7 +195,6 @@ async def test_a_task_that_has_landed_is_only_completed(backlog: Backlog) -> Non
     assert (await backlog.get("t-1"))["result"] == first
 
 
-@pytest.mark.soak
 async def test_a_task_that_is_cancelled_during_its_check_does_not_land(backlog: Backlog) -> None:
     """Its work stays on its branch. After a new description, a retry does not land it without the agent."""
     await backlog.add("touch new")
@@ -213,7 +212,6 @@ async def test_a_task_that_is_cancelled_during_its_check_does_not_land(backlog: 
     assert (await backlog.get("t-1"))["result"]["files"] == ["better"]
 
 
-@pytest.mark.soak
 async def test_a_split_outlasts_a_repair(backlog: Backlog) -> None:
     """The agent that repairs the first part need not split again. Without its parts, the task is not completed."""
     parts = """--parts '{"text": "Two"}' --parts '{"text": "Three"}'"""
@@ -224,7 +222,6 @@ async def test_a_split_outlasts_a_repair(backlog: Backlog) -> None:
     assert (backlog.landed, (await backlog.get("t-1")).get("openDependencies")) == (["t-1"], ["t-2", "t-3"])
 
 
-@pytest.mark.soak
 async def test_a_change_that_was_rejected_after_a_kill_goes_back_to_its_agent(backlog: Backlog) -> None:
     """The task had landed and was then cancelled. Its worktree still has the change, which must not land again."""
     await backlog.add("echo run >> new")
@@ -272,7 +269,6 @@ async def test_work_without_a_hook_does_not_land(
     assert (backlog.landed, "t-2" in shown) == ([], False)
 
 
-@pytest.mark.soak
 async def test_a_failing_program_does_not_empty_the_queue(backlog: Backlog) -> None:
     """Five tasks lose an attempt. Then the program is paused, and its further runs cost the tasks nothing."""
     for _ in range(12):

@@ -94,7 +94,6 @@ async def test_sigterm_to_all_processes_uses_no_attempt(worker: PoolWorker) -> N
     assert await worker.process.wait() == 0
 
 
-@pytest.mark.soak
 async def test_a_process_that_ends_before_a_task_uses_no_attempt(worker: PoolWorker) -> None:
     """Another process runs the task, in the first directory of the worker. If none can start, the task is released."""
     first = await worker.result("leak")
@@ -119,7 +118,6 @@ async def test_the_children_of_a_process_do_not_keep_its_task(worker: PoolWorker
     await eventually(lambda: all(map(has_ended, worker.noted("child"))))
 
 
-@pytest.mark.soak
 async def test_processes_are_replaced_and_run_their_functions(worker: PoolWorker) -> None:
     """A process ends after two tasks or with too much memory. `around_process` runs in each one and in the worker."""
     pids = [await worker.result("leak", mb=mb) for mb in (0, 0, 200, 0)]

@@ -107,7 +107,6 @@ async def test_another_worker_gets_the_tasks_of_a_killed_one(workers: Workers) -
     assert {(await workers.finished(task))["result"] for task in tasks} == others
 
 
-@pytest.mark.soak
 async def test_a_late_result_of_a_suspended_worker_is_refused(workers: Workers) -> None:
     """A worker that was suspended for too long loses its task, and its result is not stored."""
     first = await workers.start("env", "DEAD_AFTER_MS=2500")  # long enough for heartbeats of its watchdog

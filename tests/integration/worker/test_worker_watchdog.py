@@ -56,7 +56,6 @@ async def wait_for_status(workers: Workers, id_: str, status: str) -> Any:
     return await eventually(find)
 
 
-@pytest.mark.soak
 async def test_blocked_workers_keep_their_tasks(shared: Server, tmp_path: Path) -> None:
     """A held interpreter lock and a blocked event loop may last longer than a worker may be silent."""
     async with started(shared, tmp_path) as workers:

@@ -16,7 +16,6 @@ if TYPE_CHECKING:
     from claudebench.agents.supported import Agent
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("agent", AGENTS.values(), ids=list(AGENTS))
 @pytest.mark.parametrize(
     ("text", "url", "problem"),

@@ -146,7 +146,6 @@ async def test_a_full_queue_has_room_for_another_session(monkeypatch: pytest.Mon
     await asyncio.wait([running])
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
 async def test_a_call_without_an_answer_is_denied(
     process: GuardProcess, monkeypatch: pytest.MonkeyPatch, number: signal.Signals

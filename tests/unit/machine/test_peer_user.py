@@ -40,7 +40,6 @@ def listener() -> Iterator[socket.socket]:
         yield opened
 
 
-@pytest.mark.soak
 @pytest.mark.usefixtures("source")
 @pytest.mark.parametrize("address", FAMILIES)
 def test_own_connections_are_recognised(listener: socket.socket, address: str) -> None:

@@ -481,7 +481,6 @@ def test_lines_that_are_easy_to_misread(bash: Bash, line: str) -> None:
     assert script.uncertain or (calls and all(saw(call, script.commands) for call in calls))
 
 
-@pytest.mark.soak
 def test_every_construct_on_its_own(bash: Bash) -> None:
     """The commands of each single construct are found, or the result is uncertain."""
     templates = [*LINES, *PLAIN, *(f"c3 {word}" for word in WORDS), *(f"{prefix}rm x" for prefix in PREFIXES)]

@@ -54,12 +54,9 @@ async def test_ordinary_commits(shop: Shop) -> None:
     assert (len(shop.checked), shop.checked[-1]) == (4, tip)
 
 
-RARER_WAYS = [
-    pytest.param(how, marks=pytest.mark.soak) for how in ("fast-forward", "merge", "squash", "pick, own messages")
-]
-
-
-@pytest.mark.parametrize("how", ["squash, own message", "pick", *RARER_WAYS])
+@pytest.mark.parametrize(
+    "how", ["squash, own message", "pick", "fast-forward", "merge", "squash", "pick, own messages"]
+)
 async def test_the_target_takes_some_commits(shop: Shop, how: str) -> None:
     """Taken commits are no longer pending and reach the target once, though their lines have changed again."""
     commits = await land_three(shop)
@@ -87,7 +84,6 @@ async def test_the_target_takes_some_commits(shop: Shop, how: str) -> None:
     assert (await shop.pending(), await shop.branch.merge()) == ([], 0)
 
 
-@pytest.mark.soak
 async def test_the_target_changes_squashed_lines_again(shop: Shop) -> None:
     """After a squash, an edit of the same line is no conflict, and a reverted change does not come back."""
     await land_three(shop)
@@ -103,7 +99,6 @@ async def test_the_target_changes_squashed_lines_again(shop: Shop) -> None:
     assert (await shop.branch.find(task(4)), await shop.branch.merge()) == ("", 0)
 
 
-@pytest.mark.soak
 async def test_an_amended_or_reset_target(shop: Shop) -> None:
     """A commit that is removed from the target returns neither to its files nor to its history, until it is merged."""
     commit_files(shop.path, {"key": "secret"}, "oops")
@@ -193,7 +188,6 @@ async def test_merge_into_a_target_that_is_elsewhere(shop: Shop, tmp_path: Path)
     assert not (shop.path / "x").exists()
 
 
-@pytest.mark.soak
 async def test_the_target_of_a_remote(shop: Shop) -> None:
     """Only pushed commits count, a conflict is resolved for all clones, and `merge` pushes nothing."""
     remote, one, two = await open_clones(shop.path)
@@ -209,7 +203,6 @@ async def test_the_target_of_a_remote(shop: Shop) -> None:
     assert await one.pending() == []
 
 
-@pytest.mark.soak
 async def test_a_landing_branch_that_the_remote_has_deleted(shop: Shop) -> None:
     """Work that landed after a pull request was opened survives the deletion of its branch."""
     remote, one, _ = await open_clones(shop.path)
@@ -222,7 +215,6 @@ async def test_a_landing_branch_that_the_remote_has_deleted(shop: Shop) -> None:
     assert git(remote, "ls-tree", "--name-only", LANDED).split() == ["a.txt", "b.txt", "x", "y", "z"]
 
 
-@pytest.mark.soak
 async def test_work_that_has_landed_without_the_remote(shop: Shop) -> None:
     """A colleague's commit on the same parent is no copy of ours, and a later `--remote` strands no local work."""
     _, one, two = await open_clones(shop.path)
@@ -238,7 +230,6 @@ async def test_work_that_has_landed_without_the_remote(shop: Shop) -> None:
         await one.branch.verify()
 
 
-@pytest.mark.soak
 async def test_a_forced_push_to_the_target(shop: Shop) -> None:
     """A commit that was removed from the remote's target leaves the landing branch."""
     commit_files(shop.path, {"key": "secret"})

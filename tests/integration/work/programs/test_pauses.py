@@ -186,7 +186,6 @@ async def test_a_long_probe_admits_the_others(api: AsyncClient, clock: WallClock
         await eventually(lambda: len(worker.runs) == 4)
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize(("bad", "good", "failed"), [(4, 0, 4), (8, 4, 5), (20, 0, 5)])
 async def test_failures_at_once_open_a_circuit(
     api: AsyncClient, clock: WallClock, bad: int, good: int, failed: int

@@ -66,7 +66,6 @@ async def test_the_processes_of_a_check_end_with_it(shop: Path) -> None:
     assert (late.state, late.output) == ("failed", "[ClaudeBench: the time limit of 0.2 s was exceeded]")
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize(
     "mess",
     [
@@ -96,7 +95,6 @@ async def test_stale_bytecode_does_not_decide(shop: Path, monkeypatch: pytest.Mo
     assert (first.output, (await check(shop, command, setup=command)).output) == ("1", "2")
 
 
-@pytest.mark.soak
 async def test_the_setup_is_kept_until_its_input_changes(shop: Path) -> None:
     """Its input is the manifests, the files that it names, and the included files. It then starts from nothing."""
     write_files(shop, {".worktreeinclude": ".env", ".env": "A=1\n"})

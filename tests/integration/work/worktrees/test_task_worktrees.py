@@ -7,7 +7,6 @@ import os
 import shutil
 import socket
 import subprocess
-from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -33,8 +32,6 @@ TASK = {"id": "t-17", "createdAt": "2026-03-01T09:00:00Z"}
 LATER_TASK = {"id": "t-17", "createdAt": "2026-04-01T09:00:00Z"}
 FILES = {"a": "a\n", "web/b": "b\n", ".gitignore": ".env\nreports/\n.claude/\n"}
 ADD_SUBMODULE = ("-c", "protocol.file.allow=always", "submodule", "--quiet", "add")
-
-rare = partial(pytest.param, marks=pytest.mark.soak)  # each example runs git about 80 times
 
 
 @pytest.fixture
@@ -165,15 +162,15 @@ async def test_a_repository_needs_a_commit(tmp_path: Path) -> None:
     [
         ("echo 1 > a; git commit -qam a; git checkout -qb other; rm web/b; touch 'n ew'", ["M a", "A n ew", "D web/b"]),
         ("git update-index --skip-worktree a; echo 1 > a", ["M a"]),
-        rare("git update-index --assume-unchanged a; echo 1 > a", ["M a"]),
-        rare("git sparse-checkout set docs; echo 1 > a", ["M a"]),
-        rare("mv web www; ln -s www web; rm a; mkdir a; touch a/c", ["D a", "A a/c", "A web", "D web/b", "A www/b"]),
-        rare("mkdir reports; touch reports/x reports/y; git add -f reports/x", ["A reports/x"]),
-        rare("echo a >> .gitignore; git rm -q --cached a", ["M .gitignore", "D a"]),
+        ("git update-index --assume-unchanged a; echo 1 > a", ["M a"]),
+        ("git sparse-checkout set docs; echo 1 > a", ["M a"]),
+        ("mv web www; ln -s www web; rm a; mkdir a; touch a/c", ["D a", "A a/c", "A web", "D web/b", "A www/b"]),
+        ("mkdir reports; touch reports/x reports/y; git add -f reports/x", ["A reports/x"]),
+        ("echo a >> .gitignore; git rm -q --cached a", ["M .gitignore", "D a"]),
         ("mkdir __pycache__ env; touch __pycache__/a.pyc env/pyvenv.cfg env/x; git add -A; touch .coverage", []),
         ("git init -q empty; git clone -q . lib; git add lib 2> /dev/null; git commit -qm lib", []),
-        rare("git checkout -q --orphan new; echo 1 > a", ["M a"]),
-        rare("rm .git; git init -q; echo 1 > a", ["M a"]),
+        ("git checkout -q --orphan new; echo 1 > a", ["M a"]),
+        ("rm .git; git init -q; echo 1 > a", ["M a"]),
     ],
 )  # fmt: skip
 async def test_the_change_is_what_the_agent_left(shop: Path, script: str, expected: list[str]) -> None:
@@ -236,7 +233,7 @@ async def test_ignored_files_are_included_and_never_land(shop: Path) -> None:
         ("echo only > reports/audit.md", "reports/"),
         ("git worktree add -q .claude/helper -b helper; echo only > .claude/helper/fix.py", ".claude/"),
         ("git init -q lib; git -C lib -c user.name=a -c user.email=a@b commit -q --allow-empty -m only", "lib/"),
-        rare("rm .git; git init -q", ".git/"),
+        ("rm .git; git init -q", ".git/"),
     ],
 )
 async def test_the_only_copy_of_a_file_stays(shop: Path, script: str, kept: str) -> None:
@@ -326,12 +323,12 @@ async def test_a_reset_does_not_revert_landed_work(shop: Path) -> None:
     ("script", "unresolved"),
     [
         ('cd "$(git rev-parse --git-dir)"; touch index.lock HEAD.lock ../../refs/heads/claudebench/t-17.lock', []),
-        rare("git checkout -q --detach", []),
+        ("git checkout -q --detach", []),
         (f"git rebase {LANDED} || echo half > half", []),
-        rare(f"git cherry-pick {LANDED} || true", ["a"]),
-        rare("git bisect start HEAD main", []),
-        rare("rm -rf $PWD", []),
-        rare("rm .git; git -C ../../shop worktree prune", []),
+        (f"git cherry-pick {LANDED} || true", ["a"]),
+        ("git bisect start HEAD main", []),
+        ("rm -rf $PWD", []),
+        ("rm .git; git -C ../../shop worktree prune", []),
         ("cd ..; rm -rf t-17; ln -s ../shop t-17", []),
     ],
 )
@@ -473,7 +470,6 @@ async def test_no_file_of_an_agent_makes_git_run_a_command(shop: Path, monkeypat
     assert git(shop, "cat-file", "blob", f"{commit}:a") == "MINE"
 
 
-@pytest.mark.soak
 @pytest.mark.asyncio(loop_scope="session")
 async def test_a_task_shows_the_worktree_that_stays(shop: Path, shared: Server, asking: RawClient) -> None:
     """It stays after a failure with changes, and after a landing without the only copy of a file, which is named."""

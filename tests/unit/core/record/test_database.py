@@ -63,7 +63,6 @@ def test_a_missing_driver(monkeypatch: pytest.MonkeyPatch) -> None:
         DatabaseAddress.from_settings("postgresql://u@h/db", Path("/d"), embedded=True)
 
 
-@pytest.mark.soak
 async def test_concurrent_migration(address: DatabaseAddress) -> None:
     """Five servers that start at the same time migrate the database once."""
     servers = [Database(address) for _ in range(5)]

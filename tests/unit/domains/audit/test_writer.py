@@ -179,7 +179,6 @@ async def test_deleted_rows_are_reported_until_accepted(writer: AuditWriter) -> 
     assert (await find_kinds(writer), writer.alarms) == ([], {})
 
 
-@pytest.mark.soak
 async def test_manipulated_table_is_detected(writer: AuditWriter) -> None:
     """Verification of a manipulated table reports it."""
     await commit(writer, 0, 40)

@@ -33,7 +33,6 @@ async def test_listed_prices_are_those_of_the_library() -> None:
     assert await Prices(None).estimate(requests) == expected
 
 
-@pytest.mark.soak
 def test_a_new_version_has_the_price_of_an_earlier_one() -> None:
     """A minor version that the library does not list yet is estimated, so that a budget in dollars stops it."""
     assert prices._run_lookup("claude-3-7-sonnet-latest") == prices._run_lookup("claude-3-9-sonnet-latest") != []

@@ -365,7 +365,6 @@ PIECES = (
 URLS = st.lists(st.sampled_from(PIECES), max_size=12).map("".join)
 
 
-@pytest.mark.soak
 @given(st.one_of(URLS, URLS.map("https://".__add__), st.text(max_size=40).map("https://".__add__)))
 @example("https://example.com:443/x?y=@127.0.0.1")
 @example("https://_")

@@ -87,7 +87,6 @@ def test_globs_match_like_fnmatch() -> None:
     assert not Globs(("x[a-c]?", "[!0-9]")).match("7")
 
 
-@pytest.mark.soak
 @for_each_row(
     ("table", "count", "line"),
     [
