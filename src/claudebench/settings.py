@@ -19,6 +19,7 @@ from msgspec import Meta
 from platformdirs import user_config_path, user_data_path
 
 from claudebench.errors import SettingsError, nearest
+from claudebench.timeouts import DEFAULT_TIMEOUTS, Timeouts
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -27,7 +28,7 @@ FILE = "config.toml"
 PREFIX = "CLAUDEBENCH_"
 SECRET_NAMES = frozenset({"token"})
 CLIENT_NAMES = frozenset({"url", "token_file", "hook_token", "server_user", "task"})
-INTERNAL_NAMES = frozenset({"header_timeout_ms", "body_timeout_ms"})
+INTERNAL_NAMES = frozenset({"timeouts"})
 """Settings for tests, which the reference and `config show` leave out."""
 NOTIFY_AFTER_MS = 20_000
 DEFAULT = "default"
@@ -40,6 +41,7 @@ ACCEPTED = {
     "otlp_endpoint": "a URL such as http://127.0.0.1:4318",
     "prices": "dollars for a million tokens, such as my-model=3/15 or my-model=3/15/0.3/3.75",
     "redis_url": "the URL of a store, or leave it out to use the embedded store",
+    "timeouts": "a JSON object with fields of claudebench.timeouts.Timeouts",
     "token": "at least 16 characters",
     "trusted_proxies": "addresses and networks such as 10.0.0.5,10.1.0.0/16",
     "workspace": "1 to 40 characters of a-z, 0-9 and -",
@@ -231,8 +233,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         Meta(description="hosts and networks, comma-separated, that webhooks may reach besides the public Internet"),
     ] = ""
     token: Annotated[Token | None, Meta(description="bearer token that every request must carry")] = None
-    header_timeout_ms: Annotated[int, Meta(ge=1, le=600_000, description="time to receive the headers")] = 10_000
-    body_timeout_ms: Annotated[int, Meta(ge=1, le=600_000, description="time to receive the body")] = 30_000
+    timeouts: Annotated[Timeouts, Meta(description="internal timeouts")] = DEFAULT_TIMEOUTS
 
     @property
     def uses_etcd(self) -> bool:
@@ -349,12 +350,14 @@ def _check_names(names: Iterable[str], where: str, prefix: str = "") -> None:
 def _converted(name: str, value: Any, label: str, directory: Path) -> Any:
     type_ = FIELDS[name].type
     try:
+        if name == "timeouts":
+            return msgspec.json.decode(str(value), type=Timeouts)
         converted = msgspec.convert(value, type_, strict=False, dec_hook=lambda _, path: _absolute(path, directory))
         if name == "advertise":
             _check_url(converted)
         if name == "trusted_proxies":
             read_networks(converted)
-    except (ValueError, msgspec.ValidationError, RuntimeError):  # RuntimeError: `~name` of an unknown user
+    except (ValueError, msgspec.DecodeError, RuntimeError):  # RuntimeError: `~name` of an unknown user
         shown = "this value" if name in SECRET_NAMES else repr(value)
         raise SettingsError(f"{label} cannot be {shown}; use {ACCEPTED.get(name) or _accepted(type_)}") from None
     if name == "app":

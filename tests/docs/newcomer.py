@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from tests.integration import patient_snapshots
+from tests.support.timeouts import PATIENT_SNAPSHOTS
 
 from claudebench.bench.scripted_agent import HOOK
 from claudebench.testing import serve
@@ -48,7 +48,7 @@ class Newcomer(NamedTuple):
 async def start_newcomer(home: Path, script: Mapping[str, list[list[str]]]) -> AsyncIterator[Newcomer]:
     """Fill a new home directory. `stand_in_agent.py` describes `script`."""
     environment = _fill_home(home, script)
-    async with serve(home / "data", env={"HOME": str(home), **patient_snapshots.ENVIRONMENT}) as server:
+    async with serve(home / "data", env={"HOME": str(home), **PATIENT_SNAPSHOTS}) as server:
         yield Newcomer(server, environment)
 
 

@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
-from tests.integration import patient_snapshots
 from tests.integration.command_line import run_command
 from tests.support.git import create_repository, git
+from tests.support.timeouts import PATIENT_SNAPSHOTS
 from tests.support.undo import LINES, Developer, run_shell, write_files
 
 from claudebench.machine.workspace import find_workspace
@@ -31,7 +31,7 @@ TABLE, PREVIEW = re.findall(r"```text\n(.*?)```", PAGE, re.DOTALL)
 @pytest.fixture
 async def server(tmp_path: Path) -> AsyncIterator[Server]:
     """A server whose calls wait long for their snapshots."""
-    async with serve(tmp_path / "data", env=patient_snapshots.ENVIRONMENT) as running:
+    async with serve(tmp_path / "data", env=PATIENT_SNAPSHOTS) as running:
         yield running
 
 

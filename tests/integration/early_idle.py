@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import pytest
+from tests.support.timeouts import timeouts_env
 
-from claudebench.core.resilience import resilience_service
 from claudebench.core.store import idle, workspaces
-from claudebench.domains.schedules import runner
 
-HOUR_S = 3_600.0
+ENVIRONMENT = {"PYTEST_PLANTED": __name__, **timeouts_env(unused_strategy_s=0.2, idle_pause_s=3600)}
 
 
 def plant() -> None:
@@ -18,8 +17,5 @@ def plant() -> None:
         AttributeError: an interval has another name now.
     """
     patch = pytest.MonkeyPatch()
-    patch.setattr(resilience_service, "CHECK_EVERY_S", 0.2)
     patch.setattr(workspaces, "ACTIVE_S", 1.0)
     patch.setattr(idle, "IDLE_AFTER_S", 1.2)
-    patch.setattr(idle.IdleState.sleep, "__defaults__", (HOUR_S,))
-    patch.setattr(runner, "IDLE_PAUSE_S", HOUR_S)

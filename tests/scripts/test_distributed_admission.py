@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from claudebench.core.resilience import distributed, store_decision
 from claudebench.core.resilience.circuit import CircuitState
 from claudebench.core.resilience.circuit_store import CircuitStore
 from claudebench.core.resilience.distributed import DistributedStrategy
@@ -28,6 +27,7 @@ from claudebench.domains.tasks.store import COUNTS, TaskStore
 from claudebench.domains.tasks.stored_task import task_to_create
 from claudebench.errors import ClaudeBenchError, LimitReached, NotFound, RateLimited, Unavailable
 from claudebench.server.app import SCRIPTS
+from claudebench.timeouts import Timeouts
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
@@ -76,7 +76,7 @@ async def server_process(socket: str, workspace: str) -> AsyncIterator[ServerPro
     pubsub = PubSub(address)
     await connection.open()
     running = asyncio.create_task(pubsub.run())
-    dependencies = ResilienceDependencies(connection, pubsub, "process")
+    dependencies = ResilienceDependencies(connection, pubsub, "process", timeouts=Timeouts(admission_s=60))
     strategy = DistributedStrategy(dependencies, ResilienceScope(workspace, LocalStrategy()))
     await strategy.start()
     await strategy.verify()
@@ -87,10 +87,8 @@ async def server_process(socket: str, workspace: str) -> AsyncIterator[ServerPro
 
 
 @pytest.fixture
-async def servers(store_socket: str, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[list[ServerProcess]]:
+async def servers(store_socket: str) -> AsyncIterator[list[ServerProcess]]:
     """Three servers of one workspace. A busy machine can delay the store, and they wait for it."""
-    for module in (distributed, store_decision):
-        monkeypatch.setattr(module, "DECIDED_WITHIN_S", 60.0)
     workspace = f"admission{next(_numbers)}"
     async with AsyncExitStack() as stack:
         yield [await stack.enter_async_context(server_process(store_socket, workspace)) for _ in range(3)]

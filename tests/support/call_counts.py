@@ -84,4 +84,4 @@ def plant() -> None:
     patch.setattr(tracing, "DETAILED_AT_ONCE", 0)
     patch.setattr(tracing, "DETAILED_EVERY_NS", 3600 * 10**9)
     patch.setattr(connection, "PREPARE_EVERY_S", 3600)  # this loop would run during each operation of the first seconds
-    patch.setattr(App.__init__, "__defaults__", (partial(str, time_ns() // 1_000_000), None))  # `given_ms`
+    patch.setattr("claudebench.server.run.App", partial(App, given_ms=partial(str, time_ns() // 1_000_000)))

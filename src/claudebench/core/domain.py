@@ -151,6 +151,7 @@ def _add_consensus(server: Services) -> LeaderElection:
 def _services(server: Services) -> Iterable[object]:
     connection = server.connection
     given_ms = server.given_ms
+    timeouts = server.settings.timeouts
     log = EventLog(connection, server.catalogue)
     workspace_names = Workspaces(connection, server.settings.workspace)
     components = ComponentStore(connection, given_ms)
@@ -159,7 +160,7 @@ def _services(server: Services) -> Iterable[object]:
     switchover = Switchover(components, leases, server.process)
     start_workspace = partial(
         ActiveWorkspace.start,
-        dependencies=ResilienceDependencies(connection, pubsub, server.process, given_ms),
+        dependencies=ResilienceDependencies(connection, pubsub, server.process, given_ms, timeouts),
         components=components,
         resume_switchover=switchover.resume,
     )
@@ -178,11 +179,11 @@ def _services(server: Services) -> Iterable[object]:
         leases,
         Leadership(_add_consensus(server), server.process),
         running := Servers(connection, pubsub, server.process),
-        halted := Halts(connection, running, log, given_ms),
+        halted := Halts(connection, running, log, given_ms, timeouts),
         Members(connection, running, halted),
         switchover,
         CircuitStore(connection, given_ms),
-        ResilienceService(connection.was_silent, server.settings.limits == "on", start_workspace),
+        ResilienceService(connection.was_silent, server.settings.limits == "on", start_workspace, timeouts),
         LoopDetector(is_enabled=server.settings.limits == "on"),
         LogTrimmer(connection, workspace_names, server.settings.retain_days, given_ms),
     )

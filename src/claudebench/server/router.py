@@ -50,8 +50,8 @@ class RequestRouter:
     def __init__(self, app: App) -> None:
         self._app = app
         self._is_stopping = False
-        self._bodies = http.BodyReader(app.settings.body_timeout_ms / 1000)
-        self._refused_bodies = http.BodyReader(app.settings.body_timeout_ms / 1000)
+        self._bodies = http.BodyReader(app.settings.timeouts.request_body_s)
+        self._refused_bodies = http.BodyReader(app.settings.timeouts.request_body_s)
         self._access_control = AccessControl(app)
         self._connections = StreamConnections(app.settings.max_streams)
         self._updates = WeakValueDictionary[Identity, updates.UpdateFeed]()

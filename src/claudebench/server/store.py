@@ -6,6 +6,7 @@ import os
 import secrets
 import tempfile
 from contextlib import suppress
+from functools import partial
 from hashlib import sha256
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -75,8 +76,13 @@ class ServerStore:
         address = await self._address(closing)
         if self._settings.redis_url:
             await self._check_requirements(create_connection(address, scripts))
-        self.connection = create_connection(address, scripts, confirm_replicas=self._settings.confirm_replicas)
-        self.blocking = self.connection if self.connection.is_cluster else Connection(address, stream.SCRIPTS)
+        timeouts = self._settings.timeouts
+        connect = partial(
+            create_connection, address, timeout_s=timeouts.store_reply_s, silence_max_s=timeouts.store_silence_s
+        )
+        self.connection = connect(scripts, confirm_replicas=self._settings.confirm_replicas)
+        self.blocking = self.connection if self.connection.is_cluster else connect(stream.SCRIPTS)
+        self.connection.idle.pause_s = timeouts.idle_pause_s
         self.blocking.idle = self.connection.idle
         if not self._settings.redis_url:
             reserve = self._embedded.reserve if self._embedded else self.reserve

@@ -7,7 +7,9 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta
 
-WAIT_S = 2.0
+from claudebench.timeouts import DEFAULT_TIMEOUTS
+
+WAIT_S = DEFAULT_TIMEOUTS.snapshot_s
 """How long a tool call waits at most for its snapshot."""
 DAMAGED = "damaged"
 """An empty file in the folder, which shows that the database could not be read and was deleted."""

@@ -1,7 +1,7 @@
 """The server's side of the snapshots: knows which calls are running, and sends requests to the second process.
 
 Scanning and compressing would hold the interpreter lock of the server. The process starts with the first call that can
-change a checkout, and ends when it is idle. Whatever happens to it, a call waits no longer than `WAIT_S`.
+change a checkout, and ends when it is idle. Whatever happens to it, a call waits no longer than `wait_s`.
 """
 
 from __future__ import annotations
@@ -52,7 +52,8 @@ class OpenCall:
 class Snapshots:
     """Works while `run` is active. `on_end` receives each call that ends, and must await the result of its scan."""
 
-    def __init__(self, folder: Path, limits: UndoLimits, *, is_on: bool) -> None:
+    def __init__(self, folder: Path, limits: UndoLimits, *, is_on: bool, wait_s: float = WAIT_S) -> None:
+        self.wait_s = wait_s
         self.folder = folder
         self.limits = limits
         self.is_on = is_on
@@ -76,7 +77,7 @@ class Snapshots:
     async def begin(self, key: str, start: CallStart) -> CallSnapshot:
         """Save what a call can change, and count the changes as its own until `end`. Never raises."""
         try:
-            async with asyncio.timeout(WAIT_S) as timeout:
+            async with asyncio.timeout(self.wait_s) as timeout:
                 places = (*start.directories, *start.files, *(glob for glob, _ in start.discarded))
                 if not (self.pid and self.is_on) and not await asyncio.to_thread(any, map(find_repository, places)):
                     return CallSnapshot(is_in_checkout=False)
@@ -90,7 +91,7 @@ class Snapshots:
                 saved: CallSnapshot = _unpack(await asyncio.shield(call.saved))
                 return saved
         except TimeoutError:
-            return CallSnapshot(f"the snapshot was not taken within {WAIT_S:g} seconds")
+            return CallSnapshot(f"the snapshot was not taken within {self.wait_s:g} seconds")
         except ClaudeBenchError as error:
             return CallSnapshot(error.message)
 
@@ -117,7 +118,7 @@ class Snapshots:
     async def finish_ends(self) -> None:
         """Wait for a moment until the calls that have ended are complete, with their tasks."""
         if self._tasks:
-            await asyncio.wait(self._tasks, timeout=WAIT_S)
+            await asyncio.wait(self._tasks, timeout=self.wait_s)
 
     async def run(self) -> None:
         self._is_active = True

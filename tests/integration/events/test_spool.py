@@ -8,9 +8,8 @@ from collections import Counter
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from tests.integration import small_spool
 
-from claudebench.core.log.spool import Spool
+from claudebench.core.log.spool import SPOOL_SIZE, Spool
 from claudebench.core.log.stream import APPEND_ONCE, EventLog
 from claudebench.core.rpc.context import Caller
 from claudebench.core.store.address import StoreAddress
@@ -255,11 +254,10 @@ async def calls(client: RawClient, tool: str, params: dict[str, Any], times: int
 
 async def test_full_spool_denies_dangerous_tools(tmp_path: Path) -> None:
     """While the spool is full, shells and writing tools are denied and other tools are allowed."""
-    env = {"PYTEST_PLANTED": small_spool.__name__}
-    async with serve(tmp_path / "data", env=env) as server, server.client() as client:
+    async with serve(tmp_path / "data") as server, server.client() as client:
         server.pause_store()
         await eventually(lambda: is_store_unavailable(client))
-        await calls(client, "Read", {"file_path": "/srv/a"}, small_spool.SIZE + 100)
+        await calls(client, "Read", {"file_path": "/srv/a"}, SPOOL_SIZE + 100)
 
         (shell,) = await calls(client, "Bash", {"command": "ls"}, 1)
         (denied,) = await calls(client, "Bash", {"command": "rm -rf /"}, 1)

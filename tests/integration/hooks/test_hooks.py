@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 import pytest_asyncio
-from tests.integration import patient_store
 from tests.support.tables import for_each_row
+from tests.support.timeouts import PATIENT_STORE
 
 from claudebench.testing import RawClient, Server, serve
 
@@ -281,7 +281,7 @@ async def test_events_reach_the_log_of_their_workspace(server: Server, client: R
 
 async def test_the_guard_decides_while_the_store_is_paused(tmp_path: Path) -> None:
     """While the store is paused a dangerous command is denied, and an allow is marked as not recorded."""
-    async with serve(tmp_path / "data", env=patient_store.ENVIRONMENT) as running, running.client() as client:
+    async with serve(tmp_path / "data", env=PATIENT_STORE) as running, running.client() as client:
         await post(client, call())
         running.pause_store()
 
@@ -293,7 +293,7 @@ async def test_the_guard_decides_while_the_store_is_paused(tmp_path: Path) -> No
 
 async def test_the_guard_decides_while_the_store_is_down(tmp_path: Path) -> None:
     """While the store is down, deny and ask decisions still work, and other events get `{}`."""
-    async with serve(tmp_path / "data", env=patient_store.ENVIRONMENT) as running, running.client() as client:
+    async with serve(tmp_path / "data", env=PATIENT_STORE) as running, running.client() as client:
         await post(client, call())
         running.kill_store()
 

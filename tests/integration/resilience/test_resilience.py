@@ -24,9 +24,9 @@ from uuid import uuid4
 import pytest
 import pytest_asyncio
 from tests.fixtures.apps.backend import FAILURES, LIMIT, PROBES, RATE
-from tests.integration import patient_limits
 from tests.integration.stream_clients import open_websocket
 from tests.scripts.private_store import private_store
+from tests.support.timeouts import PATIENT_LIMITS
 
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.resilience.circuit import circuit_open
@@ -101,7 +101,7 @@ async def servers(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[lis
     folder = tmp_path_factory.mktemp("resilience")
     async with AsyncExitStack() as stack:
         options = ("--redis-url", f"unix://{stack.enter_context(private_store())}", "--app", str(APP))
-        env = {"PYTEST_PLANTED": patient_limits.__name__}
+        env = PATIENT_LIMITS
         each = [serve(folder / f"server{number}", *options, env=env) for number in range(SERVERS)]
         started = await asyncio.gather(*map(stack.enter_async_context, each))
         await asyncio.gather(*(switch(Fleet(started, pattern)) for pattern in Pattern))

@@ -19,7 +19,6 @@ from claudebench.core.resilience import resilience_service
 from claudebench.core.resilience.circuit import CallResult
 from claudebench.core.resilience.resilience_service import COMPONENT, ActiveWorkspace, ResilienceService
 from claudebench.core.resilience.scope import ResilienceDependencies
-from claudebench.core.resilience.store_decision import DECIDED_WITHIN_S
 from claudebench.core.resilience.strategy import Demand, Quota
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection
@@ -30,6 +29,7 @@ from claudebench.core.store.pubsub import PubSub
 from claudebench.errors import RateLimited
 from claudebench.server.app import SCRIPTS
 from claudebench.testing import eventually
+from claudebench.timeouts import DEFAULT_TIMEOUTS
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -109,7 +109,7 @@ async def test_limits_hold_while_a_server_is_busy(servers: list[ResilienceServer
     calls = [asyncio.create_task(server.call(workspace, quota)) for workspace in workspaces]
     while server.connection.waiting_calls < len(calls):  # noqa: ASYNC110 - sleep before the store can reply
         await asyncio.sleep(0)
-    sleep(DECIDED_WITHIN_S)  # noqa: ASYNC251 - nothing else runs in this process
+    sleep(DEFAULT_TIMEOUTS.admission_s)  # noqa: ASYNC251 - nothing else runs in this process
 
     for call in calls:
         with pytest.raises(RateLimited):

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from tests.integration import patient_store
 from tests.integration.agent_sessions import AgentSession, agent_process
+from tests.support.timeouts import PATIENT_STORE
 
 from claudebench.testing import eventually, serve
 
@@ -192,7 +192,7 @@ async def _passes(session: AgentSession, call: dict[str, Any]) -> bool:
 @pytest.mark.parametrize("is_killed", [True, False])
 async def test_the_guard_answers_new_sessions_without_the_store(tmp_path: Path, *, is_killed: bool) -> None:
     """While the store is away, a new session gets its decisions at once, and is registered afterwards."""
-    async with serve(tmp_path / "data", env=patient_store.ENVIRONMENT) as server, server.client() as client:
+    async with serve(tmp_path / "data", env=PATIENT_STORE) as server, server.client() as client:
         if is_killed:
             server.kill_store()
         else:

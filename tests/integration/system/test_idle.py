@@ -74,7 +74,7 @@ async def idle(tmp_path_factory: pytest.TempPathFactory, postgresql: Postgres) -
     clock = faults.Clock(path / "clock") if faults.find_clock_library() else None
     async with Store(path / "store", clock.environment if clock else None) as store, connected(store) as connection:
         options = ("--redis-url", store.url(), "--database-url", await postgresql.create_database())
-        async with serve(path / "data", *options, env={"PYTEST_PLANTED": early_idle.__name__}) as server:
+        async with serve(path / "data", *options, env=early_idle.ENVIRONMENT) as server:
             async with server.client(workspace="agents") as client:
                 await client.call("task.create", text="now")
                 await client.call("task.create", text="later", delayMs=3_600_000)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 from tests.support import other_user
+from tests.support.timeouts import timeouts_env
 
 from claudebench.errors import Unavailable
 from claudebench.testing import RawClient, Server, eventually, serve
@@ -134,13 +135,13 @@ async def has_no_room(client: RawClient) -> bool:
 @pytest.mark.parametrize("sent", [b"", b"G", HEAD], ids=["nothing", "one byte", "headers without an end"])
 async def test_late_headers_end_the_connection(tmp_path: Path, connections: Connections, sent: bytes) -> None:
     """A client that does not complete its headers in time is disconnected."""
-    async with serve(tmp_path / "data", env={"CLAUDEBENCH_HEADER_TIMEOUT_MS": "50"}) as server:
+    async with serve(tmp_path / "data", env=timeouts_env(request_headers_s=0.05)) as server:
         assert read_to_end(connections.open(server, sent)) == b""
 
 
 async def test_late_headers_of_a_further_request_end_the_connection(tmp_path: Path, connections: Connections) -> None:
     """The time for headers applies to every request of a connection."""
-    async with serve(tmp_path / "data", env={"CLAUDEBENCH_HEADER_TIMEOUT_MS": "50"}) as server:
+    async with serve(tmp_path / "data", env=timeouts_env(request_headers_s=0.05)) as server:
         connection = connections.open(server, b"GET /health?live HTTP/1.1\r\nHost: localhost\r\n\r\n")
         assert connection.recv(1000).startswith(b"HTTP/1.1 200")
         connection.sendall(HEAD)
@@ -151,7 +152,7 @@ async def test_late_headers_of_a_further_request_end_the_connection(tmp_path: Pa
 @pytest.mark.parametrize("sent", [b"", b"{"], ids=["nothing", "one byte"])
 async def test_a_late_body_is_refused(tmp_path: Path, connections: Connections, sent: bytes) -> None:
     """A client that does not send its body in time gets 408 and is disconnected."""
-    async with serve(tmp_path / "data", env={"CLAUDEBENCH_BODY_TIMEOUT_MS": "50"}) as server:
+    async with serve(tmp_path / "data", env=timeouts_env(request_body_s=0.05)) as server:
         answer = read_to_end(connections.open(server, HEAD + b"Content-Length: 100\r\n\r\n" + sent))
 
     assert answer.startswith(b"HTTP/1.1 408")

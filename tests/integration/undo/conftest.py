@@ -7,7 +7,7 @@ from uuid import uuid4
 
 import pytest
 import pytest_asyncio
-from tests.integration import patient_snapshots
+from tests.support.timeouts import PATIENT_SNAPSHOTS
 from tests.support.undo import Developer, create_shop
 
 from claudebench.testing import serve
@@ -22,14 +22,14 @@ if TYPE_CHECKING:
 @pytest_asyncio.fixture(loop_scope="session", scope="module")
 async def shared(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Server]:
     """The server of a file. Its calls wait long for their snapshots."""
-    async with serve(tmp_path_factory.mktemp("shared") / "data", env=patient_snapshots.ENVIRONMENT) as running:
+    async with serve(tmp_path_factory.mktemp("shared") / "data", env=PATIENT_SNAPSHOTS) as running:
         yield running
 
 
 @pytest.fixture
 async def server(tmp_path: Path) -> AsyncIterator[Server]:
     """A server for one test."""
-    async with serve(tmp_path / "data", env=patient_snapshots.ENVIRONMENT) as running:
+    async with serve(tmp_path / "data", env=PATIENT_SNAPSHOTS) as running:
         yield running
 
 

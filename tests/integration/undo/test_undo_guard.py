@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from tests.integration import patient_snapshots
 from tests.support.colleagues import read_answer
 from tests.support.git import git
+from tests.support.timeouts import PATIENT_SNAPSHOTS
 from tests.support.undo import LINES, Developer, create_shop, write_files
 
 from claudebench.testing import serve
@@ -110,7 +110,7 @@ async def test_without_undo_discards_ask(tmp_path: Path, shop: Path) -> None:
     write_files(tmp_path, {"rules.toml": f'watch = ["{watched}"]'})
     env = {"CLAUDEBENCH_UNDO": "off", "CLAUDEBENCH_RULES_FILE": str(tmp_path / "rules.toml")}
     async with (
-        serve(tmp_path / "data", env=env | patient_snapshots.ENVIRONMENT) as server,
+        serve(tmp_path / "data", env=env | PATIENT_SNAPSHOTS) as server,
         server.client(workspace="w") as client,
     ):
         ada = await Developer(client, shop).join()

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Any
 
 import psutil
 import pytest
-from tests.integration import patient_snapshots
 from tests.integration.command_line import run_command
 from tests.support.git import create_repository
+from tests.support.timeouts import PATIENT_SNAPSHOTS
 from tests.support.undo import Developer, list_calls, read_tree, undo, write_files
 
 from claudebench.testing import eventually, serve
@@ -110,9 +110,7 @@ async def test_contents_stay_in_the_snapshots(tmp_path: Path, shop: Path) -> Non
     for directory in (shop, home, tmp_path / "plain"):
         write_files(directory, {"notes": secret})
     async with (
-        serve(
-            tmp_path / "server/data", "--processes", "2", env={"HOME": str(home), **patient_snapshots.ENVIRONMENT}
-        ) as server,
+        serve(tmp_path / "server/data", "--processes", "2", env={"HOME": str(home), **PATIENT_SNAPSHOTS}) as server,
         server.client(workspace="w") as agents,
         server.client(workspace="w", token=server.operator_token) as operator,
     ):

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any
 
 import psutil
 import pytest
-from tests.integration import patient_snapshots
 from tests.integration.command_line import run_command
 from tests.support.pages import read_page
+from tests.support.timeouts import PATIENT_SNAPSHOTS
 from tests.support.undo import LINES, Developer, create_shop, list_calls, undo, write_files
 
 from claudebench.errors import ClaudeBenchError
@@ -123,7 +123,7 @@ async def test_a_loss_stays_until_it_is_settled(
 async def test_a_page_does_not_depend_on_the_snapshots(tmp_path: Path, shop: Path) -> None:
     """Only the operator sees the calls. A page appears while the process is dead or hangs, and does not start it."""
     async with AsyncExitStack() as closing:
-        server = await closing.enter_async_context(serve(tmp_path / "data", env=patient_snapshots.ENVIRONMENT))
+        server = await closing.enter_async_context(serve(tmp_path / "data", env=PATIENT_SNAPSHOTS))
         agents = await closing.enter_async_context(server.client(workspace="shop"))
         operator = await closing.enter_async_context(server.client(workspace="shop", token=server.operator_token))
         ada = await Developer(agents, shop).join()

@@ -9,10 +9,10 @@ from uuid import uuid4
 
 import pytest
 import pytest_asyncio
-from tests.integration import patient_budgets
 from tests.integration.agent_sessions import AgentSession
 from tests.integration.command_line import run_command
 from tests.integration.usage.test_usage_counting import CountedAgent
+from tests.support.timeouts import PATIENT_BUDGETS
 
 from claudebench.core.store.workspaces import CHECK_WORKSPACE
 from claudebench.errors import Conflict, InvalidParams, Unauthorized
@@ -31,7 +31,7 @@ OTHER_TOKENS = 240  # of each request of a CountedAgent, beside its output
 async def budget_server(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Server]:
     """The server of this file. It is about noon there, so that no day ends during a test."""
     env = {"TZ": f"NOON{datetime.now(UTC).hour - 12:+d}", "CLAUDEBENCH_PRICES": "m=1/1"}
-    async with serve(tmp_path_factory.mktemp("budgets") / "data", env=env | patient_budgets.ENVIRONMENT) as running:
+    async with serve(tmp_path_factory.mktemp("budgets") / "data", env=env | PATIENT_BUDGETS) as running:
         yield running
 
 

@@ -27,6 +27,7 @@ from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.core.store.script import LuaScript
 from claudebench.core.telemetry.throttled_log import ThrottledLog
 from claudebench.errors import ClaudeBenchError, Unavailable
+from claudebench.timeouts import DEFAULT_TIMEOUTS, Timeouts
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -44,7 +45,6 @@ ALL = "*"
 TOPIC = "halts"
 READ_EVERY_S = 1.0
 SESSIONS_MAX = 10_000
-CHECK_WITHIN_S = 2.0  # an agent runs the call when its hook times out, which can be after 5 s
 T = TypeVar("T")
 _log_unknown = ThrottledLog.to_log("warning")
 
@@ -131,6 +131,7 @@ class Halts:
     servers: Servers
     log: EventLog
     given_ms: Callable[[], str] = str
+    timeouts: Timeouts = DEFAULT_TIMEOUTS
     read_at_s: float = field(default_factory=monotonic)
     budgets: dict[str, str] = field(default_factory=dict)  # amounts by `member/day` and `member/task`
     _by_scope: dict[tuple[str, str], Halt] = field(default_factory=dict)  # by member and workspace
@@ -154,7 +155,7 @@ class Halts:
         """Return the result of `budget.check`. While the store does not reply, no budget stops anything."""
         if self.budgets:
             with suppress(ClaudeBenchError, TimeoutError):
-                async with asyncio.timeout(CHECK_WITHIN_S):
+                async with asyncio.timeout(self.timeouts.budget_check_s):
                     return msgspec.convert(await call("budget.check", **params), BudgetCheck)
         return BudgetCheck()
 

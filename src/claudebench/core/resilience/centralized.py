@@ -62,8 +62,6 @@ SAVE = LuaScript(__package__, "limit_save")
 
 OWNER = LuaScript(__package__, "limit_owner")
 SCRIPTS = (OWNER, READ, SAVE)
-SILENT_S = 0.3  # an owner that has not replied for so long is replaced
-DECIDED_WITHIN_S = 1.0  # without a decision for so long, the memory of this process decides
 WAITING_MAX = 10_000
 NUMBER_BITS = 52
 
@@ -161,9 +159,10 @@ class CentralizedStrategy:
         self._dependencies = dependencies
         self._scope = scope
         self._process = dependencies.process
+        self._timeouts = dependencies.timeouts
         self._connection = dependencies.connection
         self._circuits = SharedCircuits(dependencies, scope)
-        self._deadline = CallDeadline(DECIDED_WITHIN_S, TimeoutError, self._connection.running.now_s)
+        self._deadline = CallDeadline(self._timeouts.admission_s, TimeoutError, self._connection.running.now_s)
         self._own_role: QuotaOwner | None = None  # if this process is the owner
         self._owner = ""  # its name, as far as this process knows
         self._calls: list[WaitingCall] = []
@@ -212,7 +211,7 @@ class CentralizedStrategy:
         Raises:
             RateLimited: a quota is used up.
         """
-        if self._connection.is_silent(DECIDED_WITHIN_S):
+        if self._connection.is_silent(self._timeouts.admission_s):
             return False
         if len(self._calls) >= WAITING_MAX:
             raise Unavailable("too many calls are waiting for the store", retryAfterMs=RETRY_AFTER_MS, reason="backlog")
@@ -234,7 +233,8 @@ class CentralizedStrategy:
             try:
                 reply = await self._deadline.run(partial(self._request, tuple(tuple(quotas) for quotas, _ in calls)))
             except (ClaudeBenchError, TimeoutError):
-                if self._connection.is_silent(SILENT_S):  # calls that came later need not wait for as long again
+                # Calls that came later need not wait for as long again.
+                if self._connection.is_silent(self._timeouts.quota_owner_s):
                     calls = [*calls, *self._calls]
                     self._calls = []
             finally:
@@ -248,7 +248,7 @@ class CentralizedStrategy:
             while True:
                 if reply := await self._decide(request):
                     return reply
-                await asyncio.wait((received,), timeout=SILENT_S)
+                await asyncio.wait((received,), timeout=self._timeouts.quota_owner_s)
                 if not received.done():
                     await self._find_owner(silent=self._owner)
                 if received.done():  # a late reply arrives before that of the store
@@ -293,7 +293,7 @@ class CentralizedStrategy:
 
     async def _answer(self, request: QuotaRequest) -> None:
         with suppress(ClaudeBenchError, TimeoutError):
-            async with asyncio.timeout(DECIDED_WITHIN_S):
+            async with asyncio.timeout(self._timeouts.admission_s):
                 if not self._own_role:
                     await self._find_owner()
                 await self._decide(request)

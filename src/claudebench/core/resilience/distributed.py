@@ -18,7 +18,6 @@ from claudebench.core.resilience.circuit import CallResult
 from claudebench.core.resilience.shared_circuits import SharedCircuits
 from claudebench.core.resilience.store_decision import (
     ADMIT,
-    DECIDED_WITHIN_S,
     StoreDecision,
     encode_demand,
     raise_refusal,
@@ -72,7 +71,7 @@ class DistributedStrategy:
 
     async def admit(self, demand: Demand) -> Permit:
         """Admit a call, or leave the decision to the first script of the command; see `ResilienceStrategy`."""
-        if self.dependencies.connection.is_silent(DECIDED_WITHIN_S):
+        if self.dependencies.connection.is_silent(self.dependencies.timeouts.admission_s):
             self.scope.local.limiter.take(demand.quotas, self.scope.local.clock())
             return await self._circuits.admit(demand)
         permit = await self._circuits.admit(demand)
@@ -119,7 +118,7 @@ class ScriptDecision:
         finally:
             SCRIPT_CHECK.reset(token)
         if check.reply and not check.reply.done():
-            await asyncio.wait((check.reply,), timeout=DECIDED_WITHIN_S)
+            await asyncio.wait((check.reply,), timeout=self.strategy.dependencies.timeouts.admission_s)
         await self._complete(check)
         has_begun_with_script = check.reply is not None and check.is_sequential
         strategy.begins_with_script[command] = has_begun_with_script and strategy.begins_with_script.get(command, True)

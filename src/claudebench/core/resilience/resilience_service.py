@@ -26,6 +26,7 @@ from claudebench.core.resilience.scope import ResilienceDependencies, Resilience
 from claudebench.core.resilience.store_decision import StoreDecision
 from claudebench.core.resilience.strategy import ResilienceStrategy
 from claudebench.core.telemetry.throttled_log import ThrottledLog
+from claudebench.timeouts import DEFAULT_TIMEOUTS, Timeouts
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
@@ -37,7 +38,6 @@ if TYPE_CHECKING:
 COMPONENT = "resilience"
 
 WORKSPACES_MAX = 1_000
-CHECK_EVERY_S = 10.0
 CHECKS_KEPT = 6  # for a minute without calls; then the free share of each quota is complete again
 _log_limit = ThrottledLog.to_log("warning")
 _log_failure = ThrottledLog.to_log("error")
@@ -113,6 +113,7 @@ class ResilienceService:
     was_store_silent: Callable[[float], bool] = lambda _: False
     has_limits: bool = True
     start_workspace: Callable[[ActiveWorkspace], object] = lambda _: None
+    timeouts: Timeouts = DEFAULT_TIMEOUTS
     workspaces: dict[str, ActiveWorkspace] = field(default_factory=dict)
     enforcers: dict[str, PolicyEnforcer] = field(default_factory=dict)  # by command
     own_changes: OwnChanges = field(default_factory=OwnChanges)
@@ -160,7 +161,7 @@ class ResilienceService:
             for active in list(self.workspaces.values()):
                 self._start(active)
             while True:
-                await asyncio.sleep(CHECK_EVERY_S)
+                await asyncio.sleep(self.timeouts.unused_strategy_s)
                 self.stop_idle()
         finally:
             self._is_running = False

@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from claudebench.timeouts import DEFAULT_TIMEOUTS, Timeouts
+
 if TYPE_CHECKING:
     from collections.abc import Callable
 
@@ -23,6 +25,7 @@ class ResilienceDependencies:
     pubsub: PubSub
     process: str
     given_ms: Callable[[], str] = str
+    timeouts: Timeouts = DEFAULT_TIMEOUTS
 
 
 @dataclass(frozen=True, slots=True)

@@ -37,7 +37,6 @@ LOAD_FIRST_S = 0.05
 LOAD_MAX_S = 1.0
 WAITING_MAX = 1_000  # changes that arrive while the circuits are being loaded
 
-ADMIT_WITHIN_S = 1.0
 SUCCESS = CallResult.SUCCESS  # looking up a member of an enum takes time
 
 
@@ -164,6 +163,7 @@ class CircuitCopy:
 class SharedCircuits:
     def __init__(self, dependencies: ResilienceDependencies, scope: ResilienceScope) -> None:
         self._store = CircuitStore(dependencies.connection, dependencies.given_ms)
+        self._timeouts = dependencies.timeouts
         self._workspace = scope.workspace
         self._local = scope.local
         self._permits: dict[str, Permit] = {}  # by the names of closed circuits
@@ -240,11 +240,11 @@ class SharedCircuits:
         return permit
 
     async def _admit_in_store(self, name: str, breaker: Breaker) -> Admission | None:
-        """Return the decision of the store, or None if it does not reply within `ADMIT_WITHIN_S`."""
+        """Return the decision of the store, or None if it does not reply in time."""
         with suppress(ClaudeBenchError):
             reply = self._store.admit(self._workspace, name, breaker)
             try:
-                await asyncio.wait((reply,), timeout=ADMIT_WITHIN_S)
+                await asyncio.wait((reply,), timeout=self._timeouts.admission_s)
             finally:
                 if not reply.done():  # the call was cancelled, or does not wait any longer
                     reply.add_done_callback(partial(self._return_probe, name, breaker))

@@ -25,7 +25,6 @@ if TYPE_CHECKING:
 
 ADMIT = LuaScript(__package__, "admit")
 SCRIPTS = (ADMIT,)
-DECIDED_WITHIN_S = 1.0  # if the store does not reply for so long, this process decides
 _encode = msgspec.msgpack.Encoder().encode
 
 
@@ -36,7 +35,9 @@ class StoreDecision:
         self._dependencies = dependencies
         self._workspace = workspace
         self._local = local
-        self._deadline = CallDeadline(DECIDED_WITHIN_S, TimeoutError, dependencies.connection.running.now_s)
+        self._deadline = CallDeadline(
+            dependencies.timeouts.admission_s, TimeoutError, dependencies.connection.running.now_s
+        )
 
     @property
     def circuits(self) -> Circuits:
@@ -61,7 +62,7 @@ class StoreDecision:
             RateLimited: a quota is used up.
             Unavailable: the circuit is open.
         """
-        if self._dependencies.connection.is_silent(DECIDED_WITHIN_S):
+        if self._dependencies.connection.is_silent(self._dependencies.timeouts.admission_s):
             self._local.limiter.take(demand.quotas, self._local.clock())
             return
         run = partial(self._dependencies.connection.run, ADMIT, self._workspace, *self.arguments(encoded))

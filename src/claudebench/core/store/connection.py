@@ -42,6 +42,7 @@ from claudebench.errors import (
     Unavailable,
 )
 from claudebench.retry import ExponentialBackoff
+from claudebench.timeouts import DEFAULT_TIMEOUTS
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Sequence
@@ -54,8 +55,6 @@ if TYPE_CHECKING:
 log = logging.getLogger("claudebench.core.store")
 
 MIN_VERSION: Final = (7, 0)
-TIMEOUT_S: Final = 4.5
-"""Less than the timeout of most commands, so that the first call that the store does not answer marks it as silent."""
 AWAY_AFTER_CHECKS: Final = 20  # at least a second, which is enough for an fsync or a busy core
 PREPARE_EVERY_S: Final = 0.01  # a text takes 1 ms
 CONNECT_ERRORS: Final = (OSError, ClaudeBenchError, hiredis.HiredisError, TimeoutError)
@@ -88,8 +87,8 @@ class Connection:
         address: StoreAddress,
         scripts: Sequence[LuaScript] = (),
         *,
-        timeout_s: float = TIMEOUT_S,
-        silence_max_s: float = 20.0,
+        timeout_s: float = DEFAULT_TIMEOUTS.store_reply_s,
+        silence_max_s: float = DEFAULT_TIMEOUTS.store_silence_s,
         calls_max: int = 20_000,
         confirm_replicas: int = 0,
     ) -> None:

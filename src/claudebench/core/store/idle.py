@@ -15,11 +15,12 @@ from contextlib import suppress
 from time import monotonic
 from typing import TYPE_CHECKING
 
+from claudebench.timeouts import DEFAULT_TIMEOUTS
+
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
 IDLE_AFTER_S = 3.0  # longer than the normal pause of any loop that uses `sleep`
-IDLE_PAUSE_S = 60.0
 CLOCK_JUMP_S = 1.0
 WRITE_COUNT = "rdb_changes_since_last_save"  # a snapshot resets it, and so does a restart
 
@@ -30,6 +31,7 @@ class IdleState:
     def __init__(self) -> None:
         self.is_idle = False
         self.rotation_s = 0.0
+        self.pause_s = DEFAULT_TIMEOUTS.idle_pause_s
         self._woken = asyncio.Event()
         self._woken_s = self._busy_until_s = monotonic()
         self._unchanged_s = (0.0, 0.0)  # the latest idle period, from the last write before it
@@ -58,8 +60,10 @@ class IdleState:
         elif requested_s >= self._busy_until_s:
             self.is_idle, self._unchanged_s = True, (self._woken_s, requested_s)
 
-    async def sleep(self, seconds: float, idle_s: float = IDLE_PAUSE_S) -> None:
-        """Sleep for `seconds`, or for up to `idle_s` as long as the server stays idle."""
+    async def sleep(self, seconds: float, idle_s: float | None = None) -> None:
+        """Sleep for `seconds`, or for up to `idle_s` [default: `pause_s`] as long as the server stays idle."""
+        if idle_s is None:
+            idle_s = self.pause_s
         woken = self._woken if self.is_idle and idle_s > seconds else None
         await asyncio.sleep(seconds)
         if woken:

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from claudebench.core.store.workspaces import CHECK_WORKSPACE
 from claudebench.guard.model import ALLOW
-from claudebench.undo.model import WAIT_S, CallSnapshot, CallStart
+from claudebench.undo.model import CallSnapshot, CallStart
 from claudebench.undo.snapshots import SWITCHED_OFF
 
 if TYPE_CHECKING:
@@ -117,7 +117,7 @@ class CallSaving:
 
     async def _is_work_at_stake(self) -> bool:
         problem = self.snapshot.problem
-        until_s = max(self.began_s + WAIT_S, monotonic() + LOOK_S)
+        until_s = max(self.began_s + self.snapshots.wait_s, monotonic() + LOOK_S)
 
         def find() -> dict[str, str]:
             from claudebench.undo.losses import find_uncommitted  # noqa: PLC0415 - it would delay the start

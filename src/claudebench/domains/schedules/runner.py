@@ -18,7 +18,7 @@ import structlog
 
 from claudebench.core.background import ROUND_EVERY_S, housekeep
 from claudebench.core.log.event import TraceContext
-from claudebench.core.store.idle import CLOCK_JUMP_S, IDLE_PAUSE_S
+from claudebench.core.store.idle import CLOCK_JUMP_S
 from claudebench.core.store.origin import Origin
 from claudebench.core.store.workspaces import Rotation
 from claudebench.core.telemetry.throttled_log import ThrottledLog
@@ -68,7 +68,8 @@ class ScheduleRunner:
 
     async def _sleep(self, seconds: float) -> None:
         until_next_s = min(self._check_at_s.values(), default=inf) - monotonic()
-        await self.workspaces.connection.idle.sleep(seconds, min(until_next_s, IDLE_PAUSE_S))
+        idle = self.workspaces.connection.idle
+        await idle.sleep(seconds, min(until_next_s, idle.pause_s))
 
     def problem(self) -> str:
         """Return the workspace and the name of a schedule that cannot run, and why; or ''."""

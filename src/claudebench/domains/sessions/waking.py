@@ -22,7 +22,6 @@ from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context
 from claudebench.core.rpc.envelope import MetadataText  # noqa: TC001 - msgspec reads the annotation
 from claudebench.core.rpc.event_waits import AwaitedState, EventWaits
-from claudebench.core.store.idle import IDLE_PAUSE_S
 from claudebench.core.store.script import LuaScript
 from claudebench.domains.hooks.model import HookRequest
 
@@ -81,7 +80,7 @@ async def idle(request: Idle, context: Context, store: WakeStore, halts: Halts, 
             halt = halts.find(context.workspace, context.identity.member)
             is_halted = bool(halt or (await halts.check_budgets(context.call)).reached)
             found = await store.check(origin, request.prompt_id, is_halted=is_halted)
-            due_s = monotonic() + IDLE_PAUSE_S
+            due_s = monotonic() + store.connection.idle.pause_s
         return found
 
     awaited = AwaitedState("", RELEASES, read, lambda each: each.state != unchanged, lambda _: CHECK_EVERY_S, "work")

@@ -26,7 +26,9 @@ EXPIRE_EVERY_S = 86_400.0
 def _services(server: Services) -> Iterable[object]:
     settings = server.settings
     limits = UndoLimits(settings.undo_days, settings.undo_max_mb * 2**20)
-    snapshots = Snapshots(settings.data_dir.resolve() / "undo", limits, is_on=settings.undo == "on")
+    snapshots = Snapshots(
+        settings.data_dir.resolve() / "undo", limits, is_on=settings.undo == "on", wait_s=settings.timeouts.snapshot_s
+    )
     events = undo.UndoEvents(server.connection, snapshots, server.given_ms, {})
     snapshots.on_end = events.record_call
     return snapshots, events

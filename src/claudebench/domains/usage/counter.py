@@ -16,11 +16,11 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from claudebench.agents.transcripts import MISSING, Transcript, find_reader
-from claudebench.core.cluster.halts import CHECK_WITHIN_S
 from claudebench.core.store.workspaces import CHECK_WORKSPACE
 from claudebench.core.telemetry.throttled_log import ThrottledLog
 from claudebench.errors import ClaudeBenchError, InvalidParams
 from claudebench.known_agents import KNOWN_AGENTS
+from claudebench.timeouts import DEFAULT_TIMEOUTS, Timeouts
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -30,7 +30,6 @@ if TYPE_CHECKING:
 
 EVENT_FIELD = "claudebench_usage"
 AGAIN_AFTER_S = 1.0
-WAIT_MAX_S = CHECK_WITHIN_S - 0.5  # while counting is slow, a budget must still compare what is stored
 SESSIONS_MAX = 2_000
 FILES_MAX = REPORTS_MAX = 200  # of each session
 PATH_MAX = 4096
@@ -60,8 +59,11 @@ class CountedSession:
 
 
 class UsageCounter:
-    def __init__(self, dispatch: Callable[[str, bytes, Caller], Awaitable[object]]) -> None:
+    def __init__(
+        self, dispatch: Callable[[str, bytes, Caller], Awaitable[object]], timeouts: Timeouts = DEFAULT_TIMEOUTS
+    ) -> None:
         self._dispatch = dispatch
+        self._wait_s = timeouts.usage_count_s
         self._sessions: dict[str, CountedSession] = {}  # the most recent one last
 
     def note(self, event: dict[str, Any], call: HookCall, caller: Caller) -> CountedSession | None:
@@ -103,10 +105,10 @@ class UsageCounter:
         self._begin(session)
         self._schedule(session)
 
-    async def wait(self, session_id: str, within_s: float = WAIT_MAX_S) -> bool:
+    async def wait(self, session_id: str, within_s: float | None = None) -> bool:
         """Count what the hooks of a session have named, and return whether all was stored in time."""
         if session := self._sessions.get(session_id):
-            await asyncio.wait((self._begin(session),), timeout=within_s)
+            await asyncio.wait((self._begin(session),), timeout=within_s or self._wait_s)
             return not session.reports and bool(session.counting and session.counting.done())
         return True
 
@@ -116,7 +118,7 @@ class UsageCounter:
             await asyncio.Future()
         finally:
             if last := [self._read_again(each) for each in self._sessions.values() if each.again]:
-                await asyncio.wait(last, timeout=WAIT_MAX_S)
+                await asyncio.wait(last, timeout=self._wait_s)
             for session in self._sessions.values():
                 for running in session.again, session.counting:
                     if running:

@@ -18,7 +18,10 @@ if TYPE_CHECKING:
 
 
 def _services(server: Services) -> Iterable[object]:
-    counter = UsageCounter(lambda *call: server[Dispatcher].dispatch(*call))  # noqa: PLW0108 - it is created later
+    counter = UsageCounter(
+        lambda *call: server[Dispatcher].dispatch(*call),  # noqa: PLW0108 - it is created later
+        server.settings.timeouts,
+    )
     return store.UsageStore(server.connection, server.given_ms), counter, Prices(server.settings.prices)
 
 

@@ -57,8 +57,8 @@ class HttpServer:
         self.answer = answer
         self.connections = connections
         self.timeouts_s: dict[Phase, float] = {
-            "head": settings.header_timeout_ms / 1000,
-            "body": settings.body_timeout_ms / 1000 + UNREAD_BODY_S,
+            "head": settings.timeouts.request_headers_s,
+            "body": settings.timeouts.request_body_s + UNREAD_BODY_S,
             "idle": KEEP_ALIVE_S,
             "linger": LINGER_S,
         }
