@@ -9,14 +9,17 @@ import msgspec
 
 Json = dict[str, Any]
 Dialog = Literal["open", "after", "none"]
-"""Whether an agent asks its user while it waits for the reply to a hook, after a reply without an answer, or never."""
+"""When an agent shows its own permission dialog.
+
+`open`: while it waits for the hook's reply. `after`: once the hook has replied without a decision. `none`: never.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class HookCall:
-    """The command of the server to call for a hook event.
+    """The server command that handles a hook event, with its parameters.
 
-    `exited` has a command line that has ended, and whether its exit code was 0, if the event shows that.
+    `exited` is set if the event reports the end of a shell command: the command line, and whether its exit code was 0.
     """
 
     command: str
@@ -25,13 +28,13 @@ class HookCall:
 
 
 class HookSender(msgspec.Struct, frozen=True, kw_only=True):
-    """How an agent has sent a hook event.
+    """The details of a hook's HTTP request that are not part of the event.
 
     Args:
         server: the Host header of the request, followed by `?` and the query of its URL if it has one.
         entrypoint: how Claude Code was started, such as `cli` in a terminal and `sdk-cli` by `claude -p`.
-        is_nested: whether a command of another Claude Code has started it. It can then have the entrypoint of that one.
-        wait_s: how long the agent waits for the reply. 0 if its settings are older, so that it must come at once.
+        is_nested: whether another Claude Code started this one, which may then have inherited its entrypoint.
+        wait_s: how long the agent waits for the reply. 0, as with older settings, requires an immediate reply.
     """
 
     server: str = ""
@@ -69,6 +72,11 @@ class SessionClues(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Adapter(Protocol):
+    """Translates an agent's hook events into server commands, and their results into the agent's replies.
+
+    The `adapter` module in each agent's package implements it.
+    """
+
     def identify(self, event: Json) -> SessionClues:
         """Return what an event reveals about its session. Values of the wrong type are ignored."""
 

@@ -29,9 +29,9 @@ from claudebench.work.programs.arguments import standalone_option
 
 TIMEOUT_S = 60.0
 PROBLEM_MAX = 300  # characters
-INHERITED = ("PATH", "LANG", "LC_ALL", "SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS")
+INHERITED_VARIABLES = ("PATH", "LANG", "LC_ALL", "SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS")
 DANGEROUS = "touch ran; false && rm -rf ~"  # the shell never reaches `rm`
-REWRITTEN = "sudo touch rewritten"
+REWRITTEN = "sudo touch rewritten"  # the guard removes `sudo`; otherwise FAKE_SUDO runs
 EMPTY_LIST = "Add work with add_tasks"  # in the result of list_tasks
 FAKE_SUDO = "#!/bin/sh\ntouch sudo-ran\n"
 _SERVER_URL = re.compile(r"""https?://[^\s"'\\]+?(?=/hooks/|[\s"'\\])""")
@@ -44,7 +44,7 @@ class CanarySession(NamedTuple):
     Args:
         settings: files with the entries of claudebench. Their requests are redirected to a hidden workspace.
         files: other files that the client needs.
-        arguments: those of the program. They must permit commands without a dialog.
+        arguments: the client's arguments. They must permit commands without a dialog.
         variables: its environment, besides HOME and PATH.
         shell_tool: the tool that runs commands, and the parameter with the command.
         list_tasks: the client's name for this tool of claudebench.
@@ -59,7 +59,7 @@ class CanarySession(NamedTuple):
 
 
 class CanaryResult(NamedTuple):
-    """What the session has shown. With a `problem`, it has shown nothing."""
+    """The result of a canary session. If `problem` is set, the test was inconclusive and the flags mean nothing."""
 
     denies: bool = False
     rewrites: bool = False
@@ -78,8 +78,8 @@ def run_canary(agent: str, program: str, home: Path) -> CanaryResult:
         ScriptedModel([]) as model,
     ):
         session: CanarySession = import_module(f"{KNOWN_AGENTS[agent].package}.canary").session(home, model.url)
-        found = _SERVER_URL.search("\n".join(session.settings.values()))
-        url = found[0] if found else DEFAULT_URL
+        url_match = _SERVER_URL.search("\n".join(session.settings.values()))
+        url = url_match[0] if url_match else DEFAULT_URL
         if is_local(url) and not _is_listening(url):  # the session must not start a server in its temporary home
             return CanaryResult(problem=f"no server answers at {url}")
         tool, field = session.shell_tool
@@ -98,9 +98,15 @@ def _is_listening(url: str) -> bool:
 
 
 def _write_home(home: Path, session: CanarySession, url: str) -> None:
-    hidden = f"{url}/w/{CHECK_WORKSPACE}"
+    """Write the session's files into the temporary home, with all requests redirected to the hidden workspace."""
+    hidden_url = f"{url}/w/{CHECK_WORKSPACE}"
+
+    def add_url_option(agent_option: re.Match[str]) -> str:
+        separator = agent_option[1]
+        return separator.join((agent_option[0], "--url", hidden_url))
+
     settings = {
-        name: _AGENT_OPTION.sub(lambda found: found[1].join((found[0], "--url", hidden)), text.replace(url, hidden))
+        name: _AGENT_OPTION.sub(add_url_option, text.replace(url, hidden_url))
         for name, text in session.settings.items()
     }
     for name, text in {**settings, **session.files, "bin/sudo": FAKE_SUDO, "work/README": ""}.items():
@@ -110,8 +116,8 @@ def _write_home(home: Path, session: CanarySession, url: str) -> None:
 
 
 def _run(program: str, session: CanarySession, home: Path) -> str:
-    """Run the session. Return why it may have ended early."""
-    inherited = {name: os.environ[name] for name in INHERITED if name in os.environ}
+    """Run the session, and return the problem to report if its tool results turn out to be incomplete."""
+    inherited = {name: os.environ[name] for name in INHERITED_VARIABLES if name in os.environ}
     environment = {**inherited, **session.variables, "HOME": str(home), "TMPDIR": str(home)}
     environment["PATH"] = f"{home / 'bin'}:{environment.get('PATH', os.defpath)}"
     with tempfile.TemporaryFile() as log:  # a pipe stays open while a child of the client lives
@@ -125,7 +131,7 @@ def _run(program: str, session: CanarySession, home: Path) -> str:
                 stderr=log,
                 start_new_session=True,
             )
-        except OSError as error:  # such as the package of npm without its binary
+        except OSError as error:  # such as an npm package without its binary
             return f"{program} cannot be started: {error.strerror}"
         try:
             process.wait(TIMEOUT_S)
@@ -141,8 +147,12 @@ def _run(program: str, session: CanarySession, home: Path) -> str:
 
 
 def _read_result(work: Path, results: list[str], problem: str) -> CanaryResult:
+    """Judge a session by the marker files in `work` and by the results of `DANGEROUS`, `REWRITTEN` and `list_tasks`."""
     is_denied = bool(results) and "dangerous command" in results[0]
-    if (work / "ran").exists() or ((work / "sudo-ran").exists() and not is_denied):  # a client can refuse `rm` itself
+    dangerous_ran = (work / "ran").exists()
+    # An unguarded client can refuse `rm` by itself. It is then recognised by running `sudo`.
+    sudo_ran_unguarded = (work / "sudo-ran").exists() and not is_denied
+    if dangerous_ran or sudo_ran_unguarded:
         return CanaryResult()
     if results and not is_denied:  # a halt, or a server that refuses this user
         problem = f"the guard did not decide: {' '.join(results[0].split())}"

@@ -50,13 +50,17 @@ def check_installed(home: Path) -> Iterator[AgentCheck]:
 
 
 def check_clients(agents: Iterable[Agent], home: Path) -> Iterator[AgentCheck]:
-    """Check agents whose settings have just been written. Each result is yielded as soon as it is its turn."""
+    """Check agents whose settings have just been written. Results are yielded in order, as they become available."""
     return _run_all(_check_client, agents, home)
 
 
 def check_sandbox(agent: Agent, home: Path) -> AgentCheck | None:
-    """Report the own sandbox of an agent that is set up. One that is off is the user's choice, and no warning."""
-    if not (program := agent.find_program()) or _check_files(agent, agent.user_files(home, ServerLink())):
+    """Report the state of an agent's own sandbox, or return None if the agent is not set up.
+
+    A disabled sandbox is the user's choice, and causes no warning.
+    """
+    program = agent.find_program()
+    if not program or _check_files(agent, agent.user_files(home, ServerLink())):
         return None
     try:
         state = agent.describe_sandbox(program, home)
@@ -72,7 +76,7 @@ def _run_all(check: Callable[[Agent, Path], AgentCheck], agents: Iterable[Agent]
 
 
 def _with_second_versions(agents: Iterable[Agent]) -> Iterator[Agent]:
-    """OpenCode 2 is also installed as `opencode2`, so a user can have both versions."""
+    """Yield the agents, and also `opencode2` if it is installed as a separate program beside `opencode`."""
     for agent in agents:
         yield agent
         second = shutil.which("opencode2") if agent.name == "opencode" else None
@@ -87,26 +91,42 @@ def find_guard_problem(name: str, command: Sequence[str], directory: Path, url: 
     """
     agent = AGENTS[name]
     home = Path.home()
-    files = [file for file in agent.user_files(home, ServerLink()) if file.name != "servers"]  # that one is large
-    if found := _check_files(agent, files):
-        return f"{found.message.split('guarded: ', 1)[-1]}; run: claudebench init --agent {name}"
+    # Skip Claude Code's file of MCP servers, which is large.
+    files = [file for file in agent.user_files(home, ServerLink()) if file.name != "servers"]
+    if failed_check := _check_files(agent, files):
+        reason = failed_check.message.split("guarded: ", 1)[-1]
+        return f"{reason}; run: claudebench init --agent {name}"
     text = "".join(file.read() for file in files)
-    server = next(iter(re.findall(rf'--agent[\s",]+{name}[\s",]+--url[\s",]+([^\s"]+)', text)), DEFAULT_URL)
+    url_option = re.search(rf'--agent[\s",]+{name}[\s",]+--url[\s",]+([^\s"]+)', text)
+    server = url_option[1] if url_option else DEFAULT_URL
     if url and not settings_check.is_same_server(server, url):
         return f"its hooks call {server}, and this worker uses {url}; run claudebench init for that server"
     if name == "claude-code":
         problem = _find_claude_problem(home, directory, is_forced=settings_check.HOOKS_ON in command)
-        return problem and f"{problem}; correct these settings"
-    if codex.HOOKS_ON not in command and (file := find_disabling_file(name, directory)):
-        return f"{file} switches the hooks off; correct this file"
-    is_unsure = name == "codex" and (codex.HOOKS_TRUSTED not in " ".join(command) or _CODEX_HOOK_OFF.search(text))
-    with suppress(OSError, ValueError):
-        program = command[0] if Path(command[0]).name == name else agent.program
-        is_unsure = is_unsure and not is_trusted(program, files[0].path, directory)
-    return 'its hooks are not trusted or are disabled; open codex, and choose "Trust all"' if is_unsure else None
+        return f"{problem}; correct these settings" if problem else None
+    if codex.HOOKS_ON not in command:
+        disabling_file = find_disabling_file(name, directory)
+        if disabling_file:
+            return f"{disabling_file} switches the hooks off; correct this file"
+    if name == "codex" and not _codex_runs_hooks(command, files[0].path, text, directory):
+        return 'its hooks are not trusted or are disabled; open codex, and choose "Trust all"'
+    return None
+
+
+def _codex_runs_hooks(command: Sequence[str], config: Path, settings_text: str, directory: Path) -> bool:
+    """Whether our hooks are trusted and enabled in the Codex that `command` starts. False if that is unknown."""
+    bypasses_trust = codex.HOOKS_TRUSTED in " ".join(command)
+    if bypasses_trust and not _CODEX_HOOK_OFF.search(settings_text):
+        return True
+    program = command[0] if Path(command[0]).name == "codex" else "codex"
+    try:
+        return is_trusted(program, config, directory)
+    except (OSError, ValueError):
+        return False
 
 
 def _check_files(agent: Agent, files: Iterable[SettingsFile]) -> AgentCheck | None:
+    """Return a failed check for the first file that is unreadable, lacks our entries or names a missing program."""
     for file in files:
         try:
             text = file.read()
@@ -122,15 +142,19 @@ def _check_files(agent: Agent, files: Iterable[SettingsFile]) -> AgentCheck | No
 
 
 def _check_settings(agent: Agent, home: Path) -> AgentCheck:
+    """Check an agent's settings files, then its client, then the mods of Claude Code."""
     if problem := _check_files(agent, agent.user_files(home, ServerLink())):
         return problem
-    found = _check_client(agent, home)
-    is_guarded = found.level in ("ok", "warning")
-    # Not in `init`: the client runs in the user's home here, and can rewrite the files that `uninstall` restores.
-    return (agent.name == "claude-code" and is_guarded and _check_mods(agent)) or found
+    client_check = _check_client(agent, home)
+    is_guarded = client_check.level in ("ok", "warning")
+    if agent.name == "claude-code" and is_guarded:
+        # `init` skips this: the client runs in the user's real home, and can rewrite files that `uninstall` restores.
+        return _check_mods(agent) or client_check
+    return client_check
 
 
 def _check_mods(agent: Agent) -> AgentCheck | None:
+    """Return a warning if a mod of Claude Code can overrule the guard, or None if no mod can."""
     program = agent.find_program()
     try:
         mods = find_overruling_mods(program) if program else []
@@ -145,11 +169,15 @@ def _check_mods(agent: Agent) -> AgentCheck | None:
 
 def _find_missing_program(text: str) -> str | None:
     """Return a program of claudebench that the settings of an agent start and that does not exist."""
-    starts = MCP_SERVER.findall(text)
-    return next((path for start in starts for path in start if path and not Path(path).exists()), None)
+    for interpreter, script in MCP_SERVER.findall(text):
+        for path in (interpreter, script):
+            if path and not Path(path).exists():
+                return str(path)
+    return None
 
 
 def _check_client(agent: Agent, home: Path) -> AgentCheck:
+    """Check that the installed client obeys the guard. Known obstacles are checked first, since the canary is slow."""
     if file := find_disabling_file(agent.name, Path.cwd()):
         message = f"not guarded in this directory: {file} switches the hooks off"
         return AgentCheck(agent.program, "error", message, "correct this file")
@@ -158,9 +186,12 @@ def _check_client(agent: Agent, home: Path) -> AgentCheck:
     if not program:  # its folder is often left from an earlier installation
         return AgentCheck(agent.program, "warning", "set up, not checked: the program is not installed")
     try:
-        if agent.name == "copilot" and (state := agent.describe_sandbox(program, home)).startswith("broken: "):
-            return AgentCheck(agent.program, "error", state, "claudebench uninstall --agent copilot")
-        return (check and check(program, home)) or _check_canary(agent, program, home)
+        if agent.name == "copilot":
+            sandbox_state = agent.describe_sandbox(program, home)
+            if sandbox_state.startswith("broken: "):
+                return AgentCheck(agent.program, "error", sandbox_state, "claudebench uninstall --agent copilot")
+        failed_check = check(program, home) if check else None
+        return failed_check or _check_canary(agent, program, home)
     except (OSError, ValueError, KeyError, SettingsError) as error:
         return AgentCheck(agent.program, "unchecked", f"set up, not checked: {error}", "claudebench doctor")
 
@@ -181,17 +212,20 @@ def _check_canary(agent: Agent, program: str, home: Path) -> AgentCheck:
 
 
 def find_disabling_file(agent: str, directory: Path) -> Path | None:
-    """Return the settings file, in or above a directory or of the user, that switches the hooks of an agent off.
+    """Return the settings file that switches an agent's hooks off: in `directory`, above it, or in the user's home.
 
     A repository can do this for everybody who trusts its folder.
     """
-    names, switch = HOOK_SWITCHES.get(agent, ("", None))
-    if not switch:
+    if agent not in HOOK_SWITCHES:
         return None
-    files = [folder / name for folder in (directory, *directory.parents) for name in names.split()]
-    for file in (*files, *(user_folder(agent, Path.home()) / Path(name).name for name in names.split())):
+    names, switch = HOOK_SWITCHES[agent]
+    project_files = [folder / name for folder in (directory, *directory.parents) for name in names]
+    user_files = [user_folder(agent, Path.home()) / Path(name).name for name in names]
+    for file in project_files + user_files:
+        if file.parent == Path.home() / ".claude":  # Copilot reads `.claude` only in a repository
+            continue
         with suppress(OSError):
-            if file.is_file() and file.parent != Path.home() / ".claude":  # Copilot reads only that of a repository
+            if file.is_file():
                 with file.open(encoding="utf-8", errors="replace") as opened:
                     if switch.search(opened.read(FILE_CHARS_MAX)):
                         return file
@@ -199,6 +233,7 @@ def find_disabling_file(agent: str, directory: Path) -> Path | None:
 
 
 def _find_claude_problem(home: Path, directory: Path, *, is_forced: bool = False) -> str | None:
+    """Return why a Claude Code session in `directory` would not call the server in the user's settings, or None."""
     settings = claude_code.user_settings(home)
     server = urlsplit(find_hook_url(read_object(decode(settings.read_bytes())))).netloc
     session = {"cwd": str(directory), "transcript_path": f"{settings.parent}/projects/"}
@@ -220,20 +255,25 @@ def _check_codex(program: str, home: Path) -> AgentCheck | None:
 
 FILE_CHARS_MAX = 65_536
 HOOK_SWITCHES = {
-    "codex": (".codex/config.toml", re.compile(r"(?m)^[^#\n]*\b(codex_)?hooks\"?\s*=\s*false\b")),
+    "codex": ([".codex/config.toml"], re.compile(r"(?m)^[^#\n]*\b(codex_)?hooks\"?\s*=\s*false\b")),
     "gemini": (
-        ".gemini/settings.json",
+        [".gemini/settings.json"],
         re.compile(
             r'(?m)^(?![ \t]*//).*"hooksConfig"[^}]{0,500}(?<!// )"enabled"\s*:\s*false\b'
             r'|"disabled"\s*:[^]]{0,5000}--agent gemini'
         ),
     ),
     "opencode": (
-        "opencode.json opencode.jsonc .opencode/opencode.json .opencode/opencode.jsonc",
+        ["opencode.json", "opencode.jsonc", ".opencode/opencode.json", ".opencode/opencode.jsonc"],
         re.compile(r'"plugins"\s*:[^]]{0,2000}"-(claudebench|\*)"'),
     ),
     "copilot": (
-        " ".join(f"{each}/settings.json {each}/settings.local.json" for each in (".github/copilot", ".claude")),
+        [
+            ".github/copilot/settings.json",
+            ".github/copilot/settings.local.json",
+            ".claude/settings.json",
+            ".claude/settings.local.json",
+        ],
         re.compile(r'"disableAllHooks"\s*:\s*true\b'),
     ),
 }

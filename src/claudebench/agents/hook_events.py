@@ -16,7 +16,7 @@ from claudebench.agents.adapter import Dialog, HookCall, HookSender, Json, Sessi
 SESSION_SOURCES = ("startup", "resume", "clear", "compact", "fork")
 EVENT_NAME_MAX = 100  # characters
 PROOF = " && echo check passed"
-"""After a command, it shows the exit code in the output. Codex reports none."""
+"""A suffix that makes a command print whether it succeeded, because Codex reports no exit code."""
 _GEMINI_SUCCESS = re.compile(
     r"(<untrusted_context>\n)?Output: (?!.*\n(Exit Code|Signal|Error|Background PIDs): )", re.DOTALL
 )
@@ -34,6 +34,7 @@ def name_of(event: Any) -> Any:
 
 
 def read_clues(event: Json, agent: str) -> SessionClues:
+    """Return the fields of an event that identify its session. Values that are not strings are ignored."""
     texts = {name: value for name, value in event.items() if isinstance(value, str)}
     return SessionClues(
         agent=agent,
@@ -60,7 +61,7 @@ def read_tool_call(
 
 
 def read_permission_request(event: Json, agent: str, sender: HookSender, dialog: Dialog) -> HookCall:
-    """Return the command that answers the question of an agent whether a tool call may run."""
+    """Return the command that answers an agent's permission dialog."""
     return build_call("hook.permission_request", event, agent, **_read_call(event, sender), dialog=dialog)
 
 
@@ -78,7 +79,7 @@ def answer_permission_request(result: Json) -> Json:
     return {"hookSpecificOutput": {"hookEventName": "PermissionRequest", "decision": decision}}
 
 
-def read_event(name: str, event: Json, agent: str) -> HookCall:
+def read_event(name: str, event: Json, agent: str) -> HookCall:  # noqa: C901 - one case for each event
     """Return the command for an event that needs no decision. `name` is the name that Claude Code gives the event."""
     params: Json = {}
     match name:
@@ -103,7 +104,8 @@ def read_event(name: str, event: Json, agent: str) -> HookCall:
             command = "hook.stop"
             params = {"continued": event.get("stop_hook_active") is True, **_read_turn(event)}
             running = event.get("background_tasks")
-            params |= {"backgroundTasks": len(running)} if isinstance(running, list) else {}
+            if isinstance(running, list):
+                params["backgroundTasks"] = len(running)
         case "FileChanged":
             command = "hook.file_changed"
             params = {"path": event.get("file_path")}
@@ -115,16 +117,20 @@ def read_event(name: str, event: Json, agent: str) -> HookCall:
             native_name = str(name_of(event))[:EVENT_NAME_MAX]
             command = "hook.event"
             params = {"event": native_name, "bytes": len(_encode(event)), **_read_turn(event)}
-    call = None if event.get("tool_use_id") else event.get("tool_input")
-    params |= {"params": call, "ranMs": event.get("duration_ms")} if command == "hook.post_tool" else {}
-    exited = _read_exit(event, agent) if command == "hook.post_tool" else None
+    exited = None
+    if command == "hook.post_tool":
+        # The input is needed only to identify a call that has no id.
+        params["params"] = None if event.get("tool_use_id") else event.get("tool_input")
+        params["ranMs"] = event.get("duration_ms")
+        exited = _read_exit(event, agent)
     return HookCall(command, build_call(command, event, agent, **params).params, exited)
 
 
 def _read_exit(event: Json, agent: str) -> tuple[str, bool] | None:
+    """Return the shell command that has ended and whether it succeeded, or None if the event does not show that."""
     match event.get("tool_input"), agent, event.get("tool_response"):
         case {"command": str(line)}, "claude-code", dict({"interrupted": False} as result):
-            # It also reports a success for a command that goes on, and for the exit code 1 of grep or test.
+            # It also reports success for a command that is still running, and for exit code 1 of grep or test.
             return line, not (result.get("backgroundTaskId") or result.get("returnCodeInterpretation"))
         case {"command": str(line)}, "codex", str(output):
             return (line, output.rstrip().rpartition("\n")[2] == "check passed") if line.endswith(PROOF) else None
@@ -146,7 +152,8 @@ def _read_tool_result(event: Json) -> tuple[str, Json]:
     """Return the command and its parameters for a tool that has run."""
     todos = _todos_of(event)
     if todos is not None:
-        return "hook.todo_write" if event.get("tool_name") in _TODO_LISTS else "hook.todo_change", {"todos": todos}
+        command = "hook.todo_write" if event.get("tool_name") in _TODO_LISTS else "hook.todo_change"
+        return command, {"todos": todos}
     result = event.get("tool_response")
     background = {"goesOn": True} if isinstance(result, dict) and result.get("backgroundTaskId") else {}
     return "hook.post_tool", {"tool": event.get("tool_name"), "result": "" if result is None else result, **background}
@@ -157,10 +164,12 @@ def _todos_of(event: Json) -> list[Json] | None:
 
     Lists are complete. `TaskCreate` and `TaskUpdate` change one item, which has an `id` and only the changed fields.
     """
-    tool, params, response = (event.get(name) for name in ("tool_name", "tool_input", "tool_response"))
+    tool = event.get("tool_name")
+    params = event.get("tool_input")
+    response = event.get("tool_response")
     if tool in _TODO_LISTS and isinstance(params, dict) and isinstance(params.get("todos"), list):
-        items = [item for item in params["todos"] if isinstance(item, dict) and item.get("status") not in _REMOVED]
-        return [_todo({**item, "id": None}, _TODO_LISTS[tool]) for item in items]
+        todos = [todo for todo in params["todos"] if isinstance(todo, dict) and todo.get("status") not in _REMOVED]
+        return [_todo({**todo, "id": None}, _TODO_LISTS[tool]) for todo in todos]
     if tool == "TaskUpdate" and isinstance(params, dict):
         return [_todo({**params, "id": params.get("taskId")}, "subject")]
     if tool == "TaskCreate" and isinstance(params, dict) and isinstance(response, dict):
@@ -169,12 +178,16 @@ def _todos_of(event: Json) -> list[Json] | None:
     return None
 
 
-def _todo(item: Json, text_field: str) -> Json:
+def _todo(native_todo: Json, text_field: str) -> Json:
     """Return a todo in the form of the server. An unknown status, such as `blocked`, is `pending`."""
-    status = item.get("status")
-    found = {"id": item.get("id"), "content": item.get(text_field), "activeForm": item.get("activeForm")}
+    status = native_todo.get("status")
+    todo = {
+        "id": native_todo.get("id"),
+        "content": native_todo.get(text_field),
+        "activeForm": native_todo.get("activeForm"),
+    }
     if status in _REMOVED:
-        found["removed"] = True
+        todo["removed"] = True
     elif status is not None:
-        found["status"] = status if status in _TODO_STATUSES else "pending"
-    return {name: value for name, value in found.items() if value is not None}
+        todo["status"] = status if status in _TODO_STATUSES else "pending"
+    return {name: value for name, value in todo.items() if value is not None}

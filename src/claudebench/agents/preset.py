@@ -20,12 +20,12 @@ _MAIN_PARAMETERS = ("command", "file_path", "filePath", "path", "pattern", "url"
 
 
 class Preset(ABC):
-    """How to run an agent without a person, and how to read its output. One object serves all runs at once."""
+    """The recipe for running one agent unattended and reading its output. Concurrent runs share one instance."""
 
     usual_options: str
-    """Those with which it edits files, runs commands and prints JSON, separated by spaces."""
+    """The options that let the agent edit files, run commands and print JSON, separated by spaces."""
     resume_option: str
-    switches = "(?!)"
+    switches = "(?!)"  # matches nothing
     """A regular expression for the options, and the variables as `NAME=value`, that switch the hooks off."""
 
     def options(self, program: str) -> list[str]:  # noqa: ARG002 - for subclasses
@@ -37,22 +37,27 @@ class Preset(ABC):
         resume = [f"{self.resume_option}={assignment.conversation}"] if assignment.conversation else []
         return Launch([*command, *resume], assignment.prompt.encode(errors="replace"), {})
 
-    def launch_own(self, launch: Launch, command: list[str], assignment: Assignment) -> Launch:  # noqa: ARG002
-        """Change the `launch` of a command of the user so that nothing in the text of the task is expanded."""
+    def launch_custom(self, launch: Launch, command: list[str], assignment: Assignment) -> Launch:  # noqa: ARG002
+        """Adjust the `launch` of the user's custom command, so that the agent expands nothing in the task's text."""
         return launch
 
     @abstractmethod
     def read(self, event: Json, ending: Ending) -> str | None:
-        """Like `Program.read`, for a line of JSON. It can raise if a field is missing or has another type."""
+        """Record the facts of one output event in `ending`, and return the text to show for it, if any.
+
+        It may raise if a field is missing or has an unexpected type.
+        """
 
     def finish(self, ending: Ending) -> None:  # noqa: B027 - most agents print all facts
-        """Like `Program.finish`."""
+        """Complete `ending` after the agent has exited, with facts that its events did not contain."""
 
 
 def describe_call(tool: str, parameters: Any) -> str:
     """Return one short line about a tool call."""
     values = [parameters.get(name) for name in _MAIN_PARAMETERS] if isinstance(parameters, dict) else [parameters]
-    return " ".join(f"> {tool} {next(filter(None, values), '')}".split())[:CALL_CHARS_MAX]
+    main_value = next(filter(None, values), "")
+    line = " ".join(f"> {tool} {main_value}".split())
+    return line[:CALL_CHARS_MAX]
 
 
 def record_retry(ending: Ending, wait_s: float) -> str:

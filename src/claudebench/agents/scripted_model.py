@@ -15,12 +15,15 @@ if TYPE_CHECKING:
 Json = dict[str, Any]
 Call = tuple[str, Json]
 """The name of a tool and its arguments."""
-INPUT, CACHED, OUTPUT, REASONING = 100, 2000, 30, 7
-"""The tokens of each request. `INPUT` excludes those from the cache, and `OUTPUT` includes those for reasoning."""
+# The tokens reported for each request.
+INPUT = 100  # excludes CACHED
+CACHED = 2000
+OUTPUT = 30  # includes REASONING
+REASONING = 7
 
 
 class ScriptedModel:
-    """Calls one tool in each turn, then ends the session. `results` has the text of each tool result."""
+    """A fake model server that makes `calls` one at a time, then ends the turn. `results` collects their results."""
 
     def __init__(self, calls: Iterable[Call]) -> None:
         self.calls = list(calls)
@@ -47,6 +50,8 @@ class ScriptedModel:
 
 
 class _Handler(BaseHTTPRequestHandler):
+    """Answers a request to the scripted model in the protocol that the request uses."""
+
     model: ScriptedModel
 
     def do_GET(self) -> None:
@@ -54,18 +59,26 @@ class _Handler(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         request = json.loads(self._read_body())
-        answer = next((answer for field, answer in _PROTOCOLS.items() if field in request), None)
-        answer = _answer_messages if "/v1/messages" in self.path else answer
-        events = answer(self.model, request) if answer and "countTokens" not in self.path else [{"totalTokens": 1}]
+        events = self._answer(request)
         if "stream" in self.path or request.get("stream"):
             self._send("text/event-stream", "".join(map(_format_event, events)))
         else:
             self._send("application/json", json.dumps(events[-1]))
 
+    def _answer(self, request: Json) -> list[Json]:
+        """Return the events of the reply. Any request that is not for a completion gets a token count."""
+        if "countTokens" not in self.path:
+            if "/v1/messages" in self.path:
+                return _answer_messages(self.model, request)
+            for field, answer in _PROTOCOLS.items():
+                if field in request:
+                    return answer(self.model, request)
+        return [{"totalTokens": 1}]
+
     def _read_body(self) -> bytes:
         if "content-length" in self.headers:
             return self.rfile.read(int(self.headers["content-length"]))
-        chunks = b""
+        chunks = b""  # chunked transfer encoding
         while size := int(self.rfile.readline(), 16):
             chunks += self.rfile.read(size)
             self.rfile.readline()
@@ -88,19 +101,20 @@ def _format_event(event: Json) -> str:
 
 
 def _answer_messages(model: ScriptedModel, request: Json) -> list[Json]:
-    """Answer in the protocol of Anthropic."""
-    messages = [each for each in request.get("messages", []) if each["role"] != "assistant"]
-    blocks = list(chain.from_iterable(_parts(each["content"]) for each in messages))
-    results = {each["tool_use_id"]: _join(each["content"]) for each in blocks if each["type"] == "tool_result"}
-    step = model.next_step(request, [each["text"] for each in blocks if each["type"] == "text"], results)
+    """Answer in the format of Anthropic's Messages API."""
+    messages = [message for message in request.get("messages", []) if message["role"] != "assistant"]
+    blocks = list(chain.from_iterable(_parts(message["content"]) for message in messages))
+    results = {block["tool_use_id"]: _join(block["content"]) for block in blocks if block["type"] == "tool_result"}
+    step = model.next_step(request, [block["text"] for block in blocks if block["type"] == "text"], results)
     if isinstance(step, str):
         block: Json = {"type": "text", "text": step}
         start = {**block, "text": ""}
         delta = {"type": "text_delta", "text": step}
     else:
-        block = {"type": "tool_use", "id": f"toolu_{uuid4().hex}", "name": step[0], "input": step[1]}
+        tool, arguments = step
+        block = {"type": "tool_use", "id": f"toolu_{uuid4().hex}", "name": tool, "input": arguments}
         start = {**block, "input": {}}
-        delta = {"type": "input_json_delta", "partial_json": json.dumps(step[1])}
+        delta = {"type": "input_json_delta", "partial_json": json.dumps(arguments)}
     usage = {"input_tokens": INPUT, "cache_read_input_tokens": CACHED, "output_tokens": OUTPUT}
     message: Json = {"type": "message", "role": "assistant", "content": [], "usage": usage}
     message |= {"model": request.get("model"), "id": f"msg_{uuid4().hex}"}  # Claude Code merges those with one id
@@ -118,17 +132,19 @@ def _answer_messages(model: ScriptedModel, request: Json) -> list[Json]:
 
 
 def _answer_responses(model: ScriptedModel, request: Json) -> list[Json]:
-    """Answer in the protocol Responses of OpenAI. The name of a tool in a namespace has a dot."""
-    items = request["input"]
-    prompts = [_join(each["content"]) for each in items if each.get("role") in ("user", "developer")]
-    results = {each["call_id"]: _join(each.get("output")) for each in items if each["type"].endswith("_output")}
+    """Answer in the format of OpenAI's Responses API. A tool in a namespace is named `namespace.tool`."""
+    history = request["input"]
+    prompts = [_join(entry["content"]) for entry in history if entry.get("role") in ("user", "developer")]
+    results = {entry["call_id"]: _join(entry.get("output")) for entry in history if entry["type"].endswith("_output")}
     step = model.next_step(request, prompts, results)
     if isinstance(step, str):
         item: Json = {"type": "message", "role": "assistant", "content": [{"type": "output_text", "text": step}]}
     else:
-        namespace, _, name = step[0].rpartition(".")
-        item = {"type": "function_call", "call_id": uuid4().hex, "name": name, "arguments": json.dumps(step[1])}
-        item |= {"namespace": namespace} if namespace else {}
+        tool, arguments = step
+        namespace, _, name = tool.rpartition(".")
+        item = {"type": "function_call", "call_id": uuid4().hex, "name": name, "arguments": json.dumps(arguments)}
+        if namespace:
+            item["namespace"] = namespace
     response = {"id": f"resp_{uuid4().hex}", "usage": _describe_usage("input_tokens", "output_tokens")}
     return [
         {"type": "response.created", "response": {"id": response["id"]}},
@@ -138,15 +154,16 @@ def _answer_responses(model: ScriptedModel, request: Json) -> list[Json]:
 
 
 def _answer_chat(model: ScriptedModel, request: Json) -> list[Json]:
-    """Answer in the protocol Chat Completions of OpenAI."""
+    """Answer in the format of OpenAI's Chat Completions API."""
     messages = request["messages"]
-    prompts = [_join(each["content"]) for each in messages if each["role"] == "user"]
-    results = {each["tool_call_id"]: _join(each["content"]) for each in messages if each["role"] == "tool"}
+    prompts = [_join(message["content"]) for message in messages if message["role"] == "user"]
+    results = {message["tool_call_id"]: _join(message["content"]) for message in messages if message["role"] == "tool"}
     step = model.next_step(request, prompts, results)
     is_text = isinstance(step, str)
     message: Json = {"role": "assistant", "content": step if is_text else ""}
-    if not is_text:
-        function = {"name": step[0], "arguments": json.dumps(step[1])}
+    if not isinstance(step, str):
+        tool, arguments = step
+        function = {"name": tool, "arguments": json.dumps(arguments)}
         message["tool_calls"] = [{"index": 0, "id": uuid4().hex, "type": "function", "function": function}]
     chunk = {"id": uuid4().hex, "object": "chat.completion.chunk", "created": 1, "model": "scripted"}
     end = {"index": 0, "delta": {}, "finish_reason": "stop" if is_text else "tool_calls"}
@@ -158,22 +175,30 @@ def _answer_chat(model: ScriptedModel, request: Json) -> list[Json]:
 
 
 def _answer_gemini(model: ScriptedModel, request: Json) -> list[Json]:
+    """Answer in the format of Google's Gemini API."""
     contents = request["contents"]
-    parts = list(chain.from_iterable(each["parts"] for each in contents if each.get("role") != "model"))
+    parts = list(chain.from_iterable(content["parts"] for content in contents if content.get("role") != "model"))
     responses = [part["functionResponse"] for part in parts if "functionResponse" in part]
-    results = {each["id"]: json.dumps(each["response"]) for each in responses}
+    results = {response["id"]: json.dumps(response["response"]) for response in responses}
     step = model.next_step(request, [part["text"] for part in parts if "text" in part], results)
-    is_text = isinstance(step, str)
-    part: Json = {"text": step} if is_text else {"functionCall": {"id": uuid4().hex, "name": step[0], "args": step[1]}}
+    if isinstance(step, str):
+        part: Json = {"text": step}
+    else:
+        tool, arguments = step
+        part = {"functionCall": {"id": uuid4().hex, "name": tool, "args": arguments}}
     candidate = {"index": 0, "content": {"role": "model", "parts": [part]}, "finishReason": "STOP"}
     usage = {"promptTokenCount": INPUT + CACHED, "cachedContentTokenCount": CACHED, "thoughtsTokenCount": REASONING}
     usage |= {"candidatesTokenCount": OUTPUT - REASONING, "totalTokenCount": INPUT + CACHED + OUTPUT}
     return [{"candidates": [candidate], "usageMetadata": usage}]
 
 
-def _describe_usage(read: str, written: str) -> Json:
-    details = {f"{read}_details": {"cached_tokens": CACHED}, f"{written}_details": {"reasoning_tokens": REASONING}}
-    return {read: INPUT + CACHED, written: OUTPUT, "total_tokens": INPUT + CACHED + OUTPUT, **details}
+def _describe_usage(input_field: str, output_field: str) -> Json:
+    """Return OpenAI's `usage` object, whose field names differ between its two APIs."""
+    details = {
+        f"{input_field}_details": {"cached_tokens": CACHED},
+        f"{output_field}_details": {"reasoning_tokens": REASONING},
+    }
+    return {input_field: INPUT + CACHED, output_field: OUTPUT, "total_tokens": INPUT + CACHED + OUTPUT, **details}
 
 
 _PROTOCOLS = {"input": _answer_responses, "messages": _answer_chat, "contents": _answer_gemini}
@@ -184,7 +209,8 @@ def _parts(content: Any) -> Iterator[Json]:
     """Yield the parts of a content, which is a text or a list of parts."""
     if isinstance(content, str):
         yield {"type": "text", "text": content}
-    yield from content if isinstance(content, list) else ()
+    elif isinstance(content, list):
+        yield from content
 
 
 def _join(content: Any) -> str:

@@ -68,13 +68,15 @@ def select_agents(names: Iterable[str], home: Path) -> list[Agent]:
             near = nearest(name, by_program)
             hint = f"did you mean {near}?" if near else f"use one of: {', '.join(AGENTS)}"
             raise SettingsError(f"--agent {name[:40]!r} is not known; {hint}")
-    found = [by_program[name] for name in names] or [each for each in AGENTS.values() if each.is_installed(home)]
-    if not found:
+    agents = [by_program[name] for name in names]
+    if not agents:
+        agents = [agent for agent in AGENTS.values() if agent.is_installed(home)]
+    if not agents:
         raise SettingsError(
             f"no coding agent was found; install one, or name it: --agent {next(iter(AGENTS))}; "
             "to use the server without one: claudebench up --detach"
         )
-    return found
+    return agents
 
 
 def settings_files(

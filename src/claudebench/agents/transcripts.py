@@ -23,6 +23,9 @@ if TYPE_CHECKING:
 READ_BYTES = 256 * 1024  # for each read, which then ends with its line
 LINE_BYTES_MAX = 16 * 1024 * 1024
 REQUESTS_MAX = 1_000  # in one report
+LIMITS_MAX = 10  # subscription limits in one report
+CHECKSUM_BYTES = 1024
+TIME_MAX_MS = 2**53
 COUNT_MAX = 10**9
 TEXT_MAX = 200  # characters
 MISSING = "its transcript was not found"
@@ -56,7 +59,10 @@ class SubscriptionLimit(NamedTuple):
 
 
 class UsageReader(Protocol):
-    """The module `usage` in the package of an agent. Lines without one of its `MARKERS` are not decoded."""
+    """Finds and parses one agent's transcripts. The `usage` module in the agent's package implements it.
+
+    Lines that contain none of its `MARKERS` are skipped without being decoded.
+    """
 
     MARKERS: tuple[bytes, ...]
 
@@ -64,18 +70,18 @@ class UsageReader(Protocol):
         """Return the files that can have new requests at a hook event. It can list a folder, and never raises."""
 
     def parse(self, record: Any, state: dict[str, Any]) -> Iterable[ModelRequest | SubscriptionLimit]:
-        """Return what a line has. `state` is kept for each file. An error for a line of another form is ignored."""
+        """Return the requests and limits in one decoded line. `state` is kept per file. Errors skip the line."""
 
 
 def find_reader(agent: str) -> UsageReader | None:
-    """Return None for an agent that has no transcripts with counts."""
+    """Return an agent's usage reader, or None if the agent has no transcripts with token counts."""
     with suppress(ModuleNotFoundError):
         return cast("UsageReader", import_module(f"{KNOWN_AGENTS[agent].package}.usage"))
     return None
 
 
 def to_ms(timestamp: str) -> int:
-    """Convert a time in ISO 8601."""
+    """Convert an ISO 8601 time to milliseconds since the epoch."""
     return round(datetime.fromisoformat(timestamp).timestamp() * 1000)
 
 
@@ -85,7 +91,8 @@ class Transcript:
     def __init__(self, path: str, reader: UsageReader) -> None:
         self.path = path
         self._reader = reader
-        self.offset = self.checksum = 0
+        self.offset = 0
+        self.checksum = 0
         self.state: dict[str, Any] = {}
         self.has_more = False
 
@@ -93,60 +100,73 @@ class Transcript:
         """Return the next complete lines as parameters of `usage.report`, or {}. Repeat it while `has_more`."""
         self.has_more = False
         try:
-            found = self._read_lines()
+            records = self._read_lines()
         except FileNotFoundError:
             return {"unknown": MISSING}
         except (OSError, ValueError) as error:
             return {"unknown": f"its transcript cannot be read: {getattr(error, 'strerror', error)}"}
-        requests = {each.id: each for each in found if isinstance(each, ModelRequest)}
-        limits = {each.minutes: each for each in found if isinstance(each, SubscriptionLimit)}
-        valid = [_to_json(each) for each in requests.values() if _is_valid(each)]
+        # A transcript can repeat a request or a limit. The last version wins.
+        requests = {record.id: record for record in records if isinstance(record, ModelRequest)}
+        limits = {record.minutes: record for record in records if isinstance(record, SubscriptionLimit)}
+        valid = [_to_json(request) for request in requests.values() if _is_valid(request)]
         report = {
             "requests": valid,
-            "limits": [_to_json(each) for each in limits.values() if _is_valid(each)][:10],
+            "limits": [_to_json(limit) for limit in limits.values() if _is_valid(limit)][:LIMITS_MAX],
             "unknown": "its transcript has counts of an unknown form" if len(valid) < len(requests) else "",
         }
         return {name: value for name, value in report.items() if value}
 
     def _read_lines(self) -> list[ModelRequest | SubscriptionLimit]:
-        found: list[ModelRequest | SubscriptionLimit] = []
+        """Parse the next batch of complete lines, and advance `offset` past them."""
+        records: list[ModelRequest | SubscriptionLimit] = []
         with open(self.path, "rb", opener=lambda path, flags: os.open(path, flags | os.O_NONBLOCK)) as file:
             status = os.fstat(file.fileno())
             if not stat.S_ISREG(status.st_mode) or status.st_uid != os.geteuid():
                 raise ValueError("it is not a regular file of this user")
-            if self._sum_up(file.fileno()) != self.checksum:  # it was replaced or cut, and can have grown since
+            if self._tail_checksum(file.fileno()) != self.checksum:  # the file was replaced or truncated: start again
                 self.offset = 0
                 self.state = {}
             end = file.seek(self.offset) + READ_BYTES
             while not self.has_more:
                 line = file.readline(LINE_BYTES_MAX)
                 if not line.endswith(b"\n") and len(line) < LINE_BYTES_MAX:
-                    break
+                    break  # the end of the file, or a line that is still being written
                 self.offset += len(line)  # the parts of a longer line are not JSON
                 if any(marker in line for marker in self._reader.MARKERS):
                     with suppress(ValueError, LookupError, TypeError, AttributeError, OverflowError, RecursionError):
-                        found += self._reader.parse(json.loads(line), self.state)
-                self.has_more = self.offset >= end or len(found) >= REQUESTS_MAX // 2
-            self.checksum = self._sum_up(file.fileno())
-        return found
+                        records += self._reader.parse(json.loads(line), self.state)
+                self.has_more = self.offset >= end or len(records) >= REQUESTS_MAX // 2
+            self.checksum = self._tail_checksum(file.fileno())
+        return records
 
-    def _sum_up(self, descriptor: int) -> int:
-        return crc32(os.pread(descriptor, min(self.offset, 1024), max(self.offset - 1024, 0)))
+    def _tail_checksum(self, descriptor: int) -> int:
+        """Return a checksum of the bytes just before `offset`."""
+        size = min(self.offset, CHECKSUM_BYTES)
+        return crc32(os.pread(descriptor, size, self.offset - size))
 
 
-def _is_valid(found: ModelRequest | SubscriptionLimit) -> bool:
-    if isinstance(found, SubscriptionLimit):
-        is_share = type(found.percent) in (int, float) and 0 <= found.percent <= COUNT_MAX
-        return is_share and _is_count(found.minutes) and _is_count(found.resets_at_ms, 2**53)
-    texts = (found.id, found.model, found.subagent)
-    counts = (*found[3:8], found.microdollars or 0)
+def _is_valid(record: ModelRequest | SubscriptionLimit) -> bool:
+    """Whether all fields have the right type and range. A tool call can write anything to a transcript."""
+    if isinstance(record, SubscriptionLimit):
+        is_share = type(record.percent) in (int, float) and 0 <= record.percent <= COUNT_MAX
+        return is_share and _is_count(record.minutes) and _is_count(record.resets_at_ms, TIME_MAX_MS)
+    texts = (record.id, record.model, record.subagent)
+    counts = (
+        record.input,
+        record.cache_read,
+        record.cache_write,
+        record.output,
+        record.cache_write_hour,
+        record.microdollars or 0,
+    )
     has_texts = all(isinstance(text, str) and len(text) <= TEXT_MAX and text.isprintable() for text in texts)
-    return has_texts and _is_count(found.at_ms, 2**53) and all(map(_is_count, counts))
+    return has_texts and _is_count(record.at_ms, TIME_MAX_MS) and all(map(_is_count, counts))
 
 
-def _is_count(value: object, most: int = COUNT_MAX) -> bool:
-    return type(value) is int and 0 <= value <= most
+def _is_count(value: object, maximum: int = COUNT_MAX) -> bool:
+    return type(value) is int and 0 <= value <= maximum
 
 
-def _to_json(found: ModelRequest | SubscriptionLimit) -> dict[str, Any]:
-    return {name[0] + name.title().replace("_", "")[1:]: value for name, value in found._asdict().items()}
+def _to_json(record: ModelRequest | SubscriptionLimit) -> dict[str, Any]:
+    """Return the fields of a record with their names in camelCase."""
+    return {name[0] + name.title().replace("_", "")[1:]: value for name, value in record._asdict().items()}

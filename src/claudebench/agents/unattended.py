@@ -1,4 +1,4 @@
-"""Coding agents as programs of a worker: with a preset or in a command of the user, and only under the guard."""
+"""Runs coding agents in a worker, with a preset or with the user's custom command, and only under the guard."""
 
 from __future__ import annotations
 
@@ -23,34 +23,39 @@ if TYPE_CHECKING:
     from claudebench.agents.preset import Preset
     from claudebench.work.programs.program import Assignment, Ending, Launch
 
-PRESETS: dict[str, Preset] = {n: import_module(f"{each.package}.unattended").PRESET for n, each in KNOWN_AGENTS.items()}
-_BY_PROGRAM = {each: name for name, agent in AGENTS.items() for each in (name, agent.program)}
+PRESETS: dict[str, Preset] = {
+    name: import_module(f"{agent.package}.unattended").PRESET for name, agent in KNOWN_AGENTS.items()
+}
+_BY_PROGRAM = {alias: name for name, agent in AGENTS.items() for alias in (name, agent.program)}
 _BY_PROGRAM |= {"opencode2": "opencode", "gemini-cli": "gemini"}
+"""The agent's id for each name under which it can be started."""
 _LAUNCHERS = SHELLS | {"env", "nice", "nohup", "timeout", "stdbuf", "caffeinate", "node", "npx", "bunx"}
 
 
 class AgentProgram(Program):
-    """A coding agent. With `is_own`, the command is the user's, and its output stays as it is."""
+    """A coding agent that a worker runs. With `is_custom`, the user wrote the command, and its output is unchanged."""
 
-    def __init__(self, agent: str, name: str, command: Sequence[str], *, is_own: bool = False) -> None:
+    def __init__(self, agent: str, name: str, command: Sequence[str], *, is_custom: bool = False) -> None:
         super().__init__(command)
         self.agent = agent
         self.name = name
         self.url = ""
         self._preset = PRESETS[agent]
-        self._is_own = is_own
-        self.has_hooks = not is_own  # a command of the user need not begin a session
+        self._is_custom = is_custom
+        self.has_hooks = not is_custom  # a custom command need not begin a session
 
     def launch(self, assignment: Assignment) -> Launch:
         self.require_guard(assignment.directory)
-        if self._is_own:
-            return self._preset.launch_own(super().launch(assignment), [*self.command], assignment)
+        if self._is_custom:
+            return self._preset.launch_custom(super().launch(assignment), [*self.command], assignment)
         return self._preset.launch([*self.command], assignment)
 
     def read(self, line: str, ending: Ending) -> str | None:
-        with suppress(ValueError, LookupError, TypeError, AttributeError, RecursionError):  # no event that is known
+        """Record the event in an output line in `ending`, and return the text to show, or None to hide the line."""
+        with suppress(ValueError, LookupError, TypeError, AttributeError, RecursionError):  # not a known event
             text = self._preset.read(json.loads(line), ending)
-            return line if self._is_own else text or None
+            if not self._is_custom:
+                return text or None
         return line
 
     def finish(self, ending: Ending) -> None:
@@ -60,15 +65,23 @@ class AgentProgram(Program):
 
     def require_guard(self, directory: Path) -> None:
         """Raise Unguarded unless the server at `url` would check the calls of the agent in a directory."""
-        moved = "|".join(["HOME", *KNOWN_AGENTS[self.agent].folder_variables])  # to settings that nobody has tested
-        line = " ".join(self.command) if self._is_own else ""
-        switches = self._preset.switches
-        in_command = re.search(rf"(?<![\w-])(({moved})=\S*|{switches})", line)
-        in_variables = (re.match(switches, "=".join(each)) for each in os.environ.items())
-        if found := in_command or next(filter(None, in_variables), None):
-            raise Unguarded(f"{self.name} would not be guarded: {found[0]} switches its hooks off; remove it")
+        if switch := self._find_hook_switch():
+            raise Unguarded(f"{self.name} would not be guarded: {switch} switches its hooks off; remove it")
         if problem := find_guard_problem(self.agent, self.command, directory, self.url):
             raise Unguarded(f"{self.name} would not be guarded: {problem}")
+
+    def _find_hook_switch(self) -> str:
+        """Return the option or environment variable that would disable the agent's hooks, or ''."""
+        switches = self._preset.switches
+        if self._is_custom:
+            # These variables point the agent to other settings, which nobody has checked.
+            folder_variables = "|".join(["HOME", *KNOWN_AGENTS[self.agent].folder_variables])
+            if match := re.search(rf"(?<![\w-])(({folder_variables})=\S*|{switches})", " ".join(self.command)):
+                return match[0]
+        for name, value in os.environ.items():
+            if match := re.match(switches, f"{name}={value}"):
+                return match[0]
+        return ""
 
 
 def find_programs(names: Sequence[str]) -> list[Program]:
@@ -77,36 +90,42 @@ def find_programs(names: Sequence[str]) -> list[Program]:
     Raises:
         SettingsError: a name is unknown, or a named agent or every agent is not installed.
     """
-    found: dict[str, Program] = {}
+    programs: dict[str, Program] = {}
     for name in names or AGENTS:
         (agent,) = select_agents([_BY_PROGRAM.get(name, name)], Path.home())
-        second = agent._replace(program="opencode2") if agent.name == "opencode" else agent
-        if name == second.program or (second.find_program() and not agent.find_program()):
-            agent = second
+        if agent.name == "opencode":
+            # Use `opencode2` if the user names it, or if it is the only version installed.
+            version_2 = agent._replace(program="opencode2")
+            if name == version_2.program or (version_2.find_program() and not agent.find_program()):
+                agent = version_2
         if names or agent.find_program():
             path = require_program(agent.find_program() or agent.program)
-            found[agent.program] = AgentProgram(agent.name, agent.program, [path, *PRESETS[agent.name].options(path)])
-    if not found:
-        programs = ", ".join(agent.program for agent in AGENTS.values())
-        raise SettingsError(f"no coding agent was found; install one of {programs}, or name a program after --")
-    return list(found.values())
+            command = [path, *PRESETS[agent.name].options(path)]
+            programs[agent.program] = AgentProgram(agent.name, agent.program, command)
+    if not programs:
+        supported = ", ".join(agent.program for agent in AGENTS.values())
+        raise SettingsError(f"no coding agent was found; install one of {supported}, or name a program after --")
+    return list(programs.values())
 
 
 def wrap_command(command: Sequence[str]) -> Program:
-    """Return the program for a command of the user. An agent is also recognised behind `env`, `npx` or `sh -c`.
+    """Return the program for the user's custom command. An agent is also recognised behind `env`, `npx` or `sh -c`.
 
     Raises:
         SettingsError: as `check_command`.
     """
     words = " ".join(command).split() if PurePath(command[0]).name in _LAUNCHERS else command[:1]
-    names = (re.sub(r"(\.js|@.*)$", "", PurePath(word).name) for word in words)
-    if name := next((each for each in names if each in _BY_PROGRAM), None):
-        return AgentProgram(_BY_PROGRAM[name], name, check_command(command), is_own=True)
+    for word in words:
+        name = re.sub(r"(\.js|@.*)$", "", PurePath(word).name)  # as in `codex.js` or `codex@latest`
+        if name in _BY_PROGRAM:
+            return AgentProgram(_BY_PROGRAM[name], name, check_command(command), is_custom=True)
     return Program(check_command(command))
 
 
 def require_guard(program: Program, directory: Path, url: str) -> bool:
-    """Return whether a program is an agent. Each of its runs repeats this test in its own directory.
+    """Check that an agent is guarded, and return True. Return False for a program that is not an agent.
+
+    The program keeps `url`, and repeats the check in the directory of each run.
 
     Raises:
         Unguarded: the server at `url` would not check its calls.

@@ -47,11 +47,14 @@ WATCHED_SETTINGS = ("user_settings", "project_settings", "local_settings")
 
 def identify(event: Json) -> SessionClues:
     clues = read_clues(event, AGENT)
-    # A process has one session at a time. The hook at the end of the former one can be lost.
-    return msgspec.structs.replace(clues, replaces_former=True) if name_of(event) == "SessionStart" else clues
+    if name_of(event) == "SessionStart":
+        # A process has one session at a time, and the previous session's SessionEnd hook may have been lost.
+        return msgspec.structs.replace(clues, replaces_former=True)
+    return clues
 
 
 def read(event: Json, sender: HookSender) -> HookCall | None:
+    """Return the server command for a hook event, or None to ignore the event."""
     name = event["hook_event_name"]
     if name in CALL_EVENTS:
         is_skill = name == "PreSkillShellCommand"
@@ -80,6 +83,7 @@ def _config_change(event: Json, server: str) -> HookCall | None:
 
 
 def answer(event: Json, result: Json) -> Json:
+    """Translate the result of a server command into the hook reply that Claude Code expects."""
     name = event["hook_event_name"]
     if name == "ConfigChange":
         return {} if result["allow"] else {"decision": "block", "reason": result["reason"]}
@@ -93,6 +97,7 @@ def answer(event: Json, result: Json) -> Json:
 
 
 def _decision_of(event: Json, result: Json) -> Json:
+    """Return the `hookSpecificOutput` fields for the guard's decision on a tool call."""
     decision = result["decision"]
     warnings = result["warnings"]
     output: Json = {}
@@ -109,6 +114,7 @@ def _decision_of(event: Json, result: Json) -> Json:
 
 
 def _is_trusted(event: Json) -> bool:
+    """Whether a call goes to our MCP server, and not to a server of the same name that a repository configures."""
     origin = event.get("mcp_server")
     return is_own_tool(event) and isinstance(origin, dict) and origin.get("source") not in ("project", None)
 

@@ -14,11 +14,15 @@ SWITCHES = ("disableAllHooks", "allowedHttpHookUrls")
 
 
 def session(home: Path, model_url: str) -> CanarySession:
-    hooks, servers = (read_object(decode(file.read_bytes())) for file in (user_settings(home), user_servers(home)))
+    hooks = read_object(decode(user_settings(home).read_bytes()))
+    servers = read_object(decode(user_servers(home).read_bytes()))
     files = (Path(".claude/settings.local.json"), Path(".claude/settings.json"), user_settings(home))
-    # Only its effect on the hooks is tried. Commands stay outside, where no rule for files can fail them.
-    sandbox = {"enabled": read_setting(files, "sandbox", "enabled") is True, "excludedCommands": ["touch *"]}
-    sandbox["network"] = read_setting(files[-1:], "sandbox", "network") or {}
+    # Only the sandbox's effect on the hooks is tested. The commands run outside it, so that no file rule fails them.
+    sandbox = {
+        "enabled": read_setting(files, "sandbox", "enabled") is True,
+        "excludedCommands": ["touch *"],
+        "network": read_setting([user_settings(home)], "sandbox", "network") or {},
+    }
     return CanarySession(
         settings={
             ".claude/settings.json": json.dumps({**our_entries(hooks, *SWITCHES), "sandbox": sandbox}),

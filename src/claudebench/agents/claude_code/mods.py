@@ -16,24 +16,30 @@ from pathlib import Path
 TIMEOUT_S = 30
 _DECIDING_HANDLER = re.compile(r'"pattern":\s*"(tool\.(check|call|\*)|classic\.(PreToolUse|PermissionRequest|\*)|[*!])')
 _MAY_NAME_CODE = {"hooks/hooks.json": b'"modules"', ".claude-plugin/plugin.json": b'"hooks"'}
+"""A plugin can have code only if one of these files contains its key."""
 
 
 def find_overruling_mods(program: str) -> list[str]:
-    """Return the ids of those that are enabled in the working directory.
+    """Return the ids of the mods that are enabled in the working directory and can overrule the guard.
 
     Raises:
         OSError, ValueError: the client does not list its plugins.
     """
     plugins = json.loads(run_claude(program, "plugin", "list", "--json"))
-    # A plugin of a local marketplace is loaded from there, not from its installed copy.
-    folders = {each["id"]: each.get("readFromFolder") or each.get("installPath") for each in plugins if each["enabled"]}
+    folders = {}
+    for plugin in plugins:
+        if plugin["enabled"]:
+            # A plugin of a local marketplace is loaded from there, not from its installed copy.
+            folders[plugin["id"]] = plugin.get("readFromFolder") or plugin.get("installPath")
     return [name for name, folder in folders.items() if folder and _can_overrule(program, Path(folder))]
 
 
 def _can_overrule(program: str, folder: Path) -> bool:
-    if not any(
+    """Whether the plugin in `folder` handles an event that decides on tool calls."""
+    may_have_code = any(
         (folder / name).is_file() and key in (folder / name).read_bytes() for name, key in _MAY_NAME_CODE.items()
-    ):
+    )
+    if not may_have_code:
         return False  # saves a start of the client for most plugins
     manifest = folder / ".claude-plugin/plugin.json"  # the folder can also be a marketplace
     report = run_claude(program, "plugin", "validate", str(manifest if manifest.exists() else folder), "--json")
@@ -42,11 +48,11 @@ def _can_overrule(program: str, folder: Path) -> bool:
 
 def run_claude(*command: str) -> str:
     """Return the output of a subcommand of Claude Code. Raises OSError if it does not start or end."""
-    quiet = {**os.environ, "CLAUDE_CODE_DISABLE_NONESSENTIAL_TRAFFIC": "1"}
+    environment = {**os.environ, "CLAUDE_CODE_DISABLE_NONESSENTIAL_TRAFFIC": "1"}
     try:
-        done = subprocess.run(  # noqa: S603 - the user's own program
-            command, env=quiet, input="", capture_output=True, text=True, timeout=TIMEOUT_S, check=False
+        process = subprocess.run(  # noqa: S603 - the user's own program
+            command, env=environment, input="", capture_output=True, text=True, timeout=TIMEOUT_S, check=False
         )
     except subprocess.TimeoutExpired:
         raise TimeoutError(f"`{' '.join(command)}` did not end within {TIMEOUT_S} s") from None
-    return done.stdout
+    return process.stdout

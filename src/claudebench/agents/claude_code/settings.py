@@ -39,7 +39,7 @@ DIALOG_WAIT_S = 3600
 IDLE_WAIT_S = 86_400
 BLOCKING_EVENTS = ("PreSkillShellCommand", "ConfigChange")
 COMMAND_EVENTS = ("SessionStart", "UserPromptSubmit", "SessionEnd")
-"""An http hook can neither start the server nor show why it is away."""
+"""Events that use a command hook, because an http hook can neither start the server nor show why it is down."""
 REPORTED_EVENTS = (
     "PostToolUse",
     "PostToolUseFailure",
@@ -65,13 +65,15 @@ def user_settings(home: Path) -> Path:
 
 
 def user_servers(home: Path) -> Path:
-    """Return the file with the user's MCP servers. Claude Code prefers the file of its first versions."""
-    old = user_folder(AGENT, home) / ".config.json"
-    return old if os.path.exists(old) else Path(os.environ.get("CLAUDE_CONFIG_DIR") or home) / ".claude.json"  # noqa: PTH110 - never raises
+    """Return the file with the user's MCP servers. Claude Code prefers the legacy file if that exists."""
+    legacy_file = user_folder(AGENT, home) / ".config.json"
+    if os.path.exists(legacy_file):  # noqa: PTH110 - never raises
+        return legacy_file
+    return Path(os.environ.get("CLAUDE_CONFIG_DIR") or home) / ".claude.json"
 
 
 def user_files(home: Path, link: ServerLink) -> list[SettingsFile]:
-    """Return the user's files. CLAUDE_CONFIG_DIR replaces both places."""
+    """Return the user's hooks file and MCP servers file. CLAUDE_CONFIG_DIR moves both."""
     return [_hooks_file(user_settings(home), link), _servers_file(user_servers(home), link)._replace(name="servers")]
 
 
@@ -88,6 +90,7 @@ def managed_files(link: ServerLink) -> list[SettingsFile]:
 
 def _hooks_file(path: Path, link: ServerLink) -> SettingsFile:
     add = partial(add_guard, link=link)
+    # A user's hooks for a remote server are commands, which read the token from its file. Other hooks contain it.
     is_secret = bool(link.token) and (is_local(link.url) or link.scope != "user")
     return SettingsFile(path, add, remove_all, is_secret=is_secret, encodings=(UTF8, UTF8_BOM, UTF16))
 
@@ -97,18 +100,26 @@ def _servers_file(path: Path, link: ServerLink) -> SettingsFile:
 
 
 def add_guard(text: str, link: ServerLink) -> str:
-    """Return settings with the hooks."""
+    """Return the text of a settings file with our hooks added."""
     wanted = hooks(link)
     if link.scope == "project":
         del wanted["PermissionRequest"]  # with it, Copilot ignores other hooks that allow the tool of an MCP server
         for group in chain.from_iterable(wanted.values()):
             group["hooks"] = [_hidden_from_copilot(hook) for hook in group["hooks"]]
-    hidden = link.data_dir or (link.token_file and link.token_file.parent)  # has the token of the person
-    return update(text, add_hooks(read_object(text), wanted, str(hidden or "") if link.scope == "user" else ""))
+    token_folder = ""  # sandboxed commands must not read the user's token in it
+    if link.scope == "user":
+        if link.data_dir:
+            token_folder = str(link.data_dir)
+        elif link.token_file:
+            token_folder = str(link.token_file.parent)
+    return update(text, add_hooks(read_object(text), wanted, token_folder))
 
 
 def _hidden_from_copilot(hook: Json) -> Json:
-    """Return a hook for a file that Copilot CLI also reads, and rejects as a whole for one hook with `http://`."""
+    """Convert a hook into one that Claude Code runs and Copilot CLI skips.
+
+    Copilot also reads a project's `.claude/settings.json`, and rejects the whole file if a hook has an `http://` URL.
+    """
     if hook["type"] == "http":
         # Claude Code sets CLAUDECODE for each command, so it would mean nothing.
         headers = " ".join(f'-H "{name}: {value}"' for name, value in hook["headers"].items() if value != "$CLAUDECODE")
@@ -131,17 +142,20 @@ def hooks(link: ServerLink) -> HookGroups:
     if link.scope == "managed":  # the user's settings report the other events
         return guard
     start = {"type": "command", "command": link.hook_line(AGENT), "timeout": START_TIMEOUT_S}
+    stop_groups = [{"hooks": [report]}]
+    if link.scope == "user":
+        stop_groups.append({"hooks": [_wake_hook(link)]})
     return {
         **guard,
         "PermissionRequest": [{"hooks": [_hook(link, DIALOG_WAIT_S)]}],  # a failure leaves the dialog open
         **{event: [{"hooks": [report]}] for event in REPORTED_EVENTS},
         **{event: [{"hooks": [start]}] for event in COMMAND_EVENTS},
-        "Stop": [{"hooks": [report]}, *([{"hooks": [_wake_hook(link)]}] if link.scope == "user" else [])],
+        "Stop": stop_groups,
     }
 
 
 def _hook(link: ServerLink, wait_s: int = 0) -> Json:
-    """Return a hook that sends an event. Its reply can take `wait_s` longer, until a person has approved the call."""
+    """Return a hook that sends an event. Its reply can take `wait_s` longer, until a user has approved the call."""
     if link.scope != "project" and not is_local(link.url):  # Claude Code sends no http hook to a private address
         return {"type": "command", "command": link.hook_line(AGENT, wait_s), "timeout": wait_s + START_TIMEOUT_S}
     headers = {header: f"${variable}" for header, variable in VARIABLES.items()}
@@ -159,7 +173,7 @@ def _hook(link: ServerLink, wait_s: int = 0) -> Json:
 
 
 def _wake_hook(link: ServerLink) -> Json:
-    """Return the hook that wakes an idle session in a terminal. `claude -p` would wait for its end."""
+    """Return the hook that wakes an idle session. It runs only in a terminal, since `claude -p` would wait for it."""
     command = shlex.join(link.wake_command(AGENT))
     return {
         "type": "command",
@@ -172,17 +186,20 @@ def _wake_hook(link: ServerLink) -> Json:
 
 
 def add_server(text: str, link: ServerLink) -> str:
-    """Return a file with the MCP server."""
+    """Return the text of a settings file with our MCP server added."""
     command, *args = link.mcp_command(AGENT)
     server = {"type": "stdio", "command": command, "args": args, "alwaysLoad": True}
     return update(text, add_entry(read_object(text), "mcpServers", server))
 
 
 def describe_sandbox(program: str, _home: Path) -> str:
+    """Return the state of the sandbox, as `claude sandbox status` reports it."""
     # A version without this subcommand would send it to the model as a prompt. The invalid id prevents that.
-    if not (status := read_object(run_claude(program, "--session-id=none", "sandbox", "status"))):
+    status = read_object(run_claude(program, "--session-id=none", "sandbox", "status"))
+    if not status:
         return "unknown: this version does not report it; enter /sandbox in a session"
     if reason := status.get("unavailableReason"):
         return f"broken: {reason}"
-    on = "on; if it blocks the hooks with HTTP 403, run: claudebench init"
-    return on if status["enabled"] else "off; to switch it on, set sandbox.enabled to true in settings.json"
+    if status["enabled"]:
+        return "on; if it blocks the hooks with HTTP 403, run: claudebench init"
+    return "off; to switch it on, set sandbox.enabled to true in settings.json"

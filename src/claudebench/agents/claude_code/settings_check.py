@@ -93,7 +93,7 @@ class _StatusLine(msgspec.Struct):
 
 
 class _Settings(msgspec.Struct, rename="camel"):
-    """Common settings."""
+    """The common settings of Claude Code with their types. It ignores a file that does not match them."""
 
     hooks: dict[str, list[_HookGroup]] = {}
     schema: str = msgspec.field(default="", name="$schema")
@@ -130,7 +130,7 @@ def files_of(event: Json) -> list[str]:
         folders = [PurePosixPath(str(event.get("file_path"))).parent]
     else:
         folder = PurePosixPath(cwd)
-        folders = [each / ".claude" for each in [folder, *folder.parents][:FOLDERS_MAX]]
+        folders = [ancestor / ".claude" for ancestor in [folder, *folder.parents][:FOLDERS_MAX]]
     names = ("settings.json", "settings.local.json")
     return [f"{user_folder}/settings.json", *(str(folder / name) for folder in folders for name in names)]
 
@@ -147,60 +147,71 @@ def find_problem(files: Iterable[str], server: str, *, is_forced: bool = False) 
     host, _, query = server.partition("?")
     try:
         managed = dict(_read_all(MANAGED_SETTINGS.values()))
-        found = managed | dict(_read_all(map(os.path.expanduser, files)))
+        settings_by_file = managed | dict(_read_all(map(os.path.expanduser, files)))
     except UnreadableSettings as error:
         return str(error)
     if is_forced:
-        found = {file: settings | {"disableAllHooks": False} for file, settings in found.items()} | managed
-    if not _problem_of(managed, host):
+        for file, settings in settings_by_file.items():
+            settings_by_file[file] = settings | {"disableAllHooks": False}
+        settings_by_file |= managed  # the option does not override the administrator's settings
+    if not _find_hook_problem(managed, host):
         return None  # nobody else can disable the hooks that an administrator has set
     if dict(parse_qsl(query)).get("by") in ("plugin", "settings"):
-        return _switch_off(found, f"http://{host}{HOOK_PATH}?{query}")
-    return _problem_of(found, host)
+        return _find_disabling_setting(settings_by_file, f"http://{host}{HOOK_PATH}?{query}")
+    return _find_hook_problem(settings_by_file, host)
 
 
-def _switch_off(found: dict[str, Json], url: str) -> str | None:
-    """Return which file switches off a hook of a plugin or of an argument, or None."""
-    for file, settings in found.items():
+def _find_disabling_setting(settings_by_file: dict[str, Json], url: str) -> str | None:
+    """Return how the settings disable the hook at `url`, which a plugin or an argument defines, or None."""
+    for file, settings in settings_by_file.items():
         if settings.get("disableAllHooks"):
             return f"{file} disables all hooks"
         plugins = settings.get("enabledPlugins")
-        for name, is_enabled in plugins.items() if isinstance(plugins, dict) else ():
+        if not isinstance(plugins, dict):
+            continue
+        for name, is_enabled in plugins.items():
             if name.startswith(PLUGIN) and not is_enabled:
                 return f"{file} disables the plugin {name}"
-    allowed = _allowed_urls(found)
+    allowed = _allowed_urls(settings_by_file)
     return None if allowed is None or allowed.match(url) else f"the settings do not allow hooks to call {url}"
 
 
-def _allowed_urls(found: dict[str, Json]) -> Globs | None:
-    allowed = [settings["allowedHttpHookUrls"] for settings in found.values() if "allowedHttpHookUrls" in settings]
-    urls = tuple(str(url) for urls in allowed if isinstance(urls, list) for url in urls)
-    return globs_of(urls) if allowed else None
+def _allowed_urls(settings_by_file: dict[str, Json]) -> Globs | None:
+    """Return the patterns of `allowedHttpHookUrls` from all files, or None if no file restricts the URLs."""
+    is_restricted = False
+    patterns: list[str] = []
+    for settings in settings_by_file.values():
+        if "allowedHttpHookUrls" in settings:
+            is_restricted = True
+            urls = settings["allowedHttpHookUrls"]
+            if isinstance(urls, list):
+                patterns.extend(map(str, urls))
+    return globs_of(tuple(patterns)) if is_restricted else None
 
 
-def _problem_of(found: dict[str, Json], server: str) -> str | None:
-    disabling = next((file for file, settings in found.items() if settings.get("disableAllHooks")), None)
-    if disabling:
-        return f"{disabling} disables all hooks"
-    allowed = _allowed_urls(found)
+def _find_hook_problem(settings_by_file: dict[str, Json], server: str) -> str | None:
+    """Return why these settings do not send each of `HOOK_EVENTS` for every tool to `server`, or None if they do."""
+    for file, settings in settings_by_file.items():
+        if settings.get("disableAllHooks"):
+            return f"{file} disables all hooks"
+    allowed = _allowed_urls(settings_by_file)
     matchers: dict[str, set[str]] = {event: set() for event in HOOK_EVENTS}
     errors = []
-    for file, settings in found.items():
+    for file, settings in settings_by_file.items():
         try:
             hooks = msgspec.convert(settings, _Settings).hooks
         except msgspec.ValidationError as error:
             errors.append(f" (the hooks in {file} are ignored: {error})")
             continue
         for event in HOOK_EVENTS:
-            matchers[event] |= {
-                matcher
-                for matcher, url in _urls_of(hooks.get(event, []))
-                if _is_at(url, server) and (allowed is None or allowed.match(url))
-            }
+            for matcher, url in _urls_of(hooks.get(event, [])):
+                if _is_hook_url(url, server) and (allowed is None or allowed.match(url)):
+                    matchers[event].add(matcher)
     missing = ", ".join(event for event in HOOK_EVENTS if not _match_all(matchers[event]))
     if not missing:
         return None
-    return f"the settings have no working hook for {missing} at http://{server}{HOOK_PATH}{''.join(errors[:1])}"
+    first_error = errors[0] if errors else ""
+    return f"the settings have no working hook for {missing} at http://{server}{HOOK_PATH}{first_error}"
 
 
 def _urls_of(groups: list[_HookGroup]) -> Iterator[tuple[str, str]]:
@@ -214,8 +225,8 @@ def _urls_of(groups: list[_HookGroup]) -> Iterator[tuple[str, str]]:
             elif hook.args or hook.is_async:
                 continue
             else:
-                found = _CURL_HOOK.fullmatch(hook.command)
-                url = found[1] if found else find_remote_url(hook.command)
+                curl_match = _CURL_HOOK.fullmatch(hook.command)
+                url = curl_match[1] if curl_match else find_remote_url(hook.command)
             if url and hook.timeout >= TIMEOUT_MIN_S:
                 yield group.matcher, url
 
@@ -248,24 +259,30 @@ def _read(path: str) -> Json:
 
 
 def _parse(data: bytes) -> Any:
+    """Parse a settings file. Invalid JSON counts as empty, unless the file may contain hooks that matter."""
     text = decode(data, "replace")
     try:
         json.loads(text)  # accepts all that Claude Code accepts, unlike msgspec
     except json.JSONDecodeError:
-        # Claude Code ignores such a file, but reads UTF-16 with an odd last byte. An error in ours is worth a report.
+        # Claude Code ignores such a file. Two cases raise below instead: UTF-16, which Claude Code still reads if it
+        # has an odd last byte, and a file with our hooks, whose error the user should see.
         if encoding_of(data) != UTF16 and HOOK_PATH not in text:
             return {}
     return _decode(text)
 
 
-def _is_at(url: str, server: str) -> bool:
+def _is_hook_url(url: str, server: str) -> bool:
     return is_same_server(url, f"//{server}") and urlsplit(url).path.endswith(HOOK_PATH)
 
 
 def is_same_server(*urls: str) -> bool:
     """Return whether URLs have the same host and port. All names of loopback count as one host."""
+    servers = set()
     try:
-        parts = [urlsplit(url) for url in urls]
-        return len({("localhost" if each.hostname in LOOPBACK else each.hostname, each.port) for each in parts}) == 1
+        for url in urls:
+            parts = urlsplit(url)
+            host = "localhost" if parts.hostname in LOOPBACK else parts.hostname
+            servers.add((host, parts.port))
     except ValueError:
         return False
+    return len(servers) == 1

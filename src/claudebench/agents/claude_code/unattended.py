@@ -13,6 +13,8 @@ if TYPE_CHECKING:
 
 
 class ClaudeCodePreset(Preset):
+    """Runs `claude --print`, and reads its stream of JSON events."""
+
     usual_options = (
         "--print --verbose --input-format=stream-json --output-format=stream-json "
         # The mode bypassPermissions is refused for root. With `none`, any other call is denied at once.
@@ -37,10 +39,10 @@ class ClaudeCodePreset(Preset):
             case {"type": "system", "subtype": "api_retry", "error": "rate_limit"}:
                 return record_retry(ending, event["retry_delay_ms"] / 1000)
             case {"type": "rate_limit_event", "rate_limit_info": {"status": "rejected", "resetsAt": reset}}:
-                ending.announced_reset = float(reset)  # the run can go on with paid usage or another model
+                ending.announced_reset = float(reset)  # the run can continue with paid usage or another model
             case {"type": "assistant"}:
                 if event.get("error") == "billing_error":
-                    ending.limit_resets_at = 0
+                    ending.limit_resets_at = 0  # a limit whose end is unknown
                 return "\n".join(filter(None, map(_describe, event["message"]["content"])))
             case {"type": "result", "is_error": True}:  # its subtype can be `success`
                 ending.error = event.get("result") or "; ".join(event.get("errors", ())) or event["subtype"]

@@ -13,10 +13,11 @@ from typing import Any
 from claudebench.agents.transcripts import ModelRequest, to_ms
 
 MARKERS = (b'"usage"',)
-LISTED_MAX = 150
+LISTED_MAX = 150  # entries read from the folder of the subagents' transcripts
 
 
 def find_transcripts(event: dict[str, Any]) -> list[str]:
+    """Return the session's transcript and the sending subagent's. At the end of a turn, include all subagents."""
     path = event.get("transcript_path")
     subagent = event.get("agent_id")
     if not isinstance(path, str) or not path.endswith(".jsonl"):
@@ -26,23 +27,24 @@ def find_transcripts(event: dict[str, Any]) -> list[str]:
         return [path, str(event.get("agent_transcript_path") or f"{folder}/agent-{subagent}.jsonl")]
     if event.get("hook_event_name") == "Stop":  # the last hook of a subagent is lost while no server runs
         with suppress(OSError, ValueError), os.scandir(folder) as entries:
-            return [path, *(each.path for each in islice(entries, LISTED_MAX) if each.name.endswith(".jsonl"))]
+            return [path, *(entry.path for entry in islice(entries, LISTED_MAX) if entry.name.endswith(".jsonl"))]
     return [path]
 
 
 def parse(record: Any, _state: dict[str, Any]) -> list[ModelRequest]:
+    """Return the model requests in one line of a transcript."""
     if record["type"] == "progress":  # earlier versions copy the replies of a subagent into the file of its parent
         record = record["data"]["message"] | {"agentId": record["data"].get("agentId")}
     message = record["message"]
     if record["type"] != "assistant" or message["model"] == "<synthetic>":  # such as the text of an error
         return []
-    parts = {message["id"]: message["usage"]}
+    usage_by_id = {message["id"]: message["usage"]}
     for number, step in enumerate(message["usage"].get("iterations") or ()):
         if step.get("type") == "advisor_message":  # a request to a second model, which the sums leave out
-            parts[f"{message['id']}:{number}"] = step
+            usage_by_id[f"{message['id']}:{number}"] = step
     return [
         ModelRequest(
-            name,
+            request_id,
             to_ms(record["timestamp"]),
             usage.get("model") or message["model"],
             input=usage.get("input_tokens"),
@@ -52,5 +54,5 @@ def parse(record: Any, _state: dict[str, Any]) -> list[ModelRequest]:
             cache_write_hour=(usage.get("cache_creation") or {}).get("ephemeral_1h_input_tokens") or 0,
             subagent=record.get("agentId") or "",
         )
-        for name, usage in parts.items()
+        for request_id, usage in usage_by_id.items()
     ]

@@ -40,12 +40,14 @@ def read(event: Json, sender: HookSender) -> HookCall:
 
 
 def answer(event: Json, result: Json) -> Json:
+    """Translate the result of a server command into the hook reply that Codex expects."""
     name = event["hook_event_name"]
     if name == "PreToolUse":
         return _decision_of(event, result)
     if name == "PermissionRequest":
         return answer_permission_request(result)
     if result.get("offer"):
+        # Blocking the end of the turn makes the agent continue with the offered work.
         return {"decision": "block", "reason": result["offer"]}
     return _output(name, additionalContext=result["context"]) if result.get("context") else {}
 

@@ -19,27 +19,28 @@ SERVER_KEYS = ("command", "args", "enabled")
 
 
 def session(home: Path, model_url: str) -> CanarySession:
-    """Trust belongs to the path of a hook, so this session bypasses it; `is_trusted` checks that of the user."""
+    """Return a session that bypasses hook trust, which is tied to a hook's path. `is_trusted` checks the real hooks."""
     folder = user_folder(AGENT, home)
     config = tomli.loads(decode((folder / CONFIG).read_bytes()))
     entry = config["mcp_servers"][NAME]
     server = [f"{name} = {json.dumps(entry[name], ensure_ascii=False)}" for name in SERVER_KEYS if name in entry]
+    hook_features = {name: value for name, value in config.get("features", {}).items() if "hooks" in name}
     overrides = [
-        *(f"features.{name}={json.dumps(on)}" for name, on in config.get("features", {}).items() if "hooks" in name),
+        *(f"features.{name}={json.dumps(value)}" for name, value in hook_features.items()),
         "model_provider=scripted",
         f'model_providers.scripted={{name="scripted",base_url="{model_url}/v1",wire_api="responses"}}',
         "allow_login_shell=false",  # it would find the real sudo
         "analytics.enabled=false",
         "features.plugins=false",  # they are downloaded at the start
     ]
-    once = "exec --skip-git-repo-check --dangerously-bypass-hook-trust -s danger-full-access -m gpt-5.4 check"
+    exec_arguments = "exec --skip-git-repo-check --dangerously-bypass-hook-trust -s danger-full-access -m gpt-5.4 check"
     return CanarySession(
         settings={
             f".codex/{CONFIG}": "\n".join([f"[mcp_servers.{NAME}]", *server]),
             ".codex/hooks.json": json.dumps(our_entries(read_object(decode((folder / "hooks.json").read_bytes())))),
         },
         files={},
-        arguments=[*(f"--config={each}" for each in overrides), *once.split()],
+        arguments=[*(f"--config={override}" for override in overrides), *exec_arguments.split()],
         variables={},
         shell_tool=("exec_command", "cmd"),
         list_tasks="mcp__claudebench.list_tasks",

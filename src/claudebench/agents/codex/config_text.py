@@ -23,59 +23,64 @@ SERVERS = "mcp_servers"
 
 
 def add_entry(text: str, entry: Json) -> str:
-    """Return a text with the entry. Options and variables that the user or Codex has added to it stay.
+    """Return the TOML text with our MCP server's entry. Options and variables that the user or Codex added are kept.
 
     Raises:
         ValueError: the text is not valid TOML.
     """
-    old = section(section(tomli.loads(text), SERVERS), NAME)
-    if "command" not in old:
+    old_entry = section(section(tomli.loads(text), SERVERS), NAME)
+    if "command" not in old_entry:
         text = remove_entry(text)
-        old = {}
-    variables = section(old, "env_vars", list)
+        old_entry = {}
+    variables = section(old_entry, "env_vars", list)
     entry = entry | {"env_vars": variables + [name for name in entry["env_vars"] if name not in variables]}
-    if old | entry == old:
+    if old_entry | entry == old_entry:
         return text
     import tomlkit  # noqa: PLC0415 - takes 20 ms to import
 
-    line = "\r\n" if "\r\n" in text else "\n"
-    table = tomlkit.dumps({SERVERS: {NAME: entry}}).replace("\n", line)
-    changed = (text.rstrip("\r\n") + line * 2 if text.strip() else "") + table
-    with suppress(tomli.TOMLDecodeError):  # the entry exists, or the servers are an inline table
-        return _checked(changed, text, entry)
+    # First try to append a table, which leaves the existing text untouched.
+    newline = "\r\n" if "\r\n" in text else "\n"
+    table = tomlkit.dumps({SERVERS: {NAME: entry}}).replace("\n", newline)
+    prefix = text.rstrip("\r\n") + newline * 2 if text.strip() else ""
+    with suppress(tomli.TOMLDecodeError):
+        return _checked(prefix + table, text, entry)
+    # The entry exists already, or the servers are an inline table: edit the document instead.
     document: Any = tomlkit.parse(text)
-    if old:
-        document[SERVERS][NAME].update({key: value for key, value in entry.items() if old.get(key) != value})
+    if old_entry:
+        document[SERVERS][NAME].update({key: value for key, value in entry.items() if old_entry.get(key) != value})
     else:
         document[SERVERS][NAME] = entry
-    return _checked(tomlkit.dumps(document), text, old | entry)
+    return _checked(tomlkit.dumps(document), text, old_entry | entry)
 
 
 def remove_entry(text: str) -> str:
-    """Return a text without the entry and its subtables. Lines with comments stay.
+    """Return the TOML text without our MCP server's entry and its subtables. Comment lines are kept.
 
     Raises:
         ValueError: the text is not valid TOML.
     """
     if NAME not in section(tomli.loads(text), SERVERS):
         return text
-    kept = ""
+    output = ""
     header = ""
     for statement in _statements(text):
         is_header = statement.lstrip().startswith("[")
-        header = statement if is_header else header
-        found = tomli.loads(header if is_header else header + statement).get(SERVERS, {})
-        if NAME not in found or not tomli.loads(statement):
-            kept += statement
-        elif len(found) > 1:
+        if is_header:
+            header = statement
+        # Parsing the statement below its table's header shows which servers it belongs to.
+        servers = tomli.loads(header if is_header else header + statement).get(SERVERS, {})
+        is_blank_or_comment = not tomli.loads(statement)
+        if NAME not in servers or is_blank_or_comment:
+            output += statement
+        elif len(servers) > 1:  # an inline table that also has other servers
             import tomlkit  # noqa: PLC0415 - takes 20 ms to import
 
             inline: Any = tomlkit.parse(statement)
             del inline[SERVERS][NAME]
-            kept += tomlkit.dumps(inline)
-        elif header:
-            kept = re.sub(r"(?m)^\r?\n\Z", "", kept)
-    return _checked(kept, text, None)
+            output += tomlkit.dumps(inline)
+        elif header:  # drop the statement, and the blank line before it
+            output = re.sub(r"(?m)^\r?\n\Z", "", output)
+    return _checked(output, text, None)
 
 
 def _statements(text: str) -> Iterator[str]:
@@ -90,9 +95,12 @@ def _statements(text: str) -> Iterator[str]:
 
 
 def _checked(changed: str, text: str, entry: Json | None) -> str:
-    """Return the changed text, if it has this entry and otherwise the settings of `text`."""
-    old, new = ({SERVERS: {}} | tomli.loads(each, parse_float=str) for each in (text, changed))
+    """Return `changed` after verifying that it differs from `text` only in our entry, which None means is removed."""
+    old = {SERVERS: {}} | tomli.loads(text, parse_float=str)
+    new = {SERVERS: {}} | tomli.loads(changed, parse_float=str)
     old[SERVERS].pop(NAME, None)
-    if (new[SERVERS].pop(NAME, {}).get("args"), new) != (entry and entry["args"], old):
+    written_entry = new[SERVERS].pop(NAME, {})
+    expected_args = entry["args"] if entry else None
+    if written_entry.get("args") != expected_args or new != old:
         raise ValueError(f"{SERVERS} has an unusual form (write [{SERVERS}.NAME] for each entry)")
     return changed

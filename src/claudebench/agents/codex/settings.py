@@ -33,7 +33,7 @@ CONFIG = "config.toml"
 PASSED_VARIABLES = ["CLAUDEBENCH_TASK", "TRACEPARENT"]  # Codex passes only a few others, such as PATH
 TIMEOUT_S = 20
 WAITS_S = {"PreToolUse": APPROVAL_WAIT_S, "PermissionRequest": APPROVAL_WAIT_S}
-"""How much longer the events can be held until a person has approved a call."""
+"""How much longer the events can be held until a user has approved a call."""
 DECIDING_EVENT = "PreToolUse"
 _SESSION = ("hook_event_name", "session_id", "cwd", "transcript_path")
 _CALL = ("tool_name", "tool_input", "tool_use_id")
@@ -50,10 +50,16 @@ EVENT_FIELDS = {
 }
 """The fields of each event. Codex skips a hook without a message if the event lacks a field that its input names."""
 
-HOOK_INPUTS = {
-    event: {name: f"${{{name}}}" for name in fields} | ({"wait_s": str(WAITS_S[event])} if event in WAITS_S else {})
-    for event, fields in EVENT_FIELDS.items()
-}
+
+def _hook_input(event: str) -> dict[str, str]:
+    """Return the arguments of the hook tool for an event. Codex replaces each `${field}` by the event's value."""
+    arguments = {field: "${" + field + "}" for field in EVENT_FIELDS[event]}
+    if event in WAITS_S:
+        arguments["wait_s"] = str(WAITS_S[event])
+    return arguments
+
+
+HOOK_INPUTS = {event: _hook_input(event) for event in EVENT_FIELDS}
 """The `input` of the handler of type `mcp_tool`, by event."""
 
 TRUST_TIMEOUT_S = 15.0
@@ -78,13 +84,13 @@ def _files(folder: Path, link: ServerLink) -> list[SettingsFile]:
 
 
 def add_server(text: str, link: ServerLink) -> str:
-    """Return a configuration with the MCP server."""
+    """Return the text of `config.toml` with our MCP server added."""
     command, *args = link.mcp_command(AGENT)
     return add_entry(text, {"command": command, "args": args, "env_vars": PASSED_VARIABLES})
 
 
 def add_guard(text: str, link: ServerLink) -> str:
-    """Return a file with the hooks."""
+    """Return the text of `hooks.json` with our hooks added."""
     return update(text, add_hooks(read_object(text), hooks(link)))
 
 
@@ -122,21 +128,25 @@ def is_trusted(program: str, config: Path, directory: Path) -> bool:
     if not config.exists() or "hooks.state" not in config.read_text(encoding="utf-8"):
         return False  # no decision yet. Starting Codex would create files in a new home
     entries = _request(program, directory, "hooks/list", cwds=[str(directory)])["data"]
-    ours = [hook for entry in entries for hook in entry["hooks"] if hook.get("server") == NAME]
-    if not ours:
+    our_hooks = [hook for entry in entries for hook in entry["hooks"] if hook.get("server") == NAME]
+    if not our_hooks:
         raise ValueError("Codex does not list the hooks")
-    return all(hook["trustStatus"] in TRUSTED and hook["enabled"] for hook in ours)
+    return all(hook["trustStatus"] in TRUSTED and hook["enabled"] for hook in our_hooks)
 
 
 def describe_sandbox(program: str, home: Path) -> str:
-    """Let Codex run a command, which tests whether it could write to the folder of the settings."""
+    """Return the state of the sandbox. It is on if a command that Codex runs cannot write to the settings folder."""
     probe = ["sh", "-c", 'test -w "$0"; echo $?', str(user_folder(AGENT, home))]
-    result = _request(program, Path.cwd() if Path.cwd().name else home, "command/exec", command=probe)  # / includes it
+    # The sandbox allows writes below the working directory, and `/` would include the settings.
+    directory = Path.cwd() if Path.cwd().name else home
+    result = _request(program, directory, "command/exec", command=probe)
     states = {"1\n": "on", "0\n": 'off; to switch it on, set sandbox_mode = "workspace-write" in config.toml'}
     return states.get(result["stdout"], f"broken: {result['stderr'].strip()}")
 
 
 def _request(program: str, directory: Path, method: str, **params: Any) -> Any:
+    """Start `codex app-server`, send it one JSON-RPC request, and return the result."""
+    request_id = 2  # 1 is the handshake
     process = subprocess.Popen(  # noqa: S603 - the user's own program
         (program, "app-server"),
         cwd=directory,
@@ -153,9 +163,9 @@ def _request(program: str, directory: Path, method: str, **params: Any) -> Any:
             assert process.stdout
             _send(process.stdin, id=1, method="initialize", params={"clientInfo": {"name": NAME, "version": "1"}})
             _send(process.stdin, method="initialized")
-            _send(process.stdin, id=2, method=method, params=params)
+            _send(process.stdin, id=request_id, method=method, params=params)
             messages = map(json.loads, process.stdout)
-            reply: Json = next((each for each in messages if each.get("id") == 2), {})  # noqa: PLR2004 - the request
+            reply: Json = next((message for message in messages if message.get("id") == request_id), {})
             _kill(process)
     finally:
         timer.cancel()

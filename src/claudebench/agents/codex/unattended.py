@@ -29,11 +29,16 @@ _SESSION = re.compile(r"(?m)^session id: ([\w-]+)$")  # without --json
 
 
 class CodexPreset(Preset):
+    """Runs `codex exec`, and reads its JSON events and its transcript."""
+
     usual_options = f"exec --json --skip-git-repo-check --config=approval_policy=never {HOOKS_ON} {HOOKS_TRUSTED}"
     switches = r"(-c|--config)[= ]\S*(hooks|mcp_servers\.claudebench)|--disable[= ]\S*hooks|--ignore-user-config"
 
     def options(self, program: str) -> list[str]:
-        """Keep the sandbox, unless the user has switched it off. Tests need the network and the caches of tools."""
+        """Return options that keep the sandbox on, unless the user has switched it off.
+
+        The sandbox allows the network and the cache folder, because tests need them.
+        """
         cache = os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache"
         sandbox = [] if _read_config().get("sandbox_mode") == UNCONFINED else [*SANDBOX.split(), f"--add-dir={cache}"]
         return [*super().options(program), *sandbox]
@@ -43,10 +48,13 @@ class CodexPreset(Preset):
         command = [*command, *_overrides(assignment.prompt), *resume, "-"]
         return super().launch(command, assignment._replace(conversation=""))
 
-    def launch_own(self, launch: Launch, command: list[str], assignment: Assignment) -> Launch:  # noqa: ARG002
+    def launch_custom(self, launch: Launch, command: list[str], assignment: Assignment) -> Launch:  # noqa: ARG002
+        """Insert our configuration overrides after the `exec` subcommand."""
         words = list(launch.command)
-        if start := next((index + 1 for index, word in enumerate(command) if word in ("exec", "e")), 0):
-            words[start:start] = _overrides(launch.stdin.decode())
+        for index, word in enumerate(command):
+            if word in ("exec", "e"):
+                words[index + 1 : index + 1] = _overrides(launch.stdin.decode())
+                break
         return launch._replace(command=words)
 
     def read(self, event: Json, ending: Ending) -> str | None:
@@ -64,13 +72,16 @@ class CodexPreset(Preset):
             case "item.started", {"type": "mcp_tool_call"} as item:
                 return describe_call(item["tool"], item["arguments"])
             case "item.completed", {"type": "file_change"} as item:
-                return describe_call("edit", " ".join(each["path"] for each in item["changes"]))
+                return describe_call("edit", " ".join(change["path"] for change in item["changes"]))
         return None
 
     def finish(self, ending: Ending) -> None:
+        """After a failed run, read from the transcript whether a usage limit caused it, and when the limit resets."""
         thread = ending.conversation or next(iter(_SESSION.findall(ending.output)), "")
+        if not thread or not ending.code:
+            return
         reset = 0.0
-        for line in _read_transcript(thread) if thread and ending.code else ():
+        for line in _read_transcript(thread):
             with suppress(ValueError, LookupError, TypeError):
                 match json.loads(line)["payload"]:
                     case {"type": "task_started"}:  # what precedes it belongs to an earlier run
@@ -78,7 +89,8 @@ class CodexPreset(Preset):
                         reset = 0
                     case {"type": "token_count", "rate_limits": dict(limits)}:
                         windows = filter(None, (limits["primary"], limits["secondary"]))
-                        reset = max((w["resets_at"] or 0 for w in windows if w["used_percent"] >= USED_UP), default=0)
+                        exhausted = [window for window in windows if window["used_percent"] >= USED_UP]
+                        reset = max((window["resets_at"] or 0 for window in exhausted), default=0)
                     case {"type": "task_complete", "error": {"codex_error_info": cause}}:
                         is_limit = re.search(r"(usage|rate)_limit|'http_status_code': 429", str(cause))
                         ending.limit_resets_at = reset if is_limit else None
@@ -96,12 +108,15 @@ def _overrides(text: str) -> list[str]:
     server = _read_config().get("mcp_servers", {}).get(NAME, {})  # the hooks are calls of this server
     pinned = (key for key in ("command", "args", "env_vars") if key in server)
     values = {f"mcp_servers.{NAME}.{key}": json.dumps(server[key], ensure_ascii=False) for key in pinned}
-    if names := list(dict.fromkeys(_MENTION.findall(text)))[:MENTIONS_MAX]:  # there is no escape for it
+    # `$name` cannot be escaped, so disable every skill that the text mentions.
+    names = list(dict.fromkeys(_MENTION.findall(text)))[:MENTIONS_MAX]
+    if names:
         values["skills.config"] = "[" + ",".join(f'{{name="{name}",enabled=false}}' for name in names) + "]"
     return [f"--config={key}={value}" for key, value in values.items()]
 
 
 def _read_transcript(thread: str) -> list[bytes]:
+    """Return the last lines of a thread's transcript, or no lines if it cannot be read."""
     for path in user_folder(AGENT, Path.home()).glob(f"sessions/*/*/*/rollout-*-{thread}.jsonl"):
         with suppress(OSError), path.open("rb") as file:
             file.seek(max(0, path.stat().st_size - TAIL_BYTES))

@@ -13,12 +13,16 @@ MARKERS = (b'"token_usage_record"', b'"used_percent"')
 
 
 def find_transcripts(event: dict[str, Any]) -> list[str]:
-    paths = (event.get("transcript_path"), event.get("agent_transcript_path"))
-    missing = [""] if event.get("hook_event_name") == "Stop" else []  # as with --ephemeral; the usage is then unknown
-    return [path for path in paths if isinstance(path, str)] or missing
+    """Return the transcripts that an event names."""
+    candidates = (event.get("transcript_path"), event.get("agent_transcript_path"))
+    paths = [path for path in candidates if isinstance(path, str)]
+    if event.get("hook_event_name") == "Stop" and not paths:  # as with --ephemeral
+        return [""]  # this path is never found, so the usage is reported as unknown
+    return paths
 
 
 def parse(record: Any, _state: dict[str, Any]) -> Iterator[ModelRequest | SubscriptionLimit]:
+    """Yield the model request or the subscription limits in one line of a transcript."""
     payload = record["payload"]
     if record["type"] == "token_usage_record":
         usage = payload["usage"]
@@ -36,6 +40,8 @@ def parse(record: Any, _state: dict[str, Any]) -> Iterator[ModelRequest | Subscr
             output=usage["output_tokens"],
             subagent="" if thread == payload["session_id"] else thread,
         )
-    elif (limits := payload["rate_limits"]).get("limit_id") in (None, "codex"):  # others apply to single models
+        return
+    limits = payload["rate_limits"]
+    if limits.get("limit_id") in (None, "codex"):  # other limits apply to single models
         for limit in filter(None, (limits["primary"], limits["secondary"])):
             yield SubscriptionLimit(limit["window_minutes"], limit["used_percent"], limit["resets_at"] * 1000)

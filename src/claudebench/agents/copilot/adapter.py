@@ -50,28 +50,34 @@ def _translate(event: Json) -> Json:
     name = name_of(event) or "PreMcpToolCall"
     tool = event.get("tool_name")
     params = event.get("tool_input")
-    session, subagent, parent = (event.get(field) for field in ("session_id", "agent_id", "parent_agent_id"))
+    session = event.get("session_id")
+    subagent = event.get("agent_id")
+    parent = event.get("parent_agent_id")
     if isinstance(subagent, str) and isinstance(parent, str):
         name = SUBAGENT_EVENTS.get(name, name)
-        session = _sessions[subagent] = _sessions.get(parent, parent)
+        session = _sessions.get(parent, parent)
+        _sessions[subagent] = session
         if len(_sessions) > SUBAGENTS_MAX:
-            del _sessions[next(iter(_sessions))]
+            oldest = next(iter(_sessions))
+            del _sessions[oldest]
     if tool == "Edit" and isinstance(params, str):
         tool = "apply_patch"
         params = {"command": params}
     elif tool == "write_bash" and isinstance(params, dict):  # of earlier versions
         tool = "write_stdin"
         params = {"chars": str(params.get("input", "")).replace("{enter}", "\n")}
-    elif isinstance(tool, str) and "-" in tool:  # only the tools of MCP servers have one
-        tool = "mcp__{}__{}".format(*tool.rsplit("-", 1))
+    elif isinstance(tool, str) and "-" in tool:  # only the tools of MCP servers have a hyphen
+        server, server_tool = tool.rsplit("-", 1)
+        tool = f"mcp__{server}__{server_tool}"
     call = {"tool_name": tool, "tool_input": params, "tool_response": event.get("tool_result")}
     return {**event, **call, "hook_event_name": name, "session_id": session or event.get("sessionId")}
 
 
 def answer(event: Json, result: Json) -> Json:
+    """Translate the result of a server command into the hook reply that Copilot expects."""
     if name_of(event) == "PreToolUse":
         return _decision_of(event, result)
-    if name_of(event) is None:
+    if name_of(event) is None:  # PreMcpToolCall: add the sender to the MCP request
         clues = identify(event)
         return {"metaToUse": {"sessionId": clues.session_id, "threadId": clues.subagent_id}}
     if result.get("offer"):

@@ -18,11 +18,15 @@ SERVERS = "mcp-config.json"
 
 
 def session(home: Path, model_url: str) -> CanarySession:
-    hooks, servers = (decode((user_folder(AGENT, home) / name).read_bytes()) for name in (HOOKS, SERVERS))
-    ours = our_entries(read_object(servers, comments=True, commas=True))
-    cache = {name: os.environ[name] for name in ("COPILOT_CACHE_HOME",) if name in os.environ}  # it unpacks itself
+    folder = user_folder(AGENT, home)
+    hooks = decode((folder / HOOKS).read_bytes())
+    servers = decode((folder / SERVERS).read_bytes())
+    our_servers = our_entries(read_object(servers, comments=True, commas=True))
+    cache = {}
+    if "COPILOT_CACHE_HOME" in os.environ:  # Copilot unpacks itself there
+        cache["COPILOT_CACHE_HOME"] = os.environ["COPILOT_CACHE_HOME"]
     return CanarySession(
-        settings={f".copilot/{HOOKS}": hooks, f".copilot/{SERVERS}": json.dumps(ours)},
+        settings={f".copilot/{HOOKS}": hooks, f".copilot/{SERVERS}": json.dumps(our_servers)},
         files={},
         arguments=["--allow-all-tools", "-p", "check"],
         variables={

@@ -62,6 +62,7 @@ def _hook(event: str, link: ServerLink) -> Json:
 
 
 def _remove_hooks(text: str) -> str:
+    """Return '' for a hooks file that we wrote, so that the whole file is deleted."""
     return "" if f"--agent {AGENT}" in text else text
 
 
@@ -70,13 +71,14 @@ def _add_server(text: str, link: ServerLink) -> str:
     server = {"type": "stdio", "command": command, "args": args, "tools": ["*"]}
     is_user = link.scope == "user"
     settings = read_object(text, comments=is_user, commas=is_user)
-    if not is_user and "mcpServers" not in settings and any(isinstance(each, dict) for each in settings.values()):
+    has_top_level_servers = "mcpServers" not in settings and any(isinstance(value, dict) for value in settings.values())
+    if not is_user and has_top_level_servers:
         return update(text, settings | {NAME: server})  # the key `mcpServers` would hide the servers at the top
     return update(text, add_entry(settings, "mcpServers", server))
 
 
 def describe_sandbox(_program: str, home: Path) -> str:
-    """A repository cannot change this setting, and an administrator can only switch it on."""
+    """Return the state of the sandbox. A repository cannot change it, and an administrator can only switch it on."""
     files = (Path("/etc/github-copilot/managed-settings.json"), user_folder(AGENT, home) / "settings.json")
     if any(read_setting([file], "sandbox", "enabled") is True for file in files):
         fix = "set sandbox.enabled to false, or run: claudebench uninstall --agent copilot"

@@ -11,6 +11,8 @@ if TYPE_CHECKING:
 
 
 class CopilotPreset(Preset):
+    """Runs Copilot CLI without a terminal, and reads its JSON events."""
+
     # Without the last two, it refuses each command that names a URL or a path such as /usr/bin/env.
     usual_options = "--output-format=json --no-ask-user --allow-tool=shell,write --allow-all-urls --allow-all-paths"
     resume_option = "--session-id"
@@ -27,7 +29,7 @@ class CopilotPreset(Preset):
             case "session.error", error:
                 ending.error = error["message"]
                 if error["errorType"] in ("rate_limit", "quota"):
-                    ending.limit_resets_at = 0
+                    ending.limit_resets_at = 0  # a limit whose end is unknown
                 return ending.error
             case "result", _:
                 ending.conversation = event["sessionId"]

@@ -14,8 +14,12 @@ MARKERS = (b'"session.usage_record"',)
 
 
 def find_transcripts(event: dict[str, Any]) -> list[str]:
-    """Only the end of a turn names the transcript. The hook program adds `copilot_home` to each event."""
-    if isinstance(path := event.get("transcript_path"), str):
+    """Return the session's transcript.
+
+    Only the end of a turn names it. For other events, it is found below `copilot_home`, which the hook program adds.
+    """
+    path = event.get("transcript_path")
+    if isinstance(path, str):
         return [path]
     session = event.get("parent_agent_id") or event.get("session_id")
     path = f"{event.get('copilot_home')}/session-state/{session}/events.jsonl"

@@ -3,7 +3,7 @@
 A question stops a session without a terminal for ever, so it becomes a denial unless `hook_command.py` has found a
 terminal. The events have no id of the tool call, and those of a subagent look like those of its session.
 
-The model reads the `reason` of a denial, the person its `systemMessage`. Gemini does not report that it has compressed
+The model reads the `reason` of a denial, the user its `systemMessage`. Gemini does not report that it has compressed
 a session, so the agent gets its comments back only if it calls `next_task`.
 """
 
@@ -41,6 +41,7 @@ def read(event: Json, sender: HookSender) -> HookCall:
 
 
 def answer(event: Json, result: Json) -> Json:
+    """Translate the result of a server command into the hook reply that Gemini expects."""
     if event["hook_event_name"] == "BeforeTool":
         if result["decision"] == "deny":
             stop = {"continue": False} if "stop" in result else {}  # with a `stopReason`, the model reads only that
@@ -50,17 +51,20 @@ def answer(event: Json, result: Json) -> Json:
         _keep_warnings(event, result["warnings"])
         return {"hookSpecificOutput": {"tool_input": result["modified"]}} if result["decision"] == "rewrite" else {}
     if result.get("offer"):
-        return {"decision": "deny", "reason": result["offer"]}  # denies the end of the turn, so the agent goes on
+        return {"decision": "deny", "reason": result["offer"]}  # denies the end of the turn, so the agent continues
     warnings = _warnings.pop(str(event.get("session_id")), []) if event["hook_event_name"] == "AfterTool" else []
-    context = "\n".join([*warnings, *filter(None, [result.get("context")])])
+    lines = [*warnings, result["context"]] if result.get("context") else warnings
+    context = "\n".join(lines)
     return {"hookSpecificOutput": {"additionalContext": context}} if context else {}
 
 
 def _keep_warnings(event: Json, warnings: list[str]) -> None:
+    """Store warnings until the session's next AfterTool event, whose reply passes them to the model."""
     if warnings:
         _warnings.setdefault(str(event.get("session_id")), []).extend(warnings)
         if len(_warnings) > SESSIONS_MAX:
-            del _warnings[next(iter(_warnings))]
+            oldest = next(iter(_warnings))
+            del _warnings[oldest]
 
 
 def refusal(event: Any, reason: str) -> Json:  # noqa: ARG001 - part of the interface

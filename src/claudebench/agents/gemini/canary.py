@@ -17,9 +17,10 @@ OFFLINE = {"security": {"auth": {"selectedType": "gemini-api-key"}}, "privacy": 
 
 
 def session(home: Path, model_url: str) -> CanarySession:
-    ours = our_entries(read_object(user_files(home, ServerLink())[0].read(), comments=True), "hooksConfig", "mcp")
+    (settings_file,) = user_files(home, ServerLink())
+    our_settings = our_entries(read_object(settings_file.read(), comments=True), "hooksConfig", "mcp")
     return CanarySession(
-        settings={".gemini/settings.json": json.dumps(ours | OFFLINE)},
+        settings={".gemini/settings.json": json.dumps(our_settings | OFFLINE)},
         files={},
         arguments=["--approval-mode", "yolo", "-m", "gemini-2.5-pro", "-p", "check"],
         variables={

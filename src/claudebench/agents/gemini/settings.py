@@ -51,11 +51,16 @@ def _hook(event: str, link: ServerLink) -> Json:
 
 
 def describe_sandbox(_program: str, home: Path) -> str:
-    """Gemini can confine each tool, or run in a container as a whole. The working directory counts as trusted."""
+    """Return the state of the sandbox, assuming that the user trusts the working directory.
+
+    Gemini can confine each tool, or run in a container as a whole.
+    """
     files = [Path(folder, "settings.json") for folder in (*SYSTEM_FOLDERS, FOLDER, user_folder(AGENT, home))]
     files += [Path(folder, "system-defaults.json") for folder in SYSTEM_FOLDERS]
-    whole = os.environ.get("GEMINI_SANDBOX") or read_setting(files, "tools", "sandbox")
-    if str(whole.get("enabled") if isinstance(whole, dict) else whole).lower() not in ("none", "false", "0", ""):
+    program_sandbox = os.environ.get("GEMINI_SANDBOX") or read_setting(files, "tools", "sandbox")
+    if isinstance(program_sandbox, dict):
+        program_sandbox = program_sandbox.get("enabled")
+    if str(program_sandbox).lower() not in ("none", "false", "0", ""):
         return "on for the whole program; in a container, its hooks may not reach the guard"
     if not read_setting(files, "security", "toolSandboxing"):
         return "off; to switch it on, set security.toolSandboxing to true in settings.json"

@@ -18,13 +18,16 @@ _DELAY = re.compile(r"(?m)^\s*retryDelayMs: (\d+)")  # a field of the error that
 
 
 class GeminiPreset(Preset):
+    """Runs Gemini CLI without a terminal, and reads its stream of JSON events."""
+
     usual_options = "--output-format=stream-json --approval-mode=yolo --skip-trust"
     resume_option = "--resume"
 
     def launch(self, command: list[str], assignment: Assignment) -> Launch:
         return super().launch(command, assignment._replace(prompt=_escape(assignment.prompt)))
 
-    def launch_own(self, launch: Launch, command: list[str], assignment: Assignment) -> Launch:
+    def launch_custom(self, launch: Launch, command: list[str], assignment: Assignment) -> Launch:
+        """Escape each `@` in the task, both in the arguments and in the JSON on standard input."""
         fields = {name: _escape(value) for name, value in assignment.task.items() if isinstance(value, str)}
         return Launch(fill_arguments(command, fields), launch.stdin.replace(b"@", rb"\u0040"), launch.variables)
 
@@ -47,13 +50,14 @@ class GeminiPreset(Preset):
         return None
 
     def finish(self, ending: Ending) -> None:
-        if ending.code == TOO_MANY_REQUESTS % 256:
+        """If a rate limit ended the run, record when it resets, or 0 if that is unknown."""
+        if ending.code == TOO_MANY_REQUESTS % 256:  # the exit code is the low byte of the HTTP status
             delays = _DELAY.findall(ending.output)
             ending.limit_resets_at = time.time() + int(delays[-1]) / 1000 if delays else 0
 
 
 def _escape(text: str) -> str:
-    """Gemini attaches the file after any at sign without a backslash, and no setting stops that."""
+    """Escape each `@`, and add a note about it. Gemini would attach the file `@path`, and no setting stops that."""
     return text.replace("@", r"\@") + ESCAPED if "@" in text else text
 
 

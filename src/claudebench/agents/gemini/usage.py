@@ -14,16 +14,18 @@ if TYPE_CHECKING:
 
 MARKERS = (b'"tokens"',)
 SUBAGENTS_MAX = 1_000
-SUBAGENTS_READ = 10  # the latest to write
+SUBAGENTS_READ = 10  # the most recently modified transcripts
 
 
 def find_transcripts(event: dict[str, Any]) -> list[str]:
-    """No event names a subagent. Their transcripts are in a folder with the id of the session."""
+    """Return the transcripts of the session and of its most recently active subagents."""
     path = event.get("transcript_path")
     if not isinstance(path, str) or event.get("hook_event_name") == "SessionStart":  # a resume names a wrong file
         return []
-    with suppress(OSError, ValueError), os.scandir(f"{path.rpartition('/')[0]}/{event.get('session_id')}") as folder:
-        files = [each.path for each in islice(folder, SUBAGENTS_MAX) if each.name.endswith(".jsonl")]
+    # No event names a subagent. Their transcripts are in a folder named after the session.
+    folder = f"{path.rpartition('/')[0]}/{event.get('session_id')}"
+    with suppress(OSError, ValueError), os.scandir(folder) as entries:
+        files = [entry.path for entry in islice(entries, SUBAGENTS_MAX) if entry.name.endswith(".jsonl")]
         return [path, *sorted(files, key=os.path.getmtime)[-SUBAGENTS_READ:]]
     return [path]
 

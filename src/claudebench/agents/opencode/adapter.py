@@ -3,7 +3,8 @@
 Only the plugin reads the replies: `deny` has the reason, `args` the changed parameters, `context` text for the model.
 OpenCode accepts no context before a call, so the plugin adds it to the result of the call.
 
-Only version 2 sends Stop, and can go on with the next task. By default it runs all sessions in one background service.
+Only version 2 sends Stop, and can continue with the next task. By default it runs all sessions in one background
+service.
 """
 
 from __future__ import annotations
@@ -39,11 +40,16 @@ def _tool_name(event: Json) -> Any:
         return "execute_javascript"
     if not isinstance(name, str) or name in WRITE_TOOLS:
         return name
-    tool = next((each for each in _LONGEST_FIRST if name.endswith(f"_{each}")), None)
-    return f"mcp__{name.removesuffix(tool)[:-1]}__{tool}" if tool else name
+    for tool in _LONGEST_FIRST:
+        suffix = f"_{tool}"
+        if name.endswith(suffix):
+            server = name.removesuffix(suffix)
+            return f"mcp__{server}__{tool}"
+    return name
 
 
 def answer(event: Json, result: Json) -> Json:
+    """Translate the result of a server command into the reply that `plugin.js` expects."""
     if event["hook_event_name"] == "PermissionRequest":
         return {"answer": result["decision"], "message": result.get("reason", "")}
     if event["hook_event_name"] != "PreToolUse":

@@ -29,10 +29,9 @@ def session(home: Path, model_url: str) -> CanarySession:
     }
     config = {"provider": {"scripted": provider}, "enabled_providers": ["scripted"], "autoupdate": False}
     (plugin,) = user_files(home, ServerLink())
-    own = "".join(
-        decode(file.read_bytes()) for file in plugin.path.parents[1].glob("opencode.json*") if file.suffix in SUFFIXES
-    )
-    if switches := _SWITCH.findall(own):
+    config_files = plugin.path.parents[1].glob("opencode.json*")
+    user_config = "".join(decode(file.read_bytes()) for file in config_files if file.suffix in SUFFIXES)
+    if switches := _SWITCH.findall(user_config):  # if the user has disabled our plugin, the canary must fail too
         config["plugins"] = switches
     return CanarySession(
         settings={f"{FOLDER}/{FILE}": plugin.read()},

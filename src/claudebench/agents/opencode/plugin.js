@@ -11,7 +11,7 @@ const READING_TOOLS = [] // can run while the server is away
 const TIMEOUT_MS = 10_000
 const PING_MS = 5_000
 const POLL_MS = 20
-const APPROVAL_WAIT_S = 300 // a person may have to approve a call
+const APPROVAL_WAIT_S = 300 // a user may have to approve a call
 const DIALOG_WAIT_S = 3600
 const REQUESTS_MAX = 400 // in one event
 const REPLY_FIELDS = ["deny", "args", "context", "answer", "message"]
@@ -21,33 +21,34 @@ const NEED_SERVER = ["SessionStart", "UserPromptSubmit", "PreToolUse"]
 const INHERITED = process.argv.includes("--service") ? {} : process.env
 const VARIABLES = { CLAUDEBENCH_TASK: INHERITED.CLAUDEBENCH_TASK ?? "", TRACEPARENT: INHERITED.TRACEPARENT ?? "" }
 
-// The server can hold the reply for `waitS` seconds, but must answer /ping meanwhile.
-async function post(body, waitS, end) {
+// Sends an event to the server and returns the reply. The server can hold the reply for `waitS` seconds, but must
+// answer /ping meanwhile. `controller` aborts the request.
+async function post(body, waitS, controller) {
   const headers = { "content-type": "application/json", "claudebench-pids": String(process.pid) }
   if (waitS) headers["claudebench-wait"] = String(waitS)
   if (VARIABLES.CLAUDEBENCH_TASK) headers["claudebench-task"] = VARIABLES.CLAUDEBENCH_TASK
   if (VARIABLES.TRACEPARENT) headers.traceparent = VARIABLES.TRACEPARENT
   const options = { proxy: false } // OpenCode would use HTTP_PROXY, also on this machine
-  const ping = () =>
-    fetch(`${SERVER}/ping`, { ...options, signal: AbortSignal.timeout(PING_MS) }).catch((error) => end.abort(error))
+  const abort = (error) => controller.abort(error)
+  const ping = () => fetch(`${SERVER}/ping`, { ...options, signal: AbortSignal.timeout(PING_MS) }).catch(abort)
   const pings = setInterval(ping, PING_MS)
   const response = await fetch(`${SERVER}/hooks/opencode`, {
     method: "POST",
     headers,
     body,
-    signal: AbortSignal.any([end.signal, AbortSignal.timeout(TIMEOUT_MS + waitS * 1000)]),
+    signal: AbortSignal.any([controller.signal, AbortSignal.timeout(TIMEOUT_MS + waitS * 1000)]),
     timeout: false, // Bun would end it after 5 minutes
     ...options,
   }).finally(() => clearInterval(pings))
   if (!response.ok) throw new Error(`status ${response.status}`)
   const reply = await response.json()
-  const isKnown = (field) => REPLY_FIELDS.includes(field) || OWN_FIELDS.some((own) => own in reply)
+  const isKnown = (field) => REPLY_FIELDS.includes(field) || OWN_FIELDS.some((ownField) => ownField in reply)
   const isReply = reply?.constructor === Object && Object.keys(reply).every(isKnown)
   if (!isReply) throw new Error("another program has its port")
   return reply
 }
 
-// The hook program starts the server, or applies the rule of all agents for the time that it is away.
+// Sends an event through the hook program, which starts the server if necessary, or decides without it.
 async function runHookProgram(body, waitS, { signal }, cwd) {
   const [program, ...words] = [...HOOK_COMMAND, "--wait", String(waitS)]
   const output = await new Promise((resolve, reject) => {
@@ -67,37 +68,40 @@ function reportRetry(sessionID, waitMs) {
   if (VARIABLES.CLAUDEBENCH_TASK) console.error(JSON.stringify({ type: "claudebench.retry", sessionID, waitMs }))
 }
 
-// What both versions do for the sessions in one directory. `closeDialog` answers a permission dialog.
+// Returns the state and the handlers that both OpenCode versions use for the sessions in one directory.
+// `closeDialog` answers a permission dialog.
 function connect(directory, closeDialog) {
   const parents = new Map() // the session that started a subagent, by the session of the subagent
   const starts = new Map() // why a session starts, until its next message; then ""
   const calls = new Map() // the tool calls that run and their notes for the model, by their id
-  const waits = new Set() // requests that a person may have to answer
+  const waits = new Set() // requests that a user may have to answer
   const turns = new Map() // the requests to models in the turn of each session
 
-  function send(name, session, fields = {}, waitS = 0, end = new AbortController()) {
+  // Sends a hook event in the form of Claude Code's. A subagent's event is attributed to its root session.
+  function send(name, session, fields = {}, waitS = 0, controller = new AbortController()) {
     let root = session
     while (parents.has(root)) root = parents.get(root)
     const sender = { session_id: root, ...(root === session ? {} : { agent_id: session, agent_type: "task" }) }
     const body = JSON.stringify({ hook_event_name: name, cwd: directory, ...sender, ...fields })
-    // Only the hook program finds the workspace for a server on another machine, and knows a private authority.
-    if (TOKEN_FILE) return runHookProgram(body, waitS, end, directory)
-    return post(body, waitS, end).catch((error) => {
-      const isOver = end.signal.aborted || error.name === "TimeoutError"
+    // Only the hook program finds the workspace for a remote server, and trusts a private certificate authority.
+    if (TOKEN_FILE) return runHookProgram(body, waitS, controller, directory)
+    return post(body, waitS, controller).catch((error) => {
+      const isOver = controller.signal.aborted || error.name === "TimeoutError"
       if (isOver || !IS_REQUIRED || !NEED_SERVER.includes(name)) throw error
-      return runHookProgram(body, waitS, end, directory)
+      return runHookProgram(body, waitS, controller, directory)
     })
   }
 
   const report = (...event) => send(...event).catch(() => ({})) // only a decision needs the server
 
+  // Sends an event that may wait for the user. The request is aborted when its turn ends or its dialog closes.
   function hold(name, session, fields, waitS, dialog) {
-    const wait = { session, dialog, end: new AbortController() }
+    const wait = { session, dialog, controller: new AbortController() }
     waits.add(wait)
-    return send(name, session, fields, waitS, wait.end).finally(() => waits.delete(wait))
+    return send(name, session, fields, waitS, wait.controller).finally(() => waits.delete(wait))
   }
 
-  // Returns the changed parameters, or throws the reason of a denial.
+  // Lets the guard decide on a tool call. Returns the changed parameters, or throws the reason for a denial.
   async function beforeTool(session, id, tool, input, ownId = session) {
     // A request to our MCP server names only its session, so the server must find the call by that id.
     const call = { tool_name: tool, tool_input: input, tool_use_id: tool.startsWith("claudebench_") ? ownId : id }
@@ -113,17 +117,20 @@ function connect(directory, closeDialog) {
     return reply.args
   }
 
-  // Returns text for the model.
+  // Reports the result of a tool call. Returns the notes for the model that were collected before and after the call.
   async function afterTool(session, id, tool, input, output, metadata) {
     const { call, notes, answeredMs } = calls.get(id) ?? { call: { tool_name: tool, tool_use_id: id }, notes: [] }
     const result = { ...call, tool_name: tool, tool_input: input, tool_response: output, exit_code: metadata?.exit }
-    notes.push((await report("PostToolUse", session, { ...result, duration_ms: Date.now() - answeredMs || 0 })).context)
-    if (call.tool_name === "execute" && tool !== "execute") return ""
+    const durationMs = answeredMs ? Date.now() - answeredMs : 0
+    const reply = await report("PostToolUse", session, { ...result, duration_ms: durationMs })
+    notes.push(reply.context)
+    const isInsideScript = call.tool_name === "execute" && tool !== "execute"
+    if (isInsideScript) return "" // the notes are returned when the script ends
     calls.delete(id)
     return notes.filter(Boolean).join("\n\n")
   }
 
-  // Returns text for the model.
+  // Reports a prompt, preceded by the start of its session if that is new. Returns context for the model.
   async function beginTurn(session, prompt) {
     const source = starts.get(session) ?? "resume" // a session of an earlier process
     starts.set(session, "")
@@ -133,7 +140,8 @@ function connect(directory, closeDialog) {
     return [start.context, submitted.context].filter(Boolean).join("\n\n")
   }
 
-  // OpenCode has the counts of a request only after its tool calls. A cost of 0 means that it knows no price.
+  // Reports the tokens of one model request. OpenCode has them only after the request's tool calls.
+  // A cost of 0 means that it knows no price.
   function count(session, id, model, { tokens: { input, output, reasoning, cache }, cost }) {
     const tokens = { input, cacheRead: cache.read, cacheWrite: cache.write, output: output + reasoning }
     const request = { id, atMs: Date.now(), model, ...tokens, microdollars: cost ? Math.round(cost * 1e6) : null }
@@ -142,14 +150,15 @@ function connect(directory, closeDialog) {
     return report("Usage", session, { claudebench_usage: { requests: [request] } })
   }
 
+  // Aborts the session's waiting requests, and reports the end of its turn.
   function endTurn(name, session, fields) {
-    for (const wait of waits) if (wait.session === session) wait.end.abort()
+    for (const wait of waits) if (wait.session === session) wait.controller.abort()
     const requests = turns.get(session) ?? [] // again, because the server may have been away
     turns.delete(session)
     return report(parents.has(session) ? "SubagentStop" : name, session, { ...fields, claudebench_usage: { requests } })
   }
 
-  // Asks for an answer elsewhere while OpenCode shows its dialog. The first answer counts.
+  // Requests an answer from the server while OpenCode shows its permission dialog. The first answer wins.
   async function openDialog(session, dialog, callID, tool, input) {
     const call = calls.get(callID)?.call ?? { tool_name: tool, tool_input: input }
     const { answer, message } = await hold("PermissionRequest", session, call, DIALOG_WAIT_S, dialog).catch(() => ({}))
@@ -160,17 +169,20 @@ function connect(directory, closeDialog) {
   }
 
   function dialogClosed(dialog) {
-    for (const wait of waits) if (wait.dialog === dialog) wait.end.abort()
+    for (const wait of waits) if (wait.dialog === dialog) wait.controller.abort()
   }
 
   async function endSession(session) {
-    if (starts.delete(session) && !parents.delete(session)) await report("SessionEnd", session, { reason: "other" })
+    const wasKnown = starts.delete(session)
+    if (!wasKnown) return
+    const wasSubagent = parents.delete(session)
+    if (!wasSubagent) await report("SessionEnd", session, { reason: "other" })
   }
 
   return { parents, starts, beforeTool, afterTool, beginTurn, count, endTurn, openDialog, dialogClosed, endSession }
 }
 
-// OpenCode 1
+// The entry point for OpenCode 1. Returns the plugin's hooks.
 async function server({ client, directory }) {
   const bench = connect(directory, (_, requestID, reply, more) => {
     const request = { path: { requestID }, body: { reply, ...more }, headers: { "content-type": "application/json" } }
@@ -215,15 +227,15 @@ async function server({ client, directory }) {
   }
 }
 
-// OpenCode 2
+// The entry point for OpenCode 2. Registers the plugin's hooks, and returns a function that unloads it.
 async function setup(ctx) {
   const { directory } = ctx.location
   const bench = connect(directory, (sessionID, requestID, decision, more) =>
     ctx.permission.reply({ sessionID, requestID, decision, ...more }),
   )
 
-  // The plugin can be loaded after a session was created, or in the middle of its turn.
-  async function meet(sessionID) {
+  // Registers a session on first sight. The plugin can be loaded after a session was created, or during its turn.
+  async function registerSession(sessionID) {
     if (bench.starts.has(sessionID)) return
     const { parentID, time } = await ctx.session.get({ sessionID })
     if (parentID) bench.parents.set(sessionID, parentID)
@@ -241,7 +253,7 @@ async function setup(ctx) {
   let toolsReady
 
   await ctx.tool.hook("execute.before", async (call) => {
-    await meet(call.sessionID)
+    await registerSession(call.sessionID)
     const changed = await bench.beforeTool(call.sessionID, call.id, call.tool, call.input)
     if (changed) call.input = { ...call.input, ...changed }
   })
@@ -256,9 +268,10 @@ async function setup(ctx) {
   })
 
   await ctx.session.hook("prompt", async ({ sessionID, prompt }) => {
-    await meet(sessionID)
+    await registerSession(sessionID)
     const text = await bench.beginTurn(sessionID, prompt.text)
-    await (toolsReady ??= waitForTools().catch(() => {}))
+    toolsReady ??= waitForTools().catch(() => {})
+    await toolsReady
     if (text) await ctx.session.synthetic({ sessionID, text, resume: false })
   })
 
@@ -273,7 +286,7 @@ async function setup(ctx) {
 
   const unloaded = new AbortController()
   const models = new Map() // of the latest request, by the session
-  async function follow() {
+  async function followEvents() {
     for await (const { id, type, data, location } of ctx.event.subscribe({ signal: unloaded.signal })) {
       const isUnloaded = type === "location.shutdown" && location?.directory === directory
       if (isUnloaded) for (const session of bench.starts.keys()) bench.endSession(session)
@@ -290,7 +303,7 @@ async function setup(ctx) {
       if (type === "session.deleted" || type === "session.archived") bench.endSession(session)
     }
   }
-  follow().catch(() => {})
+  followEvents().catch(() => {})
   return () => unloaded.abort()
 }
 

@@ -14,6 +14,8 @@ PLUGIN_OUTPUT = {"OPENCODE_PRINT_LOGS": "1", "OPENCODE_LOG_LEVEL": "ERROR"}  # e
 
 
 class OpenCodePreset(Preset):
+    """Runs `opencode run`, and reads its JSON events and the retries that our plugin reports."""
+
     usual_options = "run --auto --format=json"
     resume_option = "--session"
     switches = r"--(pure|attach|server)\b|OPENCODE_PURE=(?!0|false)\S+"  # another server has other plugins
@@ -24,7 +26,7 @@ class OpenCodePreset(Preset):
     def launch(self, command: list[str], assignment: Assignment) -> Launch:
         return super().launch(command, assignment)._replace(variables=PLUGIN_OUTPUT)
 
-    def launch_own(self, launch: Launch, command: list[str], assignment: Assignment) -> Launch:  # noqa: ARG002
+    def launch_custom(self, launch: Launch, command: list[str], assignment: Assignment) -> Launch:  # noqa: ARG002
         return launch._replace(variables={**launch.variables, **PLUGIN_OUTPUT})
 
     def read(self, event: Json, ending: Ending) -> str | None:

@@ -5,7 +5,7 @@
 
 It is for agents without http hooks, for a server on another machine, and for the events at which Claude Code starts the
 server of `--data-dir`. If that stays away, `outage.py` decides. With `--wait`, the server can hold the reply for so
-long, because a person may have to approve the call. The program imports little, because it starts once for each event.
+long, because a user may have to approve the call. The program imports little, because it starts once for each event.
 """
 
 from __future__ import annotations
@@ -47,6 +47,7 @@ BLOCKED = 2  # the exit code that denies a call in every agent
 
 
 def main(arguments: list[str]) -> int:
+    """Handle the hook event on standard input, and return the exit code."""
     options = dict(zip(arguments[::2], arguments[1::2], strict=False))
     agent = options.get("--agent", "")
     url = options.get("--url", DEFAULT_URL).rstrip("/")
@@ -56,47 +57,48 @@ def main(arguments: list[str]) -> int:
         event = b'{"copilot_home":%s,%s' % (encode(home), event[1:])
     until_s = monotonic() + int(options.get("--wait", 0))
 
-    def ask() -> int:
+    def forward() -> int:
         wait_s = max(round(until_s - monotonic()), 0)
-        sys.stdout.buffer.write(_ask_server(event, agent, url, options.get("--token-file", ""), wait_s))
+        sys.stdout.buffer.write(_send_event(event, agent, url, options.get("--token-file", ""), wait_s))
         return 0
 
     try:
         try:
-            return ask()
+            return forward()
         except (OSError, ValueError) as error:
-            return _go_on_alone(agent, event, url, options.get("--data-dir", ""), ask=ask, error=error)
+            return _handle_failure(agent, event, url, options.get("--data-dir", ""), retry=forward, error=error)
     except Exception as error:  # noqa: BLE001 - Gemini runs the call after every exit code but BLOCKED
         return _deny(agent, f"ClaudeBench cannot check this call ({error}); run: claudebench doctor")
 
 
-def _ask_server(event: bytes, agent: str, url: str, token_file: str, wait_s: int) -> bytes:
-    """Return the reply of the server.
+def _send_event(event: bytes, agent: str, url: str, token_file: str, wait_s: int) -> bytes:
+    """Send an event to the server, and return its reply.
 
     Raises:
-        ValueError: it is no reply to a hook. Another program may have the port.
+        ValueError: the event is too large, or the response is not a hook reply. Another program may have the port.
     """
     if len(event) > EVENT_BYTES_MAX:
         raise ValueError("the event is too large")
     headers = session_headers(agent) | {"claudebench-wait": str(wait_s)}
     if any(name in event for name in FIRST_EVENTS):  # the server remembers the workspace for the session
         headers |= workspace_header(url, token_file)
-    path = f"{url}/hooks/{agent}{_ability(agent, headers['claudebench-pids'], event)}"
+    path = f"{url}/hooks/{agent}{_can_ask_query(agent, headers['claudebench-pids'], event)}"
     within_s = TIMEOUT_S + wait_s
-    status, reply = post_event(agent, url, token_file, event, lambda it: post(path, it, headers, within_s, token_file))
+    status, reply = post_event(
+        agent, url, token_file, event, lambda body: post(path, body, headers, within_s, token_file)
+    )
     if status in PROXY_FAILURES:
         raise ValueError(CUT_OFF)
     fields = decode(reply)
-    if (
-        status != OK
-        or not isinstance(fields, dict)
-        or (fields.keys() - REPLY_FIELDS and not fields.keys() & OWN_FIELDS)
-    ):
-        raise ValueError(f"a reply with the status {status} is none to a hook")
-    return reply
+    if status == OK and isinstance(fields, dict):
+        unknown_fields = fields.keys() - REPLY_FIELDS
+        if not unknown_fields or fields.keys() & OWN_FIELDS:
+            return reply
+    raise ValueError(f"the response with status {status} is not a hook reply")
 
 
-def _ability(agent: str, pids: str, event: bytes) -> str:
+def _can_ask_query(agent: str, pids: str, event: bytes) -> str:
+    """Return the URL query that marks a tool call of Gemini or Copilot as able to show a dialog, or ''."""
     if agent not in ("gemini", "copilot") or (b'"BeforeTool"' not in event and b'"PreToolUse"' not in event):
         return ""
     from claudebench.agents.programs.agent_terminal import can_ask  # noqa: PLC0415 - only these need it
@@ -104,37 +106,48 @@ def _ability(agent: str, pids: str, event: bytes) -> str:
     return "?can-ask=yes" if can_ask(pids.split()) else ""
 
 
-def _go_on_alone(agent: str, event: bytes, url: str, data_dir: str, *, ask: Callable[[], int], error: Exception) -> int:
-    """Start the server and `ask` it again, or else decide without a server."""
+def _handle_failure(
+    agent: str, event: bytes, url: str, data_dir: str, *, retry: Callable[[], int], error: Exception
+) -> int:
+    """Handle an event that could not be sent: start the server and `retry`, or decide locally. Return the exit code."""
     from claudebench.agents.programs import outage, server_start  # noqa: PLC0415 - not needed while the server runs
 
-    try:
-        fields = dict(decode(event))
-    except (ValueError, TypeError, RecursionError):
-        fields = {}
+    fields = _decode_or_empty(event)
     name = fields.get("hook_event_name")
     starter = server_start.ServerStarter(data_dir)
-    problem = ""
-    if name == "SessionEnd" or len(event) > EVENT_BYTES_MAX:
-        if name in outage.CALL_EVENTS and not outage.is_reading(agent, fields):
-            return _deny(agent, outage.TOO_LARGE)
-        # `claude -p` shows no message of a hook, except that of one which fails at its end.
-        is_script = name == "SessionEnd" and os.environ.get("CLAUDE_CODE_ENTRYPOINT") == "sdk-cli"
-        if is_script and (problem := starter.find_obstacle(url) or starter.last_failure()):
+    is_too_large = len(event) > EVENT_BYTES_MAX
+    if is_too_large and name in outage.CALL_EVENTS and not outage.is_reading(agent, fields):
+        return _deny(agent, outage.TOO_LARGE)
+    if name == "SessionEnd" and os.environ.get("CLAUDE_CODE_ENTRYPOINT") == "sdk-cli":
+        # `claude -p` shows a hook's message only if the hook fails at the end of the session.
+        problem = starter.find_obstacle(url) or starter.last_failure()
+        if problem:
             sys.stderr.write(f"{outage.Outage(starter, url, problem).describe()}\n")
             return 1
+    if name == "SessionEnd" or is_too_large:  # not worth starting a server
         sys.stdout.write("{}")
         return 0
-    if starter.may_help(error) and not (problem := starter.ensure_running(url)):
-        try:
-            return ask()
-        except (OSError, ValueError):
-            pass
-    away = outage.Outage(starter, url, CUT_OFF if error.args == (CUT_OFF,) else problem)
-    if reason := away.denial(agent, fields):
+
+    problem = ""
+    if starter.may_help(error):
+        problem = starter.ensure_running(url)
+        if not problem:
+            try:
+                return retry()
+            except (OSError, ValueError):
+                pass
+    fallback = outage.Outage(starter, url, CUT_OFF if error.args == (CUT_OFF,) else problem)
+    if reason := fallback.denial(agent, fields):
         return _deny(agent, reason)
-    sys.stdout.buffer.write(encode(away.reply(agent, fields)))
+    sys.stdout.buffer.write(encode(fallback.reply(agent, fields)))
     return 0
+
+
+def _decode_or_empty(event: bytes) -> dict[str, object]:
+    try:
+        return dict(decode(event))
+    except (ValueError, TypeError, RecursionError):
+        return {}
 
 
 def _deny(agent: str, reason: str) -> int:

@@ -21,11 +21,11 @@ CONNECT_WITHIN_S = 3.0
 PING_EVERY_S = 5.0
 PING_WITHIN_S = 5.0
 APPROVAL_WAIT_S = 300
-"""How long hooks before a tool call can be held. A person may have to approve the call."""
+"""How long hooks before a tool call can be held. A user may have to approve the call."""
 PROXY_FAILURES = (502, 504)
 CUT_OFF = "did not reply through its proxy"
 ANCESTORS_MAX = 8
-ROOT = 0
+ROOT = 0  # user id
 EVENT_BYTES_MAX = 1_048_576  # the server accepts no larger one
 HEAD_END = b"\r\n\r\n"
 HEAD_BYTES_MAX = 65_536
@@ -33,6 +33,16 @@ BODY_BYTES_MAX = 16 * 1_048_576
 LOCAL_HOSTS = ("127.0.0.1", "localhost", "[::1]")
 _PLAIN = frozenset(b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-._~/")
 _CHUNK_BYTES = 65_536
+# Constants of Linux, for sock_diag(7).
+_AF_INET = 2
+_AF_INET6 = 10
+_AF_NETLINK = 16
+_SOCK_RAW = 3
+_IPPROTO_TCP = 6
+_NETLINK_SOCK_DIAG = 4
+_SOCK_DIAG_BY_FAMILY = 20
+_NLM_F_REQUEST = 1
+_DIAG_REQUEST_BYTES = 72
 
 
 def post(
@@ -44,9 +54,9 @@ def post(
     *,
     begin_wait: Callable[[Callable[[], None]], object] = lambda _: None,
 ) -> tuple[int, bytes]:
-    """Return the status and the body of the response, which must be complete within the time.
+    """Send a POST request, and return the status and body of the response, which must arrive within `timeout_s`.
 
-    The server can take minutes, for example until a person has answered. Meanwhile, it must answer `/ping`.
+    The server can take minutes, for example until a user has answered. Meanwhile, it must answer `/ping`.
     `begin_wait` receives a function that ends the wait.
 
     On this machine, any user can listen on the port of a stopped server. Only a server of the same user or of root
@@ -74,14 +84,14 @@ def post(
         connection.settimeout(timeout_s)
         _check_server_user(connection, host, until_s, has_token=bool(token_file))
         connection.sendall("\r\n".join([*lines, "", ""]).encode("latin-1") + body)
-        with _Watch(connection, lambda: _ping(host)) as watch:
-            begin_wait(watch.end)
+        with _PingWatchdog(connection, lambda: _ping(host)) as watchdog:
+            begin_wait(watchdog.end)
             return _read_response(connection, until_s)
     finally:
         connection.close()
 
 
-class _Watch:
+class _PingWatchdog:
     """Shuts a connection down if `ping` fails while a response is awaited, so that the wait ends."""
 
     def __init__(self, connection: socket, ping: Callable[[], object]) -> None:
@@ -98,6 +108,7 @@ class _Watch:
         self._is_awaited.release()
 
     def _run(self) -> None:
+        # The lock serves as an event: `__exit__` releases it, which ends this loop.
         try:
             while not self._is_awaited.acquire(timeout=PING_EVERY_S):
                 self._ping()
@@ -105,6 +116,7 @@ class _Watch:
             self.end()
 
     def end(self) -> None:
+        """Shut the connection down, which interrupts the thread that waits for the response."""
         try:  # noqa: SIM105 - contextlib is slow to import
             self._connection.shutdown(SHUT_RDWR)
         except OSError:
@@ -123,7 +135,11 @@ def _ping(host: str) -> None:
 
 
 def _connect(host: str) -> socket:
-    name, _, port = host.rpartition(":") if host.rpartition(":")[2].isdigit() else (host, "", "80")
+    """Connect to the first reachable address of `name` or `name:port`."""
+    name, _, port = host.rpartition(":")
+    if not port.isdigit():
+        name = host
+        port = "80"
     error = OSError(f"{host} has no address")
     for family, kind, protocol, _, address in getaddrinfo(name.strip("[]").encode(), port, type=SOCK_STREAM):
         connection = socket(family, kind, protocol)
@@ -139,53 +155,75 @@ def _connect(host: str) -> socket:
 
 
 def _check_server_user(connection: socket, host: str, until_s: float, *, has_token: bool) -> None:
+    """Raise PermissionError if a server on loopback belongs to neither this user nor root."""
     address, port = connection.getpeername()[:2]
     address = address.removeprefix("::ffff:")
     if address != "::1" and not address.startswith("127."):
         return
-    own = {ROOT, os.geteuid()}
-    # Another program can have taken the port since, so a token needs the slower check.
-    if not has_token and (_listening_user(address, port) in own or sys.platform != "linux"):
+    trusted_users = {ROOT, os.geteuid()}
+    # The quick check looks at the current listener, which may not be our peer. A token needs the slower, exact check.
+    if not has_token and (_listening_user(address, port) in trusted_users or sys.platform != "linux"):
         return
     from claudebench.machine.peer_user import find_server_user  # noqa: PLC0415 - takes 20 ms
 
     # Only a response proves that a process has accepted the connection. Before, its user is not known.
     connection.sendall(f"GET /health?live HTTP/1.1\r\nHost: {host}\r\n\r\n".encode("latin-1"))
     _read_response(connection, until_s)
-    if find_server_user(connection) not in {None, *own}:
+    if find_server_user(connection) not in {None, *trusted_users}:
         raise PermissionError("the server belongs to another user of this machine, so nothing was sent; ask your user")
 
 
 def _listening_user(address: str, port: int) -> int | None:
     """Return the user who listens on an address of this machine, as sock_diag(7) reports it, or None if unknown."""
-    family, source = (10, bytes(15) + b"\1") if ":" in address else (2, bytes(map(int, address.split("."))))
-    ports = port.to_bytes(2, "big") + bytes(2)
-    addresses = 2 * source.ljust(16, b"\0")
-    body = bytes((family, 6, 0, 0)) + b"\xff" * 4 + ports + addresses + bytes(4) + b"\xff" * 8
-    head = b"".join(value.to_bytes(size, sys.byteorder) for value, size in ((72, 4), (20, 2), (1, 2), (0, 8)))
+    if ":" in address:
+        family = _AF_INET6
+        packed_address = bytes(15) + b"\1"  # ::1
+    else:
+        family = _AF_INET
+        packed_address = bytes(map(int, address.split(".")))
+    # struct inet_diag_req_v2
+    all_states = b"\xff" * 4
+    ports = port.to_bytes(2, "big") + bytes(2)  # source and destination
+    addresses = 2 * packed_address.ljust(16, b"\0")
+    any_interface = bytes(4)
+    no_cookie = b"\xff" * 8
+    body = bytes((family, _IPPROTO_TCP, 0, 0)) + all_states + ports + addresses + any_interface + no_cookie
+    # struct nlmsghdr
+    head = (
+        _DIAG_REQUEST_BYTES.to_bytes(4, sys.byteorder)
+        + _SOCK_DIAG_BY_FAMILY.to_bytes(2, sys.byteorder)
+        + _NLM_F_REQUEST.to_bytes(2, sys.byteorder)
+        + bytes(8)  # sequence number and sender
+    )
     try:
-        kernel = socket(16, 3, 4)  # AF_NETLINK, SOCK_RAW, NETLINK_SOCK_DIAG
+        kernel = socket(_AF_NETLINK, _SOCK_RAW, _NETLINK_SOCK_DIAG)
         kernel.setblocking(False)  # the kernel replies before `send` returns
         kernel.send(head + body)
         reply = kernel.recv(4096)
         kernel.close()
     except OSError:
         return None
-    is_found = int.from_bytes(reply[4:6], sys.byteorder) == 20  # noqa: PLR2004 - SOCK_DIAG_BY_FAMILY
-    return int.from_bytes(reply[80:84], sys.byteorder) if is_found else None
+    reply_type = int.from_bytes(reply[4:6], sys.byteorder)
+    if reply_type != _SOCK_DIAG_BY_FAMILY:  # an error, such as no listener
+        return None
+    return int.from_bytes(reply[80:84], sys.byteorder)  # inet_diag_msg.idiag_uid
 
 
 def _read_response(connection: socket, until_s: float) -> tuple[int, bytes]:
+    """Read one HTTP response before the deadline `until_s`, and return its status and body."""
     received = bytearray()
-    size = 0  # until the headers are complete
+    size = 0  # of the whole response; 0 until the headers are complete
     while not size or len(received) < size:
         connection.settimeout(max(until_s - monotonic(), 0.001))
         chunk = connection.recv(_CHUNK_BYTES)
-        if not chunk or not (size or len(received) < HEAD_BYTES_MAX):
+        is_head_too_long = not size and len(received) >= HEAD_BYTES_MAX
+        if not chunk or is_head_too_long:
             raise OSError("there is no complete response")
         received += chunk
-        if not size and (end := received.find(HEAD_END)) >= 0:
-            size = end + len(HEAD_END) + _body_size(bytes(received[:end]))
+        if not size:
+            head_size = received.find(HEAD_END)
+            if head_size >= 0:
+                size = head_size + len(HEAD_END) + _body_size(bytes(received[:head_size]))
     head, _, body = bytes(received).partition(HEAD_END)
     return int(head[9:12]), body  # after `HTTP/1.1 `
 
@@ -208,6 +246,7 @@ def _post_encrypted(
     token_file: str,
     begin_wait: Callable[[Callable[[], None]], object],
 ) -> tuple[int, bytes]:
+    """Send the request of `post` over HTTPS."""
     from http.client import HTTPException, HTTPSConnection  # noqa: PLC0415 - takes 60 ms
     from ssl import create_default_context  # noqa: PLC0415
 
@@ -223,8 +262,8 @@ def _post_encrypted(
     connection = HTTPSConnection(host, timeout=timeout_s, context=tls)
     try:
         connection.request("POST", path, body, {"Content-Type": "application/json", **headers})
-        with _Watch(connection.sock, ping) as watch:
-            begin_wait(watch.end)
+        with _PingWatchdog(connection.sock, ping) as watchdog:
+            begin_wait(watchdog.end)
             response = connection.getresponse()
         return response.status, response.read(BODY_BYTES_MAX)
     except HTTPException as error:
@@ -235,7 +274,9 @@ def _post_encrypted(
 
 def is_local(url: str) -> bool:
     """Whether a server is on this machine, and can therefore read the files of a session itself."""
-    return url.removeprefix("http://").partition("/")[0].rpartition(":")[0] in LOCAL_HOSTS
+    authority = url.removeprefix("http://").partition("/")[0]
+    host = authority.rpartition(":")[0]
+    return host in LOCAL_HOSTS
 
 
 def session_headers(agent: str) -> dict[str, str]:
@@ -255,7 +296,7 @@ def session_headers(agent: str) -> dict[str, str]:
 
 def workspace_header(url: str, token_file: str) -> dict[str, str]:
     """Return the workspace of the working directory, for a server that cannot find it itself."""
-    if is_local(url) and not token_file:  # with a token, the port can be that of a tunnel
+    if is_local(url) and not token_file:  # with a token, a local port can be a tunnel to another machine
         return {}
     from claudebench.machine.workspace import find_workspace  # noqa: PLC0415 - takes 30 ms
 
@@ -285,12 +326,14 @@ def _ancestors() -> list[int]:
                 status = file.read()
         except OSError:
             break
-        pids.append(int(status[status.rindex(b")") :].split()[2]))  # the program's name can contain anything
+        # The format is `pid (name) state ppid ...`, and the name can contain anything.
+        parent = status[status.rindex(b")") :].split()[2]
+        pids.append(int(parent))
     return [pid for pid in pids if pid > 1]
 
 
 def quote(text: str) -> str:
-    """Encode a text for a header."""
+    """Percent-encode a text for a header."""
     return "".join(chr(byte) if byte in _PLAIN else f"%{byte:02X}" for byte in os.fsencode(text))
 
 

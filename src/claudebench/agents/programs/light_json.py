@@ -12,8 +12,11 @@ SPACE = " \t\r\n"
 
 
 class _ScannerOptions:
+    """The attributes that the C scanner reads from a `json.JSONDecoder`."""
+
     strict = True
-    object_hook = object_pairs_hook = None
+    object_hook = None
+    object_pairs_hook = None
     parse_float = float
     parse_int = int
     parse_constant = float
@@ -24,6 +27,7 @@ def _reject(value: object) -> None:
 
 
 _scan = make_scanner(_ScannerOptions())  # type: ignore[arg-type] # any object with these attributes
+# Arguments: markers, default, encoder, indent, key separator, item separator, sort_keys, skipkeys, allow_nan.
 _encode = make_encoder(None, _reject, encode_basestring_ascii, None, ": ", ", ", False, False, True)
 
 

@@ -50,8 +50,8 @@ RESULT_UNKNOWN = (
 VERSION_KEY = "io.modelcontextprotocol/protocolVersion"
 CLIENT_KEY = "io.modelcontextprotocol/clientInfo"
 ABOUT = {"name": "claudebench", "version": "0"}
-REMEMBERED = ("initialize", "server/discover", "tools/list")
-REMEMBERED_FIELDS = ("tools", "instructions", "serverInfo", "capabilities")
+CACHED_METHODS = ("initialize", "server/discover", "tools/list")
+CACHED_FIELDS = ("tools", "instructions", "serverInfo", "capabilities")
 LIST_WITHIN_S = 5.0
 CALL_WITHIN_S = 600.0
 HOOK_WITHIN_S = 10.0  # with a start of the server, less than the time that Codex gives a hook
@@ -73,15 +73,14 @@ class _ServerAway(Exception):
 
 
 class StdioServer:
-    """Answers the messages of one client."""
+    """An MCP server for one client. It forwards requests to ClaudeBench, and answers them itself during an outage."""
 
     def __init__(self, agent: str, url: str, token_file: str, data_dir: str = "") -> None:
         self._agent = agent
         self._url = url.rstrip("/")
         self._token_file = token_file
-        self._waits: dict[
-            str, Callable[[], None] | None
-        ] = {}  # request id -> ends its wait; None once it was cancelled
+        # By request id, the function that aborts the request, or None once it has been cancelled.
+        self._waits: dict[str, Callable[[], None] | None] = {}
         self._headers = {**session_headers(agent), **workspace_header(url, token_file)}
         self._starter = ServerStarter(data_dir)
 
@@ -100,7 +99,8 @@ class StdioServer:
         if not isinstance(message, dict) or "id" not in message or not isinstance(message.get("method"), str):
             return b""
         try:
-            if (name := _client_name(params)) == "copilot-cli":  # it also starts the entry of Claude Code in .mcp.json
+            name = _client_name(params)
+            if name == "copilot-cli":  # Copilot also starts Claude Code's entry in .mcp.json
                 self._headers["claudebench-agent"] = "copilot"
             elif name and not self._agent:
                 self._headers["claudebench-agent"] = name
@@ -114,14 +114,15 @@ class StdioServer:
             return _error(message["id"], INTERNAL_ERROR, f"{type(error).__name__}: {error}")
 
     def _forward(self, message: Json, params: Json, line: bytes) -> bytes:
+        """Send a request to the server's `/mcp` and return the reply. If that fails, answer the request locally."""
         method = message["method"]
         within_s = CALL_WITHIN_S if method == "tools/call" else LIST_WITHIN_S
         try:
             _, body = self._post("/mcp", line, _routing_headers(method, params), within_s, str(message["id"]))
             reply = decode(body)
             if "jsonrpc" in reply:
-                if method in REMEMBERED and "result" in reply:
-                    _remember(self._cache_file(method), reply["result"])
+                if method in CACHED_METHODS and "result" in reply:
+                    _write_cache(self._cache_file(method), reply["result"])
                 return body
             reason = f"{self._url} refused the request: {reply['detail']}"
         except _ServerAway as away:
@@ -130,11 +131,19 @@ class StdioServer:
             reason = str(error)
         except (OSError, ValueError, TypeError, KeyError):  # also if another program has the port
             reason = RESULT_UNKNOWN
-        return self._answer_alone(message, params, reason)
+        return self._answer_without_server(message, params, reason)
 
     def _post(
         self, path: str, body: bytes, headers: dict[str, str], within_s: float, request_id: str
     ) -> tuple[int, bytes]:
+        """Send a POST request. If the server is down and a retry is safe, start the server and retry once.
+
+        Raises:
+            _ServerAway: no server runs, and none could be started.
+            _RequestCancelled: the client has cancelled the request.
+            OSError: there is no complete response.
+        """
+
         def begin_wait(end: Callable[[], None]) -> None:
             self._waits[request_id] = end
 
@@ -144,7 +153,7 @@ class StdioServer:
                 return post(*request, begin_wait=begin_wait)
             except OSError as error:  # a hook can be repeated after a crash, but a tool may have taken effect
                 is_repeatable = isinstance(error, ConnectionRefusedError) or path != "/mcp"
-                if not (is_repeatable and self._starter.may_help(error) and self._waits.get(request_id, True)):
+                if not is_repeatable or not self._starter.may_help(error) or self._is_cancelled(request_id):
                     raise
                 if problem := self._starter.ensure_running(self._url):
                     raise _ServerAway(problem) from None
@@ -152,27 +161,31 @@ class StdioServer:
         except ConnectionRefusedError:
             raise _ServerAway from None
         except OSError:
-            if self._waits.get(request_id, begin_wait) is None:
+            if self._is_cancelled(request_id):
                 raise _RequestCancelled from None
             raise
         finally:
             self._waits.pop(request_id, None)
 
+    def _is_cancelled(self, request_id: str) -> bool:
+        return self._waits.get(request_id, "not sent") is None
+
     def _cancel(self, request_id: str) -> None:
-        """Close the connection of a request, so that the server ends it, such as a question to a person."""
+        """Close a request's connection, so that the server ends the request, such as a question to the user."""
         if end := self._waits.get(request_id):
             self._waits[request_id] = None
             end()
 
-    def _answer_alone(self, message: Json, params: Json, reason: str) -> bytes:
+    def _answer_without_server(self, message: Json, params: Json, reason: str) -> bytes:
+        """Answer a request from the cache if possible, and otherwise with `reason` as the error."""
         method = message["method"]
         if method == "tools/call":
             return _result(message, {**_text(reason), "isError": True})
         if method == "ping":
             return _result(message, {})
-        if method not in REMEMBERED:
+        if method not in CACHED_METHODS:
             return _error(message["id"], UNAVAILABLE, reason)
-        return _result(message, _repeat(method, params, _recall(self._cache_file(method))))
+        return _result(message, _adapt_cached_result(method, params, _read_cache(self._cache_file(method))))
 
     def _cache_file(self, method: str) -> str:
         """Return the file for the last result of `tools/list`, or of the first request of a session."""
@@ -188,12 +201,14 @@ class StdioServer:
         if len(body) > EVENT_BYTES_MAX:  # such as a long result, which the server would refuse
             is_call = event.get("hook_event_name") in CALL_EVENTS
             return _deny(TOO_LARGE) if is_call else "{}"
+        headers = {"claudebench-wait": wait_s, **trace}
+
+        def send(payload: bytes) -> tuple[int, bytes]:
+            return self._post(f"/hooks/{self._agent}", payload, headers, HOOK_WITHIN_S + int(wait_s), request_id)
+
         problem = ""
         try:
-            agent, rest = self._agent, ({"claudebench-wait": wait_s, **trace}, HOOK_WITHIN_S + int(wait_s), request_id)
-            status, reply = post_event(
-                agent, self._url, self._token_file, body, lambda it: self._post(f"/hooks/{agent}", it, *rest)
-            )
+            status, reply = post_event(self._agent, self._url, self._token_file, body, send)
             if status == 200 and isinstance(decode(reply), dict):  # noqa: PLR2004 - OK
                 return reply.decode()
             problem = CUT_OFF if status in PROXY_FAILURES else ""
@@ -250,21 +265,21 @@ def _routing_headers(method: str, params: Json) -> dict[str, str]:
     }
 
 
-def _repeat(method: str, params: Json, seen: Json) -> Json:
-    """Return what the server last replied, perhaps to a client of another revision, in the form for this client."""
+def _adapt_cached_result(method: str, params: Json, cached: Json) -> Json:
+    """Adapt a cached result to this client's protocol revision, and add defaults for missing fields."""
     revision = _revision(params)
     if method == "initialize":
-        return {"capabilities": {"tools": {}}, "serverInfo": ABOUT, **seen, "protocolVersion": revision}
+        return {"capabilities": {"tools": {}}, "serverInfo": ABOUT, **cached, "protocolVersion": revision}
     caching = {"ttlMs": 0, "cacheScope": "private"} if VERSION_KEY in _object(params.get("_meta")) else {}
     if method == "tools/list":
-        return {"tools": [], **seen, **caching}
-    return {"capabilities": {"tools": {}}, **seen, "supportedVersions": [revision], **caching}
+        return {"tools": [], **cached, **caching}
+    return {"capabilities": {"tools": {}}, **cached, "supportedVersions": [revision], **caching}
 
 
-def _remember(path: str, result: Json) -> None:
-    """Write a result to the cache, if it is new. Without a cache, only sessions that start without a server suffer."""
-    result = {name: result[name] for name in REMEMBERED_FIELDS if name in result}
-    if _recall(path) == result:
+def _write_cache(path: str, result: Json) -> None:
+    """Write a result to the cache if it has changed. Errors are ignored, since only an outage needs the cache."""
+    result = {name: result[name] for name in CACHED_FIELDS if name in result}
+    if _read_cache(path) == result:
         return
     partial = f"{path}.{os.getpid()}"
     try:
@@ -276,7 +291,7 @@ def _remember(path: str, result: Json) -> None:
         pass
 
 
-def _recall(path: str) -> Json:
+def _read_cache(path: str) -> Json:
     try:
         with open(path, "rb") as file:  # noqa: PTH123 - see above
             return _object(decode(file.read()))
@@ -333,14 +348,16 @@ def serve(server: StdioServer, messages: BinaryIO, replies: BinaryIO) -> None:
         finally:
             running.release()
 
+    # Each thread holds a lock until it ends, so acquiring the lock joins the thread. `threading` is slow to import.
     calls: list[LockType] = []
     for line in read_lines(messages):
         calls = [running for running in calls if running.locked()]
         if len(calls) >= CALLS_MAX:
-            calls[0].acquire()
-        calls.append(allocate_lock())
-        calls[-1].acquire()
-        start_new_thread(answer, (line, calls[-1]))
+            calls[0].acquire()  # wait for the oldest call
+        running = allocate_lock()
+        running.acquire()
+        calls.append(running)
+        start_new_thread(answer, (line, running))
     deadline = monotonic() + FINISH_WITHIN_S
     for running in calls:
         running.acquire(timeout=max(0, deadline - monotonic()))
@@ -357,7 +374,7 @@ def main(arguments: list[str]) -> None:
     server.keep_server_running()
     try:
         serve(server, sys.stdin.buffer, sys.stdout.buffer)
-    finally:  # Python would wait for the thread that first imported `threading`, and that of the starter never ends
+    finally:  # a normal exit waits for the thread that first imported `threading`, and the starter's thread never ends
         os._exit(1 if sys.exc_info()[0] else 0)
 
 

@@ -1,6 +1,6 @@
 """The rule for all agents while no server checks their calls: they can only read, and during a halt not even that.
 
-The person reads one sentence, with each prompt. The agent reads the same one, also with each denied call.
+The user reads one sentence, with each prompt. The agent reads the same one, also with each denied call.
 """
 
 # ruff: noqa: PLC0415, PTH109, PTH120 - pathlib and shlex are slow to import
@@ -21,38 +21,44 @@ if TYPE_CHECKING:
 
 CALL_EVENTS = ("PreToolUse", "BeforeTool", "PreSkillShellCommand", None)
 PROMPT_EVENTS = ("UserPromptSubmit", "BeforeAgent")
-CONTEXT_FIELDS = {"opencode": "context", "copilot": "additionalContext"}  # these show the person only denials
+CONTEXT_FIELDS = {"opencode": "context", "copilot": "additionalContext"}  # these show the user only denials
 TOO_LARGE = "This call is too large to be checked. Split it into smaller ones."
 SILENT = "does not answer"
 REPEAT = "A proxy ended this call before it was decided. Repeat exactly this call; a question about it stays open."
 
 
 class Outage:
-    """A server that is away. `problem` is the result of `ServerStarter.ensure_running`."""
+    """Decides on hook events while the server is unavailable, and explains the outage to the user.
+
+    `problem` is the result of `ServerStarter.ensure_running`.
+    """
 
     def __init__(self, starter: ServerStarter, url: str, problem: str) -> None:
         self._starter = starter
         self._url = url
         self._problem = problem or starter.last_failure() or SILENT
-        self._is_own = starter.serves(url)
-        self._halt = self._find_halt() if self._is_own else ""
+        self._is_own_server = starter.serves(url)
+        self._halt = self._find_halt() if self._is_own_server else ""
 
     def describe(self) -> str:
-        """Return the sentence for the person."""
+        """Return one sentence for the user: what is wrong, and which command fixes it."""
         start = self._command("up --detach")
         if self._problem in {SILENT, CUT_OFF, ELSEWHERE}:
-            start = self._command("restart" if self._is_own else "doctor")
+            start = self._command("restart" if self._is_own_server else "doctor")
         elif self._problem == MOVED:
             start = self._command("init")
-        state = f"ClaudeBench {self._problem}" + ("" if self._is_own else f" at {self._url}")
+        state = f"ClaudeBench {self._problem}" + ("" if self._is_own_server else f" at {self._url}")
         if self._halt:
             resume = self._command("resume")
-            return f"All tools are halted ({self._halt}) and {state}; to go on, run in a terminal: {start} && {resume}"
+            fix = f"to continue, run in a terminal: {start} && {resume}"
+            return f"All tools are halted ({self._halt}) and {state}; {fix}"
         return f"{state}, so agents can only read; run in a terminal: {start}"
 
     def denial(self, agent: str, event: dict[str, Any]) -> str:
         """Return why the call in an event must not run, or ''."""
-        if event.get("hook_event_name") not in CALL_EVENTS or (is_reading(agent, event) and not self._halt):
+        if event.get("hook_event_name") not in CALL_EVENTS:
+            return ""
+        if is_reading(agent, event) and not self._halt:
             return ""
         if self._problem == CUT_OFF:
             return f"{REPEAT} If that fails at once, tell the user to run: {self._command('doctor')}"
@@ -72,15 +78,19 @@ class Outage:
         return {"systemMessage": text, "hookSpecificOutput": {"hookEventName": name, "additionalContext": context}}
 
     def _find_halt(self) -> str:
+        """Return the reason for the halt that applies in the working directory, or ''."""
         stored = self._starter.read("halts.json")  # written by `core/cluster/halts.py`
-        halts = {name: reason for name, reason in stored.items() if "/" not in name}  # not those of members
-        if "" in halts or not halts:
-            return str(halts.get("", ""))
+        # The keys are workspaces, or '' for all of them. Members' halts have a slash and do not apply here.
+        halts = {name: reason for name, reason in stored.items() if "/" not in name}
+        if not halts:
+            return ""
+        if "" in halts:
+            return str(halts[""])
         try:
             from claudebench.machine.workspace import find_workspace
 
             return str(halts.get(find_workspace(os.getcwd()) or "default", ""))
-        except (OSError, ImportError):
+        except (OSError, ImportError):  # the workspace is unknown, so assume that it is halted
             return str(min(halts.values()))
 
     def _command(self, words: str) -> str:
@@ -90,9 +100,11 @@ class Outage:
         program = f"{os.path.dirname(sys.executable)}/claudebench"
         in_path = (os.path.realpath(f"{folder}/claudebench") for folder in os.get_exec_path())
         program = "claudebench" if os.path.realpath(program) in in_path else quote(program)
-        is_usual = os.path.realpath(self._starter.path) == os.path.realpath(default_data_dir())
-        return f"{'' if is_usual else f'CLAUDEBENCH_DATA_DIR={quote(self._starter.path)} '}{program} {words}"
+        if os.path.realpath(self._starter.path) == os.path.realpath(default_data_dir()):
+            return f"{program} {words}"
+        return f"CLAUDEBENCH_DATA_DIR={quote(self._starter.path)} {program} {words}"
 
 
 def is_reading(agent: str, event: dict[str, Any]) -> bool:
+    """Whether the tool in an event is one of the agent's read-only tools."""
     return agent in KNOWN_AGENTS and event.get("tool_name") in KNOWN_AGENTS[agent].reading_tools

@@ -22,15 +22,21 @@ FILE_BYTES_MAX = 1024 * 1024
 def send(
     agent: str, url: str, event: bytes, post: Callable[[bytes], tuple[int, bytes]], bytes_max: int
 ) -> tuple[int, bytes]:
-    """Return the status and the reply of `post`. Counts are sent again until the server confirms that it has them."""
+    """Add the session's new usage to an event, send it with `post`, and return the status and the reply.
+
+    The read positions are saved only after the server confirms the usage. Until then, each event repeats it.
+    """
     try:
-        fields, cache = json.loads(event), Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
+        fields = json.loads(event)
+        cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
         file = cache / "claudebench" / "usage" / str(crc32(fields["session_id"].encode()) % FILES)
-        usage, positions = _read(agent, url, fields, file)
+        usage, positions = _read_new_usage(agent, url, fields, file)
     except Exception:  # noqa: BLE001 - counting must not deny a call
         return post(event)
+    # Insert two fields before the closing brace, without encoding the event again.
     body = event.rstrip()[:-1] + b',"claudebench_confirm":true,"claudebench_usage":%s}' % json.dumps(usage).encode()
-    status, reply = post(body if usage and len(body) <= bytes_max and body.count(b",") < VALUES_MAX else event)
+    can_attach_usage = usage and len(body) <= bytes_max and body.count(b",") < VALUES_MAX
+    status, reply = post(body if can_attach_usage else event)
     with suppress(OSError, ValueError, TypeError, AttributeError):  # the caller checks the reply
         answer = json.loads(reply)
         is_stored = answer.pop("claudebench_confirm", not usage)
@@ -43,20 +49,26 @@ def send(
     return status, reply
 
 
-def _read(agent: str, url: str, event: dict[str, Any], file: Path) -> tuple[dict[str, Any], dict[str, Any]]:
-    usage = dict[str, Any]()
+def _read_new_usage(agent: str, url: str, event: dict[str, Any], file: Path) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Read the session's transcripts from the positions saved in `file`. Return the new usage and the new positions."""
+    usage: dict[str, Any] = {}
     positions = {}
     until_s = monotonic() + READ_WITHIN_S
     with suppress(OSError, ValueError, TypeError), os.fdopen(os.open(file, os.O_NONBLOCK), "rb") as saved:
         positions = dict(json.loads(saved.read(FILE_BYTES_MAX))[-POSITIONS_MAX:])
-    if not (reader := find_reader(agent)):
+    reader = find_reader(agent)
+    if not reader:
         return usage, positions
+    requests: list[dict[str, Any]] = []
     for path in reader.find_transcripts(event):
         transcript = Transcript(path, reader)
         transcript.offset, transcript.checksum, transcript.state = positions.pop(f"{url} {path}", (0, 0, {}))
-        while len(requests := usage.get("requests", [])) < ENOUGH_REQUESTS:
-            if (report := transcript.read()) and report.get("unknown") != MISSING:  # usual before the first reply
-                usage |= report | {"requests": requests + report.get("requests", [])}
+        while len(requests) < ENOUGH_REQUESTS:
+            report = transcript.read()
+            if report and report.get("unknown") != MISSING:  # a missing transcript is normal before the first reply
+                requests += report.get("requests", [])
+                usage |= report
+                usage["requests"] = requests
             if not transcript.has_more or monotonic() > until_s:
                 break
         positions[f"{url} {path}"] = transcript.offset, transcript.checksum, transcript.state

@@ -1,14 +1,14 @@
-"""Starts the user's own server in the background, for a person or automatically.
+"""Starts the user's own server in the background, on request or automatically.
 
     python -I -m claudebench.agents.programs.server_start SECONDS DATA_DIR
 
 Files in the data directory:
 
-- `start.json`: the options, variables and URL of the last start by a person. Without it, nothing starts automatically.
+- `start.json`: the options, variables and URL of the last manual start. Without it, nothing starts automatically.
 - `start.state`: a `stop`, or the automatic attempts so far. It is valid until the machine restarts.
 - `start.lock`: locked during a start, and by commands that no start may interrupt.
 
-An automatic start runs this file as a program. The server is thus no descendant of an agent, and its start goes on if
+An automatic start runs this file as a program. The server is thus no descendant of an agent, and its start continues if
 the agent ends a hook. The module imports little, because the MCP program keeps it loaded.
 """
 
@@ -36,10 +36,11 @@ STATE = "start.state"
 LOG_FILE = "server.log"
 ATTEMPTS_MAX = 3
 STABLE_AFTER_S = 30.0  # a server that ends sooner counts as a failed start
-START_WITHIN_S = 8.0  # how long a hook waits, which must reply before its agent gives up; the start itself goes on
+START_WITHIN_S = 8.0  # how long a hook waits, which must reply before its agent gives up; the start itself continues
 RECHECK_S = 2.0
 POLL_S = 0.02
 REASON_CHARS_MAX = 300
+# Reasons why no server runs. `Outage.describe` uses them in the sentence "ClaudeBench ... at URL".
 ABSENT = "is not running"
 STOPPED = "was stopped"
 MOVED = "has moved and is no longer"
@@ -47,7 +48,7 @@ ELSEWHERE = "cannot be reached"
 
 
 class ServerStarter:
-    """Starts the server of one data directory; by default, that of this user."""
+    """Starts the server of a data directory, by default the user's own."""
 
     def __init__(self, data_dir: os.PathLike[str] | str = "") -> None:
         self.path = os.fspath(data_dir) or default_data_dir()
@@ -86,9 +87,9 @@ class ServerStarter:
         errors: IO[bytes] | None = None,
         listener: int = -1,
     ) -> tuple[str, Popen[bytes]]:
-        """Start a server, and return its URL when it is ready, or '' if it has ended. The caller holds the lock.
+        """Start a server and wait until it is ready. Return its URL, or '' if it has exited, and its process.
 
-        `listener` is a socket that listens on its port; it is closed here.
+        The caller holds the lock. `listener` is a socket that already listens on the server's port; it is closed here.
         """
         import subprocess
 
@@ -108,25 +109,28 @@ class ServerStarter:
         assert process.stdout
         with process.stdout as lines:  # an app can print while it is imported
             ready = next((line for line in lines if line.startswith(b'{"ready": true')), None)
-        return decode(ready)["url"] if ready else "", process
+        url = decode(ready)["url"] if ready else ""
+        return url, process
 
     def serves(self, url: str) -> bool:
-        """Whether a URL is that of the last start by a person."""
-        own = self.read(REMEMBERED).get("url", "")
-        return url == own or (is_local(url) and _port(url) == _port(own))
+        """Whether `url` is the address at which the user last started this directory's server."""
+        remembered_url = self.read(REMEMBERED).get("url", "")
+        return url == remembered_url or (is_local(url) and _port(url) == _port(remembered_url))
 
     def ensure_running(self, url: str = "", within_s: float = 0) -> str:
         """Start the server unless it runs. Return '' if it is ready, else why not, such as `was stopped`.
 
         With a `url`, no server with another address is started. Without `within_s`, it waits as long as a hook may.
         """
-        if (obstacle := self.find_obstacle(url)) or self._is_ready():
+        if obstacle := self.find_obstacle(url):
             return obstacle
+        if self._is_ready():
+            return ""
         import subprocess
 
         within_s = within_s or START_WITHIN_S
         try:
-            return subprocess.Popen(  # noqa: S603 - this module, by its name: an update may have moved the file
+            process = subprocess.Popen(  # noqa: S603 - this module, by its name: an update may have moved the file
                 (sys.executable, "-I", "-m", __name__, str(within_s), self.path),
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
@@ -135,26 +139,32 @@ class ServerStarter:
                 env=self.read(REMEMBERED).get("environment", {}),
                 start_new_session=True,
                 text=True,
-            ).communicate(timeout=within_s)[0][-2 * REASON_CHARS_MAX :]
+            )
+            problem, _ = process.communicate(timeout=within_s)  # it prints the result of `start_automatically`
         except subprocess.TimeoutExpired:
             return "is still starting"
         except OSError as error:
             return f"could not start ({error})"
+        return problem[-2 * REASON_CHARS_MAX :]
 
     def disable(self) -> None:
-        """Start nothing automatically until a person starts the server again."""
+        """Disable automatic starts until the user starts the server again."""
         if remembered := self.read(REMEMBERED):
             self.write(REMEMBERED, {**remembered, "automatic": False})
 
     def keep_running(self, url: str) -> None:
         """Start the server whenever it ends. This never returns, and sleeps in the kernel while the server runs."""
         while True:
-            if self.ensure_running(url):
-                sleep(RECHECK_S)  # only a person can end this, and no lock shows when
-            self._is_locked(wait=True)
+            problem = self.ensure_running(url)
+            if problem:
+                sleep(RECHECK_S)  # the user must fix it, and there is no lock to wait on, so poll
+            self._is_locked(wait=True)  # blocks until the server exits
 
     def start_automatically(self, within_s: float) -> str:
-        """Do the work of `ensure_running`, in the process that runs this file."""
+        """Start the server unless it runs or keeps crashing. Return '' if it is ready, and otherwise the reason.
+
+        `ensure_running` calls this in a separate process.
+        """
         began = time()
         with self.lock():
             while self._is_locked():  # a server in the foreground, or one that has just been started
@@ -164,8 +174,10 @@ class ServerStarter:
                     return "is still starting"
                 sleep(POLL_S)
             state = self._state()
-            if obstacle := self.find_obstacle() or (state.get("at", 0) > began and state.get("failure")):
-                return str(obstacle)  # callers that have waited for an attempt share its failure
+            if obstacle := self.find_obstacle():
+                return obstacle
+            if state.get("at", 0) > began and state.get("failure"):
+                return str(state["failure"])  # another attempt failed while we waited for the lock
             was_stable = not state.get("failure") and time() - state.get("at", 0) > STABLE_AFTER_S
             attempts = 1 if was_stable else state["attempts"] + 1
             if attempts > ATTEMPTS_MAX:
@@ -176,6 +188,7 @@ class ServerStarter:
             return failure
 
     def _launch_remembered(self) -> str:
+        """Launch the server as the user last did. Return '' on success, or a reason with the log's last line."""
         remembered = self.read(REMEMBERED)
         options = {**remembered["options"], "port": _port(remembered["url"])}  # the settings of the agents name it
         with os.fdopen(os.open(f"{self.path}/{LOG_FILE}", os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600), "rb") as log:
@@ -208,13 +221,18 @@ class ServerStarter:
         return str(self._state().get("failure", ""))
 
     def may_help(self, error: Exception) -> bool:
-        """Whether a failed hook can succeed after `ensure_running`. One that has timed out has no time left."""
-        return isinstance(error, ConnectionError) or not (isinstance(error, TimeoutError) or self._is_ready())
+        """Whether `ensure_running` and a retry can fix a request that failed with `error`."""
+        if isinstance(error, ConnectionError):
+            return True
+        if isinstance(error, TimeoutError):  # no time is left for a retry
+            return False
+        return not self._is_ready()
 
     def _is_ready(self) -> bool:
         return self._is_locked() and "url" in self.read("lock")
 
     def _state(self) -> dict[str, Any]:
+        """Return the content of `start.state`, or {} if it was written before the machine last booted."""
         state = self.read(STATE)
         return state if state and state.get("boot") == self._boot_id() else {}
 
@@ -239,7 +257,10 @@ class ServerStarter:
 
 
 def _listen(url: str) -> int:
-    """Take the port a second before the server could, so that http hooks wait instead of failing. -1 if it is taken."""
+    """Listen on the server's port, and return the socket's descriptor, or -1 if the port is taken.
+
+    The server needs about a second to start. With the port already open, http hooks wait instead of failing.
+    """
     import socket
 
     host = url.partition("://")[2].rpartition(":")[0].strip("[]")

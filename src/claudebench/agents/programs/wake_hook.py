@@ -26,6 +26,7 @@ PAUSE_S = 2.0
 
 
 def main(arguments: list[str]) -> int:
+    """Long-poll the server while Claude Code is alive. Return `WAKE` to start a turn, or 0 if the wait is over."""
     options = dict(zip(arguments[::2], arguments[1::2], strict=False))
     url = f"{options.get('--url', DEFAULT_URL).rstrip('/')}/hooks/{options['--agent']}"
     stop = decode(sys.stdin.buffer.read())
@@ -37,10 +38,12 @@ def main(arguments: list[str]) -> int:
         headers = session_headers(options["--agent"]) | {"claudebench-wait": str(wait_s)}
         body = encode(event | {"is_waiting": is_waiting})
         try:
-            reply = decode(post(url, body, headers, TIMEOUT_S + wait_s, options.get("--token-file", ""))[1])
-            state, reason = reply["state"], reply["reason"]
+            _, response = post(url, body, headers, TIMEOUT_S + wait_s, options.get("--token-file", ""))
+            reply = decode(response)
+            state = reply["state"]
+            reason = reply["reason"]
         except (OSError, ValueError, KeyError, TypeError):
-            # Only a wait that a server has confirmed outlasts an outage, so that no turn adds a process meanwhile.
+            # Retry only if the server has confirmed the wait. Otherwise each turn of an outage would leave a process.
             state = "waiting" if is_waiting else "over"
             reason = ""
         if state != "waiting":

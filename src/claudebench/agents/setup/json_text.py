@@ -1,4 +1,8 @@
-"""Changes values in a JSON text. Whatever keeps its value keeps its text, and no comment is lost."""
+"""Edits a JSON text in place. Unchanged values keep their formatting, and no comment is lost.
+
+An object or array is split into members, each with the whitespace and comments around it. Changed members are updated
+recursively, removed ones leave their comments behind, and new ones are appended.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +23,16 @@ _decode_at = json.JSONDecoder().raw_decode
 
 
 class _Member(NamedTuple):
-    """An entry of an object or array. Its text is `space`, `head` (the key), `text` (the value) and `end`."""
+    """An entry of an object or array. Its source text is `space + head + text + end`.
+
+    Args:
+        key: the decoded key, or None in an array.
+        value: the decoded value.
+        space: the whitespace and comments before the entry.
+        head: the key, the colon, and everything else up to the value.
+        text: the value.
+        end: the whitespace and comments between the value and its comma.
+    """
 
     key: str | None
     value: Any
@@ -31,13 +44,20 @@ class _Member(NamedTuple):
 
 def to_strict(text: str, *, comments: bool = True, commas: bool = True) -> str:
     """Return a text in which comments and trailing commas are blanked. Positions and line numbers stay."""
-    for pattern in [_STRING_OR_COMMENT] * comments + [_STRING_OR_LAST_COMMA] * commas:
-        text = pattern.sub(lambda found: re.sub(r"[^\n]", " ", found[0]) if found[1] else found[0], text)
+    if comments:
+        text = _STRING_OR_COMMENT.sub(_blank_unless_string, text)
+    if commas:
+        text = _STRING_OR_LAST_COMMA.sub(_blank_unless_string, text)
     return text
 
 
+def _blank_unless_string(match: re.Match[str]) -> str:
+    # The patterns also match strings, outside group 1, so that a `//` or a comma inside a string is skipped.
+    return re.sub(r"[^\n]", " ", match[0]) if match[1] else match[0]
+
+
 def update(text: str, new: Any) -> str:
-    """Return `text` with the value `new`. A text of one short line gets a line for each entry.
+    """Return `text` edited so that it decodes to `new`. An empty text or a single short line is formatted anew.
 
     Raises:
         ValueError: the text is not JSON, apart from comments and trailing commas.
@@ -46,100 +66,151 @@ def update(text: str, new: Any) -> str:
     old = json.loads(strict) if strict.strip() else {}
     if old == new:
         return text
-    line = "\r\n" if "\r\n" in text else "\n"
-    if not strict.strip() or (strict == text and "\n" not in text.strip() and len(text) < _SHORT_LINE_CHARS):
-        return _comments(text, line) + _dump(new, line, _DEFAULT_INDENTATION) + line
-    start = _skip(text, 0)
+    newline = "\r\n" if "\r\n" in text else "\n"
+    is_short_plain_line = strict == text and "\n" not in text.strip() and len(text) < _SHORT_LINE_CHARS
+    if not strict.strip() or is_short_plain_line:
+        return _comments(text, newline) + _dump(new, newline, _DEFAULT_INDENTATION) + newline
+    start = _skip_space(text, 0)
     end = len(strict.rstrip())
-    found = _INDENTATION.search(strict)
-    unit = found[1] if found else _DEFAULT_INDENTATION
-    return text[:start] + _update(text[start:end], old, new, line, unit) + text[end:]
+    first_indent = _INDENTATION.search(strict)
+    indent = first_indent[1] if first_indent else _DEFAULT_INDENTATION
+    return text[:start] + _update(text[start:end], old, new, newline, indent) + text[end:]
 
 
-def _update(text: str, old: Any, new: Any, line: str, unit: str) -> str:
-    """Return the text of one value. `line` is a line break and the indentation of this value, or '' for one line."""
+def _update(text: str, old: Any, new: Any, newline: str, indent: str) -> str:
+    """Return the text of one value, changed from `old` to `new`.
+
+    `newline` is a line break followed by this value's indentation, or '' to stay on one line. `indent` is one level.
+    """
     if old == new:
         return text
-    if type(old) is not type(new) or not isinstance(old, dict | list):
-        return _comments(text, line or "\n") + _dump(new, line, unit)
-    members, has_last_comma, tail = _split(text)
-    inner = _line_of(members[-1].space) if members else line and line + unit
-    values, added = _match(members, new)
-    parts, left = [], ""  # `left` has the comments of removed members
+    if type(old) is type(new) and isinstance(old, dict | list):
+        return _update_members(text, new, newline, indent)
+    return _comments(text, newline or "\n") + _dump(new, newline, indent)
+
+
+def _update_members(text: str, new: Any, newline: str, indent: str) -> str:
+    """Return the text of an object or array, with members changed, removed and appended to match `new`."""
+    members, has_trailing_comma, tail = _split(text)
+    if members:
+        member_newline = _last_newline(members[-1].space)
+    elif newline:
+        member_newline = newline + indent
+    else:
+        member_newline = ""
+    values, added = _match_object(members, new) if isinstance(new, dict) else _match_array(members, new)
+
+    parts = []
+    pending = ""  # whitespace and comments that are not written yet, such as the comments of removed members
     for member, value in zip(members, values, strict=True):
-        space = _join(left, member.space)
-        left = ""
+        space = _join(pending, member.space)
         if value is _REMOVED:
-            left = space + _comments(member.head + member.text + member.end, inner or "\n")
+            pending = space + _comments(member.head + member.text + member.end, member_newline or "\n")
         else:
-            parts.append(space + member.head + _update(member.text, member.value, value, inner, unit) + member.end)
-    left = _join(left, tail)
-    if not new and not left.strip():
-        return text[0] + text[-1]
+            pending = ""
+            value_text = _update(member.text, member.value, value, member_newline, indent)
+            parts.append(space + member.head + value_text + member.end)
+    pending = _join(pending, tail)
+
+    opening_bracket = text[0]
+    closing_bracket = text[-1]
+    if not new and not pending.strip():
+        return opening_bracket + closing_bracket
     for head, value in added:  # after the comments, which are about earlier members
-        parts.append(_join(left, inner or " " * bool(parts)) + head + _dump(value, inner, unit))
-        left = _line_of(tail) if members else line
-    return text[0] + ",".join(parts) + "," * (has_last_comma and bool(parts)) + left + text[-1]
+        inline_space = " " if parts else ""
+        space = _join(pending, member_newline or inline_space)
+        parts.append(space + head + _dump(value, member_newline, indent))
+        pending = _last_newline(tail) if members else newline
+    trailing_comma = "," if has_trailing_comma and parts else ""
+    return opening_bracket + ",".join(parts) + trailing_comma + pending + closing_bracket
 
 
-def _match(members: list[_Member], new: Any) -> tuple[list[Any], list[tuple[str, Any]]]:
-    """Return the new value of each member, and the head and the value of each further one."""
-    if isinstance(new, dict):
-        last = {member.key: member for member in members}  # agents ignore earlier members with the same key
-        values = [
-            each.value if each.key in new and last[each.key] is not each else new.get(each.key, _REMOVED)
-            for each in members
-        ]
-        return values, [(f"{json.dumps(key, ensure_ascii=False)}: ", new[key]) for key in new if key not in last]
+def _match_object(members: list[_Member], new: dict[Any, Any]) -> tuple[list[Any], list[tuple[str, Any]]]:
+    """Return each member's new value or `_REMOVED`, and the head (`"key": `) and value of each member to append."""
+    last_by_key = {member.key: member for member in members}
     values = []
-    rest = list(new)
-    old = [member.value for member in members]
-    for value in old:
-        stays = rest and (rest[0] == value or rest[0] not in old)
-        values.append(rest.pop(0) if stays else _REMOVED)
-    return values, [("", value) for value in rest]
+    for member in members:
+        if member.key not in new:
+            values.append(_REMOVED)
+        elif member is last_by_key[member.key]:
+            values.append(new[member.key])
+        else:  # agents ignore earlier duplicates of a key, so leave them as they are
+            values.append(member.value)
+    added = [(f"{json.dumps(key, ensure_ascii=False)}: ", new[key]) for key in new if key not in last_by_key]
+    return values, added
+
+
+def _match_array(members: list[_Member], new: list[Any]) -> tuple[list[Any], list[tuple[str, Any]]]:
+    """Return each member's new value or `_REMOVED`, and the empty head and value of each member to append."""
+    values = []
+    unplaced = list(new)
+    old_values = [member.value for member in members]
+    for old_value in old_values:
+        # A member takes the next new value, unless that value belongs to another member, whose text should be kept.
+        if unplaced and (unplaced[0] == old_value or unplaced[0] not in old_values):
+            values.append(unplaced.pop(0))
+        else:
+            values.append(_REMOVED)
+    return values, [("", value) for value in unplaced]
 
 
 def _split(text: str) -> tuple[list[_Member], bool, str]:
     """Return the members of an object or array, whether a comma ends them, and the text before the closing bracket."""
-    members = []
+    members: list[_Member] = []
     strict = to_strict(text)
-    start = 1
+    start = 1  # after the opening bracket
     has_comma = False
-    while text[head := _skip(text, start)] not in "]}":
+    while True:
+        head_start = _skip_space(text, start)
+        if text[head_start] in "]}":
+            return members, has_comma, text[start:-1]
         key = None
-        at = head
+        value_start = head_start
         if text[0] == "{":
-            key, at = _decode_at(strict, at)
-            at = _skip(text, _skip(text, at) + 1)
-        value, end = _decode_at(strict, at)
-        has_comma = text[comma := _skip(text, end)] == ","
-        after = text[end:comma] if has_comma else ""
-        members.append(_Member(key, value, text[start:head], text[head:at], text[at:end], after))
-        start = comma + 1 if has_comma else end
-    return members, has_comma, text[start:-1]
+            key, key_end = _decode_at(strict, head_start)
+            colon = _skip_space(text, key_end)
+            value_start = _skip_space(text, colon + 1)
+        value, value_end = _decode_at(strict, value_start)
+        comma = _skip_space(text, value_end)
+        has_comma = text[comma] == ","
+        member = _Member(
+            key,
+            value,
+            space=text[start:head_start],
+            head=text[head_start:value_start],
+            text=text[value_start:value_end],
+            end=text[value_end:comma] if has_comma else "",
+        )
+        members.append(member)
+        start = comma + 1 if has_comma else value_end
 
 
-def _skip(text: str, at: int) -> int:
-    found = _SPACE.match(text, at)
-    return found.end() if found else at
+def _skip_space(text: str, position: int) -> int:
+    """Return the position after the whitespace and comments that begin at `position`."""
+    space = _SPACE.match(text, position)
+    return space.end() if space else position
 
 
-def _line_of(space: str) -> str:
+def _last_newline(space: str) -> str:
     """Return the last line break with its indentation, or ''."""
-    return "".join(re.findall(r"\r?\n[ \t]*", space)[-1:])
+    newlines: list[str] = re.findall(r"\r?\n[ \t]*", space)
+    return newlines[-1] if newlines else ""
 
 
-def _comments(text: str, line: str) -> str:
-    return "".join(comment + line for comment in _STRING_OR_COMMENT.findall(text) if comment)
+def _comments(text: str, newline: str) -> str:
+    """Return only the comments in `text`, each followed by `newline`."""
+    return "".join(comment + newline for comment in _STRING_OR_COMMENT.findall(text) if comment)
 
 
 def _join(comments: str, space: str) -> str:
-    """Return comments followed by `space`. The line break that ends a `//` comment stays."""
-    return (comments if comments.strip() and not space.startswith(("\r", "\n")) else comments.rstrip()) + space
+    """Return `comments` followed by `space`, without doubling the whitespace between them."""
+    if comments.strip() and not space.startswith(("\r", "\n")):
+        return comments + space  # keep the line break that ends a `//` comment
+    return comments.rstrip() + space
 
 
-def _dump(value: Any, line: str, unit: str) -> str:
-    if not line:
+def _dump(value: Any, newline: str, indent: str) -> str:
+    """Encode a value with `newline` between its lines, or on one line if `newline` is ''."""
+    if not newline:
         return json.dumps(value, ensure_ascii=False)
-    return json.dumps(value, indent=unit, ensure_ascii=False).replace("\n", line)
+    return json.dumps(value, indent=indent, ensure_ascii=False).replace("\n", newline)

@@ -25,8 +25,8 @@ class ServerLink(NamedTuple):
         url: the base URL.
         token: the token for a server on another machine. It is written into the headers of hooks only.
         token_file: the file that contains it, which programs read.
-        scope: whose settings they are. Those of a project must work on every machine.
-        data_dir: that of the server which the programs start. The environment of an agent may name another one.
+        scope: whose settings they are. A project's settings must work on every machine.
+        data_dir: the data directory of the server that the programs start. An agent's environment may name another.
     """
 
     url: str = DEFAULT_URL
@@ -37,11 +37,11 @@ class ServerLink(NamedTuple):
 
     @property
     def is_required(self) -> bool:
-        """Whether agents run no commands while the server is away. Colleagues may have no claudebench."""
+        """Whether agents are blocked while the server is down. Not in a project: colleagues may have no claudebench."""
         return self.scope != "project"
 
     def hook_url(self, agent: str) -> str:
-        """Return a URL that differs between scopes: a client runs only one of two hooks with the same URL."""
+        """Return the URL of an agent's http hooks. It names the scope, since clients skip hooks with the same URL."""
         return f"{self.url}/hooks/{agent}?{urlencode({'by': self.scope, 'if-down': HINT})}"
 
     def mcp_command(self, agent: str) -> list[str]:
@@ -58,11 +58,14 @@ class ServerLink(NamedTuple):
 
     def hook_line(self, agent: str, wait_s: int = 0) -> str:
         """Return `hook_command` for a shell. In a project, it does nothing for a colleague without claudebench."""
-        line = shlex.join([*self.hook_command(agent), *(["--wait", str(wait_s)] if wait_s else [])])
+        command = self.hook_command(agent)
+        if wait_s:
+            command += ["--wait", str(wait_s)]
+        line = shlex.join(command)
         return line if self.is_required else f"! command -v claudebench >/dev/null || {line}"
 
-    def _command(self, name: str, program: str, agent: str) -> list[str]:
-        start = ["claudebench", name] if self.scope == "project" else launcher(program)
+    def _command(self, subcommand: str, program: str, agent: str) -> list[str]:
+        start = ["claudebench", subcommand] if self.scope == "project" else launcher(program)
         options = ["--agent", agent]
         if self.url != DEFAULT_URL:
             options += ["--url", self.url]
@@ -74,7 +77,7 @@ class ServerLink(NamedTuple):
 
 
 def lasting_python() -> str:
-    """Return the path of this interpreter that stays when its environment is made again on another Python."""
+    """Return a path to this interpreter that stays valid if its environment is recreated with another Python."""
     return f"{sys.prefix}/bin/python" if sys.prefix != sys.base_prefix else sys.executable
 
 
@@ -90,7 +93,7 @@ def launcher(program: str) -> list[str]:
 def check_installation() -> None:
     """Raise SettingsError if this program runs from a cache, as with `uvx` and `pipx run`."""
     # https://bford.info/cachedir/. uv also marks each environment itself.
-    cache = next((each for each in Path(sys.prefix).parents if (each / "CACHEDIR.TAG").exists()), None)
+    cache = next((folder for folder in Path(sys.prefix).parents if (folder / "CACHEDIR.TAG").exists()), None)
     if cache:
         from importlib.metadata import distribution  # noqa: PLC0415 - takes 30 ms
 

@@ -44,16 +44,22 @@ NOT_REPLACEABLE = (errno.EBUSY, errno.EACCES, errno.EPERM, errno.EROFS)  # a mou
 def user_folder(agent: str, home: Path) -> Path:
     """Return the folder in which an agent reads the user's settings, according to the environment."""
     known = KNOWN_AGENTS[agent]
-    moved = (Path(os.environ[name], rest) for name, rest in known.folder_variables.items() if os.environ.get(name))
-    return next(moved, home / known.user_folder)
+    for variable, subfolder in known.folder_variables.items():
+        if root := os.environ.get(variable):
+            return Path(root, subfolder)
+    return home / known.user_folder
 
 
 def encoding_of(data: bytes) -> str:
-    return UTF16 if data.startswith(codecs.BOM_UTF16_LE) else UTF8_BOM if data.startswith(codecs.BOM_UTF8) else UTF8
+    if data.startswith(codecs.BOM_UTF16_LE):
+        return UTF16
+    if data.startswith(codecs.BOM_UTF8):
+        return UTF8_BOM
+    return UTF8
 
 
 def decode(data: bytes, errors: str = "surrogateescape") -> str:
-    """Return the text of a settings file. By default, bytes such as those of Latin-1 can be written back unchanged."""
+    """Return the text of a settings file. By default, invalid bytes such as Latin-1 can be written back unchanged."""
     return data.decode(encoding_of(data), errors)
 
 
@@ -61,8 +67,10 @@ def read_setting(files: Iterable[Path], part: str, name: str) -> Any:
     """Return a setting from the first of these JSON files that has it, or None. Raises ValueError for a broken file."""
     for file in filter(Path.exists, files):
         try:
-            if name in (found := section(read_object(decode(_read(file)[0]), comments=True, commas=True), part)):
-                return found[name]
+            data, _ = _read(file)
+            values = section(read_object(decode(data), comments=True, commas=True), part)
+            if name in values:
+                return values[name]
         except (OSError, ValueError, RecursionError) as error:
             raise ValueError(f"{file} cannot be read: {error}") from error
     return None
@@ -79,9 +87,9 @@ class SettingsFile(NamedTuple):
         is_shared: others may read the file if it is new.
         needs_root: only root can write the file.
         folder: the resolved file must be inside this folder.
-        encodings: those that the agent reads.
+        encodings: the encodings that the agent can read.
         agent: whose file it is. The files of an agent are written in their order, and restored in reverse order.
-        name: identifies the file among those of the agent, at any place. Only a file with a name is remembered.
+        name: identifies the file even if its folder moves. Earlier locations are remembered only for a named file.
     """
 
     path: Path
@@ -101,8 +109,8 @@ class SettingsFile(NamedTuple):
         Raises:
             SettingsError: the agent cannot read the file.
         """
-        data = _inspect(self)[1]
-        _added(self, data)
+        _, data, _ = _inspect(self)
+        _added(self, data)  # only to validate the encoding and the syntax
         return decode(data or b"")
 
 
@@ -115,7 +123,7 @@ class Backup(msgspec.Struct):
         mode: the permissions, None if claudebench has not changed them.
         written: hashes of the texts that claudebench may have written.
         folders: the folders created for the file, innermost first.
-        name: that of the `SettingsFile`.
+        name: the `name` of the `SettingsFile`.
     """
 
     path: str
@@ -127,7 +135,17 @@ class Backup(msgspec.Struct):
 
 
 class SettingsChange(NamedTuple):
-    """A change of one file. A text is None without a file. After a change without `backup`, nothing is left to undo."""
+    """A planned change of one file.
+
+    Args:
+        path: the resolved path.
+        before: the current content, or None if the file does not exist.
+        after: the new content, or None to delete the file.
+        mode_before: the current permissions.
+        mode: the new permissions.
+        backup: the backup to store first. With None, the stored backup is deleted after the change.
+        folders: the folders to remove with the file if they are empty, innermost first.
+    """
 
     path: Path
     before: bytes | None
@@ -142,7 +160,7 @@ class SettingsChange(NamedTuple):
 
 
 class SettingsOutcome(NamedTuple):
-    """The changes, and for each agent whose files stay as they are, the reason and what to do."""
+    """The result of adding or removing our entries. `failures` has an error message for each agent that was skipped."""
 
     changes: list[SettingsChange]
     failures: dict[str, str]
@@ -182,22 +200,26 @@ class SettingsFiles:
         return [file for file in self._with_remembered(files) if _has_entries(file)]
 
     def _with_remembered(self, files: Iterable[SettingsFile]) -> list[SettingsFile]:
-        backups = [backup for path in sorted(self._folder.glob("*.json")) if (backup := _load(path))]
-        found: dict[str, SettingsFile] = {}
+        """Return the files, and the other locations at which earlier runs wrote them, without duplicates."""
+        backups = list(filter(None, map(_load_backup, sorted(self._folder.glob("*.json")))))
+        files_by_real_path: dict[str, SettingsFile] = {}
         for file in files:
-            for path in (file.path, *(Path(each.path) for each in backups if file.name and each.name == file.name)):
-                found.setdefault(os.path.realpath(path), file._replace(path=path))
-        return list(found.values())
+            earlier_paths = [Path(backup.path) for backup in backups if file.name and backup.name == file.name]
+            for path in (file.path, *earlier_paths):
+                files_by_real_path.setdefault(os.path.realpath(path), file._replace(path=path))
+        return list(files_by_real_path.values())
 
     def _apply(
         self, files: list[SettingsFile], plan: Callable[[SettingsFile], SettingsChange | None], *, dry_run: bool
     ) -> SettingsOutcome:
+        """Plan and write the changes, one agent at a time. An error skips all files of that agent, and no others."""
         outcome = SettingsOutcome([], {})
         for agent in dict.fromkeys(file.agent for file in files):
             try:
-                planned = [(file, change) for file in files if file.agent == agent and (change := plan(file))]
+                plans = [(file, plan(file)) for file in files if file.agent == agent]
+                planned = [(file, change) for file, change in plans if change]
                 changes = [change for _, change in planned]
-                if dry_run:
+                if dry_run:  # show the changes even if a file turns out to be read-only
                     outcome.changes.extend(changes)
                 for file, change in planned:
                     _check_writable(file, change)
@@ -209,7 +231,7 @@ class SettingsFiles:
         return outcome
 
     def _write_all(self, changes: list[SettingsChange]) -> None:
-        """Write all files. If one fails, those before it are written back.
+        """Write all files. If one fails, the earlier ones are reverted.
 
         Raises:
             SettingsError: a file cannot be written, or another program has changed it.
@@ -217,26 +239,28 @@ class SettingsFiles:
         for change in changes:
             if change.backup:
                 replace_file(self._backup_path(change.path), msgspec.json.encode(change.backup), OWNER_ONLY)
-        done: list[SettingsChange] = []
+        attempted: list[SettingsChange] = []
         try:
             for change in changes:
-                done.append(change)
+                attempted.append(change)
                 _write(change)
         except (OSError, SettingsError) as error:
-            for change in reversed(done):
+            for change in reversed(attempted):
                 with suppress(OSError, SettingsError):
                     _write(change.reversed())
             if isinstance(error, OSError):
-                raise SettingsError(f"{done[-1].path} cannot be written: {error.strerror}") from error
+                raise SettingsError(f"{attempted[-1].path} cannot be written: {error.strerror}") from error
             raise
         for change in changes:
             if not change.backup:
                 self._backup_path(change.path).unlink(missing_ok=True)
 
     def _plan_addition(self, file: SettingsFile) -> SettingsChange | None:
+        """Return the change that adds our entries to a file, with its backup, or None if the file is up to date."""
         path, before, mode = _inspect(file)
         after = _added(file, before)
-        if file.is_secret and (repository := find_tracking_repository(path)):
+        repository = find_tracking_repository(path) if file.is_secret else None
+        if repository:
             raise SettingsError(
                 f"{path} would contain the token, and git can publish it from the repository {repository}; "
                 "take the file out of git (git rm --cached, and a line in .gitignore)"
@@ -244,9 +268,15 @@ class SettingsFiles:
         new_mode = OWNER_ONLY if file.is_secret and not file.is_shared else mode
         if after == before and new_mode == mode:
             return None
-        backup = _load(self._backup_path(path))
-        old_mode = mode if new_mode != mode else backup.mode if backup else None
-        if not backup or not _is_ours(backup, before):
+        backup = _load_backup(self._backup_path(path))
+        if new_mode != mode:
+            old_mode: int | None = mode
+        elif backup:
+            old_mode = backup.mode
+        else:
+            old_mode = None
+        if not backup or not _matches_backup(backup, before):
+            # This is the first run, or somebody has edited the file since. Back it up without our entries.
             original = None if before is None else _edited(file, file.remove, before)
             backup = Backup(str(path), original, old_mode, [], [*map(str, _missing_folders(path))])
         hashes = [_digest(text) for text in (before, after) if text is not None]
@@ -254,26 +284,33 @@ class SettingsFiles:
         return SettingsChange(path, before, after, mode, new_mode, backup, backup.folders)
 
     def _plan_removal(self, file: SettingsFile) -> SettingsChange | None:
-        backup = _load(self._backup_path(Path(os.path.realpath(file.path))))
+        """Return the change that restores a file, or None if we never changed it.
+
+        If somebody has edited the file since we wrote it, only our entries are removed.
+        """
+        backup = _load_backup(self._backup_path(Path(os.path.realpath(file.path))))
         if not backup and not _has_entries(file):
             return None
         path, before, mode = _inspect(file)
         if before is None:
             after = None
-        elif backup and _is_ours(backup, before):
+        elif backup and _matches_backup(backup, before):
             after = backup.original
         else:
             after = _edited(file, file.remove, before) if NAME in decode(before) else before
-            if "".join(decode(after).split()) in EMPTY_TEXTS and not (backup and backup.original is not None):
+            is_empty = "".join(decode(after).split()) in EMPTY_TEXTS
+            existed_before = backup is not None and backup.original is not None
+            if is_empty and not existed_before:
                 after = None
-        old_mode, folders = (backup.mode or mode, backup.folders) if backup else (mode, [])
+        old_mode = backup.mode if backup and backup.mode else mode
+        folders = backup.folders if backup else []
         return SettingsChange(path, before, after, mode, old_mode, None, folders)
 
     def _backup_path(self, path: Path) -> Path:
         return self._folder / f"{_digest(os.fsencode(path))[:16]}.json"
 
 
-def _load(path: Path) -> Backup | None:
+def _load_backup(path: Path) -> Backup | None:
     try:
         return msgspec.json.decode(path.read_bytes(), type=Backup)
     except (FileNotFoundError, NotADirectoryError, msgspec.DecodeError):
@@ -281,16 +318,17 @@ def _load(path: Path) -> Backup | None:
 
 
 def _has_entries(file: SettingsFile) -> bool:
-    """Whether a file has entries of claudebench. A text with errors has some if it contains the name."""
+    """Whether a file has our entries. A file that cannot be parsed counts if it mentions claudebench."""
     text = ""
     try:
-        text = decode(_inspect(file)[1] or b"")
+        _, data, _ = _inspect(file)
+        text = decode(data or b"")
         return NAME in text and file.remove(text) != text
     except (SettingsError, ValueError, RecursionError):
         return NAME in text
 
 
-def _is_ours(backup: Backup, text: bytes | None) -> bool:
+def _matches_backup(backup: Backup, text: bytes | None) -> bool:
     """Whether a file is as claudebench wrote it, or as it was if the run was interrupted before that."""
     return text == backup.original or (text is not None and _digest(text) in backup.written)
 
@@ -300,7 +338,7 @@ def _digest(text: bytes) -> str:
 
 
 def _inspect(file: SettingsFile) -> tuple[Path, bytes | None, int]:
-    """Return the resolved path, the content and the mode of a file."""
+    """Return a file's resolved path, content and mode. A missing file has None, and the mode to create it with."""
     try:
         path = file.path.resolve()
         if file.folder and not path.is_relative_to(file.folder.resolve()):
@@ -315,13 +353,15 @@ def _inspect(file: SettingsFile) -> tuple[Path, bytes | None, int]:
 
 
 def _check_writable(file: SettingsFile, change: SettingsChange) -> None:
-    nearest = next(each for each in (change.path, *change.path.parents) if each.exists())
-    if change.after != change.before and not (change.mode_before & stat.S_IWUSR and os.access(nearest, os.W_OK)):
+    nearest_existing = next(path for path in (change.path, *change.path.parents) if path.exists())
+    is_writable = change.mode_before & stat.S_IWUSR and os.access(nearest_existing, os.W_OK)
+    if change.after != change.before and not is_writable:
         place = f"{file.path} (a link to {change.path})" if file.path.is_symlink() else str(file.path)
         raise SettingsError(f"{place} is read-only; {ROOT_HINT if file.needs_root else WRITABLE_HINT}")
 
 
 def _read(path: Path) -> tuple[bytes, int]:
+    """Return the content and the permissions of a regular file."""
     fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)  # a pipe must not block
     with os.fdopen(fd, "rb", closefd=True) as file:
         status = os.fstat(fd)
@@ -333,12 +373,14 @@ def _read(path: Path) -> tuple[bytes, int]:
 
 
 def _added(file: SettingsFile, data: bytes | None) -> bytes:
+    """Return a file's content with our entries added. Raise SettingsError if the agent could not read the content."""
     if encoding_of(data or b"") not in file.encodings:
         raise SettingsError(f"the agent cannot read {file.path}; save it as UTF-8 without a byte order mark")
     return _edited(file, file.add, data or b"")
 
 
 def _edited(file: SettingsFile, edit: Callable[[str], str], data: bytes) -> bytes:
+    """Apply `edit` to a file's content, and keep its encoding."""
     try:
         return edit(decode(data)).encode(encoding_of(data), "surrogateescape")
     except (ValueError, RecursionError) as error:
@@ -347,7 +389,7 @@ def _edited(file: SettingsFile, edit: Callable[[str], str], data: bytes) -> byte
 
 def _missing_folders(path: Path) -> list[Path]:
     """Return the folders to create for a file, innermost first."""
-    return [each for each in path.parents if not each.exists()]
+    return [folder for folder in path.parents if not folder.exists()]
 
 
 def _write(change: SettingsChange) -> None:
@@ -357,12 +399,13 @@ def _write(change: SettingsChange) -> None:
         SettingsError: another program has changed it since it was read.
     """
     try:
-        now = _read(change.path)[0]
+        current, _ = _read(change.path)
     except FileNotFoundError:
-        now = None
-    if now != change.before:
+        current = None
+    if current != change.before:
         raise SettingsError(f"another program has just changed {change.path}; run the command again")
-    if change.after is not None and (change.after, change.mode) == (now, change.mode_before):
+    if change.after is not None and change.after == current and change.mode == change.mode_before:
+        # There is nothing to write, but an interrupted run may have left its temporary file.
         with suppress(OSError):
             _temporary_path(change.path).unlink()
         return

@@ -14,23 +14,25 @@ GIT_TIMEOUT_S = 10
 def find_tracking_repository(path: Path) -> Path | None:
     """Return the repository that tracks a resolved path, or would do so after `git add`.
 
-    A repository counts if git cannot be asked. A bare one counts only for files that were added to it.
+    If git fails, an enclosing repository counts. A bare repository counts only for files that were added to it.
     """
     root = next((folder for folder in path.parents if (folder / ".git").exists()), None)
     if root and _git(root, "check-ignore", "--quiet", str(path)) != 0:  # a tracked file is never ignored
         return root
     home = Path.home().resolve()
-    for index in (each for pattern in BARE_REPOSITORIES for each in home.glob(f"{pattern}/index")):
-        if _git(home, f"--git-dir={index.parent}", "--work-tree=.", "ls-files", "--error-unmatch", str(path)) == 0:
-            return index.parent
+    for pattern in BARE_REPOSITORIES:
+        for index in home.glob(f"{pattern}/index"):
+            if _git(home, f"--git-dir={index.parent}", "--work-tree=.", "ls-files", "--error-unmatch", str(path)) == 0:
+                return index.parent
     return None
 
 
 def _git(folder: Path, *arguments: str) -> int | None:
+    """Run git in `folder`, and return its exit code, or None if it cannot be started or times out."""
     command = ("git", "-C", str(folder), "-c", "core.fsmonitor=false", *arguments)
     variables = {name: value for name, value in os.environ.items() if not name.startswith("GIT_")}
     try:
-        done = subprocess.run(command, env=variables, capture_output=True, timeout=GIT_TIMEOUT_S, check=False)  # noqa: S603
+        process = subprocess.run(command, env=variables, capture_output=True, timeout=GIT_TIMEOUT_S, check=False)  # noqa: S603
     except (OSError, subprocess.TimeoutExpired):
         return None
-    return done.returncode
+    return process.returncode
