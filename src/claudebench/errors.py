@@ -173,9 +173,10 @@ def join_names(names: Sequence[str]) -> str:
 
 
 def quote_text(text: str) -> str:
-    """Return a text that an agent or a repository may have chosen as a part of a sentence: one line, in quotes."""
+    """Quote untrusted text for use in a message: on one line, with quotes escaped and control characters replaced."""
     escaped = " ".join(text.split()).replace("\\", "\\\\").replace('"', '\\"')
-    return f'"{"".join(each if each.isprintable() else "?" for each in escaped)}"'
+    printable = "".join(char if char.isprintable() else "?" for char in escaped)
+    return f'"{printable}"'
 
 
 def quote_name(name: str) -> str:
@@ -194,5 +195,5 @@ def nearest(name: str, known: Iterable[str]) -> str | None:
 
     names = list(known)
     similar = difflib.get_close_matches(name, names, n=1, cutoff=0.6)
-    similar += [each for each in names if name and each.startswith(name)]
+    similar += [candidate for candidate in names if name and candidate.startswith(name)]
     return similar[0] if similar else None

@@ -1,6 +1,6 @@
 """Who a caller is, and which commands it may run. Only the server's access control creates identities.
 
-The person who runs the server is its owner, and has no member name. Everything that a member's agents and workers
+The user who runs the server is its owner, and has no member name. Everything that a member's agents and workers
 register is named `member/name`, so the name of an instance proves whose it is.
 """
 
@@ -13,7 +13,7 @@ import msgspec
 from claudebench.errors import Unauthorized
 
 Role = Literal["viewer", "agent", "member", "operator"]
-"""`agent` is any program that works for a person: a coding agent, a worker, a script."""
+"""`agent` is any program that works for a user: a coding agent, a worker, a script."""
 Right = Literal["read", "work", "answer", "person", "operator"]
 """What a command needs. With `work`, `answer` and `person`, only the operator changes what belongs to somebody else."""
 ROLES: dict[Right, frozenset[Role]] = {
@@ -30,10 +30,10 @@ TASK_COMMANDS = frozenset({
 })  # fmt: skip
 """What the token of a task can run, for that task only. The worker ends the task, after it has checked the work."""
 OWNER = "owner"
-"""What people read and type for the person without a member name."""
+"""The name that is shown and typed for the owner, who has no member name."""
 EVERYBODY = "all"
 RESERVED_NAMES = frozenset({OWNER, "operator", "claudebench"})
-"""No instance has one, in any case, because its texts would pass for those of the owner or the server."""
+"""Names that no instance may have, in upper or lower case: its messages would pass for the owner's or the server's."""
 IN_WORKSPACE = " in "
 """Joins a session and its workspace where another workspace names it. No instance has a space in its name."""
 
@@ -43,13 +43,13 @@ class Identity(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
 
     Args:
         role: decides on the rights.
-        member: the person, or '' for the owner.
-        machine: the name that the person's token gives to its machine. The owner has none while there are no members.
-        address: the address of the client, or '' for the owner's processes on the machine of the server.
+        member: the member's name, or '' for the owner.
+        machine: the machine name in the caller's token. The owner has none while there are no members.
+        address: the client's address, or '' for the owner's processes on the server's machine.
         workspaces: the only ones that it may use, the default first. Empty for all.
         is_phone: it has only the rights `read` and `answer` of its role.
         task: the only task that it may use, with `TASK_COMMANDS`, while the task has this `epoch`.
-        session: the agent session whose process has sent the token of a person. The role is then `agent`.
+        session: the agent session whose process has sent a user's token. The role is then `agent`.
     """
 
     role: Role = "agent"
@@ -64,7 +64,7 @@ class Identity(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
 
     @property
     def is_guest(self) -> bool:
-        """Whether the caller works for a member and is no operator, so that the owner's machine is not its concern."""
+        """Whether the caller is a member, or a member's agent, without the operator role."""
         return bool(self.member) and self.role != "operator"
 
     def has_right(self, right: Right) -> bool:
@@ -72,7 +72,7 @@ class Identity(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
         return self.role in ROLES[right] and (not self.is_phone or right in PHONE_RIGHTS)
 
     def may_use(self, workspace: str) -> bool:
-        """Return whether the caller has access to a workspace, which has its full name."""
+        """Return whether the caller has access to the workspace with this full name."""
         return not self.workspaces or workspace in self.workspaces
 
     def may_change(self, member: str) -> bool:
@@ -99,7 +99,7 @@ class Identity(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
             raise Unauthorized(f"{command} needs the operator token, which is in the data directory", reason="right")
         needs = "an operator" if right == "operator" else "a person"
         raise Unauthorized(
-            f"{command} needs the token of {needs}, and this is that of {self._describe()}", reason="right"
+            f"{command} needs the token of {needs}, and this one belongs to {self._describe()}", reason="right"
         )
 
     def check_workspace(self, workspace: str) -> None:
@@ -124,17 +124,17 @@ class Identity(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
         return instance
 
     def full_name(self, instance: str) -> str:
-        """Return the instance that the caller means: its own `w1`, that of the owner `owner/w1`, or `alice/w1`."""
+        """Resolve an instance name: `w1` is the caller's own, `owner/w1` the owner's, and `alice/w1` a member's."""
         return instance.removeprefix(f"{OWNER}/") if "/" in instance else self.own_name(instance)
 
     def name_host(self, address: str) -> str:
-        """Return the machine whose paths the caller names. A member's address can be that of a proxy, or be shared."""
+        """Return a name for the caller's machine. A member's address is not used: it can be shared, or a proxy's."""
         return f"{self.member}@{self.machine}" if self.member else address
 
     def name_author(self, instance: str) -> str:
-        """Return the author of a text that the caller sends, as an instance or with '' as itself.
+        """Return the author's name for a text that the caller sends as `instance`, or as itself if that is ''.
 
-        No instance can have the name of a person: one is reserved, the others have a space.
+        No instance can pass for a user: `operator` is reserved, and a member's name here contains a space.
         """
         if instance or self.role == "agent":
             instance = instance or "anonymous"

@@ -33,7 +33,7 @@ def current_traceparent() -> str:
 
 @contextmanager
 def continue_trace(traceparent: str) -> Iterator[None]:
-    """Run code as a part of a span: its calls of the server, and the spans that it begins with OpenTelemetry."""
+    """Run a block within the span `traceparent`, which becomes the parent of its server calls and its new spans."""
     if not traceparent:
         yield
         return

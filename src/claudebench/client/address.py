@@ -27,7 +27,7 @@ WORKSPACE_VARIABLE = "CLAUDEBENCH_WORKSPACE"
 SERVER_USER_VARIABLE = "CLAUDEBENCH_SERVER_USER"
 VARIABLES = frozenset({TOKEN_VARIABLE, TOKEN_FILE_VARIABLE, URL_VARIABLE, WORKSPACE_VARIABLE, SERVER_USER_VARIABLE})
 DEFAULT_PORTS = {"http": 80, "https": 443}
-ROOT = 0
+ROOT = 0  # user id
 
 
 class ServerAddress(NamedTuple):
@@ -71,7 +71,7 @@ def check_environment() -> None:
 
 
 def find_own_server() -> str:
-    """Return the URL of the server that this user has joined, else of their running one, else of their settings."""
+    """Return the default URL: the server that the user has joined, else their running one, else the configured one."""
     if joined := find_membership():
         return joined.url
     from claudebench.machine.lock_file import read_remembered_port, read_server_url  # noqa: PLC0415 - not with a URL
@@ -84,7 +84,7 @@ def find_own_server() -> str:
 
 
 def on_loopback(url: str) -> str:
-    """Return the URL at which a server that listens on all addresses needs no token from its own user."""
+    """Replace a wildcard address in a URL by loopback, where the server's own user needs no token."""
     return url.replace("//0.0.0.0:", "//127.0.0.1:").replace("//[::]:", "//[::1]:")
 
 
@@ -102,7 +102,7 @@ def find_current_workspace(directory: Path | None = None) -> tuple[str, tuple[st
 
 
 def check_workspace(name: str) -> str:
-    """Return the name of a workspace without `EXACT`; '' is the default workspace of the server.
+    """Validate a workspace name, and return it without the suffix `EXACT`. '' is the server's default workspace.
 
     Raises:
         SettingsError: it is not valid.
@@ -115,7 +115,7 @@ def check_workspace(name: str) -> str:
 
 
 def find_token(token_file: Path | str | None = None) -> str:
-    """Return the token in a file, else that of the environment, else ''.
+    """Return the token from `token_file`, else from the environment, else ''.
 
     Raises:
         SettingsError: the file cannot be read.
@@ -155,8 +155,13 @@ def check_server_user(url: str, connection: ConnectedSocket) -> None:
     Raises:
         SettingsError: the server belongs to another user.
     """
-    user = None if url.startswith("https:") else find_server_user(connection)  # a certificate has proved it
-    if user in {None, ROOT, os.geteuid()} or (name := _user_name(user)) == os.environ.get(SERVER_USER_VARIABLE):
+    if url.startswith("https:"):  # the certificate has identified the server
+        return
+    user = find_server_user(connection)
+    if user in {None, ROOT, os.geteuid()}:
+        return
+    name = _user_name(user)
+    if name == os.environ.get(SERVER_USER_VARIABLE):
         return
     raise SettingsError(
         f"the server at {url} belongs to {name}, another user of this machine, so the token was not sent; "

@@ -71,7 +71,7 @@ class AsyncClient(AsyncClientCommands, BaseClient):
         Args:
             method: the name of the command, such as `task.create`.
             metadata: data about the call, such as `{"correlationId": "order-17"}`.
-            timeout_s: time limit with all attempts. Default: that of the client, and the time that the server waits.
+            timeout_s: time limit for all attempts. Default: the client's limit, plus the time that the server waits.
             idempotency_key: the server applies calls with the same key once. By default each call gets a new key if it
                 needs one. With '' it has none, and is not repeated if the server may have applied it.
             params: the fields of the request, as the reference names them.
@@ -80,7 +80,8 @@ class AsyncClient(AsyncClientCommands, BaseClient):
             ClaudeBenchError: the error that the server returned, Unavailable if it cannot be reached, or TimedOut.
         """
         pool = self._find_pool()
-        async with pool.waiting_slots if calls.waiting_s(method, params) else pool.slots:
+        slots = pool.waiting_slots if calls.waiting_s(method, params) else pool.slots
+        async with slots:
             body, attempts = self._prepare(method, metadata, params, timeout_s, idempotency_key)
             if method in SHARED_COMMANDS and len(body) <= SHARED_BYTES_MAX:
                 return await self._send_shared(pool, body, timeout_s, attempts)
@@ -133,6 +134,7 @@ class AsyncClient(AsyncClientCommands, BaseClient):
             try:
                 async with aclosing(self._read_stream(stream.begin(self._root))) as parts:
                     async for part in parts:
+                        # Once data has arrived, reconnect without a time limit.
                         attempts = calls.Attempts(inf, retries=self._retries)
                         for event in stream.read(part):
                             yield event
@@ -140,10 +142,11 @@ class AsyncClient(AsyncClientCommands, BaseClient):
                 await asyncio.sleep(attempts.next_delay_s(error, was_reached=self._was_reached))
 
     async def _read_stream(self, line: bytes) -> AsyncGenerator[bytes, None]:
-        """Yield the body of a response while it arrives. Its end is an error."""
+        """Yield the parts of a streamed response. The stream should never end, so its end raises an error."""
         connection = await self._connect(monotonic() + self.timeout_s)
         try:
-            stream, reader = connection.become_stream(), ResponseReader()
+            stream = connection.become_stream()
+            reader = ResponseReader()
             connection.send(line, b"")
             response = None
             while not response:
@@ -163,25 +166,38 @@ class AsyncClient(AsyncClientCommands, BaseClient):
         return self._find_pool().waiting_slots.locked()
 
     def _find_pool(self) -> ConnectionPool:
+        """Return the running event loop's pool. Creating one also drops the pools of closed loops."""
         loop = asyncio.get_running_loop()
-        if not (pool := self._pools.get(loop)):
-            for closed in [each for each in list(self._pools) if each.is_closed()]:
-                self._pools.pop(closed, None)
-            pool = self._pools[loop] = ConnectionPool()
+        pool = self._pools.get(loop)
+        if not pool:
+            for other_loop in list(self._pools):
+                if other_loop.is_closed():
+                    self._pools.pop(other_loop, None)
+            pool = ConnectionPool()
+            self._pools[loop] = pool
         return pool
 
     async def _send_shared(
         self, pool: ConnectionPool, body: bytes, timeout_s: float | None, attempts: calls.Attempts
     ) -> Any:
-        """Send a call at once if no such call runs, and else together with the others of this turn."""
-        shared = pool.shared if pool.sharing else None
-        if pool.sharing and not (shared and shared.is_open and shared.timeout_s == timeout_s):
-            shared = pool.shared = SharedRequest(self._exchange, timeout_s, attempts.until_s)
+        """Send a call that may share a request.
+
+        If no other such call is running, it is sent alone at once. Otherwise it joins one batch with the calls that
+        have the same timeout and are made in this iteration of the event loop.
+        """
+        shared = None
+        if pool.sharing:
+            shared = pool.shared
+            can_join = shared and shared.is_open and shared.timeout_s == timeout_s
+            if not can_join:
+                shared = SharedRequest(self._exchange, timeout_s, attempts.until_s)
+                pool.shared = shared
         pool.sharing += 1
         try:
             return await self._send(body, calls.read_result, attempts, shared)
         except ClaudeBenchError as error:
-            error.trace_id = error.trace_id and (calls.read_trace_id(body) or error.trace_id)  # not that of the batch
+            if error.trace_id:  # prefer the call's own trace to the batch's
+                error.trace_id = calls.read_trace_id(body) or error.trace_id
             raise
         finally:
             pool.sharing -= 1
@@ -189,10 +205,15 @@ class AsyncClient(AsyncClientCommands, BaseClient):
     async def _send(
         self, body: bytes, read: Callable[[bytes], T], attempts: calls.Attempts, shared: SharedRequest | None = None
     ) -> T:
+        """Send a request and decode the reply with `read`. Retry until `attempts` gives up and raises the error."""
         while True:
             try:
-                response = await shared.join(body) if shared and shared.is_open else None
-                return self._read(response or await self._exchange(body, attempts.until_s), read)
+                response = None
+                if shared and shared.is_open:
+                    response = await shared.join(body)
+                if not response:
+                    response = await self._exchange(body, attempts.until_s)
+                return self._read(response, read)
             except ClaudeBenchError as error:
                 await asyncio.sleep(attempts.next_delay_s(error, was_reached=self._was_reached))
 
@@ -215,6 +236,7 @@ class AsyncClient(AsyncClientCommands, BaseClient):
         return response
 
     async def _connect(self, until_s: float) -> AsyncConnection:
+        """Open a connection. With a token, first probe the server to check that it may receive the token."""
         connection = None
         try:
             async with asyncio.timeout_at(until_s):
@@ -234,6 +256,7 @@ class AsyncClient(AsyncClientCommands, BaseClient):
 
 def _take_usable(idle: list[AsyncConnection]) -> AsyncConnection | None:
     while idle:
-        if (connection := idle.pop()).is_usable:
+        connection = idle.pop()
+        if connection.is_usable:
             return connection
     return None

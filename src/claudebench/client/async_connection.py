@@ -24,7 +24,7 @@ class AsyncConnection(asyncio.Protocol):
     socket: socket.socket
 
     def __init__(self) -> None:
-        """Use `open_connection` instead."""
+        """Create an unconnected protocol. `open_connection` returns a connected one."""
         self.headers = b""
         self.is_usable = True
         self._reader = ResponseReader()
@@ -39,7 +39,8 @@ class AsyncConnection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         """Parse a part of the response."""
         try:
-            if (response := self._reader.feed(data)) and self._response and not self._response.done():
+            response = self._reader.feed(data)
+            if response and self._response and not self._response.done():
                 self._response.set_result(response)
         except OSError as error:
             self.connection_lost(error)
@@ -66,7 +67,7 @@ class AsyncConnection(asyncio.Protocol):
         self.transport.write(encode_request(line, self.headers, body))
 
     def become_stream(self) -> asyncio.StreamReader:
-        """Return a reader that receives everything from now on, and stops the server while it is full."""
+        """Return a stream reader that receives all further data, and applies backpressure while its buffer is full."""
         reader = asyncio.StreamReader()
         protocol = asyncio.StreamReaderProtocol(reader)
         self.transport.set_protocol(protocol)
@@ -87,7 +88,7 @@ class AsyncConnection(asyncio.Protocol):
 
 
 class ConnectionPool:
-    """The connections of a client in one event loop. Calls that ask the server to wait must not delay the others."""
+    """A client's connections in one event loop. Long polls have their own slots, so they cannot delay other calls."""
 
     def __init__(self) -> None:
         """Create a pool without connections."""

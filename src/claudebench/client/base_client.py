@@ -29,7 +29,7 @@ logger = logging.getLogger("claudebench.client")
 
 
 class BaseClient:
-    """The settings of a client."""
+    """The base class of both clients. It holds their settings, builds requests and interprets responses."""
 
     def __init__(
         self,
@@ -68,9 +68,9 @@ class BaseClient:
         if joined := find_membership(self._address.url):
             self._address = self._address._replace(ca_file=joined.ca_file)
         if token is None:
-            token = address.find_token(token_file) or (
-                address.read_token_file(joined.agent_token_file) if joined else ""
-            )
+            token = address.find_token(token_file)
+            if not token and joined:
+                token = address.read_token_file(joined.agent_token_file)
         self._token = address.check_token(token)
         self._instance_id = instance_id
         self._retries = retries
@@ -108,7 +108,7 @@ class BaseClient:
         timeout_s: float | None,
         idempotency_key: str | None,
     ) -> tuple[bytes, calls.Attempts]:
-        """Return the request of a call, and its attempts."""
+        """Return a call's encoded request and its retry state. A key of None is generated if needed; '' is no key."""
         if idempotency_key:
             metadata = {**(metadata or {}), "idempotencyKey": idempotency_key}
         elif idempotency_key is None and self._retries:
@@ -118,7 +118,7 @@ class BaseClient:
         return calls.encode_call(method, params, metadata), attempts
 
     def _authorize(self, connection: ConnectedSocket, response: Response) -> bytes:
-        """Return the headers for a connection on which the server has answered."""
+        """Return the headers with the token, after checking the probe's `response` and the user who runs the server."""
         if response.status != OK:
             raise self._refusal(response)
         address.check_server_user(self.url, connection)
@@ -137,10 +137,11 @@ class BaseClient:
         }
 
     def _read(self, response: Response, read: Callable[[bytes], T]) -> T:
-        """Return what `read` finds in a response. A proxy can answer instead of a server that is restarting."""
+        """Decode a response's body with `read`, and apply its workspace and degraded headers."""
         try:
             result = read(response.body)
         except (msgspec.DecodeError, ValueError, TypeError, AttributeError, KeyError):
+            # A proxy can answer instead of a server that is restarting.
             problem = "its proxy got no reply" if response.status in {502, 504} else "this is not a ClaudeBench server"
             raise self._unavailable(f"{problem} (HTTP status {response.status})", outcome="unknown") from None
         except ClaudeBenchError as error:
@@ -155,7 +156,7 @@ class BaseClient:
         return result
 
     def _refusal(self, response: Response) -> ClaudeBenchError:
-        """Return the error in a response, or that of an event stream that has ended."""
+        """Return the error in a response. A successful response here is an event stream that has ended."""
         if response.status == OK:
             return self._unavailable("the server closed the stream")
         return self._read(response, lambda body: from_wire(msgspec.json.decode(body)))
@@ -172,6 +173,7 @@ class BaseClient:
         return self._unavailable(f"the connection was lost ({error})", outcome="unknown")
 
     def _unavailable(self, problem: str, outcome: Any = "not_done") -> Unavailable:
+        """Return an error that states `problem` and the most likely fix."""
         is_proxy = self.url.startswith("https:")  # a server has no TLS, so starting one here would not help
         fix = "check the proxy and its servers" if is_proxy else "start a server with: claudebench up --detach"
         if find_membership(self.url):
@@ -191,7 +193,7 @@ def encode_headers(headers: Mapping[str, str]) -> bytes:
 
 
 def find_default_workspace(directory: Path | None = None) -> str:
-    """Return the workspace of the environment, else that of a directory, by default the working directory."""
+    """Return the workspace that the environment names, else the workspace of `directory` or the working directory."""
     if name := os.environ.get(address.WORKSPACE_VARIABLE):
         return name
     from claudebench.machine.workspace import as_exact  # noqa: PLC0415 - not needed with a workspace

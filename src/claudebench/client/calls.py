@@ -30,7 +30,7 @@ UNREACHED_S = 3.0
 """How long a client tries to reach a server that it has never reached, which is probably not running."""
 FIRST_DELAY_S = 0.05
 DELAY_MAX_S = 2.0
-LIMIT_SPREAD_S = 0.1
+LIMIT_SPREAD_S = 0.1  # the maximum jitter that is added to a rate limit's delay
 LOG_EVERY_S = 60.0
 BatchCall = tuple[str, "Mapping[str, Any]"] | tuple[str, "Mapping[str, Any]", "Mapping[str, Any]"]
 """The name, the parameters and optionally the metadata of a call."""
@@ -44,7 +44,7 @@ _next_log_s = 0.0
 
 
 def _renew_prefix() -> None:
-    """Give this process its own idempotency keys. A forked process would otherwise repeat those of its parent."""
+    """Give this process its own idempotency keys. A forked process would otherwise repeat its parent's keys."""
     global _prefix  # noqa: PLW0603 - one value per process
     _prefix = os.urandom(12).hex()
 
@@ -65,8 +65,10 @@ def add_key(
 
 def waiting_s(method: str, params: Mapping[str, Any]) -> float:
     """Return how long the server may wait before it replies."""
-    wait_ms = params.get("waitMs") or (method in REPEATABLE and params.get("timeoutMs")) or 0
-    return float(wait_ms) / 1000
+    wait_ms = params.get("waitMs")
+    if not wait_ms and method in REPEATABLE:
+        wait_ms = params.get("timeoutMs")
+    return float(wait_ms or 0) / 1000
 
 
 def encode_call(method: str, params: Mapping[str, Any], metadata: Mapping[str, Any] | None, number: int = 0) -> bytes:
@@ -127,21 +129,24 @@ class CallBatch:
 
     def encode(self) -> bytes:
         """Return the calls without a result as a JSON-RPC batch."""
-        return b"[%b]" % b",".join(self._encode(number, *self._calls[n]) for number, n in enumerate(self.unsent))
+        requests = (self._encode(number, *self._calls[position]) for number, position in enumerate(self.unsent))
+        return b"[%b]" % b",".join(requests)
 
     def _encode(
         self, number: int, method: str, params: Mapping[str, Any], metadata: Mapping[str, Any] | None = None
     ) -> bytes:
-        return encode_call(method, params, add_key(method, params, metadata) if self._has_keys else metadata, number)
+        if self._has_keys:
+            metadata = add_key(method, params, metadata)
+        return encode_call(method, params, metadata, number)
 
     def read(self, body: bytes) -> None:
-        """Store the results. `unsent` are then the calls to repeat after `delay_s`."""
+        """Store the results of a reply. Rate-limited calls stay in `unsent`, to be repeated after `delay_s`."""
         self._store(read_batch(body, len(self.unsent)))
-        refused = [position for position in self.unsent if _is_early(self.results[position])]
+        refused = [position for position in self.unsent if _can_retry_later(self.results[position])]
         self.unsent = []
         if refused:
             error = self.results[refused[0]]
-            with suppress(ClaudeBenchError):
+            with suppress(ClaudeBenchError):  # no attempt is left, so the errors stay as the results
                 self.delay_s = self._attempts.next_delay_s(error, was_reached=True, calls=len(refused))
                 self.unsent = refused
 
@@ -157,12 +162,12 @@ class CallBatch:
             self.results[position] = result
 
 
-def _is_early(result: object) -> bool:
+def _can_retry_later(result: object) -> bool:
     return isinstance(result, RateLimited) and "retryAfterMs" in result.data
 
 
 class Attempts:
-    """Decides whether a failed call is repeated, and when. Times are those of `time.monotonic`."""
+    """The retry state of one call. It decides whether a failed call is repeated, and when. Times are monotonic."""
 
     __slots__ = ("_backoff", "_begin_s", "_is_repeatable", "_may_be_applied", "_retries", "until_s")
 
@@ -176,19 +181,24 @@ class Attempts:
         self._backoff: ExponentialBackoff | None = None
 
     def next_delay_s(self, error: ClaudeBenchError, *, was_reached: bool, calls: int = 1) -> float:
-        """Return the time before the next attempt, in which the rate limit allows `calls` calls.
+        """Return the delay before the next attempt, or raise `error` if the call must not be repeated.
 
-        Raise `error` if there is no further attempt.
+        Args:
+            error: why the last attempt failed.
+            was_reached: whether the client has ever reached the server. If not, it gives up after `UNREACHED_S`.
+            calls: how many calls the next attempt sends. The delay lets a rate limit admit them, up to its burst.
         """
         data: dict[str, Any] = error.data
         retry_after_ms = data.get("retryAfterMs")
         is_temporary = retry_after_ms is not None or isinstance(error, TimedOut | Unavailable)
-        is_store_full = data.get("reason") in {"memory", "disk"}  # that can be found before the key is looked up
+        # A full store can refuse a call before it looks up the idempotency key.
+        is_store_full = data.get("reason") in {"memory", "disk"}
         if error.outcome != "not_done":
             self._may_be_applied = True
         elif self._may_be_applied and (is_temporary or is_store_full):
             error.outcome = "unknown"  # this attempt has not found out what an earlier one did
-        if not self._retries or not is_temporary or (error.outcome != "not_done" and not self._is_repeatable):
+        is_safe_to_repeat = error.outcome == "not_done" or self._is_repeatable
+        if not (self._retries and is_temporary and is_safe_to_repeat):
             raise error
         delay_s: float = (retry_after_ms or 0) / 1000
         if isinstance(error, RateLimited):

@@ -28,8 +28,8 @@ T = TypeVar("T")
 class Client(ClientCommands, BaseClient):
     """Runs commands of a server, and blocks until the reply.
 
-    Threads can share a client: calls at the same time use connections of their own. A forked process can go on using
-    the client of its parent, and opens new connections.
+    Threads can share a client: concurrent calls use separate connections. A forked process can continue to use its
+    parent's client, and opens new connections.
     """
 
     def __init__(self, url: str = "", **options: Any) -> None:
@@ -65,7 +65,7 @@ class Client(ClientCommands, BaseClient):
         Args:
             method: the name of the command, such as `task.create`.
             metadata: data about the call, such as `{"correlationId": "order-17"}`.
-            timeout_s: time limit with all attempts. Default: that of the client, and the time that the server waits.
+            timeout_s: time limit for all attempts. Default: the client's limit, plus the time that the server waits.
             idempotency_key: the server applies calls with the same key once. By default each call gets a new key if it
                 needs one. With '' it has none, and is not repeated if the server may have applied it.
             params: the fields of the request, as the reference names them.
@@ -121,13 +121,14 @@ class Client(ClientCommands, BaseClient):
         while True:
             try:
                 for data in self._read_stream(stream.begin(self._root)):
+                    # Once data has arrived, reconnect without a time limit.
                     attempts = calls.Attempts(inf, retries=self._retries)
                     yield from stream.read(data)
             except ClaudeBenchError as error:
                 time.sleep(attempts.next_delay_s(error, was_reached=self._was_reached))
 
     def _read_stream(self, line: bytes) -> Iterator[bytes]:
-        """Yield the body of a response while it arrives. Its end is an error."""
+        """Yield the parts of a streamed response. The stream should never end, so its end raises an error."""
         connection = self._connect(monotonic() + self.timeout_s)
         try:
             connection.send(line, b"")
@@ -144,6 +145,7 @@ class Client(ClientCommands, BaseClient):
         raise self._refusal(response)
 
     def _send(self, body: bytes, read: Callable[[bytes], T], attempts: calls.Attempts) -> T:
+        """Send a request and decode the reply with `read`. Retry until `attempts` gives up and raises the error."""
         while True:
             try:
                 return self._read(self._exchange(self._rpc_line, body, attempts.until_s), read)
@@ -167,7 +169,8 @@ class Client(ClientCommands, BaseClient):
         return response
 
     def _take_connection(self, until_s: float) -> BlockingConnection:
-        if self._pid != os.getpid():
+        """Return an idle connection that is still open, or a new one."""
+        if self._pid != os.getpid():  # the process has forked
             self._begin_process()
         while self._idle:
             try:
@@ -180,6 +183,7 @@ class Client(ClientCommands, BaseClient):
         return self._connect(until_s)
 
     def _connect(self, until_s: float) -> BlockingConnection:
+        """Open a connection. With a token, first probe the server to check that it may receive the token."""
         try:
             connection = BlockingConnection(self._address, until_s)
         except (OSError, UnicodeError) as error:
@@ -198,6 +202,6 @@ class Client(ClientCommands, BaseClient):
         return connection
 
     def _begin_process(self) -> None:
-        """Start without connections: a forked process must not use those of its parent."""
+        """Start without connections: a forked process must not use its parent's."""
         self._pid = os.getpid()
         self._idle: list[BlockingConnection] = []

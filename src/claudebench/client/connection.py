@@ -120,8 +120,9 @@ class BlockingConnection:
             OSError: there is no complete response before `until_s`.
         """
         self.send(line, body)
-        while not (response := self.receive_part(until_s)):
-            pass
+        response = None
+        while not response:
+            response = self.receive_part(until_s)
         return response
 
     def send(self, line: bytes, body: bytes) -> None:
@@ -138,7 +139,7 @@ class BlockingConnection:
         """Whether an idle connection is still open."""
         poll = select.poll()
         poll.register(self.socket, select.POLLIN)
-        return not poll.poll(0)
+        return not poll.poll(0)  # an idle socket becomes readable when the server closes it
 
     def close(self) -> None:
         """Close the connection."""
@@ -159,5 +160,6 @@ def set_options(connection: socket.socket) -> None:
     """Send small packets at once, and detect a dead connection in `DEAD_AFTER_S`."""
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in KEEP_ALIVE_OPTIONS.items():
-        if (option := getattr(socket, name, None)) is not None:  # macOS lacks some
+        option = getattr(socket, name, None)
+        if option is not None:  # macOS lacks some
             connection.setsockopt(socket.IPPROTO_TCP, option, value)

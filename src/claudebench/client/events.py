@@ -43,9 +43,12 @@ class EventStream:
         """Yield the fields of the messages that are complete. An event has an `id`, an `event` and its `data`."""
         *blocks, self._text = (self._text + data).split(b"\n\n")
         for block in blocks:
-            fields = dict(
-                line.partition(": ")[::2] for line in block.decode(errors="replace").split("\n") if line[:1] != ":"
-            )
+            fields = {}
+            for line in block.decode(errors="replace").split("\n"):
+                is_comment = line[:1] == ":"
+                if not is_comment:
+                    name, _, value = line.partition(": ")
+                    fields[name] = value
             self.position = fields.get("id", self.position)
             yield fields
 
@@ -59,7 +62,7 @@ class EventStream:
             kind = fields.get("event", "")
             if kind == "gap":
                 self._report_gap(_decode(fields["data"]))
-            elif kind and kind != "lagged":  # then the server closes the stream
+            elif kind and kind != "lagged":  # after `lagged`, the server closes the stream and the client reconnects
                 yield _decode_event(fields["data"])
 
     def _report_gap(self, gap: dict[str, str]) -> None:

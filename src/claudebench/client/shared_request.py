@@ -33,7 +33,7 @@ _split = msgspec.json.Decoder(list[msgspec.Raw]).decode
 
 
 class SharedRequest:
-    """The calls with one time limit that join in this turn of the event loop. It is sent in the next turn."""
+    """A batch that collects calls with the same timeout during one event loop iteration, and is sent in the next."""
 
     def __init__(self, exchange: Exchange, timeout_s: float | None, until_s: float) -> None:
         self.timeout_s = timeout_s
@@ -43,14 +43,14 @@ class SharedRequest:
         self._responses = asyncio.Task(self._send(exchange, until_s))  # an eager task factory would send it empty
 
     async def join(self, body: bytes) -> Response | None:
-        """Return the response for a call, or None if it was not run and must be sent alone."""
+        """Add a call to the batch and return its response, or None if it was not run and must be sent alone."""
         position = len(self._bodies)
         self._bodies.append(body)
         self._waiting += 1
         try:
             responses = await asyncio.shield(self._responses)
         except ClaudeBenchError as error:
-            raise copy(error) from None  # the attempts of a call change its error
+            raise copy(error) from None  # each call needs its own copy, because its retry logic modifies the error
         finally:
             self._waiting -= 1
             if not self._waiting:
@@ -58,13 +58,17 @@ class SharedRequest:
         return responses[position] if responses else None
 
     async def _send(self, exchange: Exchange, until_s: float) -> list[Response] | None:
+        """Send the batch. Return one response for each call, or None if the calls must be sent separately."""
         self.is_open = False
         if len(self._bodies) == 1:
             return None
         response = await exchange(b"[%b]" % b",".join(self._bodies), until_s)
         with suppress(msgspec.DecodeError):
-            if len(replies := _split(response.body)) == len(self._bodies):  # the server replies in order
-                return [Response(response.status, response.headers, bytes(each), keeps_alive=True) for each in replies]
+            replies = _split(response.body)
+            if len(replies) == len(self._bodies):  # the server replies in order
+                return [
+                    Response(response.status, response.headers, bytes(reply), keeps_alive=True) for reply in replies
+                ]
         # A refusal can be due to one call, or to the values of all together. After other errors the calls may have run.
         is_refused = response.status < SERVER_ERROR and not response.body.startswith(b"[")
         return None if is_refused else [response] * len(self._bodies)
