@@ -41,7 +41,7 @@ async def test_output_matches_the_contract(api: ContractClient) -> None:
 
 @row("I.1.3")
 async def test_status_is_one_of_four(api: ContractClient) -> None:
-    """A new task has one of the four statuses. The schema of all tasks allows these, and `cancelled` (ADR 0089)."""
+    """A new task has one of the four statuses. The schema of all tasks allows these, and `cancelled`."""
     published = await api.schemas("task.create")
     task = await api.call("task.create", text="a")
 

@@ -15,7 +15,7 @@ ROW = re.compile(r"^\| (?!Word )([a-z][a-z -]*) \| (.*) \|$", re.MULTILINE)
 DROPPED = re.compile(
     r"(?i:ballot)|(?<![A-Za-z])(?<!release )(?<!handler )(?<!such as )[Nn]ote[sd]?(?![a-z/])|[a-z]Note|finish done"
 )
-"""Words that ADR 0089 has replaced. Examples have release notes, and an app that is called notes."""
+"""Words that the glossary has replaced. Examples have release notes, and an app that is called notes."""
 SOURCES = DOCS.parent / "src" / "claudebench"
 SYSTEM_COMMANDS = {"batch.process", "get_state", "health", "heartbeat", "metrics", "quorum.vote", "register"}
 

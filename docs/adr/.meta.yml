@@ -1,3 +1,0 @@
-# Decision records are history, so the search of the site leaves them out.
-search:
-  exclude: true
