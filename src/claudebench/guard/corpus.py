@@ -34,6 +34,8 @@ class ExpectedDecision(msgspec.Struct, frozen=True):
 
 
 class _Corpus(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The tables of a corpus file."""
+
     stop: tuple[CorpusCase, ...] = ()
     pass_: tuple[CorpusCase, ...] = msgspec.field(default=(), name="pass")
 

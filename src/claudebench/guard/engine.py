@@ -47,13 +47,14 @@ if TYPE_CHECKING:
 _NAME = re.compile(r"[\w.+-]+")
 CACHED_DECISIONS_MAX = 10_000
 CACHED_PARAMS_BYTES_MAX = 4 * 1024  # calls with larger parameters are rarely repeated
-WARNINGS_MAX = 10  # of one check
-REWRITES_MAX = 4  # of one command line, so that nested wrappers end
-FILE_HITS_MAX = 8  # in a question about one file; each is checked again
+WARNINGS_MAX = 10  # for one check
+REWRITES_MAX = 4  # for one command line, which limits the recursion for nested wrappers
+FILE_HITS_MAX = 8  # with more hits, `file_use` is not computed, because that matches every hit again
 QUOTED_COMMAND_MAX = 120  # characters
-DISCARD_RULES = {"unsaved-work": "warn", "unsaved-files": "warn", "unsaved-everything": "ask"}  # unless overridden
-UNCERTAIN = "unsure"
-UNCHECKED = "unchecked"
+# The rules about discarding uncommitted work, with their built-in actions.
+DISCARD_RULES = {"unsaved-work": "warn", "unsaved-files": "warn", "unsaved-everything": "ask"}
+UNCERTAIN = "unsure"  # the rule id reported when the parser cannot determine what a line runs
+UNCHECKED = "unchecked"  # the rule id reported in strict mode for code that the guard cannot check
 LONG = "this line is too large to check completely. Split it, and write long text with a tool for files."
 NOT_REMOVED = "this uses a wrapper such as sudo, which the guard cannot remove here. Write the command without it."
 
@@ -131,8 +132,10 @@ class Guard:
         if kind == "other" and not (rules.has_rules_for(call.tool) or _may_have_effects(call)):
             return ALLOW
         key = _cache_key(call, rules.version)
-        if key is not None and (cached := self._find_cached(key)) is not None:
-            return cached
+        if key is not None:
+            cached = self._find_cached(key)
+            if cached is not None:
+                return cached
         context = self._context(call, rules, [])
         decision = _decide(call, kind, context)
         if key is not None and not context.paths.depends_on_disk:
@@ -157,7 +160,7 @@ class Guard:
 
 
 def _cache_key(call: ToolCall, version: str) -> tuple[object, ...] | None:
-    """Return everything that a decision depends on. Large parameters are not cached."""
+    """Return everything that a decision depends on, or None if the parameters are too large to cache."""
     params = msgspec.json.encode(call.params, order="sorted")
     if len(params) > CACHED_PARAMS_BYTES_MAX:
         return None
@@ -165,13 +168,15 @@ def _cache_key(call: ToolCall, version: str) -> tuple[object, ...] | None:
 
 
 class _DecisionContext(NamedTuple):
+    """The inputs of one decision, and the effects and checked texts that are collected while it is made."""
+
     rules: RuleSet
     paths: PathClassifier
     tool: str
     language: Language
     effects: _EffectsBuilder
     checked: list[CheckedText]
-    rewrites: int = 0  # of the current command line
+    rewrites: int = 0  # how often the current command line has been rewritten
 
 
 class _EffectsBuilder:
@@ -185,17 +190,18 @@ class _EffectsBuilder:
         self._lines: list[str] = []
 
     def keep_shared(self, hits: Iterable[Hit], line: str = "") -> list[Hit]:
-        """Keep the rules that apply only while another agent works in the checkout. Return the others."""
+        """Store the hits that apply only while another agent works in the checkout, and return the other hits."""
         self._lines.append(line)
-        always: list[Hit] = []
+        unconditional: list[Hit] = []
         for hit in hits:
             if not hit.rule.shared:
-                always.append(hit)
+                unconditional.append(hit)
             elif hit.command is None or runs_here(hit.command):
                 self._hits.append(hit)
-        return always
+        return unconditional
 
     def build(self) -> SharedEffects | None:
+        """Return the collected effects, or None if the call has none."""
         files = self.changed.files
         globs = self.changed.globs
         hits = self._hits
@@ -203,7 +209,7 @@ class _EffectsBuilder:
         if not (files or globs or hits or self.changed.discarded):
             return SharedEffects(writes=writes) if writes else None
         repository_hits = [hit for hit in hits if hit.rule.shared == "repository"]
-        # `if_shared` applies to agents in any worktree if one rule concerns the repository, so it then has only those.
+        # With a repository-wide hit, `if_shared` applies to agents in every worktree, so it must omit the other hits.
         hits = repository_hits or hits
         if_shared = _with_hits(ALLOW, hits, "\n".join(self._lines)) if hits else None
         directories = dict.fromkeys(self._directory(hit.command) for hit in hits)
@@ -226,12 +232,13 @@ class _EffectsBuilder:
         A directory that is only known at run time is probably the working directory: `cd "$(git rev-parse ...)"`.
         """
         operands = [word for word in command.words if not word.startswith("-")] if command else []
-        named = operands[-1] if operands[-3:-1] == ["worktree", "remove"] else "."
-        found = self._paths.real(named, command.directory if command else "")
-        return found if found.startswith("/") else self._paths.real(".")
+        directory = operands[-1] if operands[-3:-1] == ["worktree", "remove"] else "."
+        path = self._paths.real(directory, command.directory if command else "")
+        return path if path.startswith("/") else self._paths.real(".")
 
 
 def _decide(call: ToolCall, kind: Kind, context: _DecisionContext) -> Decision:
+    """Check a call's command lines or files, then its name and parameters, and attach its effects to the decision."""
     decide = {"shell": _decide_shell, "write": _decide_write, "other": _decide_other}[kind]
     decision = decide(call, context)
     hits = context.rules.match_call(call, context.paths, other=kind == "other")
@@ -251,28 +258,50 @@ def _decide(call: ToolCall, kind: Kind, context: _DecisionContext) -> Decision:
 
 
 def _with_discards(decision: Decision, effects: SharedEffects, context: _DecisionContext) -> Decision:
-    """Add the effects to a decision, and which parts of it a snapshot can make needless."""
-    scripts = [each.script for each in context.checked if each.script]
-    hits = [hit for each in context.checked for hit in each.hits if not hit.rule.shared]
-    git = [each for script in scripts for each in script.commands if each.program == "git" and not only_reads(each)]
-    has_doubts = context.rules.load_error or any(each.uncertain or each.unchecked for each in scripts)
-    known = git if not has_doubts and all(map(is_plain_discard, git)) else []  # not after `git stash pop`
-    others = [hit.rule for hit in hits if hit.command not in known or DISCARD_RULES.get(hit.rule.id) != hit.rule.action]
-    reasons = tuple({hit.rule.reason for hit in hits} - {rule.reason for rule in others})
+    """Add the effects to a decision, and mark the warnings and questions that a snapshot would make unnecessary.
+
+    A snapshot saves the files that a plain git command, such as `git reset --hard`, discards. It covers a hit of one
+    of `DISCARD_RULES` on such a command, unless a rules file has overridden the rule's action.
+    """
+    scripts = [checked.script for checked in context.checked if checked.script]
+    hits = [hit for checked in context.checked for hit in checked.hits if not hit.rule.shared]
+    git_writes = [
+        command
+        for script in scripts
+        for command in script.commands
+        if command.program == "git" and not only_reads(command)
+    ]
+    has_doubts = context.rules.load_error or any(script.uncertain or script.unchecked for script in scripts)
+    # Any other git command, such as `git stash pop`, can change which files are discarded.
+    plain_discards = git_writes if not has_doubts and all(map(is_plain_discard, git_writes)) else []
+    uncovered_rules = [
+        hit.rule
+        for hit in hits
+        if hit.command not in plain_discards or DISCARD_RULES.get(hit.rule.id) != hit.rule.action
+    ]
+    covered_reasons = tuple({hit.rule.reason for hit in hits} - {rule.reason for rule in uncovered_rules})
     if any(hit.rule.id in DISCARD_RULES and hit.command and runs_here(hit.command) for hit in hits):
-        effects = msgspec.structs.replace(effects, discard_reasons=reasons)
-    is_only = bool(reasons) and all(rule.action == "warn" for rule in others)
-    return msgspec.structs.replace(decision, effects=effects, only_discards=is_only)
+        effects = msgspec.structs.replace(effects, discard_reasons=covered_reasons)
+    only_discards = bool(covered_reasons) and all(rule.action == "warn" for rule in uncovered_rules)
+    return msgspec.structs.replace(decision, effects=effects, only_discards=only_discards)
 
 
 def _with_cause(decision: Decision, call: ToolCall, context: _DecisionContext) -> Decision:
-    """Add to an `ask` what its rule found, and the use of a file if nothing else causes the question."""
-    hits = [(each, hit) for each in context.checked for hit in each.hits if hit.rule.action != "warn"]
-    because = next((each.describe(hit) for each, hit in hits if hit.rule.id == decision.rule_id), "")
-    has_doubts = any(each.script.uncertain or each.script.unchecked for each in context.checked if each.script)
-    hits = [] if has_doubts or len(hits) > FILE_HITS_MAX else hits
-    uses = {(hit.rule.id, match_reason.describe_file_use(call, each.script, context.paths, hit)) for each, hit in hits}
-    return msgspec.structs.replace(decision, because=masked(because), file_use=uses.pop()[1] if len(uses) == 1 else "")
+    """Add to an `ask` why its rule matched, and set `file_use` if one rule and one file are the only cause."""
+    hits = [(checked, hit) for checked in context.checked for hit in checked.hits if hit.rule.action != "warn"]
+    because = next((checked.describe(hit) for checked, hit in hits if hit.rule.id == decision.rule_id), "")
+    has_doubts = any(
+        checked.script.uncertain or checked.script.unchecked for checked in context.checked if checked.script
+    )
+    file_use = ""
+    if not has_doubts and len(hits) <= FILE_HITS_MAX:
+        causes = {
+            (hit.rule.id, match_reason.describe_file_use(call, checked.script, context.paths, hit))
+            for checked, hit in hits
+        }
+        if len(causes) == 1:
+            _rule_id, file_use = causes.pop()
+    return msgspec.structs.replace(decision, because=masked(because), file_use=file_use)
 
 
 def _decide_other(call: ToolCall, context: _DecisionContext) -> Decision:
@@ -280,8 +309,11 @@ def _decide_other(call: ToolCall, context: _DecisionContext) -> Decision:
     decisions = [_decide_line(line, context) for line in lines_of(call.params)]
     decisions += _decide_equivalents(call, context)
     if is_writing_mcp_tool(call.tool):
-        context.effects.writes.directories[""] = None
-    return _strictest([ALLOW, *(d for d in decisions if d.decision in ("deny", "ask") and d.rule_id != UNCERTAIN)])
+        context.effects.writes.directories[""] = None  # it may write anywhere in the working directory
+    objections = (
+        decision for decision in decisions if decision.decision in ("deny", "ask") and decision.rule_id != UNCERTAIN
+    )
+    return _strictest([ALLOW, *objections])
 
 
 def _may_have_effects(call: ToolCall) -> bool:
@@ -309,6 +341,7 @@ def _with_hits(decision: Decision, hits: list[Hit], line: str = "", language: La
 
 
 def _fail_mode(hits: Iterable[Hit]) -> FailMode | None:
+    """Return the strictest `fail_mode` among the matched rules, or None if none sets one."""
     modes = [hit.rule.fail_mode for hit in hits if hit.rule.fail_mode]
     return max(modes, key=STRICTNESS.__getitem__, default=None)
 
@@ -331,12 +364,13 @@ def _decide_shell(call: ToolCall, context: _DecisionContext) -> Decision:
     decisions += [_decide_line(line, context) for line in listed_lines(call.params)]
     if not decisions:
         return _malformed("a shell tool needs a `command`")
-    if more := lines_with_arguments(call.params) + equivalent_lines(call.tool, call.params):
-        decisions += _decide_in_bash(more, context)
+    if derived_lines := lines_with_arguments(call.params) + equivalent_lines(call.tool, call.params):
+        decisions += _decide_in_bash(derived_lines, context)
     return _strictest(decisions)
 
 
 def _decide_field(params: Mapping[str, object], name: str, context: _DecisionContext) -> Decision:
+    """Check the command line in the parameter `name`. A rewrite replaces only that parameter."""
     value = params[name]
     if name == INPUT_FIELD and isinstance(value, str):
         decision = _decide_line(value, context)  # may be the input of any program, so unclear syntax is ignored
@@ -367,6 +401,7 @@ def _decide_line(line: str, context: _DecisionContext) -> Decision:
     if missing is None:
         return decision
     directory, commands = missing
+    # The line's first `cd` will fail, so check the commands after it again in the current directory.
     in_cwd = _decide_commands(commands, context)
     if in_cwd.allow or in_cwd.decision == decision.decision:
         return decision
@@ -375,8 +410,13 @@ def _decide_line(line: str, context: _DecisionContext) -> Decision:
 
 
 def _decide_commands(line: str, context: _DecisionContext) -> Decision:
+    """Parse a command line, match its commands with the rules, and record its effects in `context`.
+
+    A rule that denies or asks decides first, then unchecked or unclear code, then a rewrite.
+    """
     script = parse(line, context.language)
-    if context.paths.ignores_case and (objection := _decide_in_lower_case(line, script, context)):
+    objection = _decide_in_lower_case(line, script, context) if context.paths.ignores_case else None
+    if objection:
         return objection
     hits = context.rules.match_script(script, context.paths, context.tool)
     script = context.rules.with_unknown_commands(script)
@@ -388,8 +428,9 @@ def _decide_commands(line: str, context: _DecisionContext) -> Decision:
         context.effects.changed.add_command(command)
     context.effects.writes.add_script(script)
     warnings = _warnings(hits) if hits else ()
-    if script.is_partial:  # the rest may have a command that is denied
-        hits = [*hits, Hit(msgspec.structs.replace(BUDGET_RULE, id=BUDGET_RULE.id if hits else UNCERTAIN, reason=LONG))]
+    if script.is_partial:  # the unparsed rest may contain a command that a rule denies
+        rule_id = BUDGET_RULE.id if hits else UNCERTAIN
+        hits = [*hits, Hit(msgspec.structs.replace(BUDGET_RULE, id=rule_id, reason=LONG))]
     strictest = _strictest_hit(hits) if hits else None
     if strictest and strictest.rule.action in ("deny", "ask"):
         return _decision_of(strictest, warnings, line, context.language)
@@ -409,18 +450,27 @@ def _decide_commands(line: str, context: _DecisionContext) -> Decision:
 
 
 def _decide_in_lower_case(line: str, script: ShellScript, context: _DecisionContext) -> Decision | None:
-    """Return a denial or question about the programs that a line runs on a disk that ignores case: `RM` runs `rm`."""
+    """Check a line with its program names in lower case, and return the decision only if it is `deny` or `ask`.
+
+    On a file system that ignores case, `RM` runs `rm`.
+    """
     names = {command.program for command in script.commands if not command.program.islower()}
-    usual = _NAME.sub(lambda found: found[0].lower() if found[0] in names else found[0], line) if names else line
-    decision = _decide_commands(usual, context) if usual != line and context.language == "bash" else ALLOW
+    if not names:
+        return None
+    lowered_line = _NAME.sub(lambda word: word[0].lower() if word[0] in names else word[0], line)
+    if lowered_line == line or context.language != "bash":
+        return None
+    decision = _decide_commands(lowered_line, context)
     return decision if decision.decision in ("deny", "ask") else None
 
 
 def _strictest_hit(hits: Iterable[Hit]) -> Hit | None:
+    """Return the hit with the strictest action. Among equally strict hits, the most severe one wins."""
     return max(hits, key=lambda hit: (STRICTNESS[hit.rule.action], -SEVERITIES.index(hit.rule.severity)), default=None)
 
 
 def _decision_of(hit: Hit, warnings: tuple[str, ...] = (), line: str = "", language: Language = "bash") -> Decision:
+    """Return the `deny` or `ask` for a hit. The reason quotes the matched command without the secrets of `line`."""
     rule = hit.rule
     verdict: Verdict = "deny" if rule.action == "deny" else "ask"
     command = _quote_command(hit.command, find_hidden_secrets(line, language)) if hit.command else ""
@@ -433,7 +483,7 @@ def _quote_command(command: ShellCommand, secrets: set[str]) -> str:
     text = (
         masked(command.written, "bash")
         or " ".join(masked_words(command.words))
-        or " ".join(f"{r.operator} {r.target}" for r in command.redirects)
+        or " ".join(f"{redirect.operator} {redirect.target}" for redirect in command.redirects)
     )
     text = "".join(char if char.isprintable() else "?" for char in hide_secrets(text, secrets))
     return text if len(text) <= QUOTED_COMMAND_MAX else text[: QUOTED_COMMAND_MAX - 3] + "..."
@@ -443,10 +493,10 @@ def _remove_wrappers(line: str, script: ShellScript, hits: list[Hit], context: _
     """Remove the wrappers that the rewrite rules name, such as `sudo`, and check the remaining line."""
     rules = [hit.rule for hit in hits if hit.rule.action == "rewrite"]
     names = {name for rule in rules for match in rule.command for name in match.wrapped}
-    found = {span for command in script.commands for name, span in command.wrapper_spans if name in names}
-    spans = sorted(span for span in found if span is not None)
+    wrapper_spans = {span for command in script.commands for name, span in command.wrapper_spans if name in names}
+    spans = sorted(span for span in wrapper_spans if span is not None)
     rule = rules[0]
-    if context.rewrites >= REWRITES_MAX or len(spans) != len(found):  # a wrapper in a nested script has no span
+    if context.rewrites >= REWRITES_MAX or len(spans) != len(wrapper_spans):  # a wrapper in a nested script has no span
         return Decision("ask", NOT_REMOVED, rule.id, severity=rule.severity)
     remaining = _remove_spans(line, spans)
     decision = _decide_line(remaining, context._replace(rewrites=context.rewrites + 1))
@@ -458,12 +508,13 @@ def _remove_wrappers(line: str, script: ShellScript, hits: list[Hit], context: _
 
 
 def _remove_spans(line: str, spans: list[tuple[int, int]]) -> str:
-    kept = []
+    """Return a line without the given ranges, which must be sorted and may overlap."""
+    parts = []
     position = 0
     for start, end in spans:
-        kept.append(line[position : max(position, start)])
+        parts.append(line[position : max(position, start)])
         position = max(position, end)
-    return "".join([*kept, line[position:]])
+    return "".join([*parts, line[position:]])
 
 
 def _strictest(decisions: list[Decision]) -> Decision:
@@ -479,17 +530,19 @@ def _strictest(decisions: list[Decision]) -> Decision:
 
 
 def _decide_write(call: ToolCall, context: _DecisionContext) -> Decision:
+    """Check every file that a tool would write, and record the files as effects of the call."""
     paths = paths_of(call)
     if not paths or not all(isinstance(path, str) and 0 < len(path) <= PATH_CHARS_MAX for path in paths):
         return _malformed(f"a tool that writes files needs a path of 1 to {PATH_CHARS_MAX} characters")
     hits: list[Hit] = []
     files = dict.fromkeys(map(str, paths))
     content = content_of(call.params)
-    for path, found in context.rules.match_files(files, content, context.paths, context.tool).items():
+    for path, file_hits in context.rules.match_files(files, content, context.paths, context.tool).items():
         describe = partial(match_reason.describe_file_match, path, content, context.paths)
-        context.checked.append(CheckedText(path, None, found, describe))
-        hits += context.effects.keep_shared(found)
-    for path in islice(files, FILES_MAX + 1) if is_change(call) else ():
-        context.effects.changed.add_file(path)
-        context.effects.writes.add_file(path)
+        context.checked.append(CheckedText(path, None, file_hits, describe))
+        hits += context.effects.keep_shared(file_hits)
+    if is_change(call):
+        for path in islice(files, FILES_MAX + 1):  # one more than the limit makes `ChangedFiles` use a glob
+            context.effects.changed.add_file(path)
+            context.effects.writes.add_file(path)
     return _with_hits(_strictest([ALLOW, *_decide_equivalents(call, context)]), hits)

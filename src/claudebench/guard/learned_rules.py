@@ -1,4 +1,4 @@
-"""Proposes rules from the answers of a person to the questions of the guard.
+"""Proposes rules from the user's answers to the guard's questions.
 
 Calls are alike if the same rule asks about the same program and verb. After `ANSWERS_MIN` equal answers and no other
 one, a proposal covers these commands in these repositories, and nothing else.
@@ -24,9 +24,9 @@ if TYPE_CHECKING:
     from claudebench.guard.rules.rule_set import RuleSet
 
 ANSWERS_MIN = 3
-PATTERNS_MAX = 100  # of one repository
-# They run the words that a pattern shows, on this machine. A pattern would not show the host of `ssh`, the container of
-# `docker exec` or the input of `xargs`, and therefore cover others.
+PATTERNS_MAX = 100  # for one repository
+# Wrappers that run a command unchanged on this machine. Others get no proposal: a pattern cannot show the host of
+# `ssh`, the container of `docker exec` or the input of `xargs`, so it would cover more than the user answered.
 _LOCAL_WRAPPERS = frozenset({
     "bash", "sh", "zsh", "time", "timeout", "nice", "nohup", "command", "exec", "env", "sudo", "npx", "pnpm", "yarn",
     "bunx", "uv", "uvx", "poetry", "pipenv", "bundle",
@@ -34,25 +34,25 @@ _LOCAL_WRAPPERS = frozenset({
 
 
 class AnsweredLine(NamedTuple):
-    """A command line that a rule asked about, and the answer of a person."""
+    """A command line that a rule asked about, and the user's answer."""
 
     rule_id: str
     tool: str
     line: str
     cwd: str
     is_allowed: bool
-    reason: str = ""  # what the person wrote for the agent
+    reason: str = ""  # what the user wrote for the agent
 
 
 class CoveredCommands(NamedTuple):
-    """Patterns of commands, see `command_patterns`, and the repositories in which a person answered them."""
+    """Command patterns (see `command_patterns`), and the repositories in which the user answered them."""
 
     words: tuple[str, ...]
     directories: tuple[str, ...]
 
 
 class Proposal(NamedTuple):
-    """A kind of command that a person always allowed or always denied."""
+    """A kind of command that the user always allowed or always denied."""
 
     rule_id: str
     command: str  # the program and its verb
@@ -64,6 +64,8 @@ class Proposal(NamedTuple):
 
 
 class _AskedCommand(NamedTuple):
+    """One command of an answered line that the line's rule matches."""
+
     call: AnsweredLine
     name: str  # the program and its verb
     words: tuple[str, ...]
@@ -77,14 +79,15 @@ def propose_rules(calls: Iterable[AnsweredLine], rules: RuleSet) -> list[Proposa
     Calls that `rules` now allow or deny are ignored.
     """
     guard = Guard(rules)
-    alike: dict[tuple[object, ...], list[list[_AskedCommand]]] = defaultdict(list)
+    # A kind is a rule, a program with its verb, and wrappers. A call is one answer for each kind that it contains.
+    answers_by_kind: dict[tuple[object, ...], list[list[_AskedCommand]]] = defaultdict(list)
     for call in calls:
-        of_call: dict[tuple[object, ...], list[_AskedCommand]] = defaultdict(list)
+        commands_by_kind: dict[tuple[object, ...], list[_AskedCommand]] = defaultdict(list)
         for command in _asked_commands(call, guard):
-            of_call[call.rule_id, command.name, command.wrappers].append(command)
-        for kind, commands in of_call.items():
-            alike[kind].append(commands)
-    proposals = [found for answers in alike.values() if (found := _propose(answers))]
+            commands_by_kind[call.rule_id, command.name, command.wrappers].append(command)
+        for kind, commands in commands_by_kind.items():
+            answers_by_kind[kind].append(commands)
+    proposals = [proposal for answers in answers_by_kind.values() if (proposal := _propose(answers))]
     return sorted(proposals, key=lambda proposal: -proposal.times)
 
 
@@ -113,12 +116,15 @@ def _asked_commands(call: AnsweredLine, guard: Guard) -> Iterator[_AskedCommand]
 
 
 def _propose(answers: list[list[_AskedCommand]]) -> Proposal | None:
-    """Return a proposal for equal answers. Each has the commands of one line, which are all of one kind."""
+    """Return a proposal if there are enough answers and all are equal.
+
+    Each entry of `answers` holds the commands of one answered line. All commands are of one kind.
+    """
     calls = [commands[0].call for commands in answers]
     covered = _cover([command for commands in answers for command in commands])
     if len(answers) < ANSWERS_MIN or len({call.is_allowed for call in calls}) > 1 or not covered:
         return None
-    (first, *_), *_ = answers
+    first = answers[0][0]
     reason = next((call.reason for call in reversed(calls) if call.reason), "")
     return Proposal(
         first.call.rule_id, first.name, first.call.is_allowed, len(answers), covered, first.wrappers, reason
@@ -126,11 +132,11 @@ def _propose(answers: list[list[_AskedCommand]]) -> Proposal | None:
 
 
 def _cover(commands: Iterable[_AskedCommand]) -> tuple[CoveredCommands, ...]:
-    """Return patterns for the commands of each repository, so that none covers a command of another one."""
+    """Return each repository's command patterns. Repositories with identical patterns share an entry."""
     by_directory: dict[str, list[tuple[str, ...]]] = defaultdict(list)
     for command in commands:
         by_directory[command.directory].append(command.words)
     by_patterns: dict[tuple[str, ...], list[str]] = defaultdict(list)
     for directory, asked in sorted(by_directory.items()):
         by_patterns[tuple(exact_patterns(asked)[:PATTERNS_MAX])].append(directory)
-    return tuple(CoveredCommands(words, tuple(places)) for words, places in by_patterns.items() if words)
+    return tuple(CoveredCommands(words, tuple(directories)) for words, directories in by_patterns.items() if words)

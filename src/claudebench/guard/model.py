@@ -15,7 +15,7 @@ Verdict = Literal["allow", "deny", "ask", "rewrite"]
 Severity = Literal["critical", "high", "medium", "low"]
 FailMode = Literal["deny", "allow", "ask"]
 Mode = Literal["standard", "strict", "watch"]
-"""`strict` asks about commands that the guard cannot check. `watch` records the decisions of `standard` only."""
+"""`strict` asks about commands that the guard cannot check. `watch` records decisions but does not enforce them."""
 
 SEVERITIES: tuple[Severity, ...] = ("critical", "high", "medium", "low")
 STRICTNESS: dict[Action, int] = {"deny": 4, "ask": 3, "rewrite": 2, "warn": 1, "allow": 0}
@@ -32,8 +32,8 @@ class ToolCall(msgspec.Struct, frozen=True):
     agent: str | None = None
     session_id: str | None = None
     instance_id: str | None = None
-    root: str | None = None  # of the repository that contains `cwd`
-    own_workspace: str = ""  # of the session, as the server has established it
+    root: str | None = None  # the root of the repository that contains `cwd`
+    own_workspace: str = ""  # the session's workspace, as determined by the server
     own_instance: str = ""
 
     @property
@@ -50,8 +50,9 @@ def _texts(value: object) -> Iterator[str]:
     if isinstance(value, str):
         yield value
     elif isinstance(value, (dict, list)):
-        for item in value.values() if isinstance(value, dict) else value:
-            yield from _texts(item)
+        children = value.values() if isinstance(value, dict) else value
+        for child in children:
+            yield from _texts(child)
 
 
 class Decision(msgspec.Struct, frozen=True):
@@ -65,8 +66,8 @@ class Decision(msgspec.Struct, frozen=True):
     severity: Severity | None = None
     fail_mode: FailMode | None = None  # decides an allowed call that cannot be recorded; None: the default of its tool
     effects: SharedEffects | None = None
-    command: str = ""  # the one that the rule matches, as the end of `reason` quotes it
-    because: str = ""  # what the rule found, for the person who decides on an `ask`
+    command: str = ""  # the matched command, as quoted at the end of `reason`
+    because: str = ""  # why the rule matched, for the user who answers an `ask`
     file_use: str = ""  # such as `changing /home/ada/.zshrc`, if nothing else causes an `ask`
     only_discards: bool = False  # nothing but discarded files causes an `ask`
 
@@ -77,14 +78,21 @@ class Decision(msgspec.Struct, frozen=True):
 
     @property
     def consequence(self) -> str:
-        """The reason for a person. One that begins in lower case loses its last sentence, the advice for the model."""
+        """The reason as shown to the user: capitalised, and without the quoted command.
+
+        A reason that begins in lower case also loses its last sentence, which is advice for the model.
+        """
         reason = (self.reason or "").removesuffix(f" [{self.command}]")
-        text = found[0] if (found := _BEFORE_ADVICE.match(reason)) else reason
-        return text[:1].upper() + text[1:] if text.partition(" ")[0].isalpha() else text  # not `claude-2`
+        before_advice = _BEFORE_ADVICE.match(reason)
+        text = before_advice[0] if before_advice else reason
+        first_word = text.partition(" ")[0]
+        if not first_word.isalpha():  # a name such as `claude-2` keeps its case
+            return text
+        return text[:1].upper() + text[1:]
 
 
 class CallWrites(msgspec.Struct, frozen=True):
-    """Where a call may change files. Without `directories`, it changes only the `files`."""
+    """The places where a call may change files. Without `directories`, it changes only the `files`."""
 
     files: tuple[str, ...] = ()
     directories: tuple[str, ...] = ()  # in which its commands run, or globs that they change; links are not resolved
@@ -92,7 +100,7 @@ class CallWrites(msgspec.Struct, frozen=True):
 
 
 class SharedEffects(msgspec.Struct, frozen=True):
-    """What a call changes that other agents may be working on. All paths are absolute and without symbolic links."""
+    """A call's changes that can affect other agents. All paths are absolute and without symbolic links."""
 
     files: tuple[str, ...] = ()  # it writes, moves or deletes them
     globs: tuple[str, ...] = ()  # of more paths that it changes, each with everything below it
@@ -102,7 +110,8 @@ class SharedEffects(msgspec.Struct, frozen=True):
     discarded: tuple[tuple[str, str], ...] = ()  # globs, each with the files that lose changes: tracked, untracked, all
     writes: CallWrites | None = None  # None if it only reads
     destroyed: tuple[tuple[str, str], ...] = ()  # `discarded` without stashes; the kind `ignored` is for `git clean -x`
-    discard_reasons: tuple[str, ...] | None = None  # that a snapshot can make needless; None without a rule on discards
+    # The reasons that no longer apply once a snapshot exists. None if no rule about discards matched.
+    discard_reasons: tuple[str, ...] | None = None
 
     @property
     def concerns_others(self) -> bool:

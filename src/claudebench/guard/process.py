@@ -42,7 +42,7 @@ END_WITHIN_S = 1.0
 START_WITHIN_S = 30.0  # on a busy machine; usually 0.3 s
 WAITING_MAX = 256  # calls
 WAITING_PER_SESSION_MAX = 32
-PARSING = "rules"  # the queue of rules files, beside those of the sessions
+PARSING = "rules"  # the key of the queue for rules files; each session has its own queue
 NICE = 5  # ordinary calls come first when the machine is busy
 LENGTH_BYTES = 4
 
@@ -61,7 +61,7 @@ class GuardBusy(Exception):
 
 
 class _DecisionRequest(msgspec.Struct, array_like=True, tag=True):
-    """A call and the version of its rules. The rules follow only if the process does not know this version."""
+    """A request to decide a call. It includes the rules only if the process does not know their version."""
 
     call: ToolCall
     version: str
@@ -72,19 +72,23 @@ class _DecisionRequest(msgspec.Struct, array_like=True, tag=True):
 
 
 class _ParseRequest(msgspec.Struct, array_like=True, tag=True):
-    """The text of a repository's rules file, and its name in errors."""
+    """A request to parse a repository's rules file. `path` is its name in errors."""
 
     text: str
     path: str
 
 
 class _Reply(msgspec.Struct, array_like=True):
+    """The second process's reply to either kind of request."""
+
     decision: Decision | None = None  # None: send the request again, with the rules
     file: RuleFile | None = None
     error: str = ""  # why the file is invalid, or the traceback of an internal error
 
 
 class _Job(msgspec.Struct):
+    """A queued request: the function that sends it, and the future that its caller awaits."""
+
     work: Callable[[], Awaitable[_Reply]]
     reply: asyncio.Future[_Reply]
 
@@ -99,7 +103,7 @@ class GuardProcess:
         own_directories: tuple[str, ...] = (),
         on_error: Callable[[ToolCall, Exception], None] = lambda *_: None,
     ) -> None:
-        """`own_directories` and `on_error` are those of the guard."""
+        """Wrap a guard. Pass the same `own_directories` and `on_error` as to the guard."""
         self._guard = guard
         self._own_directories = own_directories
         self._on_error = on_error
@@ -149,12 +153,19 @@ class GuardProcess:
         return reply.file
 
     async def _take_turn(self, session: str, work: Callable[[], Awaitable[_Reply]]) -> _Reply:
-        own = len(self._waiting.get(session, ()))
-        if own >= WAITING_PER_SESSION_MAX:
+        """Add a job to the session's queue and wait for its reply.
+
+        At the overall limit, a job of the longest queue is rejected to make room.
+
+        Raises:
+            GuardBusy: there is no room for this job, or it was later rejected to make room for another.
+        """
+        queue_length = len(self._waiting.get(session, ()))
+        if queue_length >= WAITING_PER_SESSION_MAX:
             raise GuardBusy
         if sum(map(len, self._waiting.values())) >= WAITING_MAX:
             longest = max(self._waiting.values(), key=len)
-            if len(longest) <= own + 1:
+            if len(longest) <= queue_length + 1:
                 raise GuardBusy
             _reject(longest.pop())  # the newest call of the session with the most calls
         job = _Job(work, asyncio.get_running_loop().create_future())
@@ -174,6 +185,7 @@ class GuardProcess:
             await self._stop()
 
     def _next_job(self) -> _Job:
+        """Remove and return the next job, serving the sessions round-robin."""
         session = next(iter(self._waiting))
         jobs = self._waiting.pop(session)
         job = jobs.popleft()
@@ -222,6 +234,7 @@ class GuardProcess:
         return await self._process.stdout.readexactly(length)
 
     async def _start(self) -> None:
+        """Start the process and wait until it is ready. If the installed code has changed, use a thread instead."""
         if self._local or was_replaced():
             self._local = self._local or _RequestHandler(self._own_directories)
             return
@@ -253,6 +266,8 @@ def _reject(job: _Job) -> None:
 
 
 class _RequestHandler:
+    """Handles decision and parse requests, and caches the rule sets that it receives by version."""
+
     def __init__(self, own_directories: tuple[str, ...]) -> None:
         self._error = ""
         self._guard = Guard(builtin_rules(), own_directories=own_directories, on_error=self._keep_error)

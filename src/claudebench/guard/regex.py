@@ -20,7 +20,7 @@ INSTRUCTION_WEIGHT = 4  # a search can take 15 ns for each instruction and chara
 MEMBER_INSTRUCTIONS_MAX = 1_000  # of one expression in a union
 UNION_INSTRUCTIONS_MAX = 2_000  # a larger union takes ten times as long
 _WITHOUT_ANCHOR = re.compile(r"([^\\^$\[]|\\[^AbBz]|\[\^?\]?[^\]]*\])*")
-_measured: set[str] = set()
+_measured: set[str] = set()  # expressions that are known to be fast
 
 
 @functools.lru_cache(maxsize=CACHED_EXPRESSIONS_MAX)
@@ -63,7 +63,7 @@ def has_anchor(pattern: str) -> bool:
 def group(patterns: Iterable[str]) -> list[list[str]]:
     """Divide expressions into groups that are small enough for `union`."""
     groups: list[list[str]] = []
-    size = UNION_INSTRUCTIONS_MAX
+    size = UNION_INSTRUCTIONS_MAX  # so that the first expression starts a group
     for pattern in patterns:
         size += compiled_size(pattern)
         if size > UNION_INSTRUCTIONS_MAX:
@@ -75,13 +75,13 @@ def group(patterns: Iterable[str]) -> list[list[str]]:
 
 def union(patterns: Iterable[str]) -> str:
     """Return an expression that matches where one of these does. One search replaces many."""
-    found = "|".join(f"(?:{pattern})" for pattern in patterns)
-    _measured.add(found)
-    return found
+    combined = "|".join(f"(?:{pattern})" for pattern in patterns)
+    _measured.add(combined)
+    return combined
 
 
 def weight(pattern: str) -> int:
-    """Return the highest cost of a search per character: that of all instructions, unless it was measured."""
+    """Return a search's worst-case cost per character. It grows with the compiled size, unless it was measured."""
     return 1 if pattern in _measured else INSTRUCTION_WEIGHT * int(_compiled(pattern).programsize)
 
 
@@ -92,8 +92,8 @@ def search(pattern: str, text: str) -> bool:
 
 def find(pattern: str, text: str) -> str:
     """Return the first part of the text that the expression matches, or '' if there is none."""
-    found = _compiled(pattern).search(text.encode("utf-8", "surrogatepass"))
-    return found[0].decode("utf-8", "replace") if found else ""
+    match = _compiled(pattern).search(text.encode("utf-8", "surrogatepass"))
+    return match[0].decode("utf-8", "replace") if match else ""
 
 
 def fullmatch(pattern: str, text: str) -> bool:

@@ -59,14 +59,20 @@ class ToolCallContext:
         params = self._call.params
         if not isinstance(params, dict) or "glob" in self._call.tool.lower():
             return self.texts
-        return self._call.with_params({k: v for k, v in params.items() if k not in _TEXT_FIELDS}).texts
+        path_params = {name: value for name, value in params.items() if name not in _TEXT_FIELDS}
+        return self._call.with_params(path_params).texts
 
     def walks_secrets(self) -> bool:
         """Whether a search tool shows lines from the secrets of the server. By default, `Grep` shows only names."""
         params = self._call.params if isinstance(self._call.params, dict) else {}
-        mode = params.get("output_mode", "content" if self._call.tool != "Grep" and "pattern" in params else "")
-        only = [str(value) for key, value in params.items() if key in _FILTER_FIELDS and value and str(value)[0] != "!"]
-        return mode == "content" and self.paths.reaches_secrets(str(params.get("path") or "."), "", only, [])
+        default_mode = "content" if self._call.tool != "Grep" and "pattern" in params else ""
+        if params.get("output_mode", default_mode) != "content":
+            return False
+        # A filter that begins with `!` excludes files.
+        included = [
+            str(value) for key, value in params.items() if key in _FILTER_FIELDS and value and str(value)[0] != "!"
+        ]
+        return self.paths.reaches_secrets(str(params.get("path") or "."), directory="", only=included, skipped=[])
 
     @property
     def hosts(self) -> list[str]:

@@ -57,6 +57,7 @@ def _is_recursive(_match: CommandMatch, command: ShellCommand, _context: ScriptC
 
 
 def _is_answered(_match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    """Whether the line answers the command's prompts with yes: `yes | x`, `x <<< y`."""
     if command.stdin is not None:
         return bool(_YES.match(command.stdin))
     upstream = context.script.commands[slice(*command.upstream)]
@@ -65,28 +66,36 @@ def _is_answered(_match: CommandMatch, command: ShellCommand, context: ScriptCon
 
 
 def _runs_after(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
-    return context.first_matching_position(match.after) < len(context.commands_before(command))
+    """Whether an earlier command of the line matches `after`."""
+    position = len(context.commands_before(command))
+    return context.first_matching_position(match.after) < position
 
 
 def _runs_before_no_other(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
-    position = context.first_matching_position(match.except_before)
-    return not len(context.commands_before(command)) < position < len(context.script.commands)
+    """Return False if the line's first command that matches `except_before` comes after this command."""
+    excepted_position = context.first_matching_position(match.except_before)
+    position = len(context.commands_before(command))
+    return not position < excepted_position < len(context.script.commands)
 
 
 def _runs_within(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    """Whether the line has changed to a directory of a class in `within` before it runs the command."""
     return bool(command.directory) and context.has_class(".", match.within, command)
 
 
 def _runs_in_directory(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    """Whether the command runs in or below one of `directories`."""
     context.budget.spend(LINK_STEPS * (1 + len(match.directories)))
     directory = context.paths.real(".", command.directory)
-    return any(f"{directory}/".startswith(f"{context.paths.real(each).rstrip('/')}/") for each in match.directories)
+    return any(f"{directory}/".startswith(f"{context.paths.real(listed).rstrip('/')}/") for listed in match.directories)
 
 
+# Words that suggest a system other than production.
 _OTHER_PLACES = (SYSTEMS["test-system"] - {"dry", "help"}) | {"test-system", "tmp", "temp", "pr", "review"}
 
 
 def _is_about(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    """Whether the command has a word of `about`, if that is set, and no word of `except_about`."""
     words = context.all_words(command)
     if match.about and words.isdisjoint(match.about):
         return False
@@ -102,15 +111,17 @@ def _lacks_text(match: CommandMatch, command: ShellCommand, context: ScriptConte
 
 
 def _has_variable(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
-    values, others, used = _compiled_variables(match.variables)
-    if used.any and matches_any(used, command.unknown_variables, context.budget):
+    """Whether the command sets a variable that `variables` lists, or uses a listed one that the line does not set."""
+    values_by_name, assignment_globs, name_globs = _compiled_variables(match.variables)
+    if name_globs.any and matches_any(name_globs, command.unknown_variables, context.budget):
         return True
-    # a table for all programs already matches the command that exports the variable
-    for name, value in context.variables(command) if match.program else command.assignments:
-        globs = values.get(name)
-        is_listed = (globs is not None and matches_glob(globs, value, context.budget)) or (
-            others.any and matches_glob(others, f"{name}={value}", context.budget)
-        )
+    # A table without `program` ignores earlier exports, because it already matches the `export` command itself.
+    assignments = context.variables(command) if match.program else command.assignments
+    for name, value in assignments:
+        value_globs = values_by_name.get(name)
+        is_listed = value_globs is not None and matches_glob(value_globs, value, context.budget)
+        if not is_listed and assignment_globs.any:
+            is_listed = matches_glob(assignment_globs, f"{name}={value}", context.budget)
         if is_listed and (not match.paths or _holds_path(value, match.paths, command, context)):
             return True
     return False
@@ -118,22 +129,27 @@ def _has_variable(match: CommandMatch, command: ShellCommand, context: ScriptCon
 
 @lru_cache(maxsize=CACHED_VERBS_MAX)
 def _compiled_variables(variables: Words) -> tuple[dict[str, Globs], Globs, Globs]:
-    """Return the globs for values, by name, those for other variables, and those for names alone."""
-    values: dict[str, list[str]] = {}
-    others = []
-    used = []
+    """Compile the entries of `variables` into three groups.
+
+    Returns:
+        The value globs for each literal name (`HISTSIZE=0`), the assignments whose name is a glob (`GIT_*=1`), and
+        the names without a value (`*_TOKEN`).
+    """
+    values_by_name: dict[str, list[str]] = {}
+    assignment_globs = []
+    name_globs = []
     for glob in variables:
         name, equals, value = glob.partition("=")
         if not equals:
-            used.append(glob)
+            name_globs.append(glob)
         elif GLOB_CHARS.isdisjoint(name):
-            values.setdefault(name, []).append(value)
+            values_by_name.setdefault(name, []).append(value)
         else:
-            others.append(glob)
+            assignment_globs.append(glob)
     return (
-        {name: globs_of(tuple(globs)) for name, globs in values.items()},
-        globs_of(tuple(others)),
-        globs_of(tuple(used)),
+        {name: globs_of(tuple(globs)) for name, globs in values_by_name.items()},
+        globs_of(tuple(assignment_globs)),
+        globs_of(tuple(name_globs)),
     )
 
 
@@ -153,6 +169,7 @@ def _without_content(command: ShellCommand) -> tuple[str, ...]:
 
 
 def _names_other_host(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    """Whether the command names a host that is not in `except_hosts`, or no host at all."""
     context.budget.spend(len(command.words))
     words = tuple(word for word in _without_content(command) if not word.startswith(_BUCKET_URLS))
     hosts = list(hosts_in((*words, *context.code_read(command))))
@@ -167,13 +184,15 @@ def _names_other_host(match: CommandMatch, command: ShellCommand, context: Scrip
 
 
 def _names_server(_match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    """Whether the command, or one whose output it receives, names the server's port or one of its processes."""
     server = own_server(context.paths.own_directories)
     commands = [command, *context.sources(command)]
-    words = [word for each in commands for word in each.words[1:]]
+    words = [word for source in commands for word in source.words[1:]]
     context.budget.spend(len(words) + PATTERN_STEPS * sum(map(is_pattern, words)))
     return server.is_named_in(words)
 
 
+# Each entry has the table keys that enable a condition, and the function that checks it.
 PLACE_CONDITIONS: tuple[tuple[Words, Condition], ...] = (
     (("recursive",), _is_recursive),
     (("wrapped",), _is_wrapped),
@@ -205,20 +224,22 @@ def conditions_of(match: CommandMatch) -> tuple[Condition, ...]:
 
 def split_conditions(match: CommandMatch) -> tuple[tuple[Condition, ...], tuple[Condition, ...]]:
     """Return the conditions of `WORD_CONDITIONS` that a table sets, and all others."""
-    is_set = map(ne, msgspec.structs.astuple(match), _DEFAULTS)
+    is_set = map(ne, msgspec.structs.astuple(match), _DEFAULTS)  # for each key, whether it differs from its default
     return _conditions_on(frozenset(compress(_KEYS, is_set)))
 
 
 @cache  # most tables set the same few keys
-def _conditions_on(is_set: frozenset[str]) -> tuple[tuple[Condition, ...], tuple[Condition, ...]]:
-    on_words = tuple(condition for keys, condition in WORD_CONDITIONS if not is_set.isdisjoint(keys))
-    return on_words, tuple(condition for keys, condition in OTHER_CONDITIONS if not is_set.isdisjoint(keys))
+def _conditions_on(set_keys: frozenset[str]) -> tuple[tuple[Condition, ...], tuple[Condition, ...]]:
+    """Return the word conditions and the other conditions that these table keys enable."""
+    on_words = tuple(condition for keys, condition in WORD_CONDITIONS if not set_keys.isdisjoint(keys))
+    others = tuple(condition for keys, condition in OTHER_CONDITIONS if not set_keys.isdisjoint(keys))
+    return on_words, others
 
 
 def matches_command(
     match: CommandMatch, conditions: Sequence[Condition], command: ShellCommand, context: ScriptContext
 ) -> bool:
-    """Whether a command meets all `conditions`, which are those of `match`."""
+    """Whether a command meets all `conditions` with the values of the table `match`."""
     for condition in conditions:  # noqa: SIM110 - a generator costs more than most conditions
         if not condition(match, command, context):
             return False

@@ -60,14 +60,17 @@ def exact_patterns(commands: Iterable[Sequence[str]]) -> list[str]:
 
 
 def wider_patterns(patterns: Iterable[str]) -> list[str]:
-    """Return exact patterns with `*` in place of words in which at least `DIFFERENT_NAMES_MIN` have different names."""
+    """Generalise exact patterns: `*` replaces a word for which at least `DIFFERENT_NAMES_MIN` different names occur."""
     by_shape: dict[tuple[str, ...], set[tuple[str, ...]]] = defaultdict(set)
     for command in map(_words_of, patterns):
-        by_shape[tuple(word if word.startswith("-") else "" for word in command)].add(command)
+        # Commands can be merged if they have the same length, and the same options at the same positions.
+        shape = tuple(word if word.startswith("-") else "" for word in command)
+        by_shape[shape].add(command)
     return [pattern for alike in by_shape.values() for pattern in _patterns_of(sorted(alike))]
 
 
 def _patterns_of(alike: list[tuple[str, ...]]) -> list[str]:
+    """Return one pattern for commands of the same shape, or an exact pattern for each if they cannot be merged."""
     merged = [_merge(column) for column in zip(*alike, strict=True)]
     if None in merged:
         return [shlex.join(command) for command in alike]
@@ -79,8 +82,9 @@ def _merge(words: tuple[str, ...]) -> str | None:
     different = set(words)
     if len(different) == 1:
         return shlex.quote(words[0])
-    starts = {found[1] if (found := _ENDS_WITH_NAME.fullmatch(word)) else None for word in different}
-    start = starts.pop()
-    if starts or start is None or len(different) < DIFFERENT_NAMES_MIN:
+    matches = map(_ENDS_WITH_NAME.fullmatch, different)
+    prefixes = {match[1] if match else None for match in matches}  # `pod/` in `pod/web`
+    if len(prefixes) > 1 or None in prefixes or len(different) < DIFFERENT_NAMES_MIN:
         return None
-    return f"{shlex.quote(start) if start else ''}*"
+    prefix = prefixes.pop()
+    return f"{shlex.quote(prefix)}*" if prefix else "*"

@@ -31,12 +31,15 @@ if TYPE_CHECKING:
 
 
 _OUTPUT_OPTION = re.compile(r"--output(?:-document)?(?:=(.*))?|-[A-Za-z#]*?[oO](.*)", re.DOTALL)
+# An `fd` command without a name filter.
 _FD_ALL = re.compile(r"fd(find)?( (-[HIua0]+|--(hidden|no-ignore|print0)|(-t|--type)[ =]?[fd]\w*|[.^]?\*?))*")
+# The options with which a program keeps the existing content of its destination.
 _KEEP_OPTIONS = {"cp": ("-n", "--no-clobber", "-b"), "mv": ("-n", "--no-clobber", "-b"), "tee": ("-a", "--append")}
 _NAME_FILTERS = {"grep": ("--include",), "rg": ("-g", "--glob", "-t", "--type"), "find": ("-name", "-iname", "-path")}
 
 
 def _has_path(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    """Whether an operand after the verb is a path of a class in `paths`. With `option`, only its values count."""
     if match.variables:
         return True  # `_has_variable` has looked for paths in them
     operands: Sequence[str]
@@ -49,7 +52,9 @@ def _has_path(match: CommandMatch, command: ShellCommand, context: ScriptContext
         operands = operands[verb_length(match.verb, operands, context.budget) :]
         if command.program in ("sed", "gsed"):  # the script of `sed -i '' /dev/d a.py` is no path
             scripts = {*_option_values(("-e", "--expression"), command.words)}
-            operands = [word for word in operands if word and word not in scripts][0 if scripts else 1 :]
+            operands = [word for word in operands if word and word not in scripts]
+            if not scripts:  # without `-e`, the first operand is the script
+                operands = operands[1:]
     if len(operands) >= FREE_WORDS_MAX:
         context.budget.spend(len(operands))
     classify = context.paths.classify
@@ -59,6 +64,7 @@ def _has_path(match: CommandMatch, command: ShellCommand, context: ScriptContext
 
 
 def _has_other_path(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    """Whether an operand is in none of the classes in `except_paths`."""
     operands = context.arguments(command).operands
     context.budget.spend(len(operands))
     return not all(context.has_class(word, match.except_paths, command) for word in operands)
@@ -82,54 +88,76 @@ def _writes(match: CommandMatch, command: ShellCommand, context: ScriptContext) 
 
 
 def _overwrites(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    """Whether the command replaces the content of a file of a class in `writes`.
+
+    `overwrites = "existing"` needs the file to exist on this machine. `"unknown"` matches if that cannot be checked.
+    """
     arguments = context.arguments(command)
-    targets = [each.target for each in command.redirects if each.writes and ">>" not in each.operator]
+    targets = [redirect.target for redirect in command.redirects if redirect.writes and ">>" not in redirect.operator]
     if command.program in _KEEP_OPTIONS and arguments.options.isdisjoint(_KEEP_OPTIONS[command.program]):
         targets += arguments.operands[-1:]
     # an earlier command that names the file has tested, copied or read it: `[ -f .env ] || cp .env.example .env`
-    earlier = [word for each in context.commands_before(command) for word in each.words]
-    context.budget.spend(len(earlier) * len(targets) >> 3)
-    named = [each for each in targets if each not in earlier and context.has_class(each, match.writes, command)]
-    files = [context.paths.real(each, command.directory) for each in named]
-    files = [each for each in files if not context.paths.is_temporary(each)]
+    earlier_words = [word for earlier in context.commands_before(command) for word in earlier.words]
+    context.budget.spend(len(earlier_words) * len(targets) >> 3)
+    protected = [
+        target for target in targets if target not in earlier_words and context.has_class(target, match.writes, command)
+    ]
+    files = [context.paths.real(target, command.directory) for target in protected]
+    files = [file for file in files if not context.paths.is_temporary(file)]
     if runs_here(command) and isdir(context.paths.cwd or ""):  # noqa: PTH112 - otherwise it is the disk of another machine
         return match.overwrites == "existing" and any(map(isfile, files))
     return match.overwrites == "unknown" and bool(files)
 
 
 def _walks_secrets(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
-    givers = context.commands_before(command) if "find" in command.wrappers else context.sources(command)
-    walker = next((each for each in reversed(givers) if each.program == "find"), None) if match.wrapped else command
+    """Whether a recursive search, copy or archive reaches the server's secrets despite its filters.
+
+    With `wrapped`, as for `find ~ | xargs cat`, the `find` that supplies the command's files is checked instead.
+    """
+    suppliers = context.commands_before(command) if "find" in command.wrappers else context.sources(command)
+    walker: ShellCommand | None = command
+    if match.wrapped:
+        walker = next((supplier for supplier in reversed(suppliers) if supplier.program == "find"), None)
     if walker is None:
         return False
+    # A negated test does not narrow the walk to its names, and neither does the test before each `-prune`.
     words = tuple(word for before, word in pairwise(("", *walker.words)) if before not in ("!", "-not"))
-    filters = [*_option_values(_NAME_FILTERS.get(walker.program, ()), words)][words.count("-prune") :]
+    filters = [*_option_values(_NAME_FILTERS.get(walker.program, ()), words)]
+    filters = filters[words.count("-prune") :]
     only = [glob for glob in filters if glob[:1] != "!"]
-    skipped = [*_option_values(("--exclude-dir", "--exclude"), words), *(g[1:] for g in filters if g[:1] == "!")]
+    negated = (glob[1:] for glob in filters if glob[:1] == "!")
+    skipped = [*_option_values(("--exclude-dir", "--exclude"), words), *negated]
     if walker.program == "rg" and "*" not in only and not re.search(r" (--hidden|-\w*(\.|uu|u -u))", " ".join(words)):
-        skipped.append(".*")
+        skipped.append(".*")  # by default, ripgrep skips hidden files
     context.budget.spend(len(words) * (1 + (len("".join(only + skipped)) >> 3)))
     return any(context.paths.reaches_secrets(tree, walker.directory, only, skipped) for tree in read_trees(walker))
 
 
 def _has_output(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    """Whether the command's output goes where `output` specifies: to the screen or to a file."""
     if match.output == "screen":
-        return not any(r.writes for r in command.redirects) and not context.is_output_received(command)
-    return any(r.writes and not r.target.isdigit() and not r.target.startswith("/dev/") for r in command.redirects)
+        return not any(redirect.writes for redirect in command.redirects) and not context.is_output_received(command)
+    return any(
+        redirect.writes and not redirect.target.isdigit() and not redirect.target.startswith("/dev/")
+        for redirect in command.redirects
+    )
 
 
 def _receives_path(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    """Whether a command that feeds this one names a path of `input_paths`, and is not in `except_input_from`."""
     excepted = globs_of(match.except_input_from)
-    sources = (each for each in context.sources(command) if _names_path(match.input_paths, each, context))
-    return any(not matches_any(excepted, [context.command_text(each)], context.budget) for each in sources)
+    sources = (source for source in context.sources(command) if _names_path(match.input_paths, source, context))
+    return any(not matches_any(excepted, [context.command_text(source)], context.budget) for source in sources)
 
 
 def _names_path(classes: Classes, command: ShellCommand, context: ScriptContext) -> bool:
-    values = value_options(command.program, command.words)
-    context.budget.spend(len(command.words) + len(command.redirects) >> 1)
-    words = iter((*command.words[1:], *(["."] if _lists_directory(command, context) else [])))
+    """Whether a command's arguments or redirections name a path of one of the classes. Option values do not count."""
+    options_with_value = value_options(command.program, command.words)
+    context.budget.spend((len(command.words) + len(command.redirects)) >> 1)
+    implied_paths = ["."] if _lists_directory(command, context) else []
+    words = iter((*command.words[1:], *implied_paths))
     for word in words:
-        if word in values:
+        if word in options_with_value:
             next(words, None)
             continue
         if word.startswith(("https://", "http://")):  # a file of another host
@@ -153,38 +181,48 @@ def _receives_output(match: CommandMatch, command: ShellCommand, context: Script
 
 
 def _receives_other_output(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    """Whether no command that feeds this one matches `except_input_from`."""
     if match.input_paths:
-        return True  # `_receives_path` has excepted single commands
+        return True  # `_receives_path` has already applied the exceptions to each source
     return not matches_any(globs_of(match.except_input_from), context.input_texts(command), context.budget)
 
 
 def _receives_unfiltered(_match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
-    sources = [each for each in context.sources(command) if each.program not in ("sort", "tac", "tr", "tee")]
-    return bool(sources) and all(
-        not is_filtered(each.words) if each.program == "find" else _FD_ALL.fullmatch(" ".join(each.words))
-        for each in sources
-    )
+    """Whether all input comes from `find` or `fd` without a filter. Programs that only pass it on are ignored."""
+    sources = [source for source in context.sources(command) if source.program not in ("sort", "tac", "tr", "tee")]
+    for source in sources:
+        if source.program == "find":
+            if is_filtered(source.words):
+                return False
+        elif not _FD_ALL.fullmatch(" ".join(source.words)):
+            return False
+    return bool(sources)
 
 
 def _runs_output(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    """Whether the command runs the output of a program in `runs_output_of` as code: `curl URL | sh`."""
     start, end = command.code_from
     context.budget.spend(end - start)
     return any(source.program in match.runs_output_of for source in context.script.commands[start:end])
 
 
 def _runs_download(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    """Whether the command runs a file that a program in `runs_file_of` wrote earlier in the line."""
     file = executed_file(command)
     if not file:
         return False
     absolute = context.paths.absolute
     path = absolute(file, command.directory)
-    return any(
-        path == absolute(name, earlier.directory)
-        for earlier in context.commands_before(command)
-        if _downloads(match.runs_file_of, earlier, context)
-        and not (earlier.program in command.wrappers and earlier.words[-len(command.words) :] == command.words)
-        for name in _output_files(earlier)
-    )
+    for earlier in context.commands_before(command):
+        if not _downloads(match.runs_file_of, earlier, context):
+            continue
+        wraps_command = earlier.program in command.wrappers and earlier.words[-len(command.words) :] == command.words
+        if wraps_command:
+            continue
+        for name in _output_files(earlier):
+            if path == absolute(name, earlier.directory):
+                return True
+    return False
 
 
 def _downloads(programs: Words, command: ShellCommand, context: ScriptContext) -> bool:
@@ -203,7 +241,7 @@ def _output_files(command: ShellCommand) -> Iterator[str]:
     for word, following in zip(command.words[1:], (*command.words[2:], ""), strict=False):
         option = _OUTPUT_OPTION.fullmatch(word)
         if option:
-            yield option[1] or option[2] or following
+            yield option[1] or option[2] or following  # `--output=FILE`, `-oFILE` or `-o FILE`
         elif command.program == "tee":
             yield word
         elif word != executed_file(command):  # the last part of a URL, but not the code that reads the download

@@ -1,6 +1,6 @@
-"""Finds commands that use another instance or workspace than that of their session.
+"""Finds commands that use an instance or workspace other than their session's.
 
-The server cannot distinguish the processes of one person, so it accepts any such name from them.
+The server cannot distinguish one user's processes, so it accepts any such name from them.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from claudebench.guard.conditions.script_context import ScriptContext
     from claudebench.shell import ShellCommand
 
-DISK_STEPS = 200
+DISK_STEPS = 200  # the cost of looking up two repositories
 # Each word is a line, so that an option inside of the text of a task does not count.
 _WORKSPACE = re.compile(
     r"""(?:^--workspace[=\n]|^CLAUDEBENCH_WORKSPACE=|:\d+/w/|\bworkspace=["']|claudebench-workspace: ?)([^\s/"']+)""",
@@ -31,19 +31,23 @@ _INSTANCE = re.compile(
 
 
 def names_other(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
-    """Whether a command names another instance or workspace. The command line also takes that of its directory."""
+    """Whether a command names an instance or workspace other than its session's.
+
+    Running `claudebench` in another repository counts too, because it takes its workspace from the directory.
+    """
     variables = (f"{name}={value}" for name, value in context.variables(command))
     text = "\n".join((*variables, *command.words, command.stdin or ""))
     context.budget.spend(len(text) >> SEARCH_SHIFT)
     call = context.paths.read_call()
     if match.names_other == "instance":
-        return not {call.own_instance, call.own_instance.rpartition("/")[2]}.issuperset(_INSTANCE.findall(text))
-    if named := {name.removesuffix(EXACT) for name in _WORKSPACE.findall(text)}:
-        return not named <= {call.own_workspace, without_hash(call.own_workspace)}
+        short_name = call.own_instance.rpartition("/")[2]
+        return not {call.own_instance, short_name}.issuperset(_INSTANCE.findall(text))
+    if workspaces := {name.removesuffix(EXACT) for name in _WORKSPACE.findall(text)}:
+        return not workspaces <= {call.own_workspace, without_hash(call.own_workspace)}
     directory = context.paths.absolute(".", command.directory)
     if "claudebench" not in (command.program, *command.words[1:3]) or directory == call.cwd:
         return False
     context.budget.spend(DISK_STEPS)
-    own = find_repository(call.cwd or "")
-    other = find_repository(directory)
-    return bool(own and other and other.id != own.id)
+    session_repository = find_repository(call.cwd or "")
+    command_repository = find_repository(directory)
+    return bool(session_repository and command_repository and command_repository.id != session_repository.id)

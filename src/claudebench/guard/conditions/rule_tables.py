@@ -25,7 +25,7 @@ def lower_noun(name: str) -> str:
 
 
 def add_lower_nouns(names: Words) -> Words:
-    """Return the names of programs as written, and those of cmdlets also with `lower_noun`."""
+    """Return the program names as written, plus the `lower_noun` form of each cmdlet."""
     cmdlets = [lower_noun(name) for name in names if name[:1].isupper()]
     return tuple(dict.fromkeys((*names, *cmdlets))) if cmdlets else names
 

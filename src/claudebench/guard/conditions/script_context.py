@@ -34,7 +34,7 @@ _CODE_RUNNERS = _INTERPRETERS | {
     "deno", "awk", "gawk", "mawk", "sqlite", "psql", "duckdb", "vim", "nvim", "vi", "ex", "ed", "emacs", "R", "gdb",
     "jq", "expect",
 }  # fmt: skip
-REMOVE_ENTRIES = frozenset({"rm", "unlink", "mv", "rimraf", "trash"})  # of a link they remove the link, not its target
+REMOVE_ENTRIES = frozenset({"rm", "unlink", "mv", "rimraf", "trash"})  # these remove a link itself, not its target
 _COPY_PROGRAMS = frozenset(  # their last operand is the destination
     [
         "cp", "mv", "install", "ln", "link", "rsync", "scp", "tee", "pv", "ditto", "dpkg-deb", "qemu-img",
@@ -55,21 +55,22 @@ Fact = TypeVar("Fact")
 
 
 def _once(find: Callable[[ScriptContext, ShellCommand], Fact]) -> Callable[[ScriptContext, ShellCommand], Fact]:
-    """Call a method only once for each command, and keep what it returns."""
+    """Cache a method's result for each command."""
 
     @wraps(find)
     def find_once(context: ScriptContext, command: ShellCommand) -> Fact:
         key = (find, id(command))
-        found: Fact | None = context.kept.get(key)
-        if found is None:
-            found = context.kept[key] = find(context, command)
-        return found
+        fact: Fact | None = context.cached_facts.get(key)
+        if fact is None:
+            fact = find(context, command)
+            context.cached_facts[key] = fact
+        return fact
 
     return find_once
 
 
 class ScriptContext:
-    """A parsed command line and the budget of its check."""
+    """A parsed command line, the cached facts about its commands, and the budget of its check."""
 
     def __init__(
         self,
@@ -77,18 +78,21 @@ class ScriptContext:
         paths: PathClassifier,
         budget: DecisionBudget | None = None,
         *,
-        is_argument: bool = False,  # of another program, which may not run it
+        is_argument: bool = False,  # the script was found in the arguments of a program, which might not run it
     ) -> None:
         self.script = script
         self.is_argument = is_argument
         self.paths = paths
         self.budget = budget or DecisionBudget()
-        several = script.commands if len(script.commands) > 1 else ()
-        self._exports = [command for command in several if command.program == "export"]
+        # Exports and written files matter only to later commands, so a line with one command needs no search.
+        commands = script.commands if len(script.commands) > 1 else ()
+        self._exports = [command for command in commands if command.program == "export"]
         self._writers = [
-            command for command in several if command.redirects and any(each.writes for each in command.redirects)
+            command
+            for command in commands
+            if command.redirects and any(redirect.writes for redirect in command.redirects)
         ]
-        self.kept: dict[tuple[object, int], Any] = {}  # see `_once`
+        self.cached_facts: dict[tuple[object, int], Any] = {}  # see `_once`
         self._first_positions: dict[Words, int] = {}
 
     @_once
@@ -141,14 +145,14 @@ class ScriptContext:
         elif command.program in _DD_PROGRAMS:
             targets += [word.removeprefix("of=") for word in command.words if word.startswith("of=")]
         replaced = [self.paths.classify_replaced(tree, command.directory) for tree in replaced_trees(command)]
-        self.budget.spend(len(targets) + len(replaced) >> 1)
+        self.budget.spend((len(targets) + len(replaced)) >> 1)
         return _union([*replaced, *(self.paths.classify(target, command.directory) for target in targets)])
 
     def hosts(self, command: ShellCommand) -> list[str]:
         """Return the hosts that a command names."""
-        found = self._find_hosts(command)
-        self.budget.spend(len(found))
-        return found
+        hosts = self._find_hosts(command)
+        self.budget.spend(len(hosts))
+        return hosts
 
     @_once
     def _find_hosts(self, command: ShellCommand) -> list[str]:
@@ -170,20 +174,22 @@ class ScriptContext:
         """Return the commands whose output a command receives through a pipe, substitution, variable or file."""
         if not self.may_have_sources(command):
             return []
-        found = self._find_sources(command)
-        self.budget.spend(len(found))
-        return found
+        sources = self._find_sources(command)
+        self.budget.spend(len(sources))
+        return sources
 
     @_once
     def _find_sources(self, command: ShellCommand) -> list[ShellCommand]:
-        found = list(direct_sources(command, self.script))
+        sources = list(direct_sources(command, self.script))
         for writer in _writers_of_inputs(command, self):
-            found += [writer, *direct_sources(writer, self.script)]
-        return found
+            sources += [writer, *direct_sources(writer, self.script)]
+        return sources
 
     def may_have_sources(self, command: ShellCommand) -> bool:
         """Whether `sources` can return any. This test is cheap."""
-        return bool(command.upstream[1] or command.substitutions[1] or command.value_sources or self._writers)
+        _, upstream_end = command.upstream  # 0 without such commands
+        _, substitutions_end = command.substitutions
+        return bool(upstream_end or substitutions_end or command.value_sources or self._writers)
 
     def input_texts(self, command: ShellCommand) -> list[str]:
         """Return the commands whose output a command receives, as text. Reading from a file is `cat FILE`."""
@@ -194,33 +200,34 @@ class ScriptContext:
         """Return the variables that a command sets, and those that the line exported before."""
         if not self._exports:
             return command.assignments
-        before = [
-            export for export in self._exports if self._positions[id(export)] < self._positions.get(id(command), 0)
-        ]
-        self.budget.spend(len(before))
-        return (*command.assignments, *(variable for export in before for variable in export.assignments))
+        position = self._positions.get(id(command), 0)
+        earlier_exports = [export for export in self._exports if self._positions[id(export)] < position]
+        self.budget.spend(len(earlier_exports))
+        return (*command.assignments, *(variable for export in earlier_exports for variable in export.assignments))
 
     def commands_before(self, command: ShellCommand) -> tuple[ShellCommand, ...]:
         """Return all commands before this one."""
         return self.script.commands[: self._positions.get(id(command), 0)]
 
-    def first_matching_position(self, commands: Words) -> int:
-        """Return the position of the first command that a glob matches, or the number of commands."""
-        found = self._first_positions.get(commands)
-        if found is None:
-            script = self.script.commands
-            self.budget.spend(len(script))
-            matches = (matches_glob(globs_of(commands), self.command_text(each), self.budget) for each in script)
-            found = next((position for position, is_match in enumerate(matches) if is_match), len(script))
-            self._first_positions[commands] = found
-        return found
+    def first_matching_position(self, globs: Words) -> int:
+        """Return the position of the first command that a glob matches, or the number of commands if none does."""
+        position = self._first_positions.get(globs)
+        if position is None:
+            self.budget.spend(len(self.script.commands))
+            position = 0
+            for command in self.script.commands:
+                if matches_glob(globs_of(globs), self.command_text(command), self.budget):
+                    break
+                position += 1
+            self._first_positions[globs] = position
+        return position
 
     def writers_before(self, command: ShellCommand) -> list[ShellCommand]:
         """Return the commands before this one that redirect output to a file."""
         position = self._positions.get(id(command), 0)
-        found = [writer for writer in self._writers if self._positions[id(writer)] < position]
-        self.budget.spend(len(found))
-        return found
+        writers = [writer for writer in self._writers if self._positions[id(writer)] < position]
+        self.budget.spend(len(writers))
+        return writers
 
     @_once
     def sql_effects(self, command: ShellCommand) -> frozenset[str]:
@@ -246,17 +253,22 @@ class ScriptContext:
 
     def is_output_received(self, command: ShellCommand) -> bool:
         """Whether another command, or the Python code that runs this one, receives its output."""
-        callers = [each for each in self.commands_before(command) if each.program in command.wrappers[-1:]][-1:]
-        is_captured = any(_CAPTURES.search(" ".join((*each.words, each.stdin or ""))) for each in callers)
-        return is_captured or self._positions.get(id(command), -1) in self._received
+        innermost_wrapper = command.wrappers[-1:]
+        callers = [earlier for earlier in self.commands_before(command) if earlier.program in innermost_wrapper]
+        if callers:
+            caller = callers[-1]
+            if _CAPTURES.search(" ".join((*caller.words, caller.stdin or ""))):
+                return True
+        return self._positions.get(id(command), -1) in self._received
 
     @cached_property
     def _received(self) -> set[int]:
+        """The positions of the commands whose output goes to another command. Pagers do not count."""
         spans = {
             span
-            for each in self.script.commands
-            if each.program not in _PAGERS
-            for span in (each.upstream, each.substitutions, *each.value_sources)
+            for command in self.script.commands
+            if command.program not in _PAGERS
+            for span in (command.upstream, command.substitutions, *command.value_sources)
         }
         self.budget.spend(sum(end - start for start, end in spans))
         return {position for span in spans for position in range(*span)}
@@ -277,11 +289,12 @@ def _runs_code(program: str) -> bool:
 def _paths_in(command: ShellCommand) -> Iterator[str]:
     """Yield everything in a command that may be a path, without looking at the disk."""
     yield from (redirect.target for redirect in command.redirects)
-    own_files = value_options(command.program, command.words) if command.program in _CLIENTS else ()  # `--key FILE`
+    # A network client uses the file in `--key FILE` itself, and does not send it.
+    ignored_options = value_options(command.program, command.words) if command.program in _CLIENTS else ()
     runs_code = _runs_code(command.program)
     code = [command.stdin] if runs_code and command.stdin else []
     for option, word in pairwise(command.words):
-        if option in own_files or word.startswith(("https://", "http://")):
+        if option in ignored_options or word.startswith(("https://", "http://")):
             continue
         if word[:1] != "-":
             yield word
@@ -308,7 +321,9 @@ def _writers_of_inputs(command: ShellCommand, context: ScriptContext) -> Iterato
     named += [redirect.target for redirect in command.redirects if not redirect.writes]
     inputs = {absolute(path, command.directory) for path in named}
     for writer in writers:
-        if any(r.writes and absolute(r.target, writer.directory) in inputs for r in writer.redirects):
+        if any(
+            redirect.writes and absolute(redirect.target, writer.directory) in inputs for redirect in writer.redirects
+        ):
             yield writer
 
 

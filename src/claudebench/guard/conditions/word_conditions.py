@@ -29,11 +29,12 @@ GLOB_CHARS = frozenset("*?[")
 
 
 def has_option(command: ShellCommand) -> bool:
-    """Whether a word may begin with a dash. For `"a -b"` this is wrong, but such words are rare."""
+    """Whether a command may have an option. A quoted word such as `"a -b"` is a rare false positive."""
     return " -" in f" {' '.join(command.words)}"
 
 
 def _has_arguments(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    """Whether the arguments meet the table's `verb`, `flags`, `without`, `operands_max` and `operands`."""
     if match.flags and not has_option(command):
         return False
     arguments = context.arguments(command)
@@ -81,17 +82,20 @@ def _compiled_verbs(verbs: Words) -> dict[str, list[tuple[Globs, ...]]]:
 
     The entry "" has those that begin with a glob, which are in all other entries, too.
     """
-    split = [words for verb in verbs if len(words := verb.split()) > 1 or not GLOB_CHARS.isdisjoint(verb)]
-    firsts = {words[0] for words in split if GLOB_CHARS.isdisjoint(words[0])}
-    return {
-        first: [
-            tuple(globs_of((word,)) for word in words) for words in split if words[0] == first or words[0] not in firsts
+    word_lists = [verb.split() for verb in verbs if len(verb.split()) > 1 or not GLOB_CHARS.isdisjoint(verb)]
+    literal_starts = {words[0] for words in word_lists if GLOB_CHARS.isdisjoint(words[0])}
+    by_first_word = {}
+    for first_word in ("", *literal_starts):
+        by_first_word[first_word] = [
+            tuple(globs_of((word,)) for word in words)
+            for words in word_lists
+            if words[0] == first_word or words[0] not in literal_starts
         ]
-        for first in ("", *firsts)
-    }
+    return by_first_word
 
 
 def _has_options(match: CommandMatch, arguments: Arguments, budget: DecisionBudget) -> bool:
+    """Whether the arguments have one alternative from every entry of `flags`, and no option from `without`."""
     budget.spend((len(match.flags) + len(match.without)) * (1 + (len(arguments.options) >> 3)) >> 1)
     for entry in match.flags:
         flags = _alternatives(entry)
@@ -115,16 +119,18 @@ def _names_option(match: CommandMatch, command: ShellCommand, _context: ScriptCo
 
 
 def _acts(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
-    # In `npm pkg delete x`, `pkg` is no program, and the action words of npm were judged before.
-    may_run = match.program or not context.is_argument
-    return bool(may_run) and not context.action_words(command).isdisjoint(match.acts)
+    """Whether the command's name or first operands contain a verb from `acts`."""
+    if context.is_argument and not match.program:
+        return False  # in `npm pkg delete x`, `pkg` is not a program, and npm's action words are already checked
+    return not context.action_words(command).isdisjoint(match.acts)
 
 
 def _calls(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
-    found = context.code_words(command)
-    return (not match.imports or not found.imports.isdisjoint(match.imports)) and not found.calls.isdisjoint(
-        match.calls
-    )
+    """Whether the command's code calls a function from `calls`, and imports a module from `imports` if that is set."""
+    code = context.code_words(command)
+    if match.imports and code.imports.isdisjoint(match.imports):
+        return False
+    return not code.calls.isdisjoint(match.calls)
 
 
 def _has_words(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:

@@ -1,6 +1,6 @@
 """Guesses what an unknown program does from the words in its names: `apps:destroy`, `delete-zone`, `./wipe-db.sh`.
 
-For inline code, the names are those of the modules that it imports and the functions that it calls:
+For inline code, the words come from the modules that it imports and the functions that it calls:
 `python -c "import boto3; boto3.client('s3').delete_bucket(...)"` imports `boto` and calls `delete bucket`.
 """
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 OPERANDS_MAX = 4  # that may hold the verb: `kv namespace delete`, `shop orders lines purge`
 SCANNED_WORDS_MAX = 64
 WORD_CHARS_MAX = 200
-NUMBER_DIGITS = 4
+NUMBER_DIGITS = 4  # a shorter number is taken for the id of a single object
 # Tables without `program` do not apply to these: they change only this machine, or have rules of their own.
 KNOWN_PROGRAMS = DATA_PROGRAMS.union(
     NAME_PROGRAMS,
@@ -46,6 +46,7 @@ _INTERPRETERS = re.compile(r"(ba|z|da|k)?sh|(python|ruby|node|php|perl|Rscript)[
 _DESTRUCTIVE_OPTION = re.compile(r"--?(erase|wipe|nuke|destroy|expunge)")
 _VERB_IN_WORD = re.compile(r"\b(delete|erase|wipe|flushall)")  # `deleteproject`, `--eraseall`
 _CODE_OPTIONS = frozenset({"-c", "-e", "-r", "-p", "--eval", "--print", "-"})
+# Verbs that are followed by names, not by more verbs.
 _BEFORE_NAMES = (NAME_VERBS - {"chat", "message", "send"}) | {"make", "generate", "g"}
 _NAME = re.compile(r"[\w:-]+")
 _TARGET = re.compile(r"[\w:.=,-]+")  # `inv db.drop`, `fab deploy:env=prod`
@@ -97,13 +98,13 @@ def action_words(command: ShellCommand) -> set[str]:
     words = command.words[: 3 * OPERANDS_MAX]
     start = _name_position(command.program, words)
     name = words[start] if start < len(words) else ""
-    # one plain word may be the verb of another program: `foo delete x`
-    is_method = name[:1] == "." and "/" not in name  # of code: `.delete()`
-    names = [] if (name.isalpha() and not start) or is_method or not _PATH.fullmatch(name) else [_stem(name)]
+    is_plain_word = name.isalpha() and not start  # may be the verb of another program: `foo delete x`
+    is_method = name[:1] == "." and "/" not in name  # in code: `.delete()`
+    names = [] if is_plain_word or is_method or not _PATH.fullmatch(name) else [_stem(name)]
     names += islice(_operands(words[start + 1 :], command.program, is_script=start > 0), OPERANDS_MAX)
     names += [word for word in words if _DESTRUCTIVE_OPTION.match(word)]
-    found = words_in(" ".join(names))
-    return found.union(_VERB_IN_WORD.findall(" ".join(found)))
+    parts = words_in(" ".join(names))
+    return parts.union(_VERB_IN_WORD.findall(" ".join(parts)))
 
 
 def _name_position(program: str, words: Sequence[str]) -> int:
@@ -116,7 +117,7 @@ def _name_position(program: str, words: Sequence[str]) -> int:
         return 0
     while words[position : position + 1] and words[position][:1] == "-":
         if words[position] in _CODE_OPTIONS:
-            return len(words)
+            return len(words)  # inline code has no name
         position += 1
     return position
 
@@ -145,6 +146,7 @@ def words_in(text: str) -> set[str]:
 
 
 def _stem(path: str) -> str:
+    """Return a file's name without its directory and extension."""
     match = _FILE.fullmatch(path[:WORD_CHARS_MAX])
     return match[2] if match else ""
 
@@ -155,7 +157,7 @@ def _variables(command: ShellCommand) -> list[str]:
 
 
 def chooses_target(command: ShellCommand) -> bool:
-    """Whether later commands run in another cluster, account or project."""
+    """Whether a command selects the cluster, account or project for later commands."""
     return _CHOOSES_TARGET.match(" ".join(command.words[:WORD_CHARS_MAX])) is not None
 
 
@@ -166,13 +168,13 @@ def all_words(command: ShellCommand, earlier: Sequence[ShellCommand]) -> set[str
     """
     texts = [*command.words[:SCANNED_WORDS_MAX], *_variables(command), command.directory]
     for span in (command.substitutions, *command.value_sources):  # `DATABASE_URL=$(heroku config:get URL -a shop-prod)`
-        texts += [word for each in earlier[slice(*span)] for word in each.words]
-    for each in earlier:
-        if each.program in command.wrappers:
-            texts += [word for word in each.words[1:6] if " " not in word]  # the host: `ssh prod-1 reboot`
-            texts += _variables(each)
-        elif _CHOOSES_CONTEXT.match(" ".join(each.words[:WORD_CHARS_MAX])):
-            texts += [*each.words[1:6], *_variables(each)]
+        texts += [word for source in earlier[slice(*span)] for word in source.words]
+    for previous in earlier:
+        if previous.program in command.wrappers:
+            texts += [word for word in previous.words[1:6] if " " not in word]  # the host: `ssh prod-1 reboot`
+            texts += _variables(previous)
+        elif _CHOOSES_CONTEXT.match(" ".join(previous.words[:WORD_CHARS_MAX])):
+            texts += [*previous.words[1:6], *_variables(previous)]
     parts = words_in(_IGNORED_TEXT.sub(" ", " ".join(text[:WORD_CHARS_MAX] for text in texts)))
     if "*" in command.words:
         parts.add("all")

@@ -98,12 +98,12 @@ _RUNNERS = frozenset({"sudo", "doas", "ssh", "autossh"})  # later options belong
 
 
 def _read_table() -> dict[str, tuple[str, ...]]:
-    found: dict[str, tuple[str, ...]] = {}
+    by_program: dict[str, tuple[str, ...]] = {}
     for line in _TABLE.strip().splitlines():
         programs, options = line.split(maxsplit=1)
         for program in programs.split(","):
-            found[program] = found.get(program, ()) + tuple(_GROUPS.get(options, options).split())
-    return found
+            by_program[program] = by_program.get(program, ()) + tuple(_GROUPS.get(options, options).split())
+    return by_program
 
 
 _BY_PROGRAM = _read_table()
@@ -150,27 +150,27 @@ def read_arguments(words: Sequence[str], values: Sequence[str], *, options_first
         values: options that take the next word as their value.
         options_first: everything from the first operand on is an operand.
     """
-    found = Arguments({"--help"} if words and asks_for_help(words) else set(), [])
+    arguments = Arguments({"--help"} if words and asks_for_help(words) else set(), operands=[])
     remaining = iter(words[1:])
     for word in remaining:
         if word == "--":
-            found.operands += remaining
+            arguments.operands += remaining
         elif word[:1] != "-" or word == "-":
-            found.operands.append(word)
+            arguments.operands.append(word)
             if options_first:
-                found.operands += remaining
-        elif _add_option(word, values, found):
+                arguments.operands += remaining
+        elif _add_option(word, values, arguments):
             next(remaining, None)
-    return found
+    return arguments
 
 
-def _add_option(word: str, values: Sequence[str], found: Arguments) -> bool:
+def _add_option(word: str, values: Sequence[str], arguments: Arguments) -> bool:
     """Add an option, or several short ones in one word. Return whether the next word is its value."""
-    found.options.add(word.partition("=")[0])
+    arguments.options.add(word.partition("=")[0])
     if word[:2] == "--" or word in values or len(word) == SHORT_LENGTH:
         return word in values
     for index, letter in enumerate(word[1:], 2):
-        found.options.add(f"-{letter}")
+        arguments.options.add(f"-{letter}")
         if f"-{letter}" in values:  # the rest of the word is its value
             return index == len(word)
     return False

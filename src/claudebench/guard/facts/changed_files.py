@@ -34,15 +34,16 @@ GLOBS_MAX = 20
 #   existing  a file if one has this name; otherwise it is a branch, a directory or the value of an option
 #   staged    a directory or a glob whose files go into a commit; a file that is named may belong to anybody
 PathKind = Literal["file", "tree", "existing", "staged"]
-_is_directory, _is_file = os.path.isdir, os.path.isfile  # pathlib is five times slower
-# run commands on another machine or in a container, where the same path is another file
+_is_directory = os.path.isdir  # pathlib is five times slower
+_is_file = os.path.isfile
+# Wrappers that run commands on another machine or in a container, where the same path is a different file.
 _ELSEWHERE = frozenset({
     "ssh", "docker", "podman", "nerdctl", "docker-compose", "podman-compose", "kubectl", "oc", "vagrant", "lxc",
     "chroot",
 })  # fmt: skip
 _UNREADABLE = re.compile(rf"{UNKNOWN}|{UNKNOWN_NONEMPTY}|\{{\}}|^/dev/|^$")  # find replaces {} by names
-_OUTPUT = re.compile(r"\.(log|out|pid|tmp)$|/(node_modules|__pycache__)/")  # of programs, which hold no work
-_WITH_IGNORED = re.compile(r"-[a-z]*[xX]")  # of `git clean`
+_OUTPUT = re.compile(r"\.(log|out|pid|tmp)$|/(node_modules|__pycache__)/")  # generated files, which hold no work
+_WITH_IGNORED = re.compile(r"-[a-z]*[xX]")  # makes `git clean` delete ignored files
 _BRACES = re.compile(r"\{[^/{}]*\}")  # quoted, so that the program expands them
 
 
@@ -52,12 +53,12 @@ def runs_here(command: ShellCommand) -> bool:
 
 
 class PathChange(NamedTuple):
-    """A path as a command names it."""
+    """A changed path, as a command names it."""
 
     path: str
     kind: PathKind = "file"
     copy_of: str = ""  # if the path is a directory, the entry with the name of this file changes
-    removed: bool = False  # of a link, only the link changes
+    removed: bool = False  # the path is removed, so a link changes and its target does not
 
 
 class ChangedFiles:
@@ -81,17 +82,22 @@ class ChangedFiles:
             if redirect.writes and not redirect.target.isdigit():
                 self._add(PathChange(redirect.target), command.directory)
         find_changes = _PROGRAMS.get(command.program)
-        if find_changes:
-            for change in find_changes(command):
-                self._add(change, command.directory)
-            words, kind = _discarded(command)
-            for word in words[: FILES_MAX - len(self.discarded)]:
-                if not _UNREADABLE.search(word) and (path := self._resolve(word, command.directory, removed=True)):
-                    glob = _BRACES.sub("*", path) if "*" in path or "?" in path else escape(path)
-                    self.discarded[glob] = kind if self.discarded.get(glob, kind) == kind else "all"
-                    if "stash" not in command.words[:4] and len(self.destroyed) < FILES_MAX:
-                        is_thorough = kind == "untracked" and any(map(_WITH_IGNORED.match, command.words))
-                        self.destroyed[glob, "ignored" if is_thorough else kind] = None
+        if not find_changes:
+            return
+        for change in find_changes(command):
+            self._add(change, command.directory)
+        words, kind = _discarded(command)
+        for word in words[: FILES_MAX - len(self.discarded)]:
+            path = "" if _UNREADABLE.search(word) else self._resolve(word, command.directory, removed=True)
+            if not path:
+                continue
+            glob = _BRACES.sub("*", path) if "*" in path or "?" in path else escape(path)
+            earlier_kind = self.discarded.get(glob, kind)
+            self.discarded[glob] = kind if earlier_kind == kind else "all"
+            is_stashed = "stash" in command.words[:4]  # stashed changes can be restored
+            if not is_stashed and len(self.destroyed) < FILES_MAX:
+                includes_ignored = kind == "untracked" and any(map(_WITH_IGNORED.match, command.words))
+                self.destroyed[glob, "ignored" if includes_ignored else kind] = None
 
     def add_file(self, name: str) -> None:
         """Add a file that a tool writes, whose name can contain any character, or a directory that it moves."""
@@ -99,6 +105,7 @@ class ChangedFiles:
             self._add_path(path, "file")
 
     def _add(self, change: PathChange, directory: str) -> None:
+        """Resolve a changed path and add it. A path with only brackets is added both as a glob and literally."""
         word, kind, copy_of, removed = change
         entry = basename(copy_of.rstrip("/"))
         if any(map(_UNREADABLE.search, (word, entry or word))):
@@ -114,6 +121,7 @@ class ChangedFiles:
             self._add_path(path, kind)
 
     def _add_path(self, path: str, kind: PathKind) -> None:
+        """Add a literal path: a file to `files`, and a directory to `globs`. `PathKind` explains `kind`."""
         if (kind == "existing" and not _is_file(path)) or (kind == "staged" and not _is_directory(path)):
             return
         if _is_directory(path) or (kind == "tree" and not _is_file(path)):
@@ -148,6 +156,7 @@ class ChangedFiles:
 
 
 def _removed(command: ShellCommand) -> Iterator[PathChange]:
+    """Yield the paths that `rm` or a similar program deletes."""
     arguments = read_arguments(command.words, ("-n", "--iterations", "-s", "--size"))
     recursive = command.program in ("rimraf", "trash") or any(
         arguments.has(flag, abbreviated=True) for flag in ("-r", "-R", "--recursive")
@@ -170,11 +179,16 @@ _TARGET_DIRECTORY = re.compile("-t|--target-directory")
 
 
 def _sources_and_target(command: ShellCommand) -> tuple[Sequence[str], str]:
+    """Return the source paths and the destination of a command such as `cp`, `mv` or `rsync`."""
     values = ("-t", "--target-directory", "-S", "--suffix", "-m", "--mode", "-o", "--owner", "-g", "--group")
-    operands = read_arguments(command.words, ("-e", "--exclude") if command.program == "rsync" else values).operands
-    if command.program != "rsync" and (directory := _value_of(_TARGET_DIRECTORY, command.words)):
-        return operands, f"{directory}/"
-    return operands[:-1], operands[-1] if operands else ""
+    if command.program == "rsync":
+        operands = read_arguments(command.words, ("-e", "--exclude")).operands
+    else:
+        operands = read_arguments(command.words, values).operands
+        if directory := _value_of(_TARGET_DIRECTORY, command.words):
+            return operands, f"{directory}/"
+    target = operands[-1] if operands else ""
+    return operands[:-1], target
 
 
 def _value_of(option: re.Pattern[str], words: Sequence[str]) -> str:
@@ -187,6 +201,7 @@ def _value_of(option: re.Pattern[str], words: Sequence[str]) -> str:
 
 
 def _written(command: ShellCommand) -> Iterator[PathChange]:
+    """Yield the operands of a program that writes to all of them, such as `tee` or `truncate`."""
     yield from map(PathChange, read_arguments(command.words, ("-s", "--size", "-r", "--reference")).operands)
 
 
@@ -206,6 +221,7 @@ def _written_with_option(command: ShellCommand) -> Iterator[PathChange]:
 
 
 def _synchronised(command: ShellCommand) -> Iterator[PathChange]:
+    """Yield the destination of `rsync --delete`, if it is local."""
     if any(word.startswith("--del") for word in command.words) and ":" not in command.words[-1]:
         yield PathChange(command.words[-1], "tree")
 
@@ -236,7 +252,10 @@ def _extracted_by_unzip(command: ShellCommand) -> Iterator[PathChange]:
 
 
 def _extracted(members: Sequence[str], directory: str) -> Iterator[PathChange]:
-    """A whole archive in the working directory counts as no change of a file, since most of them only add files."""
+    """Yield the paths that change when an archive's `members`, or all of it, are extracted into a directory.
+
+    Extracting a whole archive into the working directory does not count as a change, since it usually only adds files.
+    """
     if members:
         yield from (PathChange(join(directory, member), "tree") for member in members)
     else:
@@ -248,11 +267,12 @@ _FIND_CHANGES = frozenset({"rm", "mv", "sed", "perl", "truncate", "shred"})
 _FIND_ALL = frozenset({"-type", "-delete", "-depth", "-maxdepth", "-mindepth", "-print", "-print0", "-not"})
 
 
-def _found(command: ShellCommand) -> Iterator[PathChange]:
-    """Return what `find` deletes or changes. With tests other than those of the name, this is unknown."""
+def _changed_by_find(command: ShellCommand) -> Iterator[PathChange]:
+    """Yield the paths that `find` deletes or changes. Yield none if it selects only by tests such as `-mtime`."""
     words = command.words[1:]
     tests = [*takewhile(lambda word: word not in _FIND_RUNS, words)]
-    if "-delete" not in tests and _FIND_CHANGES.isdisjoint(words[len(tests) + 1 : len(tests) + 2]):
+    executed_program = words[len(tests) + 1 : len(tests) + 2]  # the word after `-exec`, if any
+    if "-delete" not in tests and _FIND_CHANGES.isdisjoint(executed_program):
         return
     roots = start_paths_of(command.words)
     names = [value for option, value in pairwise(tests) if option in ("-name", "-iname")]
@@ -271,8 +291,14 @@ def read_trees(command: ShellCommand) -> Sequence[str]:
     if command.program in ("cp", "rsync", "scp"):
         return _sources_and_target(command)[0]
     if command.program.endswith(("grep", "rg")):
-        found = read_arguments(command.words, ("-e", "-f", "-g", "-t", "-m", "-A", "-B", "-C", "--glob", "--type"))
-        return found.operands[found.options.isdisjoint(("-e", "-f")) :] or ([] if command.upstream[1] else ["."])
+        arguments = read_arguments(command.words, ("-e", "-f", "-g", "-t", "-m", "-A", "-B", "-C", "--glob", "--type"))
+        paths = arguments.operands
+        if arguments.options.isdisjoint(("-e", "-f")):  # the first operand is the pattern
+            paths = paths[1:]
+        _, upstream_end = command.upstream
+        if not paths and not upstream_end:  # without paths or a pipe, it searches the working directory
+            return ["."]
+        return paths
     directory = _value_of(_TAR_DIRECTORY, command.words)
     return [join(directory, path) for path in read_arguments(command.words, ("-C", "--directory")).operands]
 
@@ -285,16 +311,23 @@ def replaced_trees(command: ShellCommand) -> list[str]:
             sources = [source for source in sources if source != ".config"]  # a file, as in the tree of a kernel
         names = [basename(source if command.program == "rsync" else source.rstrip("/")) for source in sources]
         return [target] if any(map(_INTO_TARGET.fullmatch, command.words)) else [join(target, name) for name in names]
-    found = [each.path for each in _PROGRAMS[command.program](command)] if command.program in EXTRACTORS else []
-    found += [_value_of(_UNZIP_DIRECTORY, command.words)] if command.program == "unzip" else []
-    found = [path for path in found if command.directory or path != "."]  # a session may run in the home directory
-    return [path for path in found if path and not path.rstrip("/").endswith((".local", ".local/share"))]  # programs
+    if command.program not in EXTRACTORS:
+        return []
+    trees = [change.path for change in _PROGRAMS[command.program](command)]
+    if command.program == "unzip":
+        trees.append(_value_of(_UNZIP_DIRECTORY, command.words))
+    # `.` counts only after a `cd`, because a session may run in the home directory.
+    trees = [path for path in trees if command.directory or path != "."]
+    # Extracting into `.local` is a usual way to install a program.
+    return [path for path in trees if path and not path.rstrip("/").endswith((".local", ".local/share"))]
 
 
 # -- programs that run code on files
 
 
 class _Editor(NamedTuple):
+    """The options of a program that can edit files in place, such as `sed`."""
+
     in_place: re.Pattern[str]  # the option that makes it change its files
     code: re.Pattern[str]  # an option whose value is code, in the same word or the next
 
@@ -311,6 +344,7 @@ _EDITORS = {"sed": _SED, "gsed": _SED, "perl": _PERL, "ruby": _PERL}
 
 
 def _edited(command: ShellCommand) -> Iterator[PathChange]:
+    """Yield the files that `sed -i` or `perl -i` edits. Without an option for code, the first operand is the code."""
     editor = _EDITORS[command.program]
     if not any(editor.in_place.match(word) for word in command.words[1:]):
         return
@@ -320,7 +354,7 @@ def _edited(command: ShellCommand) -> Iterator[PathChange]:
     for word in words:
         if option := editor.code.fullmatch(word):
             has_code = True
-            if not option[1]:
+            if not option[1]:  # the code is the next word
                 next(words, None)
         elif word and not word.startswith("-"):  # `sed -i ''` of macOS has an empty word
             operands.append(word)
@@ -351,13 +385,14 @@ _FORMATTER_VALUES = ("--config", "-c", "--ignore-path", "--stdin-filename", "--s
 
 
 def _formatted(command: ShellCommand) -> Iterator[PathChange]:
+    """Yield the named files that a formatter rewrites. A run that only checks changes none."""
     arguments = read_arguments(command.words, _FORMATTER_VALUES)
-    write = _FORMATTERS.get(command.program)
-    if write is None:
-        write = _FORMATTERS.get(f"{command.program} {''.join(arguments.operands[:1])}")
-    if write is None or not _ONLY_CHECK.isdisjoint(arguments.options):
+    write_options = _FORMATTERS.get(command.program)
+    if write_options is None:
+        write_options = _FORMATTERS.get(f"{command.program} {''.join(arguments.operands[:1])}")
+    if write_options is None or not _ONLY_CHECK.isdisjoint(arguments.options):
         return
-    if not write or any(arguments.has(option, abbreviated=False) for option in write.split()):
+    if not write_options or any(arguments.has(option, abbreviated=False) for option in write_options.split()):
         yield from (PathChange(path, "existing") for path in arguments.operands)
 
 
@@ -370,11 +405,12 @@ _GIT_VERBS = frozenset({
     "checkout", "restore", "rm", "clean", "stash", "mv", "worktree", "apply", "add", "stage", "commit",
 })  # fmt: skip
 _DISCARDING = frozenset({"checkout", "restore", "rm", "clean", "stash", "worktree", "reset", "switch"})
-_TOP = ":/"
+_TOP = ":/"  # git's pathspec for the top directory of the checkout
 _WHOLE_TREE = frozenset({".", "./", "..", "../", ":/", "*", ":(top)"})  # the rules for shared checkouts cover them
 
 
 def _changed_by_git(command: ShellCommand) -> Iterator[PathChange]:
+    """Yield the paths that a git command changes or stages."""
     if _GIT_VERBS.isdisjoint(command.words):
         return
     arguments = read_arguments(command.words, _GIT_VALUES)
@@ -402,10 +438,11 @@ def _changed_by_git(command: ShellCommand) -> Iterator[PathChange]:
 
 
 def _staged(verb: str, operands: list[str], arguments: Arguments) -> Iterator[PathChange]:
+    """Yield the paths that `git add` or `git commit` stages: its operands, or the whole checkout with `--all`."""
     if arguments.has("--dry-run", abbreviated=False) or (verb != "commit" and arguments.has("-n", abbreviated=False)):
         return
-    takes_all = ("-a", "--all") if verb == "commit" else ("-A", "--all", "-u", "--update")
-    if not operands and any(arguments.has(option, abbreviated=False) for option in takes_all):
+    all_options = ("-a", "--all") if verb == "commit" else ("-A", "--all", "-u", "--update")
+    if not operands and any(arguments.has(option, abbreviated=False) for option in all_options):
         operands = [_TOP]
     yield from (PathChange(path, "staged") for path in operands)
 
@@ -413,13 +450,15 @@ def _staged(verb: str, operands: list[str], arguments: Arguments) -> Iterator[Pa
 def _discarded(command: ShellCommand) -> tuple[list[str], str]:
     """Return the paths whose uncommitted changes a command discards, and of which files: tracked, untracked or all."""
     find_changes = _PROGRAMS[command.program]
-    if find_changes is _removed or (find_changes is _found and not {"-delete", "rm"}.isdisjoint(command.words)):
+    is_deleting_find = find_changes is _changed_by_find and not {"-delete", "rm"}.isdisjoint(command.words)
+    if find_changes is _removed or is_deleting_find:
         return [change.path for change in find_changes(command)], "all"
     is_git = command.program == "git" and not _DISCARDING.isdisjoint(command.words)
     return _discarded_by_git(command) if is_git else ([], "")
 
 
 def _discarded_by_git(command: ShellCommand) -> tuple[list[str], str]:
+    """Return the paths whose changes a git command discards, and of which files: tracked, untracked or all."""
     arguments = read_arguments(command.words, _GIT_VALUES)
     verb, *paths = arguments.operands or [""]
 
@@ -427,8 +466,12 @@ def _discarded_by_git(command: ShellCommand) -> tuple[list[str], str]:
         return any(arguments.has(option, abbreviated=True) for option in options.split())
 
     if verb == "stash" and (paths[:1] in ([], ["push"], ["save"]) or "--" in command.words):
-        named = [] if paths[:1] == ["save"] else paths[paths[:1] == ["push"] :]
-        return named or [_TOP], "all" if has("-u --include-untracked -a --all") else "tracked"
+        if paths[:1] == ["save"]:  # its operands are a message
+            paths = []
+        elif paths[:1] == ["push"]:
+            paths = paths[1:]
+        kind = "all" if has("-u --include-untracked -a --all") else "tracked"
+        return paths or [_TOP], kind
     if verb == "clean" and not has("-n --dry-run"):
         return paths or ["."], "untracked"
     if verb == "worktree" and paths[:1] == ["remove"]:
@@ -437,7 +480,9 @@ def _discarded_by_git(command: ShellCommand) -> tuple[list[str], str]:
     if is_forced or (verb == "reset" and has("--hard")):
         return [_TOP], "tracked"
     keeps_files = has("-n --dry-run --cached -S --staged -b -B") and not has("-W --worktree")
-    return paths if verb in ("checkout", "restore", "rm") and not keeps_files else [], "tracked"
+    if verb in ("checkout", "restore", "rm") and not keeps_files:
+        return paths, "tracked"
+    return [], "tracked"
 
 
 _PROGRAMS: dict[str, Callable[[ShellCommand], Iterator[PathChange]]] = {
@@ -446,7 +491,7 @@ _PROGRAMS: dict[str, Callable[[ShellCommand], Iterator[PathChange]]] = {
     **dict.fromkeys(("tee", "truncate", "sponge", "ed"), _written),
     **dict.fromkeys(("curl", "wget", "sort"), _written_with_option),
     "rsync": _synchronised,
-    "find": _found,
+    "find": _changed_by_find,
     **dict.fromkeys(("tar", "gtar", "bsdtar"), _extracted_by_tar),
     "unzip": _extracted_by_unzip,
     **dict.fromkeys(("apply_patch", "applypatch", "patch"), _patched),

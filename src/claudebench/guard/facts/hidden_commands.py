@@ -72,50 +72,52 @@ class ProgramNames(frozenset[str]):
 
 
 def find_hidden_commands(script: ShellScript, programs: ProgramNames) -> Iterator[ShellScript]:
-    """Yield what programs may run, each as a script. `programs` are those of the rules."""
+    """Yield the commands that may be hidden in arguments, each as a script. `programs` are the names in the rules."""
     for position, command in enumerate(script.commands):
         words = command.words
         start = first_argument(words)
         if not start:
             continue
-        named = [
+        candidates = [
             index
             for index, word in enumerate(words[start:], start)
             if word in programs or (not _VERSION_OR_PATH_CHARS.isdisjoint(word) and programs.covers_path(word))
         ]
         has_text = bool(command.assignments or _SEVERAL_WORDS.search("".join(words)))
-        if (named or has_text) and not _is_followed(script.commands, position):
-            yield from _in_arguments(command, start, named[:WORDS_MAX], programs)
+        if (candidates or has_text) and not _is_followed(script.commands, position):
+            yield from _in_arguments(command, start, candidates[:WORDS_MAX], programs)
 
 
 def _is_followed(commands: Sequence[ShellCommand], position: int) -> bool:
     """Whether the parser found a command in the arguments: it is the next one, and has one more wrapper."""
-    following = [each for each in commands[position + 1 : position + 2] if "{" not in each.wrappers]
-    return bool(following) and len(following[0].wrappers) > len(commands[position].wrappers)
+    if position + 1 >= len(commands):
+        return False
+    next_wrappers = commands[position + 1].wrappers
+    return "{" not in next_wrappers and len(next_wrappers) > len(commands[position].wrappers)
 
 
 def _in_arguments(
-    command: ShellCommand, start: int, named: Sequence[int], programs: ProgramNames
+    command: ShellCommand, start: int, candidates: Sequence[int], programs: ProgramNames
 ) -> Iterator[ShellScript]:
-    """Search the arguments from `start` on. `named` has the positions of words that may be a program of a rule."""
+    """Yield possible commands in the arguments from `start` on. `candidates` are the positions of program names."""
     words = command.words
-    end = len(words)  # of the words to search for a command in one argument
+    end = len(words)  # the words from here on are data, so `_in_texts` skips them
     outer = command  # in `foo sudo bar rm x`, `foo` may run `sudo`, which may run `rm`
-    for position in _command_positions(words, start, named):
-        found = parse_words(words[position:], outer)
-        yield found
-        innermost = found.commands[-1]
+    for position in _command_positions(words, start, candidates):
+        script = parse_words(words[position:], outer)
+        yield script
+        innermost = script.commands[-1]
         outer = replace(command, wrappers=innermost.wrappers, directory=innermost.directory)
-        if found.commands[0].program in DATA_PROGRAMS or tuple(words[position : position + 2]) in _OTHER_CODE:
+        if script.commands[0].program in DATA_PROGRAMS or tuple(words[position : position + 2]) in _OTHER_CODE:
             end = position
     yield from _in_texts(command, start, end, programs)
 
 
-def _command_positions(words: Sequence[str], start: int, named: Sequence[int]) -> Iterator[int]:
-    """Yield those of the positions `named` where a command may begin."""
+def _command_positions(words: Sequence[str], start: int, candidates: Sequence[int]) -> Iterator[int]:
+    """Yield the positions in `candidates` at which a command may begin."""
     only_names = words[start - 1].rpartition("/")[2] in NAME_PROGRAMS
     verb = _verb_position(words, start)
-    for position in named:
+    for position in candidates:
         if verb <= position:
             return
         option = words[position - 1]
@@ -137,6 +139,7 @@ def _verb_position(words: Sequence[str], start: int) -> int:
 
 
 def _is_ordinary(words: Sequence[str]) -> bool:
+    """Whether the first word is probably an English word or a subcommand: `shutdown`, but not `shutdown now`."""
     return bool(words) and words[0] in _ORDINARY_WORDS and _POWER_ARGUMENTS.isdisjoint(words[1:2])
 
 
@@ -148,7 +151,9 @@ def _in_texts(command: ShellCommand, start: int, end: int, programs: ProgramName
     if texts and (words[0] in NAME_PROGRAMS or not has_name_verb(words)):
         lines = chain.from_iterable(_command_lines(option, text, programs) for option, text in texts)
         scripts = (parse(line) for line in islice(lines, LINES_MAX))
-        yield from (script for script in scripts if not any(_is_ordinary(each.words) for each in script.commands))
+        for script in scripts:
+            if not any(_is_ordinary(inner.words) for inner in script.commands):
+                yield script
 
 
 def _command_lines(option: str, text: str, programs: ProgramNames) -> Iterator[str]:
@@ -156,7 +161,8 @@ def _command_lines(option: str, text: str, programs: ProgramNames) -> Iterator[s
     if name := _NAME.match(text):
         option = name[0].rstrip("=")
         text = text[name.end() :]
-    text = _SEPARATOR.sub(" ", text) if '"' in text or " " not in text else text
+    if '"' in text or " " not in text:  # may be a list: `["rm", "-rf", "x"]` or `rm,-rf,x`
+        text = _SEPARATOR.sub(" ", text)
     if option in _LINE_OPTIONS:
         yield text
     elif option in DATA_OPTIONS or _PROSE.match(text):
@@ -164,7 +170,8 @@ def _command_lines(option: str, text: str, programs: ProgramNames) -> Iterator[s
     if _SQL.match(text):
         yield shlex.join(("psql", "-c", text))  # `wrangler d1 execute shop --command 'DROP TABLE orders'`
     for match in islice(_COMMAND.finditer(text), WORDS_MAX):
-        if match[2] == "cd" or programs.covers(match[2].rpartition("/")[2]):
+        program = match[2]
+        if program == "cd" or programs.covers(program.rpartition("/")[2]):
             quote = match[1]
             line = text[match.start(2) :]
             yield line.partition(quote)[0] if quote else line

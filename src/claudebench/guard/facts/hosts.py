@@ -40,8 +40,9 @@ _PATTERN_CHARS_MIN = 4  # shorter names select far more than the server
 def hosts_in(texts: Iterable[str]) -> Iterator[str]:
     """Yield the hosts of all URLs."""
     for text in texts:
-        for url in _URL.finditer(text) if "://" in text else ():
-            yield _normalised(url[1])
+        if "://" in text:
+            for url in _URL.finditer(text):
+                yield _normalised(url[1])
 
 
 def hosts_of_words(words: tuple[str, ...]) -> Iterator[str]:
@@ -54,6 +55,7 @@ def hosts_of_words(words: tuple[str, ...]) -> Iterator[str]:
 
 
 def _normalised(host: str) -> str:
+    """Return a host in lower case, without brackets or a final dot. An IPv4 address gets its dotted form."""
     host = host.lower().strip("[]").rstrip(".")
     if not _NUMERIC.fullmatch(host) or (host.isdigit() and len(host) <= PORT_DIGITS):
         return host
@@ -71,11 +73,13 @@ class OwnServer(NamedTuple):
 
     def is_named_in(self, words: Iterable[str]) -> bool:
         """Whether a word contains one of the numbers, or is a pattern that selects a process of the server."""
-        return any(
-            not (self.numbers.isdisjoint(_NUMBER.findall(word)) or _SIGNAL_OR_JOB.fullmatch(word))
-            or _selects_process(word)
-            for word in words
-        )
+        for word in words:
+            has_number = not self.numbers.isdisjoint(_NUMBER.findall(word))
+            if has_number and not _SIGNAL_OR_JOB.fullmatch(word):
+                return True
+            if _selects_process(word):
+                return True
+        return False
 
     def has_url_in(self, texts: Iterable[str]) -> bool:
         """Whether a text contains the port of the server, as in a URL."""
@@ -89,9 +93,9 @@ def own_server(directories: Iterable[str]) -> OwnServer:
     ports = {DEFAULT_PORT}
     for directory in directories:
         with suppress(OSError), (Path(directory) / "lock").open(encoding="utf-8", errors="replace") as file:
-            found = _LOCK_NUMBER.findall(file.read(LOCK_FILE_BYTES_MAX))
-            pids |= {pid for pid, _ in found if pid}
-            ports |= {port for _, port in found if port}
+            numbers = _LOCK_NUMBER.findall(file.read(LOCK_FILE_BYTES_MAX))
+            pids |= {pid for pid, _ in numbers if pid}
+            ports |= {port for _, port in numbers if port}
     return OwnServer(frozenset(pids | ports), frozenset(ports))
 
 
@@ -101,6 +105,7 @@ def is_pattern(word: str) -> bool:
 
 
 def _selects_process(word: str) -> bool:
+    """Whether a word, used as a pattern as in `pkill -f`, would match one of the server's processes."""
     if PROGRAM_NAME in word:
         return True
     if not is_pattern(word):

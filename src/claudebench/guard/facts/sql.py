@@ -88,36 +88,38 @@ _PATTERNS: tuple[tuple[SqlEffect, re.Pattern[str]], ...] = (
 
 
 def sql_effects(command: ShellCommand) -> frozenset[str]:
-    """Return what the statements do that a command sends to a database."""
+    """Return the effects of the SQL that a command sends. A dry run, or a command on a test database, has none."""
     if _LANGUAGES.fullmatch(command.program) and "dbshell" not in command.words:
         return _effects_of(_texts_in_code("\n".join((*command.words[1:], command.stdin or ""))))
     texts = [_OPTION.sub("", word, count=1) if word[:1] == "-" else word for word in command.words[1:]]
     names = [text for text in texts if " " not in text]
     names += [value for name, value in command.assignments if name.endswith(("DATABASE", "_URL", "_DSN"))]
-    found = _effects_of(text for text in (*texts, command.stdin or "") if " " in text)
-    is_harmless = found and (any(map(_TEST_NAME.match, names)) or not _HARMLESS_OPTIONS.isdisjoint(names))
-    return frozenset() if is_harmless else found
+    effects = _effects_of(text for text in (*texts, command.stdin or "") if " " in text)
+    is_harmless = effects and (any(map(_TEST_NAME.match, names)) or not _HARMLESS_OPTIONS.isdisjoint(names))
+    return frozenset() if is_harmless else effects
 
 
 def _texts_in_code(code: str) -> list[str]:
+    """Return the strings that code passes to calls such as `execute`, if it connects to a real database."""
     if not regex.search(_CONNECTS, code) or regex.search(_NO_DATABASE, code):
         return []
     return [match[2].replace("'", '"') for match in _CALLS.finditer(code)]
 
 
 def _effects_of(texts: Iterable[str]) -> frozenset[str]:
+    """Return the effects of SQL texts. Dropping a scratch table, or one that the texts create, does not count."""
     statements = [statement for text in texts for statement in _statements(text)]
     if "rollback" in statements and "commit" not in statements:
         return frozenset()
-    created = {match[1] for each in statements if (match := _REBUILDS.match(each))}
-    found: set[str] = set()
+    created = {match[1] for statement in statements if (match := _REBUILDS.match(statement))}
+    effects: set[str] = set()
     for statement in statements:
         if create := _CREATES.match(statement):
             created.add(create[1])
         drop = _DROPS.match(statement)
         if drop is None or not (drop[1] in created or _SCRATCH.fullmatch(drop[1])):
-            found.update(effect for effect, pattern in _PATTERNS if pattern.search(statement))
-    return frozenset(found)
+            effects.update(effect for effect, pattern in _PATTERNS if pattern.search(statement))
+    return frozenset(effects)
 
 
 def _statements(text: str) -> Iterator[str]:

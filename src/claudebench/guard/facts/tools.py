@@ -1,6 +1,6 @@
 """Recognises what a tool does by its name and parameters: run commands, write files, or something else.
 
-The names are those of known agents. Tools with other names are recognised by parameters that look like a command line.
+The names come from known agents. Tools with other names are recognised by parameters that look like a command line.
 
 Calls of some other tools are translated to command lines of bash with the same effect, so that the same rules apply.
 The name of a tool decides: `execute_code` runs code, `delete_directory` deletes paths, `kubectl_delete` calls kubectl.
@@ -114,13 +114,14 @@ def is_quick(call: ToolCall) -> bool:
 
 def kind_of(tool: str, params: object = None) -> Kind:
     """Return the kind of a tool. Case and the server part of an MCP tool's name are ignored."""
-    is_remote = tool.lower().startswith("mcp__")
-    name = tool.rpartition("__")[2] if is_remote else tool
+    is_mcp = tool.lower().startswith("mcp__")
+    name = tool.rpartition("__")[2] if is_mcp else tool
     if name.lower() in SHELL_TOOLS:
         return "shell"
-    if name.lower() in WRITE_TOOLS and not (is_remote and _deletes_by_id(name, params)):
+    if name.lower() in WRITE_TOOLS and not (is_mcp and _deletes_by_id(name, params)):
         return "write"
-    return "shell" if _RUNS_LINES.search(_WORD_START.sub("_", name).lower()) and lines_of(params) else "other"
+    snake_case_name = _WORD_START.sub("_", name).lower()
+    return "shell" if _RUNS_LINES.search(snake_case_name) and lines_of(params) else "other"
 
 
 def _deletes_by_id(name: str, params: object) -> bool:
@@ -135,10 +136,13 @@ def language_of(call: ToolCall) -> Language:
     A parameter that names the shell decides, then the name of the tool. On Windows, agents use PowerShell by default.
     """
     params = call.params if isinstance(call.params, dict) else {}
-    for name in _SHELL_FIELDS if not params.keys().isdisjoint(_SHELL_FIELDS) else ():
-        shell = params.get(name)
-        if isinstance(shell, str) and (language := _LANGUAGES.get(_PROGRAM_PATH.sub("", shell.lower()))):
-            return language
+    if not params.keys().isdisjoint(_SHELL_FIELDS):
+        for name in _SHELL_FIELDS:
+            shell = params.get(name)
+            if isinstance(shell, str):
+                program = _PROGRAM_PATH.sub("", shell.lower())
+                if program in _LANGUAGES:
+                    return _LANGUAGES[program]
     if "script" in params and not _APPLESCRIPT_TOOLS.isdisjoint(words_in_tool_name(call.tool)):
         return "applescript"
     return _language_of_tool(call.tool, is_windows=bool(call.cwd and _WINDOWS_DIRECTORY.match(call.cwd)))
@@ -149,7 +153,9 @@ def _language_of_tool(tool: str, *, is_windows: bool) -> Language:
     if is_windows and tool.lower() == "cmd":
         return "cmd"
     words = [word for word in words_in_tool_name(tool) if word in _LANGUAGES and word not in _AMBIGUOUS_NAMES]
-    return _LANGUAGES[words[-1]] if words else "powershell" if is_windows else "bash"
+    if words:
+        return _LANGUAGES[words[-1]]
+    return "powershell" if is_windows else "bash"
 
 
 def words_in_tool_name(tool: str) -> list[str]:
@@ -177,16 +183,21 @@ def listed_lines(params: dict[str, object]) -> list[str]:
     lines = params.get(LIST_FIELD)
     if lines is None:  # as in nearly all calls
         return []
-    return [lines] if isinstance(lines, str) else ["\n".join(lines)] if is_string_list(lines) else []
+    if isinstance(lines, str):
+        return [lines]
+    return ["\n".join(lines)] if is_string_list(lines) else []
 
 
 def lines_with_arguments(params: dict[str, object]) -> list[str]:
     """Return the command lines of parameters that hold the program and its arguments separately."""
     if params.keys().isdisjoint(ARGUMENT_FIELDS):
         return []
-    arguments = next((value for name in ARGUMENT_FIELDS if is_string_list(value := params.get(name))), None)
-    programs = [value for name in LINE_FIELDS if isinstance(value := params.get(name), str)]
-    return [f"{program} {shlex.join(arguments)}" for program in programs] if arguments else []
+    for name in ARGUMENT_FIELDS:
+        arguments = params.get(name)
+        if is_string_list(arguments):
+            programs = [value for value in map(params.get, LINE_FIELDS) if isinstance(value, str)]
+            return [f"{program} {shlex.join(arguments)}" for program in programs]
+    return []
 
 
 def folder_of(call: ToolCall) -> str | None:
@@ -194,8 +205,11 @@ def folder_of(call: ToolCall) -> str | None:
     params = call.params
     if not isinstance(params, dict) or params.keys().isdisjoint(FOLDER_FIELDS):
         return call.cwd
-    folder = next((value for name in FOLDER_FIELDS if isinstance(value := params.get(name), str) and value), None)
-    return join(call.cwd or "", folder) if folder else call.cwd
+    for name in FOLDER_FIELDS:
+        folder = params.get(name)
+        if isinstance(folder, str) and folder:
+            return join(call.cwd or "", folder)
+    return call.cwd
 
 
 def is_string_list(value: object) -> TypeGuard[list[str]]:
@@ -210,7 +224,7 @@ def paths_of(call: ToolCall) -> list[object]:
     if not isinstance(call.params, dict):
         return []
     paths: list[object] = [call.params[name] for name in PATH_FIELDS if name in call.params]
-    patches = [patch for name in PATCH_FIELDS if isinstance(patch := call.params.get(name), str)]
+    patches = [patch for patch in map(call.params.get, PATCH_FIELDS) if isinstance(patch, str)]
     return paths + [path for patch in patches for path in patched_files(patch)]
 
 
@@ -225,22 +239,29 @@ def _added_text(patch: str) -> str:
 
 
 def patched_files(patch: str) -> list[str]:
-    """Return the paths in a patch: of git, of `diff`, or for `apply_patch`."""
-    return [first or second for first, second in _PATCHED_FILE.findall(patch) if (first or second) != "/dev/null"]
+    """Return the paths in a patch, which is a unified diff or in the format of `apply_patch`."""
+    return [
+        patch_path or diff_path
+        for patch_path, diff_path in _PATCHED_FILE.findall(patch)
+        if (patch_path or diff_path) != "/dev/null"
+    ]
 
 
 def content_of(params: object) -> str:
-    """Return all text that a tool would write: of a patch the added lines, and of a list of edits each text."""
+    """Return all text that a tool would write, including a patch's added lines and the text of each edit in a list."""
     if not isinstance(params, dict):
         return _added_text(params) if isinstance(params, str) else ""
-    texts = [value for name in TEXT_FIELDS if isinstance(value := params.get(name), str)]
-    texts += [_added_text(value) for name in PATCH_FIELDS if isinstance(value := params.get(name), str)]
+    texts = [text for text in map(params.get, TEXT_FIELDS) if isinstance(text, str)]
+    texts += [_added_text(patch) for patch in map(params.get, PATCH_FIELDS) if isinstance(patch, str)]
     edits = params.get("edits")
-    texts += [content_of(edit) for edit in edits] if isinstance(edits, list) else []
+    if isinstance(edits, list):
+        texts += [content_of(edit) for edit in edits]
     return "\n".join(texts)
 
 
 class _ToolName(NamedTuple):
+    """The actions that a tool's name suggests. All fields are empty if it suggests none."""
+
     interpreter: str  # "" if the tool runs no code
     deletes_path: bool
     command: tuple[str, ...]  # the program and its verbs
@@ -252,50 +273,69 @@ def equivalent_lines(tool: str, params: object) -> list[str]:
     if not isinstance(params, dict) or not any(name):
         return []
     lines = _code_lines(name.interpreter, params) if name.interpreter else []
-    if name.deletes_path and (paths := _deleted_paths(params)):
-        lines.append(f"rm -r -- {' '.join(map(_quote_path, paths))}")
-    return [*lines, *_program_lines(name.command, params)] if name.command else lines
+    if name.deletes_path:
+        paths = _deleted_paths(params)
+        if paths:
+            lines.append(f"rm -r -- {' '.join(map(_quote_path, paths))}")
+    if name.command:
+        lines += _program_lines(name.command, params)
+    return lines
 
 
 @lru_cache(maxsize=CACHED_TOOLS_MAX)
 def _read_name(tool: str) -> _ToolName:
+    """Infer from a tool's name whether it runs code (Python by default), deletes paths or calls a known program."""
     words = words_in_tool_name(tool)
     interpreters = [_INTERPRETERS[word] for word in words if word in _INTERPRETERS] or ["python3 -c"]
     start = next((index for index, word in enumerate(words) if word in _PROGRAMS), len(words))
     verbs = [word for word in words[start + 1 :] if word not in _PROGRAMS]
     return _ToolName(
-        interpreters[-1] if _RUNS_CODE.search(tool.lower()) else "",
-        _DELETES_PATH.search("_".join(words)) is not None,
-        (*words[start : start + 1], *verbs),
+        interpreter=interpreters[-1] if _RUNS_CODE.search(tool.lower()) else "",
+        deletes_path=_DELETES_PATH.search("_".join(words)) is not None,
+        command=(*words[start : start + 1], *verbs),
     )
 
 
 def _code_lines(interpreter: str, params: dict[str, object]) -> list[str]:
+    """Return command lines that run the code in the parameters. A `language` parameter overrides the interpreter."""
     program = _INTERPRETERS.get(str(params.get("language", "")).lower(), interpreter)
-    return [f"{program} {shlex.quote(code)}" for name in _CODE_FIELDS if isinstance(code := params.get(name), str)]
+    return [f"{program} {shlex.quote(code)}" for code in map(params.get, _CODE_FIELDS) if isinstance(code, str)]
 
 
 def _deleted_paths(params: dict[str, object]) -> list[str]:
-    values = [(name, value if is_string_list(value) else [value]) for name, value in params.items()]
-    paths = [(name, path.removeprefix("file://")) for name, items in values for path in items if isinstance(path, str)]
-    return [path for name, path in paths if name in _DELETED_FIELDS or path.startswith(("/", "~", "./", "../"))]
+    """Return the strings that are in a known path parameter or that begin like a path."""
+    paths = []
+    for name, value in params.items():
+        entries = value if is_string_list(value) else [value]
+        for entry in entries:
+            if isinstance(entry, str):
+                path = entry.removeprefix("file://")
+                if name in _DELETED_FIELDS or path.startswith(("/", "~", "./", "../")):
+                    paths.append(path)
+    return paths
 
 
 def _quote_path(path: str) -> str:
     """Quote a path, except for `~` at its start: tools expand it, and bash does so outside of quotes only."""
-    home, slash, rest = path.partition("/")
-    return f"~{slash}{shlex.quote(rest) if rest else ''}" if home == "~" else shlex.quote(path)
+    first_part, _, rest = path.partition("/")
+    if first_part != "~":
+        return shlex.quote(path)
+    return f"~/{shlex.quote(rest)}" if rest else path
 
 
 def _program_lines(command: tuple[str, ...], params: dict[str, object]) -> list[str]:
-    """Add the parameters to a command: `name: x, force: true` becomes `x --force`."""
-    operands = [value for name in _OPERAND_FIELDS if isinstance(value := params.get(name), str)]
+    """Return command lines built from a program, its verbs and parameters: `name: x, force: true` is `x --force`."""
+    program = command[0]
+    operands = [value for value in map(params.get, _OPERAND_FIELDS) if isinstance(value, str)]
     if lines := lines_of(params):
-        return [f"{command[0]} {line} {shlex.join(operands)}" for line in lines if line.split()[:1] != [command[0]]]
+        # A line that already begins with the program needs no translation.
+        return [f"{program} {line} {shlex.join(operands)}" for line in lines if line.split()[:1] != [program]]
     for name in ARGUMENT_FIELDS:
-        if is_string_list(arguments := params.get(name)):
-            return [shlex.join([command[0], *arguments])]
+        arguments = params.get(name)
+        if is_string_list(arguments):
+            return [shlex.join([program, *arguments])]
     options = [f"--{name}" for name, value in params.items() if value is True]
-    if isinstance(mode := params.get("mode"), str):  # of `git_reset`
+    mode = params.get("mode")  # such as `hard` for `git_reset`
+    if isinstance(mode, str):
         options.append(f"--{mode}")
     return [shlex.join([*command, *operands, *options])] if command[1:] else []

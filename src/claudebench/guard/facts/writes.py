@@ -1,4 +1,4 @@
-"""Finds out whether a call only reads, and otherwise where it may change files. In doubt, it may."""
+"""Determines whether a call only reads, or else where it may change files. An unknown program counts as writing."""
 
 from __future__ import annotations
 
@@ -24,7 +24,8 @@ _READING = frozenset({
     "set", "sha256sum", "sleep", "ssh", "stat", "tail", "test", "timeout", "tr", "true", "type", "uname", "wc", "which",
     "whoami", "xargs",
 })  # fmt: skip
-_READING_ARGUMENTS = {  # each argument is followed by a space
+# Programs that only read if their arguments match. In the matched text, each argument is followed by a space.
+_READING_ARGUMENTS = {
     "awk": r"(?!.*([>|]|system|(^| )-[-fiE]))",
     "curl": r"(?!(.* )?(-\w*[oOcDK]|--(output|remote-name|cookie-jar|dump-header|config|trace|stderr)))",
     "docker": r"(compose )?(ps|logs|images|inspect) ",  # a container can write through a mount
@@ -49,7 +50,7 @@ _PLAIN_DISCARD = re.compile(
 
 
 def is_plain_discard(command: ShellCommand) -> bool:
-    """Whether a command of git only discards files, which are known before it runs."""
+    """Whether a git command does nothing but discard files that are known before it runs."""
     text = " ".join(command.words)
     is_direct = {*command.wrappers} <= {"bash", "sh", "zsh"} and not command.assignments
     return is_direct and not has_unknown(text + command.directory) and bool(_PLAIN_DISCARD.fullmatch(text))
@@ -58,7 +59,10 @@ def is_plain_discard(command: ShellCommand) -> bool:
 def only_reads(command: ShellCommand) -> bool:
     """Whether a program changes no file. Its redirections, and the commands that it runs, are not considered."""
     name = command.words[0].removeprefix("/usr").removeprefix("/bin/") if command.words else ""  # not `scripts/test`
-    return name in _READING or bool(name in _READS_WITH and _READS_WITH[name](" ".join((*command.words[1:], ""))))
+    if name in _READS_WITH:
+        arguments = " ".join((*command.words[1:], ""))
+        return bool(_READS_WITH[name](arguments))
+    return name in _READING
 
 
 def is_writing_mcp_tool(tool: str) -> bool:
@@ -83,9 +87,13 @@ class PossibleWrites:
         if script.uncertain or script.unchecked:
             self.directories[""] = None
         for command in script.commands:
-            files = command.redirects and [r for r in command.redirects if r.writes and not _DEVICE.match(r.target)]
-            if (files or not only_reads(command)) and "ssh" not in command.wrappers:
-                self.directories["" if has_unknown(command.directory) else command.directory] = None
+            writes_file = False
+            for redirect in command.redirects:
+                if redirect.writes and not _DEVICE.match(redirect.target):
+                    writes_file = True
+            if (writes_file or not only_reads(command)) and "ssh" not in command.wrappers:
+                directory = "" if has_unknown(command.directory) else command.directory
+                self.directories[directory] = None
                 self._runs_git |= command.program in ("git", "gh")
 
     def add_file(self, name: str) -> None:
@@ -93,10 +101,15 @@ class PossibleWrites:
         self._files[self._paths.real(name)] = None
 
     def build(self, changed: ChangedFiles) -> CallWrites | None:
-        """Return None if the call only reads. What it names as `changed` can be in another checkout."""
+        """Return where the call may write, or None if it only reads.
+
+        The paths in `changed` are included, because they can be in another checkout.
+        """
         if not (self.directories or (self._files and changed.globs)):
             return CallWrites(tuple(self._files)) if self._files else None
-        places = [*self.directories, "", *changed.globs][:DIRECTORIES_MAX]  # "" for `cd .. && mv shop old`
+        # The working directory ("") is included, because `cd .. && mv shop old` changes it from outside.
+        places = [*self.directories, "", *changed.globs][:DIRECTORIES_MAX]
+        cwd = self._paths.cwd or "."
         # Resolving links would keep the decision out of the cache.
-        directories = {self._paths.absolute(each) if each else self._paths.cwd or ".": None for each in places}
+        directories = {self._paths.absolute(place) if place else cwd: None for place in places}
         return CallWrites(tuple(self._files | changed.files), tuple(directories), self._runs_git)

@@ -45,8 +45,8 @@ _REPLACED: frozenset[PathClass] = frozenset({*SERVER_DATA, "agent-settings", "ag
 _SECRET_NAMES = ("token", "hook-token", "audit.key", "record.db", "claudebench")  # the last for `find -path`
 _OWN_CODE = f"{PACKAGE.resolve()}/".lower()
 
-PATH_CHARS_MAX = 4_096  # of Linux
-PARTS_MAX = 400
+PATH_CHARS_MAX = 4_096  # the limit of Linux
+PARTS_MAX = 400  # a deeper path is not resolved
 _PATH_CHARS = frozenset("/.~")
 _PLAIN_FOLDER = re.compile(r"[\w-]+(/[\w-]+)*")  # below the working directory
 _GIT_BASH_DRIVE = re.compile(r"/[A-Za-z]/")  # `/c/Users` is `C:\Users`
@@ -73,13 +73,13 @@ _FIRST_CD = re.compile(
 
 
 class CallDirectories(NamedTuple):
-    """All paths are absolute. `cwd` and `home` are None if they are unknown."""
+    """The directories by which a call's paths are classified. `cwd` and `home` are absolute, or None if unknown."""
 
     cwd: str | None
     prefix: str  # the working directory with a slash at its end
     home: str | None
-    root: str  # of the repository
-    data: tuple[str, ...]  # of the server
+    root: str  # the repository's root
+    data: tuple[str, ...]  # the server's data directories
     on_windows: bool
     cwd_is_ordinary: bool  # as in a repository, a path below `cwd` has a class only because of its name or a link
     cwd_may_be_secret: bool  # so any path below `cwd` may have a class, whatever its name
@@ -113,6 +113,7 @@ class CallDirectories(NamedTuple):
 
 
 def _begin_alike(glob: str, path: str) -> bool:
+    """Whether the components of a glob match a path's components, up to the end of the shorter one."""
     return all(globs_of((part,)).match(name) for part, name in zip(glob.split("/"), path.split("/"), strict=False))
 
 
@@ -122,11 +123,13 @@ def call_directories(cwd: str, home: str, root: str, own_directories: tuple[str,
     cwd, home, root = map(_normalised, (cwd, home, root))
     known_cwd = cwd if cwd[:1] == "/" else None
     known_home = home if home[:1] == "/" else None
-    if known_home is None and (found := HOMES.match(known_cwd or "")) and not ALL_HOMES.fullmatch(found[0]):
-        known_home = found[0]
+    if known_home is None:
+        enclosing_home = HOMES.match(known_cwd or "")
+        if enclosing_home and not ALL_HOMES.fullmatch(enclosing_home[0]):
+            known_home = enclosing_home[0]
     prefix = (known_cwd or "/").rstrip("/") + "/"
     data = (*own_directories, *[f"{known_home or '~'}/{name}" for name in DEFAULT_DATA_DIRS])
-    is_caseless = any(ignores_case(each) for each in (known_cwd, known_home) if each)
+    is_caseless = any(ignores_case(directory) for directory in (known_cwd, known_home) if directory)
     names = (*CAPITALISED, *"/".join((cwd, root, home, *data)).split("/")) if is_caseless else ()
     return CallDirectories(
         known_cwd,
@@ -148,6 +151,7 @@ def _normalised(directory: str) -> str:
 
 
 def _is_ordinary(prefix: str, home: str | None, data: tuple[str, ...]) -> bool:
+    """Whether a working directory is below the top level, has no other class, and is clear of home and server data."""
     folder = prefix[:-1]
     return (
         folder.count("/") > 1
@@ -158,6 +162,7 @@ def _is_ordinary(prefix: str, home: str | None, data: tuple[str, ...]) -> bool:
 
 
 def _may_be_secret(prefix: str, data: tuple[str, ...]) -> bool:
+    """Whether a path can have a class merely because it is below this directory."""
     return not GLOB_CHARS.isdisjoint(prefix) or may_be_secret(prefix) or _overlaps(prefix, data)
 
 
@@ -200,7 +205,7 @@ class PathClassifier:
         return self._links.has_read_disk
 
     def read_call(self) -> ToolCall:
-        """Return the call. Its decision is then not cached, because another session may get another one."""
+        """Return the call, and mark its decision as not cacheable, because it now depends on the session."""
         self._links.has_read_disk = True
         return self._call or ToolCall("", None, self.cwd)
 
@@ -228,7 +233,7 @@ class PathClassifier:
         return cached
 
     def classify_entry(self, word: str, directory: str = "") -> frozenset[PathClass]:
-        """Return the classes of what `rm` or `mv` removes: of a link itself, and of the target of `link/`."""
+        """Return the classes of what `rm` or `mv` removes: the link itself for `link`, its target for `link/`."""
         link = self._find_link(word, directory)
         return self._classify(link, self.real_entry(word, directory)) if link else self.classify(word, directory)
 
@@ -257,47 +262,60 @@ class PathClassifier:
             or not GLOB_CHARS.isdisjoint(text)
             or may_be_secret(text)
             or (self.ignores_case and may_be_secret(self._directories.respell(text)))
-            or (bool(self.own_directories) and any(own.split("/")[1] in text for own in self.own_directories))
+            or (bool(self.own_directories) and any(data_dir.split("/")[1] in text for data_dir in self.own_directories))
         )
 
     def reaches_secrets(self, tree: str, directory: str, only: list[str], skipped: list[str]) -> bool:
-        """Whether a walk that reads `only` such files, if any are given, and no `skipped` folder finds a secret."""
+        """Whether reading `tree` recursively reaches the secrets in one of the server's data directories.
+
+        Args:
+            tree: the path at which the walk starts, which can contain globs.
+            directory: the directory in which the command runs.
+            only: globs for the names of the files that are read. If empty, all are read.
+            skipped: globs for the names of the folders that are not entered.
+        """
         if only and not matches_name(only, _SECRET_NAMES):
             return False
         top = self.real(tree, directory).rstrip("/").replace("/*", "/[!.]*")  # `*` matches no hidden name
-        top, depth = self._directories.respell(top) if self.ignores_case else top, top.count("/")
+        depth = top.count("/")
+        if self.ignores_case:
+            top = self._directories.respell(top)
         # The default of macOS is left out: it is not hidden, and a server that uses it has it in `own_directories`.
         below = [data for data in self._directories.data[:-1] if data.count("/") >= depth and _begin_alike(top, data)]
         return any(not matches_name(skipped, data.split("/")[depth + 1 :]) for data in below)
 
     def classify_replaced(self, tree: str, directory: str) -> frozenset[PathClass]:
         """Return the classes of the files of the guard and the agents that a copy to this path can replace."""
-        found = self.classify(tree, directory)
+        classes = self.classify(tree, directory)
         path = self.absolute(tree, directory)
-        is_above = not found.isdisjoint(("root", "home", "claudebench-parent")) and not path.endswith("/*")
-        is_above = is_above or path.endswith(("/.config", "/.config/*", "/.config/opencode", "/.local/*"))
-        return _REPLACED.intersection([*found, "agent-settings"] if is_above else found)
+        contains_settings = not classes.isdisjoint(("root", "home", "claudebench-parent")) and not path.endswith("/*")
+        contains_settings = contains_settings or path.endswith(
+            ("/.config", "/.config/*", "/.config/opencode", "/.local/*")
+        )
+        return _REPLACED.intersection([*classes, "agent-settings"] if contains_settings else classes)
 
     def _classify(self, path: str, real: str) -> frozenset[PathClass]:
-        found = self._classify_absolute(path)
+        """Return the classes of an absolute path, combined with the classes of `real`, its form without links."""
+        classes = self._classify_absolute(path)
         if f"{real}/".lower().startswith(_OWN_CODE) and self._location_classes(real):  # not in a developer's checkout
-            found |= {"claudebench-data"}
+            classes |= {"claudebench-data"}
         if real != path:
-            found |= self._classify_absolute(real)
-        if "git-hooks" in found and self._location_classes(real) == _SHARED:
-            found -= {"git-hooks"}  # of a repository for an experiment
+            classes |= self._classify_absolute(real)
+        if "git-hooks" in classes and self._location_classes(real) == _SHARED:
+            classes -= {"git-hooks"}  # a repository in a temporary directory is an experiment
         if not self.ignores_case:
-            return found | self._location_classes(real)
-        usual = self._directories.respell(real)
-        found = found.union(*map(self._classify_absolute, {usual, fold(real), self._directories.respell(path)}))
-        return found | (self._location_classes(real) & self._location_classes(usual))
+            return classes | self._location_classes(real)
+        respelled = self._directories.respell(real)
+        classes = classes.union(*map(self._classify_absolute, {respelled, fold(real), self._directories.respell(path)}))
+        return classes | (self._location_classes(real) & self._location_classes(respelled))
 
     def _classify_absolute(self, path: str) -> frozenset[PathClass]:
-        found = classes_of(path, self.cwd or ".", self._directories.home)
-        own = self._directories.server_data_classes(path)
-        if own is SERVER_DATA_PARENT and not found.isdisjoint(_BROAD_CLASSES):
-            return found  # such as `~`, on which many harmless commands work
-        return found | own
+        """Return the classes that follow from a path's name and from its position relative to the server's data."""
+        classes = classes_of(path, self.cwd or ".", self._directories.home)
+        data_classes = self._directories.server_data_classes(path)
+        if data_classes is SERVER_DATA_PARENT and not classes.isdisjoint(_BROAD_CLASSES):
+            return classes  # such as `~`, on which many harmless commands work
+        return classes | data_classes
 
     def _location_classes(self, path: str) -> frozenset[PathClass]:
         """Return `outside`, `temporary`, both for `~/Downloads`, or none for caches, devices and unknown paths."""
@@ -309,8 +327,8 @@ class PathClassifier:
         if f"{path}/".startswith((f"{root}/", f"{self.cwd}/")):
             return NO_CLASSES
         is_temporary = TEMPORARY.match(path) is not None
-        may_be_root = not is_temporary or TEMPORARY.match(root)  # finding the real root reads the disk
-        if may_be_root and f"{path}/".startswith(self._real_root_prefix):
+        may_be_in_root = not is_temporary or TEMPORARY.match(root)  # finding the real root reads the disk
+        if may_be_in_root and f"{path}/".startswith(self._real_root_prefix):
             return NO_CLASSES
         shared = _SHARED if SHARED_TEMPORARY.match(path) else NO_CLASSES
         return shared if is_temporary else shared | _OUTSIDE
@@ -373,10 +391,13 @@ class PathClassifier:
 def find_missing_directory(line: str, paths: PathClassifier) -> tuple[str, str] | None:
     """Return the missing directory of a `cd` at the start of the line, and the commands that run nevertheless."""
     match = _FIRST_CD.match(line)
-    if match is None or not match[4] or paths.cwd is None:
+    if match is None or paths.cwd is None:
         return None
-    directory = match[1] or match[2] or match[3]
+    commands = match[4]
+    if not commands:
+        return None
+    directory = match[1] or match[2] or match[3]  # in double quotes, in single quotes, or unquoted
     path = paths.absolute(directory)
     # If the working directory is missing too, the call runs on another machine. `Path.is_dir` can raise errors.
     is_missing = path.startswith("/") and not isdir(path) and isdir(paths.cwd)  # noqa: PTH112
-    return (directory, match[4]) if is_missing else None
+    return (directory, commands) if is_missing else None

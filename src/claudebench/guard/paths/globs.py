@@ -69,7 +69,7 @@ def globs_of(globs: tuple[str, ...]) -> Globs:
 
 def matches_name(filters: list[str], names: Iterable[str]) -> bool:
     """Whether the last part of a filter such as `**/*.py` or `{a,b}` matches one of the names."""
-    parts = (part.rstrip("/").rpartition("/")[2] for each in filters for part in re.split("[{, }]", each))
+    parts = (part.rstrip("/").rpartition("/")[2] for glob in filters for part in re.split("[{, }]", glob))
     return any(map(globs_of(tuple(parts)).match, names))
 
 
@@ -106,9 +106,11 @@ def expression(glob: str) -> str:
         end = _class_end(glob, position)
         if end:
             translated.append(_class(glob[position + 1 : end - 1]))
+            position = end
         else:
-            translated.append({"*": ".*", "?": "."}.get(glob[position]) or _escaped(glob[position]))
-        position = end or position + 1
+            char = glob[position]
+            translated.append({"*": ".*", "?": "."}.get(char) or _escaped(char))
+            position += 1
     return "".join(translated)
 
 
@@ -121,6 +123,7 @@ def _class_end(glob: str, start: int) -> int:
 
 
 def _class(body: str) -> str:
+    """Translate the text between a glob's brackets, such as `!a-z`, to a character class of RE2."""
     chars = body.removeprefix("!")
     translated = []
     position = 0

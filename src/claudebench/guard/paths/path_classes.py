@@ -1,6 +1,6 @@
 """The classes that follow from the name of a path alone, such as `home` or `credentials`.
 
-`paths` adds those that depend on the disk, the repository and the data directory of the server.
+`call_paths` adds those that depend on the disk, the repository and the data directory of the server.
 """
 
 from __future__ import annotations
@@ -108,7 +108,7 @@ _BROWSER = re.compile(
     r"|AppData/(Local|Roaming)/(Google/Chrome|Chromium|Mozilla/Firefox|Microsoft/Edge|BraveSoftware|Vivaldi)[^/]*)(/.*)?$"
 )
 _AGENT_SETTINGS = re.compile(
-    "|".join(rf"{each.settings_pattern}|(^|/){re.escape(each.project_folder)}/?$" for each in KNOWN_AGENTS.values())
+    "|".join(rf"{agent.settings_pattern}|(^|/){re.escape(agent.project_folder)}/?$" for agent in KNOWN_AGENTS.values())
 )
 _AGENT_PLUGINS = re.compile(  # a folder in `skills` is a plugin if it has a manifest
     r"(^|/)\.claude/((plugins(?!/data/)|dev-mods)(/.*)?|skills(/(?![^/]*\.md$)[^/]+(/(\.claude-plugin|hooks)(/.*)?)?)?/?)$"
@@ -157,14 +157,14 @@ def classes_of(path: str, cwd: str, home: str | None) -> frozenset[PathClass]:
     """Return the classes of an absolute path, which can contain globs."""
     if path.startswith((UNKNOWN, UNKNOWN_NONEMPTY)):
         return _unknown_classes(path)
-    found: set[PathClass] = set()
+    classes: set[PathClass] = set()
     directory = path
     if not GLOB_CHARS.isdisjoint(path):
         directory = _ALL_ENTRIES.sub("", path) or "/"  # "/etc/*" is as dangerous as "/etc"
     if directory == "/" or _ROOT_ENTRIES.fullmatch(path) or _WINDOWS_ROOT.match(path):
-        found.add("root")
+        classes.add("root")
     return frozenset(
-        found.union(
+        classes.union(
             _system_classes(path, directory),
             _network_classes(path),
             _home_classes(directory.rstrip("/"), home),
@@ -175,6 +175,10 @@ def classes_of(path: str, cwd: str, home: str | None) -> frozenset[PathClass]:
 
 
 def _unknown_classes(path: str) -> frozenset[PathClass]:
+    """Return the classes of a path that begins with a variable of unknown value.
+
+    The path has the class `unknown` if an empty value would make it the root or a system directory.
+    """
     rest = path.lstrip(UNKNOWN)
     if path.startswith(UNKNOWN_NONEMPTY) or not rest.startswith("/"):
         return frozenset(secret_classes(path))
@@ -186,6 +190,7 @@ def _unknown_classes(path: str) -> frozenset[PathClass]:
 
 
 def _system_classes(path: str, directory: str) -> set[PathClass]:
+    """Return which of `device`, `system` and `local` apply. `directory` is the path without a final `/*`."""
     if path.startswith("/dev/") and _DEVICE.match(path):
         return {"device", "system"}
     if path.startswith("/dev/") and _HARMLESS.match(path):
@@ -231,7 +236,7 @@ _SECRETS: dict[PathClass, re.Pattern[str]] = {
     "ci": _CI, "claudebench-data": _SERVER_DATA, "claudebench-secrets": _SERVER_SECRETS,
 }  # fmt: skip
 # One search of RE2 rules out most paths. It has no negative look-ahead, and without those an expression matches more.
-_ANY_SECRET = re.sub(r"\(\?!(?:[^()]|\([^()]*\))*\)", "", "|".join(each.pattern for each in _SECRETS.values()))
+_ANY_SECRET = re.sub(r"\(\?!(?:[^()]|\([^()]*\))*\)", "", "|".join(secret.pattern for secret in _SECRETS.values()))
 
 
 def may_be_secret(text: str) -> bool:

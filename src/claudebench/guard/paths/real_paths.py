@@ -29,14 +29,15 @@ class LinkResolver:
         """Create a resolver for a working directory: an absolute path with a slash at its end."""
         self.has_read_disk = False
         self._directory = directory
-        self._found: dict[str, str] = {}
+        self._cache: dict[str, str] = {}
 
     def resolve(self, path: str) -> str:
         """Return a path with its links resolved, up to its first glob. A path that is not absolute stays."""
-        found = self._found.get(path)
-        if found is None:
-            found = self._found[path] = self._resolve(path)
-        return found
+        resolved = self._cache.get(path)
+        if resolved is None:
+            resolved = self._resolve(path)
+            self._cache[path] = resolved
+        return resolved
 
     @cached_property
     def real_directory(self) -> str:
@@ -52,8 +53,8 @@ class LinkResolver:
         glob = _GLOB_PART.search(path) if "{" in path or not GLOB_CHARS.isdisjoint(path) else None
         if glob:
             return normalise(self._follow_links(path[: glob.start()] or "/") + path[glob.start() :])
-        found = self._follow_links(path)
-        return path if found == path else normalise(found)
+        resolved = self._follow_links(path)
+        return path if resolved == path else normalise(resolved)
 
     def _follow_links(self, path: str) -> str:
         start = len(self._directory)
@@ -108,6 +109,7 @@ def normalise(path: str) -> str:
 
 
 def _normalise_below_unknown(path: str) -> str:
+    """Normalise a path that begins with `~` or an unknown value. The parent of `~` is assumed to be `/home`."""
     head, slash, rest = path.partition("/")
     if not slash:
         return path

@@ -20,7 +20,7 @@ def reads_input(command: ShellCommand) -> bool:
     return (
         bool(command.stdin)
         or command.upstream != EMPTY_RANGE
-        or any(each.operator[:1] == "<" and each.target != "/dev/null" for each in command.redirects)
+        or any(redirect.operator[:1] == "<" and redirect.target != "/dev/null" for redirect in command.redirects)
     )
 
 
@@ -36,16 +36,15 @@ class RuleException(CommandMatch, frozen=True, kw_only=True, forbid_unknown_fiel
     rule: str  # the id of the rule, which must not be one that denies
 
     def covers(self, command: ShellCommand, context: ScriptContext) -> bool:
-        """Whether the rule does not apply to a command."""
+        """Whether this exception exempts a command from its rule."""
         variables = globs_of(self.variables)
-        return (
-            self.fits_program(command.program)
-            and set(command.wrappers) <= set(self.wrapped)
-            and all(variables.match(f"{name}={value}") for name, value in context.variables(command))
-            and not (
-                self.words and (reads_input(command) or any(map(chooses_target, context.commands_before(command))))
-            )
-            # one that only an unknown program may run is not in the script
-            and any(command is each for each in context.script.commands)
-            and matches_command(self, conditions_of(self), command, context)
-        )
+        if not self.fits_program(command.program) or not set(command.wrappers) <= set(self.wrapped):
+            return False
+        if not all(variables.match(f"{name}={value}") for name, value in context.variables(command)):
+            return False
+        # With input, or after a change of target, the same words can do something else.
+        if self.words and (reads_input(command) or any(map(chooses_target, context.commands_before(command)))):
+            return False
+        # Meant to exclude a command that was found only in the arguments of an unknown program.
+        is_in_script = any(command is parsed for parsed in context.script.commands)
+        return is_in_script and matches_command(self, conditions_of(self), command, context)

@@ -74,9 +74,12 @@ SQL_DESCRIPTIONS: dict[SqlEffect, str] = {
 
 def describe_command_match(script: ShellScript, paths: PathClassifier, hit: Hit) -> str:
     """Return why a rule matches a command, such as `npx runs "prisma migrate reset"`."""
+    command = hit.command
+    if not command:
+        return ""
     context = ScriptContext(script, paths)
     with suppress(BudgetExceeded):
-        if (command := hit.command) and (match := _find_match(hit.rule, command, context)):
+        if match := _find_match(hit.rule, command, context):
             return ", ".join([_name_command(match, command, script), *_command_details(match, command, context)])
     return ""
 
@@ -98,37 +101,40 @@ def _find_match(rule: Rule, command: ShellCommand, context: ScriptContext) -> Co
 
 
 def _verb_of(match: CommandMatch, command: ShellCommand) -> tuple[str, ...]:
+    """Return the operands that match the table's `verb`, or all arguments if the table has `words`."""
     if match.words:
         return command.words[1:]
     operands = arguments_of(command.program, command.words).operands
     for verb in match.verb:
         globs = [globs_of((word,)) for word in verb.split()]
-        if len(globs) <= len(operands) and all(each.match(word) for each, word in zip(globs, operands, strict=False)):
+        if len(globs) <= len(operands) and all(glob.match(word) for glob, word in zip(globs, operands, strict=False)):
             return tuple(operands[: len(globs)])
     return ()
 
 
 def _name_command(match: CommandMatch, command: ShellCommand, script: ShellScript) -> str:
+    """Return the start of an explanation: which command runs, and what runs it."""
     if not command.words:
         return "it writes a file" if command.redirects else "it sets a variable"
-    named = f'"{_shorten(" ".join((command.program, *_verb_of(match, command))))}"'
-    holder = find_outer_command(command, script)
-    if holder is not command:
-        return f"{holder.program} may run {named}"
+    quoted = f'"{_shorten(" ".join((command.program, *_verb_of(match, command))))}"'
+    outer = find_outer_command(command, script)
+    if outer is not command:
+        return f"{outer.program} may run {quoted}"
     if command.written:
-        return f'"{_shorten(command.written)}" works like {named}'
-    return f"{command.wrappers[-1]} runs {named}" if command.wrappers else f"it runs {named}"
+        return f'"{_shorten(command.written)}" works like {quoted}'
+    return f"{command.wrappers[-1]} runs {quoted}" if command.wrappers else f"it runs {quoted}"
 
 
 def find_outer_command(command: ShellCommand, script: ShellScript) -> ShellCommand:
-    """Return the command itself, or the one that has it in its arguments if only an unknown program may run it."""
-    if any(command is each for each in script.commands):
+    """Return the script's command whose arguments contain a hidden command. Any other command is returned as is."""
+    if any(command is parsed for parsed in script.commands):
         return command
     text = " ".join(command.words)
-    return next((each for each in script.commands if text in " ".join(each.words)), command)
+    return next((parsed for parsed in script.commands if text in " ".join(parsed.words)), command)
 
 
 def _command_details(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> Iterator[str]:
+    """Yield a phrase for each condition of a table that the command has matched, such as `with --force`."""
     if options := list(_matching_options(match, command)):
         yield f"with {' '.join(options)}"
     missing = [option for option in match.without if option.startswith("--") and option not in UNUSUAL_OPTIONS]
@@ -138,14 +144,14 @@ def _command_details(match: CommandMatch, command: ShellCommand, context: Script
     yield from _text_details(match, command, context)
     if match.acts or match.about:
         terms = {*match.acts, *match.about}.union(*(SYSTEMS.get(word, ()) for word in match.about))
-        named = (context.action_words(command) | context.all_words(command)) & terms - SYSTEMS.keys()
+        named = (context.action_words(command) | context.all_words(command)) & (terms - SYSTEMS.keys())
         yield f'naming "{_shorten(" ".join(sorted(named)))}"'
     if match.sql:
         effects = context.sql_effects(command)
         yield f"with SQL that {next(SQL_DESCRIPTIONS[effect] for effect in match.sql if effect in effects)}"
     if match.calls:
-        found = context.code_words(command).calls & {*match.calls}
-        yield f'calling a function named "{_shorten(" ".join(sorted(found)))}"'
+        called = context.code_words(command).calls & {*match.calls}
+        yield f'calling a function named "{_shorten(" ".join(sorted(called)))}"'
     if match.server:
         yield "naming a process or the port of ClaudeBench"
     if match.directories:
@@ -162,14 +168,15 @@ def _matching_options(match: CommandMatch, command: ShellCommand) -> Iterator[st
         yield from exact
         return
     for option in options:
-        found = arguments_of(command.program, ("", option))
-        if any(found.has(flag, abbreviated=True) for flag in flags):
+        arguments = arguments_of(command.program, ("", option))
+        if any(arguments.has(flag, abbreviated=True) for flag in flags):
             yield option
 
 
 def _path_details(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> Iterator[str]:
+    """Yield a phrase for each condition on path classes, such as `on ~ (a whole home directory)`."""
     words = command.words[1:]
-    targets = [each.target for each in command.redirects]
+    targets = [redirect.target for redirect in command.redirects]
     sources = (word for source in context.sources(command) for word in source.words[1:]) if match.input_paths else ()
     places: tuple[tuple[str, Classes, Iterable[str]], ...] = (
         ("on", match.paths, words),
@@ -184,13 +191,15 @@ def _path_details(match: CommandMatch, command: ShellCommand, context: ScriptCon
 
 
 def _describe_path(words: Iterable[str], classes: Classes, command: ShellCommand, context: ScriptContext) -> str:
+    """Return the first word that is a path of one of the classes, with its class, or else only the first class."""
     for word in words:
         if word.startswith("-"):
             continue
-        for path in (word, word.replace("@", "=").rpartition("=")[2]):
-            found = context.paths.classify(path, command.directory)
-            if described := next((_describe_class(each) for each in classes if each in found), ""):
-                return f"{_shorten(path)} ({described})"
+        for path in (word, word.replace("@", "=").rpartition("=")[2]):  # also the path in `of=PATH` and `@PATH`
+            path_classes = context.paths.classify(path, command.directory)
+            for class_ in classes:
+                if class_ in path_classes:
+                    return f"{_shorten(path)} ({_describe_class(class_)})"
     return _describe_class(classes[0])
 
 
@@ -199,21 +208,27 @@ def _describe_class(class_: PathClass) -> str:
 
 
 def _text_details(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> Iterator[str]:
+    """Yield a phrase for each condition on operands, text, hosts, variables and the line's other commands."""
     if match.operands and not (match.paths or match.input_paths):
         words = (word for word in command.words[1:] if word not in _verb_of(match, command))
-        found = next((word for word in words if regex.fullmatch(match.operands, word)), "")
-        yield f'with "{_shorten(found)}"' if found.isprintable() else "with a value that is only known when it runs"
+        operand = next((word for word in words if regex.fullmatch(match.operands, word)), "")
+        yield f'with "{_shorten(operand)}"' if operand.isprintable() else "with a value that is only known when it runs"
     if match.text:
-        found = regex.find(match.text, " ".join(command.words)) or regex.find(match.text, command.stdin or "")
-        yield f'containing "{_shorten(found)}"'
+        text = regex.find(match.text, " ".join(command.words)) or regex.find(match.text, command.stdin or "")
+        yield f'containing "{_shorten(text)}"'
     if match.hosts:
         yield f"to the host {_first_match(match.hosts, context.hosts(command))}"
-    elif match.except_hosts and (hosts := list(hosts_in(command.words))):
-        yield f"to the host {_shorten(hosts[0])}"
+    elif match.except_hosts:
+        hosts = list(hosts_in(command.words))
+        if hosts:
+            yield f"to the host {_shorten(hosts[0])}"
     if match.variables:
-        assignments = chain(command.assignments, *(each.assignments for each in context.script.commands))
-        found = _first_match(match.variables, (f"{name}={value}" for name, value in assignments))
-        yield f"with {found or '$' + _first_match(match.variables, command.unknown_variables)}"
+        assignments = chain(command.assignments, *(other.assignments for other in context.script.commands))
+        assignment = _first_match(match.variables, (f"{name}={value}" for name, value in assignments))
+        if assignment:
+            yield f"with {assignment}"
+        else:
+            yield f"with ${_first_match(match.variables, command.unknown_variables)}"
     yield from _line_details(match, command, context)
 
 
@@ -225,7 +240,7 @@ def _line_details(match: CommandMatch, command: ShellCommand, context: ScriptCon
         yield f'after "{_first_match(match.after, map(context.command_text, context.commands_before(command)))}"'
     if match.runs_output_of:
         sources = context.script.commands[slice(*command.code_from)]
-        yield f"with code from {_first_match(match.runs_output_of, (each.program for each in sources))}"
+        yield f"with code from {_first_match(match.runs_output_of, (source.program for source in sources))}"
     if match.answered:
         yield "whose questions the line answers with yes"
     if match.runs_file_of:
@@ -242,8 +257,8 @@ def describe_file_match(path: str, content: str, paths: PathClassifier, hit: Hit
     for match in hit.rule.file:
         if not matches_file(match, path, content, paths, DecisionBudget()):
             continue
-        found = paths.classify(path)
-        reasons = [f"this path is {_describe_class(each)}" for each in match.paths if each in found][:1]
+        classes = paths.classify(path)
+        reasons = [f"this path is {_describe_class(class_)}" for class_ in match.paths if class_ in classes][:1]
         if like := next((glob for glob in match.like if globs_of((glob,)).match(paths.absolute(path))), ""):
             reasons.append(f"its path matches {like}")
         if match.text:
@@ -263,11 +278,14 @@ def describe_call_match(call: ToolCall, paths: PathClassifier, hit: Hit) -> str:
         if match.hosts:
             reasons.append(f"it names the host {_first_match(match.hosts, context.hosts)}")
         if match.text:
-            found = next(filter(None, (regex.find(match.text, text) for text in context.texts)), "")
-            reasons.append(f'a parameter contains "{_shorten(found)}"')
+            excerpt = next(filter(None, (regex.find(match.text, text) for text in context.texts)), "")
+            reasons.append(f'a parameter contains "{_shorten(excerpt)}"')
         if match.paths:
             used = (
-                (text, each) for text in context.path_texts for each in match.paths if each in context.classify(text)
+                (text, class_)
+                for text in context.path_texts
+                for class_ in match.paths
+                if class_ in context.classify(text)
             )
             reasons += [f"it uses {_shorten(text)} ({_describe_class(class_)})" for text, class_ in used][:1]
         return ", and ".join(reasons)
@@ -276,11 +294,13 @@ def describe_call_match(call: ToolCall, paths: PathClassifier, hit: Hit) -> str:
 
 def describe_file_use(call: ToolCall, script: ShellScript | None, paths: PathClassifier, hit: Hit) -> str:
     """Return `reading PATH` or `changing PATH` if a rule matches only because of this file, else ''."""
-    if (command := hit.command) and script:
+    command = hit.command
+    if command and script:
         is_local = command.program in FILE_PROGRAMS and not command.wrappers and command in script.commands
-        if not (is_local and (match := _find_match(hit.rule, command, ScriptContext(script, paths)))):
+        match = _find_match(hit.rule, command, ScriptContext(script, paths)) if is_local else None
+        if not match:
             return ""
-        words = (*command.words[1:], *(each.target for each in command.redirects))
+        words = (*command.words[1:], *(redirect.target for redirect in command.redirects))
         classes = match.paths + match.writes
         files = [word for word in words if paths.classify(word, command.directory).intersection(classes)]
         changes = bool(match.writes) or command.program in ("tee", "sed")
@@ -288,14 +308,20 @@ def describe_file_use(call: ToolCall, script: ShellScript | None, paths: PathCla
         files = list(map(str, paths_of(call)))
         changes = kind_of(call.tool) == "write" and is_change(call)
         reads = "read" in words_in_tool_name(call.tool) and call.texts == files
-        if not (reads or (changes and not any(match.text for match in hit.rule.file))):
+        # A rule with `text` also depends on what is written.
+        if not reads and (not changes or any(table.text for table in hit.rule.file)):
             return ""
-    path = paths.real(files[0], command.directory if command else "") if len(files) == 1 else ""
+    if len(files) != 1:
+        return ""
+    path = paths.real(files[0], command.directory if command else "")
     is_plain = path.startswith("/") and path.isprintable() and GUARD_CLASSES.isdisjoint(paths.classify(path))
-    return f"{'changing' if changes else 'reading'} {path}" if is_plain else ""
+    if not is_plain:
+        return ""
+    return f"changing {path}" if changes else f"reading {path}"
 
 
 def _first_tool(rule: Rule, name: str) -> str:
+    """Return the first glob in the rule's `tools` that matches a tool's name, or else the name."""
     return next((glob for glob in rule.tools if globs_of((glob.lower(),)).match(name.lower())), name)
 
 

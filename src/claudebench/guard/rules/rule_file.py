@@ -107,17 +107,15 @@ def parse_rule_file(text: str, file: str) -> RuleFile:
     _check_keys(table, ("mode", "packs", "watch", "rule", "override", "exception", "hook"), file)
     rules = tuple(_parse_rule(raw, where) for raw, where in _entries(table, "rule", "id", file))
     _check_expressions(rules, file)
-    return RuleFile(
-        rules,
-        tuple(_convert(raw, Override, where) for raw, where in _entries(table, "override", "id", file)),
-        tuple(_convert(raw, HookSwitch, where) for raw, where in _entries(table, "hook", "name", file)),
-        *_settings(table, file),
-        _parse_exceptions(table, file),
-    )
+    overrides = tuple(_convert(raw, Override, where) for raw, where in _entries(table, "override", "id", file))
+    hooks = tuple(_convert(raw, HookSwitch, where) for raw, where in _entries(table, "hook", "name", file))
+    settings = _parse_settings(table, file)
+    exceptions = _parse_exceptions(table, file)
+    return RuleFile(rules, overrides, hooks, settings.mode, settings.packs, settings.watch, exceptions)
 
 
 def read_shipped_rules(text: str) -> tuple[Rule, ...]:
-    """Return the rules of a file of this package. A test makes the checks of `parse_rule_file`, which take long."""
+    """Return the rules of a file of this package. The slow checks of `parse_rule_file` run in a test instead."""
     return msgspec.convert(tomli.loads(text)["rule"], tuple[Rule, ...])
 
 
@@ -137,6 +135,7 @@ def _parse_exception(raw: dict[str, Any], where: str) -> RuleException:
 
 
 def _as_rule(exception: RuleException) -> Rule:
+    """Wrap an exception in a placeholder rule, so that its expressions can be checked like a rule's."""
     return Rule(id=exception.rule, severity="low", action="ask", reason="", command=(exception,))
 
 
@@ -148,25 +147,26 @@ class FileSettings(msgspec.Struct):
     watch: tuple[str, ...] = ()  # in your file only: the main directories of repositories that have the mode watch
 
 
-def _settings(table: dict[str, Any], file: str) -> tuple[Mode | None, tuple[str, ...], tuple[str, ...]]:
-    found = _convert({key: table[key] for key in _fields(FileSettings) if key in table}, FileSettings, file)
-    return found.mode, found.packs, found.watch
+def _parse_settings(table: dict[str, Any], file: str) -> FileSettings:
+    raw = {key: table[key] for key in _fields(FileSettings) if key in table}
+    settings: FileSettings = _convert(raw, FileSettings, file)
+    return settings
 
 
 def expressions_of(rules: Iterable[Rule]) -> Iterator[str]:
-    """Yield all regular expressions of some rules, including those of their globs."""
+    """Yield all regular expressions of some rules, including the globs that are translated to one."""
     for rule in rules:
         yield from _expressions(rule)
 
 
 @lru_cache(maxsize=ENTRIES_MAX)  # the built-in rules need them twice
 def _expressions(rule: Rule) -> tuple[str, ...]:
-    own = [text for match in rule.command for text in (match.operands, match.text, match.except_text)]
-    own += [match.text for match in rule.file] + [match.text for match in rule.call]
-    names = _globs(rule)
-    if globs.needs_expression(" ".join(names)):  # a quick test: most rules have no such glob
-        own += map(globs.expression, filter(globs.needs_expression, names))
-    return tuple(filter(None, own))
+    patterns = [text for match in rule.command for text in (match.operands, match.text, match.except_text)]
+    patterns += [match.text for match in rule.file] + [match.text for match in rule.call]
+    rule_globs = _globs(rule)
+    if globs.needs_expression(" ".join(rule_globs)):  # a quick test: most rules have no such glob
+        patterns += map(globs.expression, filter(globs.needs_expression, rule_globs))
+    return tuple(filter(None, patterns))
 
 
 def _entries(
@@ -177,23 +177,24 @@ def _entries(
     if not isinstance(entries, list) or len(entries) > ENTRIES_MAX:
         raise SettingsError(f"{file}: `{kind}` must be a list of at most {ENTRIES_MAX} tables: write [[{kind}]]")
     names: set[str] = set()
-    found = []
+    located = []
     for number, entry in enumerate(entries, 1):
         if not isinstance(entry, dict):
             raise SettingsError(f"{file}: {kind} number {number} must be a table")
         name = entry.get(key)
         if not isinstance(name, str):
-            found.append((entry, f"{file}: {kind} number {number}"))
+            located.append((entry, f"{file}: {kind} number {number}"))
             continue
         where = f"{file}: {kind} {name[:QUOTED_MAX]!r}"
         if unique and name in names:
             raise SettingsError(f"{where} is defined twice; remove or rename one")
         names.add(name)
-        found.append((entry, where))
-    return found
+        located.append((entry, where))
+    return located
 
 
 def _convert(raw: dict[str, Any], struct: Any, where: str) -> Any:
+    """Convert a TOML table to a struct, or raise a `SettingsError` that begins with `where` and suggests a fix."""
     _check_keys(raw, _fields(struct), where)
     try:
         return msgspec.convert(raw, struct)
@@ -204,7 +205,9 @@ def _convert(raw: dict[str, Any], struct: Any, where: str) -> Any:
 def _parse_rule(raw: dict[str, Any], where: str) -> Rule:
     for kind, struct in _TABLES:
         tables = raw.get(kind, [])
-        for table in tables if isinstance(tables, list) else []:
+        if not isinstance(tables, list):
+            continue  # `_convert` reports it
+        for table in tables:
             if isinstance(table, dict):
                 _check_keys(table, _fields(struct), f"{where}, {kind}")
     rule: Rule = _convert(raw, Rule, where)
@@ -240,7 +243,9 @@ def _hint(message: str, struct: type[msgspec.Struct]) -> str:
     wrong = re.search(r"enum value '([^']*)'", message)
     key = re.search(r"\.(\w+)`$", message)
     if wrong and key and key[1] in _CHOICES:
-        values = (*get_args(_CHOICES[key[1]]), *(["off"] if struct is Override else []))
+        values = get_args(_CHOICES[key[1]])
+        if struct is Override:
+            values += ("off",)
         return f"; use {' or '.join(values)}"
     return _did_you_mean(wrong[1], PATH_CLASSES) if wrong else ""
 
@@ -280,13 +285,14 @@ def _check_table(table: msgspec.Struct, where: str) -> None:
 
 
 def _globs(rule: Rule) -> list[str]:
-    found = [*map(str.lower, (*rule.tools, *rule.except_tools))]
+    """Return all globs in a rule: its tools, the keys in `GLOB_LISTS`, and the words of its verbs."""
+    rule_globs = [*map(str.lower, (*rule.tools, *rule.except_tools))]
     for table in (*rule.command, *rule.file, *rule.call):
         for key in GLOB_LISTS:
-            found += getattr(table, key, ())
+            rule_globs += getattr(table, key, ())
     for match in rule.command:
-        found += " ".join(match.verb).split()
-    return found
+        rule_globs += " ".join(match.verb).split()
+    return rule_globs
 
 
 def _check_expressions(rules: Iterable[Rule], file: str) -> None:

@@ -41,44 +41,48 @@ _KEYS_WITH_VALUES = ("wrapped", "writes", "mentions")  # a command must have one
 
 def _rare_entries(command: ShellCommand, context: ScriptContext) -> list[tuple[str, str]]:
     """Return the rare keys that can match a command, each with a value, or "" for any."""
-    found = _entries_of_position(command, context)
+    entries = _entries_of_position(command, context)
     if classes := context.used_classes(command):
-        found += [("mentions", name) for name in classes]
+        entries += [("mentions", name) for name in classes]
     if command.wrappers:
-        found += [("wrapped", name) for name in wrapper_names(command)]
+        entries += [("wrapped", name) for name in wrapper_names(command)]
     if command.redirects or command.program in WRITING_PROGRAMS:
-        found += [("writes", name) for name in context.written_classes(command)]
+        entries += [("writes", name) for name in context.written_classes(command)]
     if command.unknown_variables or context.variables(command):
         names = {name for name, _ in context.variables(command)}
-        found += [("variables", name) for name in names.union(command.unknown_variables, ("",))]
+        entries += [("variables", name) for name in names.union(command.unknown_variables, ("",))]
     if command.recursive:
-        found.append(("recursive", ""))
-    return found
+        entries.append(("recursive", ""))
+    return entries
 
 
 def _entries_of_position(command: ShellCommand, context: ScriptContext) -> list[tuple[str, str]]:
     """Return the keys that depend on the place of a command in the line, and on its input."""
-    found = []
-    if command.code_from[1]:
-        found.append(("runs_output_of", ""))
+    entries = []
+    _, code_from_end = command.code_from  # 0 without such commands
+    _, upstream_end = command.upstream
+    if code_from_end:
+        entries.append(("runs_output_of", ""))
     if command.directory:
-        found.append(("within", ""))
-    if command.upstream[1] or command.stdin:
-        found.append(("answered", ""))
+        entries.append(("within", ""))
+    if upstream_end or command.stdin:
+        entries.append(("answered", ""))
     if command.redirects or context.may_have_sources(command):
-        found += _INPUT_ENTRIES
+        entries += _INPUT_ENTRIES
     if len(context.script.commands) > 1:
-        found.append(("after", ""))
+        entries.append(("after", ""))
         if executed_file(command):
-            found.append(("runs_file_of", ""))
-    return found
+            entries.append(("runs_file_of", ""))
+    return entries
 
 
 def _rare_values(match: CommandMatch, key: str) -> Iterable[str]:
-    """Return the values of a rare key by which a table is found."""
+    """Return the values of a rare key under which a table is indexed. "" stands for any value."""
     if key in _KEYS_WITH_VALUES:
         return cast("tuple[str, ...]", getattr(match, key))
-    names = {variable.partition("=")[0] for variable in match.variables} if key == "variables" else {""}
+    if key != "variables":
+        return ("",)
+    names = {variable.partition("=")[0] for variable in match.variables}
     return names if GLOB_CHARS.isdisjoint("".join(names)) else ("",)
 
 
@@ -116,6 +120,7 @@ class _ProgramTables:
         ]
 
     def _add(self, table: CommandTable) -> None:
+        """Put a table into the first group that fits it. Most groups can be ruled out for a command by one test."""
         match = table.match
         rare_key = next((key for key in RARE_KEYS if getattr(match, key)), None)
         verb_words = {_plain_word(verb) for verb in match.verb}
@@ -135,35 +140,36 @@ class _ProgramTables:
         elif match.flags or (match.option and all(option[0] == "-" for option in match.option)):
             self._with_option.append(table)
         else:
-            (self._with_words if table.word_conditions else self._others).append(table)
+            group = self._with_words if table.word_conditions else self._others
+            group.append(table)
 
     def find_by_words(self, command: ShellCommand, context: ScriptContext) -> list[CommandTable]:
         """Return the tables whose `word_conditions` hold. One can be in the list twice."""
-        found = self._with_words.copy()
+        candidates = self._with_words.copy()
         if self._by_verb:
             for word in self._by_verb.keys() & command.words:
-                found += self._by_verb[word]
+                candidates += self._by_verb[word]
         if self._by_action:
             for word in self._by_action.keys() & context.action_words(command):
-                found += self._by_action[word]
+                candidates += self._by_action[word]
         if self._with_option and has_option(command):
-            found += self._with_option
+            candidates += self._with_option
         if self._with_code and context.code_words(command).calls:
-            found += self._with_code
+            candidates += self._with_code
         for expression, tables in self._by_text:
             if has_text(expression, command, context.budget):
-                found += tables
-        if not found:
+                candidates += tables
+        if not candidates:
             return []
-        context.budget.spend(len(found))
-        return [table for table in found if matches_command(table.match, table.word_conditions, command, context)]
+        context.budget.spend(len(candidates))
+        return [table for table in candidates if matches_command(table.match, table.word_conditions, command, context)]
 
     def find_others(self, command: ShellCommand, context: ScriptContext) -> list[CommandTable]:
         """Return the tables without `word_conditions` that can match."""
-        found = self._others.copy()
+        candidates = self._others.copy()
         for entry in _rare_entries(command, context):
-            found += self._by_rare_key.get(entry, ())
-        return found
+            candidates += self._by_rare_key.get(entry, ())
+        return candidates
 
 
 def _expression(match: CommandMatch) -> str:
@@ -176,12 +182,12 @@ def _expression(match: CommandMatch) -> str:
 
 
 def _plain_word(verb: str) -> str:
-    """Return the last word without a glob, or "". It is the rarer one in `run deploy`."""
+    """Return a verb's last word that is not a glob, or "". The last word is the most selective: `run deploy`."""
     return next((word for word in reversed(verb.split()) if GLOB_CHARS.isdisjoint(word)), "")
 
 
 class CommandIndex:
-    """All `[[rule.command]]` tables of a rule set."""
+    """An index of a rule set's `[[rule.command]]` tables by program."""
 
     def __init__(self, tables: Iterable[tuple[Rule, CommandMatch]]) -> None:
         self._by_name: dict[str, list[CommandTable]] = {}
@@ -191,6 +197,7 @@ class CommandIndex:
         for position, (rule, match) in enumerate(tables):
             self._add(CommandTable(position, rule, match, *split_conditions(match)))
         self._cache: dict[tuple[object, ...], tuple[int, list[CommandTable]]] = {}
+        # The cost of matching a program's name with all globs: see `DecisionBudget.spend_search`.
         self._weight = sum(globs.weight for globs, _ in self._by_glob)
         self._fixed = 1 + (len(self._by_glob) >> 4) + sum(globs.fixed for globs, _ in self._by_glob)
         globs = (name.rstrip("*") for _, table in self._by_glob for name in table.match.program)
@@ -215,8 +222,11 @@ class CommandIndex:
         context.budget.spend(self._fixed + (self._weight * len(program) >> SEARCH_SHIFT))
         tables = self._by_program.get(program) or self._program_tables(program)
         key = (command.words, command.assignments, command.stdin, context.is_argument)
-        steps, found = self._cache.get(key) or self._match_words(key, tables, command, context)
-        candidates = found + tables.find_others(command, context)
+        word_result = self._cache.get(key)
+        if word_result is None:
+            word_result = self._match_words(key, tables, command, context)
+        steps, word_matches = word_result
+        candidates = word_matches + tables.find_others(command, context)
         if steps or candidates:
             context.budget.spend(steps + len(candidates))
         rules = {
@@ -235,8 +245,9 @@ class CommandIndex:
         decisions.
         """
         before = context.budget.remaining
-        found = tables.find_by_words(command, context)
-        result = before - context.budget.remaining, found
+        word_matches = tables.find_by_words(command, context)
+        steps = before - context.budget.remaining
+        result = (steps, word_matches)
         context.budget.remaining = before
         if not command.assignments and sum(map(len, command.words)) + len(command.stdin or "") <= CACHED_CHARS_MAX:
             if len(self._cache) >= CACHED_COMMANDS_MAX:
@@ -245,10 +256,11 @@ class CommandIndex:
         return result
 
     def _program_tables(self, program: str) -> _ProgramTables:
+        """Select the tables that can apply to a program, and cache them while there is room."""
         name = lower_noun(program)
         matching = (table for globs, table in self._by_glob if globs.match(name))
         others = (table for table in self._by_exclusion if table.match.fits_program(program))
-        found = _ProgramTables([*self._by_name.get(name, ()), *matching, *others])
+        tables = _ProgramTables([*self._by_name.get(name, ()), *matching, *others])
         if len(self._by_program) < CACHED_PROGRAMS_MAX:
-            self._by_program[program] = found
-        return found
+            self._by_program[program] = tables
+        return tables

@@ -63,13 +63,13 @@ def pack_file(name: str) -> RuleFile:
 
 
 def pack_description(name: str) -> str:
-    """Return for whom a pack is: the first sentence of its file, which begins with "Rules for"."""
+    """Return a pack's audience: the words after "Rules for" in the first sentence of its file."""
     first_line = _rulesets().joinpath(f"packs/{name}.toml").read_text(encoding="utf-8").partition("\n")[0]
     return first_line.removeprefix("# Rules for ").partition(". ")[0].rstrip(".")
 
 
 def shipped_examples() -> dict[str, list[str]]:
-    """Return by rule the commands in the comments of the package's rules files: one for each `[[rule.command]]`."""
+    """Return the example commands of the shipped rules, by rule id. Each `[[rule.command]]` has one in its comment."""
     texts = [file.read_text(encoding="utf-8") for folder in _rulesets().iterdir() for file in folder.iterdir()]
     rules = [rule for text in texts for rule in text.split('[[rule]]\nid = "')[1:]]
     return {rule.partition('"')[0]: _EXAMPLE.findall(rule) for rule in rules}
@@ -81,8 +81,8 @@ def _rulesets() -> Traversable:
 
 def shipped_file(path: str) -> RuleFile:
     """Read a rules file of the package, or all files of a directory as one."""
-    found = _rulesets().joinpath(path)
-    files = sorted(found.iterdir(), key=lambda file: file.name) if found.is_dir() else [found]
+    resource = _rulesets().joinpath(path)
+    files = sorted(resource.iterdir(), key=lambda file: file.name) if resource.is_dir() else [resource]
     rules = tuple(rule for file in files for rule in read_shipped_rules(file.read_text(encoding="utf-8")))
     regex.mark_measured(expressions_of(rules))
     return RuleFile(rules)
@@ -119,7 +119,8 @@ def compose(layers: Iterable[RuleLayer], *, skip_invalid: bool = False) -> RuleS
                 raise
             errors.append(error.message)
             continue
-        if mode != "watch" and layer.file.mode and (layer.may_loosen or layer.file.mode == "strict"):
+        may_set_mode = mode != "watch" and (layer.may_loosen or layer.file.mode == "strict")
+        if layer.file.mode and may_set_mode:
             mode = layer.file.mode
         if layer.may_loosen:
             hooks |= {switch.name: switch.enabled for switch in layer.file.hooks}
@@ -128,12 +129,14 @@ def compose(layers: Iterable[RuleLayer], *, skip_invalid: bool = False) -> RuleS
             repository_ids |= {rule.id for rule in layer.file.rules}
     return RuleSet(
         [rule for rule in rules.values() if rule.id not in repository_ids],
-        printable("; ".join(errors)),
-        frozenset(name for name in hooks if not hooks[name]),
-        RuleSet([rules[id_] for id_ in rules if id_ in repository_ids]) if repository_ids else None,
-        mode,
+        load_error=printable("; ".join(errors)),
+        hooks_off=frozenset(name for name in hooks if not hooks[name]),
+        repository=RuleSet([rules[id_] for id_ in rules if id_ in repository_ids]) if repository_ids else None,
+        mode=mode,
         # a later file can have made the rule stricter or removed it
-        exceptions=[each for each in exceptions if each.rule in rules and rules[each.rule].action != "deny"],
+        exceptions=[
+            exception for exception in exceptions if exception.rule in rules and rules[exception.rule].action != "deny"
+        ],
     )
 
 
@@ -144,6 +147,7 @@ def _packs_of(layers: Iterable[RuleLayer]) -> Iterator[RuleFile]:
 
 
 def _with_layer(outer: Mapping[str, Rule], layer: RuleLayer) -> dict[str, Rule]:
+    """Validate a layer, and return a copy of the outer rules with its overrides and new rules applied."""
     rules = dict(outer)
     if unknown := sorted({*layer.file.packs} - {*pack_names()}):
         raise SettingsError(f"{layer.path}: there is no rule pack {unknown[0]!r}; use one of {', '.join(pack_names())}")
@@ -153,10 +157,11 @@ def _with_layer(outer: Mapping[str, Rule], layer: RuleLayer) -> dict[str, Rule]:
         if rule.id in rules:
             raise SettingsError(f"{layer.path}: rule {rule.id!r} exists already; use [[override]] to change it")
         rules[rule.id] = rule if layer.may_loosen else _restricted(rule)
-    for exception in layer.file.exceptions if layer.may_loosen else ():
-        _check_exception(rules, exception, layer)
-    if layer.may_loosen and any(switch.name == GUARD_HOOK and not switch.enabled for switch in layer.file.hooks):
-        raise SettingsError(f"{layer.path}: the guard itself cannot be disabled by [[hook]]; remove that entry")
+    if layer.may_loosen:
+        for exception in layer.file.exceptions:
+            _check_exception(rules, exception, layer)
+        if any(switch.name == GUARD_HOOK and not switch.enabled for switch in layer.file.hooks):
+            raise SettingsError(f"{layer.path}: the guard itself cannot be disabled by [[hook]]; remove that entry")
     return rules
 
 
@@ -166,7 +171,7 @@ def _restricted(rule: Rule) -> Rule:
     return msgspec.structs.replace(
         rule,
         action="ask" if rule.action == "rewrite" else rule.action,
-        severity="low",  # of equally strict rules the most severe is reported, which must be one of the operator
+        severity="low",  # among equally strict rules the most severe is reported, and that must be the operator's
         reason=f"a rule of this repository says: {reason}",
         fail_mode="deny" if rule.fail_mode == "deny" else None,
     )
@@ -189,6 +194,7 @@ def _check_exception(rules: Mapping[str, Rule], exception: RuleException, layer:
 
 
 def _apply_override(rules: dict[str, Rule], override: Override, layer: RuleLayer) -> None:
+    """Change a rule's action in `rules`, or remove the rule. A looser action is ignored unless the layer may loosen."""
     rule = _find_rule(rules, override.id, f"{layer.path}: [[override]]")
     strictness = 0 if override.action == "off" else STRICTNESS[override.action]
     if strictness < STRICTNESS[rule.action] and not layer.may_loosen:

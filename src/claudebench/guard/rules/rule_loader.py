@@ -57,11 +57,13 @@ class EffectiveRules(NamedTuple):
 
 
 class _CachedRuleFile(msgspec.Struct):
+    """The result of reading a rules file. It stays valid while the file's `stamp` is unchanged."""
+
     stamp: _Stamp
     file: RuleFile | None  # the last valid version
-    text: str  # of `file`
+    text: str  # the text of that version
     error: str = ""
-    last_text: str | None = None  # valid or not
+    last_text: str | None = None  # the text that was read last, valid or not
 
 
 class _NotParsed(Exception):
@@ -108,14 +110,17 @@ class RuleLoader:
     async def load(self, cwd: str | None) -> EffectiveRules:
         """Return the rules for calls from a folder. Files are read in a thread."""
         cached = self._by_folder.get(cwd)
-        if cached is not None and self._clock() - cached[0] < CHECK_INTERVAL_S:
-            return cached[1]
+        if cached is not None:
+            checked_at, effective = cached
+            if self._clock() - checked_at < CHECK_INTERVAL_S:
+                return effective
         if cwd not in self._loading:  # a thread for each of many calls would make the folder seem to hang
             self._loading[cwd] = asyncio.create_task(self._reload(cwd))
             self._loading[cwd].add_done_callback(lambda _: self._loading.pop(cwd))
         return await asyncio.shield(self._loading[cwd])
 
     async def _reload(self, cwd: str | None) -> EffectiveRules:
+        """Load a folder's rules in a thread. When the thread needs a file parsed, await `parse` and start it again."""
         parsed: tuple[str, RuleFile | SettingsError] | None = None
         for _ in range(PARSED_FILES_MAX):  # each round parses one more file
             try:
@@ -128,7 +133,7 @@ class RuleLoader:
         return EffectiveRules(self._fallback_rules(f"{cwd}: its rules files change too fast; repeat the call"))
 
     def _skip_folder(self, cwd: str | None) -> EffectiveRules:
-        """Give up a folder that does not answer, such as one of a network drive, for `SKIPPED_S`."""
+        """Return fallback rules for an unresponsive folder, such as a network drive, and cache them for `SKIPPED_S`."""
         rules = self._fallback_rules(f"{cwd}: cannot be read in time")
         rules.is_quick = False  # the paths of the call would block the event loop
         effective = EffectiveRules(rules)
@@ -157,15 +162,16 @@ class RuleLoader:
             message = f"the rules for {cwd!r} cannot be loaded: {error!r}"[:ERROR_CHARS_MAX]
             effective = EffectiveRules(self._fallback_rules(message))
         now = self._clock()
-        for folder, (checked, _) in list(self._by_folder.items()):
-            if now - checked < CHECK_INTERVAL_S:
+        # Remove expired entries. The oldest come first.
+        for folder, (checked_at, _) in list(self._by_folder.items()):
+            if now - checked_at < CHECK_INTERVAL_S:
                 break
             self._by_folder.pop(folder, None)
         _store(self._by_folder, cwd, (now, effective), CACHED_FOLDERS_MAX)
         return effective
 
     def check(self) -> None:
-        """Check the user's file. Its error is raised, and not reported as well.
+        """Validate the user's file. An error is raised instead of being passed to `on_error`.
 
         Raises:
             SettingsError: it is invalid or cannot be read.
@@ -187,11 +193,18 @@ class RuleLoader:
         return EffectiveRules(self._rule_set(layers), root, layers)
 
     def _layers(self, named: list[str], real: list[str]) -> Iterator[RuleLayer | None]:
-        """Yield the files, the outermost first. Those above a symbolic link come before those of the real folders."""
+        """Yield the layers in order, with None for a missing file.
+
+        The user's file comes first, then the files above a symbolic link, then the files in the real folders. `named`
+        lists the call's folder and its parents as given, and `real` lists them with links resolved.
+        """
         if self._user_file is not None:
-            own = self._layer(str(self._user_file), is_users=True)
-            is_watched = own and own.file.watch and real and find_main_directory(real[0]) in own.file.watch
-            yield _with_mode(own, "watch") if own and is_watched else own
+            user_layer = self._layer(str(self._user_file), is_users=True)
+            if user_layer:
+                watched = user_layer.file.watch
+                if watched and real and find_main_directory(real[0]) in watched:
+                    user_layer = _with_mode(user_layer, "watch")
+            yield user_layer
         paths = [f"{folder}/{REPOSITORY_FILE}" for folder in reversed(real[:FOLDERS_ABOVE_MAX])]
         if named != real:
             real_paths = {os.path.realpath(path) for path in paths}
@@ -203,6 +216,11 @@ class RuleLoader:
             yield self._layer(path)
 
     def _layer(self, path: str, *, is_users: bool = False, is_linked: bool = False) -> RuleLayer | None:
+        """Return a rules file as a layer, or None if it does not exist. It is read again only if it has changed.
+
+        Only the user's file (`is_users`) and signed files may loosen rules. A signature does not count for a file above
+        a symbolic link (`is_linked`).
+        """
         cached = self._files.get(path)
         try:
             stamp = _stamp(path)
@@ -223,10 +241,11 @@ class RuleLoader:
         if cached.file is None:
             return RuleLayer(path, RuleFile(), may_loosen, cached.error)
         layer = RuleLayer(path, cached.file, may_loosen)
-        # Also a signed file cannot switch the guard off: `status` and the dashboard would not show it.
+        # Even a signed file cannot switch the guard off: `status` and the dashboard would not show it.
         return _with_mode(layer, None) if cached.file.mode == "watch" and not is_users else layer
 
     def _read(self, path: str, bytes_max: int, stamp: _Stamp, previous: _CachedRuleFile | None) -> _CachedRuleFile:
+        """Read a file, and parse it if its text has changed. After an error, keep the previous valid version."""
         text = None
         try:
             text = read_rule_text(path, bytes_max)
@@ -237,6 +256,7 @@ class RuleLoader:
             return self._keep_valid(previous, stamp, error.message, text)
 
     def _parse_text(self, text: str, path: str) -> RuleFile:
+        """Parse a file here, or return the result that `_reload` got from `parse`. Raise `_NotParsed` to request it."""
         if self._parse is None or path == str(self._user_file):
             return parse_rule_file(text, path)
         parsed = self._parsed.pop(text, None)
@@ -250,7 +270,8 @@ class RuleLoader:
         self, previous: _CachedRuleFile | None, stamp: _Stamp, error: str, last_text: str | None = None
     ) -> _CachedRuleFile:
         """Report an error, and return the last valid version if there is one."""
-        file, text = (previous.file, previous.text) if previous else (None, "")
+        file = previous.file if previous else None
+        text = previous.text if previous else ""
         effect = "its last valid version stays in force" if file else "every call there needs approval"
         self._report_error(f"{error}; {effect}")
         return _CachedRuleFile(stamp, file, text, error, last_text)
@@ -290,19 +311,24 @@ def find_main_directory(folder: str) -> str:
 
     Any folder can claim to be a worktree in its `.git` file, so the repository must name it too.
     """
-    found = find_repository(folder)
-    if not found or found.root in ("", found.path):
-        return found.path if found else ""
-    own = Path(found.root, read_start(f"{found.root}/.git").partition("gitdir:")[2].strip()).resolve()
-    named = (own / read_start(f"{own}/gitdir").strip()).resolve()
-    return found.path if own.is_relative_to(found.path) and named == Path(found.root, ".git") else ""
+    repository = find_repository(folder)
+    if not repository:
+        return ""
+    if repository.root in ("", repository.path):
+        return repository.path
+    # A worktree's `.git` file points to a directory in the main repository, whose `gitdir` file points back.
+    pointer = read_start(f"{repository.root}/.git").partition("gitdir:")[2].strip()
+    git_dir = Path(repository.root, pointer).resolve()
+    back_pointer = (git_dir / read_start(f"{git_dir}/gitdir").strip()).resolve()
+    is_registered = git_dir.is_relative_to(repository.path) and back_pointer == Path(repository.root, ".git")
+    return repository.path if is_registered else ""
 
 
 def describe_watching(outside: EffectiveRules) -> str:
     """Return where the guard stops nothing, as a clause, or ''. `outside` are the rules without a folder."""
     watched = [path for layer in outside.layers for path in layer.file.watch]
     where = "all repositories" if outside.rules.mode == "watch" else ", ".join(watched)
-    return where and f"only watches in {where}, and stops nothing there"
+    return f"only watches in {where}, and stops nothing there" if where else ""
 
 
 def _store(cached: dict[_Key, _Value], key: _Key, value: _Value, size_max: int) -> None:
@@ -321,7 +347,9 @@ def _folders_above(cwd: str | None) -> tuple[list[str], list[str]]:
     named = "/" + os.path.normpath(cwd).lstrip("/")
     real = os.path.realpath(named)
     above = list(islice(_with_parents(named), FOLDERS_ABOVE_MAX + 1))  # one more shows that there are too many
-    return above, above if real == named else list(islice(_with_parents(real), FOLDERS_ABOVE_MAX + 1))
+    if real == named:
+        return above, above
+    return above, list(islice(_with_parents(real), FOLDERS_ABOVE_MAX + 1))
 
 
 def _with_parents(folder: str) -> Iterator[str]:
@@ -342,12 +370,12 @@ def _stamp(path: str) -> _Stamp | None:
     except FileNotFoundError:
         return None
     try:
-        found = os.stat(path)  # noqa: PTH116 - a path from a request: Path would change it
+        status = os.stat(path)  # noqa: PTH116 - a path from a request: Path would change it
     except FileNotFoundError:
         if os.path.islink(path) or os.path.islink(folder):  # noqa: PTH114 - as above
             raise
         return None
-    return (found.st_mtime_ns, found.st_ctime_ns, found.st_size, found.st_ino, found.st_dev)
+    return (status.st_mtime_ns, status.st_ctime_ns, status.st_size, status.st_ino, status.st_dev)
 
 
 def read_rule_text(path: str | Path, bytes_max: int = FILE_BYTES_MAX) -> str:

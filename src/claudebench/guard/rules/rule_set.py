@@ -75,7 +75,8 @@ class RuleSet:
         self.repository = repository
         self.load_error = load_error
         self.hooks_off = hooks_off
-        content = (self.rules, load_error, sorted(hooks_off), repository and repository.version, mode, exceptions)
+        repository_version = repository.version if repository else None
+        content = (self.rules, load_error, sorted(hooks_off), repository_version, mode, exceptions)
         self.version: str = hashlib.sha256(msgspec.json.encode(content)).hexdigest()[:12]
         self._commands, is_quick = _index(self.rules)
         self.is_quick: bool = is_quick and (repository is None or repository.is_quick)
@@ -103,7 +104,7 @@ class RuleSet:
         for command in commands:
             for rule in self._commands.matching_rules(command, context):
                 exceptions = self.exceptions.get(rule.id, ())
-                if rule.covers(tool) and not any(each.covers(command, context) for each in exceptions):
+                if rule.covers(tool) and not any(exception.covers(command, context) for exception in exceptions):
                     yield Hit(rule, command)
 
     def _hidden_command_hits(self, script: ShellScript, context: ScriptContext, tool: str) -> Iterator[Hit]:
@@ -117,24 +118,24 @@ class RuleSet:
                     yield Hit(msgspec.structs.replace(hit.rule, action="ask", reason=reason), hit.command)
 
     def with_unknown_commands(self, script: ShellScript) -> ShellScript:
-        """Return the script with the arguments in `unchecked` that may be a command of an unknown program."""
-        found = tuple(find_unknown_commands(script, self._commands.programs))
-        return msgspec.structs.replace(script, unchecked=script.unchecked + found) if found else script
+        """Return the script with an entry in `unchecked` for each command that an unknown program may run."""
+        unknown = tuple(find_unknown_commands(script, self._commands.programs))
+        return msgspec.structs.replace(script, unchecked=script.unchecked + unknown) if unknown else script
 
     def match_files(
         self, files: Iterable[str], content: str, paths: PathClassifier, tool: str = "Write"
     ) -> dict[str, list[Hit]]:
         """Return the rules that match each file that would be written. All files share one budget."""
         budget = DecisionBudget()
-        found = {}
+        hits_by_path = {}
         for path in files:
-            found[path] = _collect_hits(self._file_hits(path, content, paths, budget, tool))
+            hits_by_path[path] = _collect_hits(self._file_hits(path, content, paths, budget, tool))
             if budget.remaining < 0:
                 break
         if self.repository:
             for path, hits in self.repository.match_files(files, content, paths, tool).items():
-                found.setdefault(path, []).extend(hits)
-        return found
+                hits_by_path.setdefault(path, []).extend(hits)
+        return hits_by_path
 
     def _file_hits(
         self, path: str, content: str, paths: PathClassifier, budget: DecisionBudget, tool: str
@@ -166,12 +167,13 @@ class RuleSet:
         )
 
     def _rules_for(self, tool: str, *, other: bool) -> list[Rule]:
-        found = self._calls_by_tool.get((tool, other))
-        if found is None:
-            found = [rule for rule in self._calls if (rule.tools or other) and rule.covers(tool)]
+        """Return the rules on a tool's name or parameters. One without `tools` applies only to the kind `other`."""
+        rules = self._calls_by_tool.get((tool, other))
+        if rules is None:
+            rules = [rule for rule in self._calls if (rule.tools or other) and rule.covers(tool)]
             if len(self._calls_by_tool) < CACHED_TOOLS_MAX:
-                self._calls_by_tool[tool, other] = found
-        return found
+                self._calls_by_tool[tool, other] = rules
+        return rules
 
 
 @lru_cache(maxsize=CACHED_INDEXES_MAX)  # most repositories leave the built-in rules as they are
@@ -183,10 +185,10 @@ def _index(rules: tuple[Rule, ...]) -> tuple[CommandIndex, bool]:
 
 def _collect_hits(hits: Iterator[Hit]) -> list[Hit]:
     """Return all hits. If the budget ends first, return those found so far and `BUDGET_RULE`."""
-    found: list[Hit] = []
+    collected: list[Hit] = []
     try:
         for hit in hits:
-            found.append(hit)  # noqa: PERF402 - `extend` would lose the hits before an error
+            collected.append(hit)  # noqa: PERF402 - `extend` would lose the hits before an error
     except BudgetExceeded:
-        found.append(Hit(BUDGET_RULE))
-    return found
+        collected.append(Hit(BUDGET_RULE))
+    return collected

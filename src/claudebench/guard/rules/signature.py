@@ -50,10 +50,10 @@ class RuleSigner:
         if real != path:
             raise SettingsError(f"{path}: contains a symbolic link, so it cannot be signed; use the real path {real}")
         signatures = {**self._signatures(), path: self._sign(path, text)}
-        fresh = self._path.with_suffix(".fresh")
-        fresh.touch(mode=0o600)
-        fresh.write_text(json.dumps(signatures, indent=1))
-        fresh.replace(self._path)
+        temporary = self._path.with_suffix(".fresh")
+        temporary.touch(mode=0o600)
+        temporary.write_text(json.dumps(signatures, indent=1))
+        temporary.replace(self._path)
 
     def _sign(self, path: str, text: str) -> str:
         try:
@@ -63,11 +63,14 @@ class RuleSigner:
         return hmac.digest(token, f"{path}\0{text}".encode(), "sha256").hex()
 
     def _signatures(self) -> dict[str, str]:
+        """Return the stored signatures by path, or none if their file is missing or invalid."""
+        cached_mtime_ns, signatures = self._cached
         try:
-            changed = self._path.stat().st_mtime_ns
-            if changed != self._cached[0]:
-                signatures = json.loads(self._path.read_text())
-                self._cached = (changed, {str(path): str(signature) for path, signature in signatures.items()})
+            mtime_ns = self._path.stat().st_mtime_ns
+            if mtime_ns != cached_mtime_ns:
+                stored = json.loads(self._path.read_text())
+                signatures = {str(path): str(signature) for path, signature in stored.items()}
+                self._cached = (mtime_ns, signatures)
         except (OSError, ValueError, AttributeError):
             return {}
-        return self._cached[1]
+        return signatures

@@ -43,13 +43,17 @@ _cached_masked = lru_cache(maxsize=256)(masked)  # a hook shows the same texts i
 def summarise_call(call: ToolCall) -> dict[str, Any]:
     """Return the command, the paths or the parameters of a call, shortened and with secrets masked.
 
-    Of a long patch, only the files in its first 65,536 characters are returned.
+    For a long patch, only the files in its first 65,536 characters are returned.
     """
     kind = kind_of(call.tool, call.params)
-    if kind == "shell" and (text := _command_text(call)) is not None:
-        return {"command": mask_start(text, language_of(call))}
-    if kind == "write" and (paths := paths_of(_shorten(call))):
-        return {"paths": [mask_start(str(path)) for path in paths[:PATHS_MAX]]}
+    if kind == "shell":
+        command = _command_text(call)
+        if command is not None:
+            return {"command": mask_start(command, language_of(call))}
+    elif kind == "write":
+        paths = paths_of(_shorten(call))
+        if paths:
+            return {"paths": [mask_start(str(path)) for path in paths[:PATHS_MAX]]}
     params = _cut(call.params)
     encoded = _json(params)
     if len(encoded) <= TEXT_MAX:
@@ -67,14 +71,16 @@ def _command_text(call: ToolCall) -> str | None:
     params = call.params
     if isinstance(params, dict) and params.keys() - NOTE_FIELDS == {"command"} and isinstance(params["command"], str):
         return params["command"]  # most calls
-    return "\n".join(lines) if (lines := lines_of(_shorten(call).params)) else None
+    lines = lines_of(_shorten(call).params)
+    return "\n".join(lines) if lines else None
 
 
 def _shorten(call: ToolCall) -> ToolCall:
-    """Return a call with the start of those parameters that hold command lines and paths."""
+    """Return a call with only the parameters that hold command lines and paths, truncated."""
     params = call.params
-    known = {name: params[name] for name in CALL_FIELDS if name in params} if isinstance(params, dict) else params
-    return call.with_params(_cut(known))
+    if isinstance(params, dict):
+        params = {name: params[name] for name in CALL_FIELDS if name in params}
+    return call.with_params(_cut(params))
 
 
 def _cut(value: object) -> object:
@@ -82,8 +88,8 @@ def _cut(value: object) -> object:
     if isinstance(value, str):
         return value[:PATCH_MAX]
     if isinstance(value, dict):
-        return {name: _cut(item) for name, item in islice(value.items(), LIST_MAX)}
-    return [_cut(item) for item in value[:LIST_MAX]] if isinstance(value, list) else value
+        return {name: _cut(member) for name, member in islice(value.items(), LIST_MAX)}
+    return [_cut(element) for element in value[:LIST_MAX]] if isinstance(value, list) else value
 
 
 def describe_call(call: ToolCall) -> str:
@@ -111,9 +117,8 @@ def call_from_summary(payload: Mapping[str, Any]) -> ToolCall | None:
     if "command" in payload:
         return ToolCall(tool, {"command": payload["command"]}, cwd=cwd)
     if payload.get("paths"):
-        return ToolCall(
-            tool, {"edits": [], **dict(zip(("file_path", "path"), payload["paths"], strict=False))}, cwd=cwd
-        )
+        first_two_paths = dict(zip(("file_path", "path"), payload["paths"], strict=False))
+        return ToolCall(tool, {"edits": [], **first_two_paths}, cwd=cwd)
     try:
         return ToolCall(tool, msgspec.json.decode(payload.get("input", "")), cwd=cwd)
     except msgspec.DecodeError:

@@ -25,6 +25,7 @@ MASKED_ALREADY = frozenset({"hook.decided", "approval.requested", "approval.list
 MASKED_ALREADY |= {"command.list", "rpc.discover"}  # they have no data, and the schema of a field `token` is no secret
 _MIXED = "|".join(map(r"[\w+/-]*".join, permutations(("[a-z]", "[A-Z]", r"\d"))))  # a word that may be random
 _PROGRAMS = "|".join([*PROGRAMS, *(line.split()[0] for line in READ_FROM_STDIN)])
+# A quick filter for JSON text: without a match, the slower search for secrets is skipped.
 _HINT = (
     r"(?i:secret|token|pass[^ei]|key|pw|auth|credential|cookie|bearer|otp|sig(?:nature)?=|code=|identified by)|eyJ"
     rf'|://[^/\s"]*@|hooks\.slack|discord|(?:{PREFIXES})[\w.+/-]{{16}}|(?:{_PROGRAMS}) |"before":|\\u00[4-7]'
@@ -35,7 +36,7 @@ _encode = msgspec.json.Encoder().encode
 
 
 def has_hint(json: bytes) -> bool:
-    """Return False if a JSON text has nothing to mask. This takes one search."""
+    """Whether a JSON text may contain a secret. This takes one search, and can give false positives."""
     text = json.replace(b"\\/", b"/").decode(errors="replace")  # cjson escapes slashes
     return regex.search(_HINT, text) or any(map(text.__contains__, tuple(OWN_TOKENS)))
 
@@ -65,19 +66,22 @@ def mask_payload(type_: str, payload: bytes) -> bytes:
 
 
 def _mask(value: Any, name: str = "") -> Any:
-    """`name` is that of the member with this value. Below the name of a secret, every text is one."""
+    """Return a copy of a value with its secrets masked.
+
+    `name` is the key that holds the value. Below a key that names a secret, every string is masked entirely.
+    """
     if isinstance(value, str) and value and names_secret(name):
         value = MASK
     elif isinstance(value, str) and has_hint(_encode(value)):  # in a diff, `token = x` is code that review must show
         value = KNOWN_TOKEN.sub(MASK, hide_secrets(value, OWN_TOKENS)) if name == "diff" else mask_text(value)
     elif isinstance(value, dict):
-        value = {key: _mask(each, name if names_secret(name) else str(key)) for key, each in value.items()}
+        value = {key: _mask(member, name if names_secret(name) else str(key)) for key, member in value.items()}
     elif isinstance(value, list):
-        value = [_mask(each, name) for each in value]
+        value = [_mask(element, name) for element in value]
     elif isinstance(value, Event):
         value = replace(value, payload=msgspec.Raw(mask_payload(value.type, bytes(value.payload))))
     elif isinstance(value, msgspec.Raw):
         value = msgspec.Raw(mask_payload("", bytes(value)))
     elif isinstance(value, msgspec.Struct) and has_hint(_encode(value)):  # our own names of fields mean no secrets
-        value = replace(value, **{field: _mask(each) for field, each in asdict(value).items()})
+        value = replace(value, **{field: _mask(member) for field, member in asdict(value).items()})
     return value

@@ -85,6 +85,7 @@ _RANDOM = re.compile(
 )
 _MIXED = r"[A-Z][\w+/-]*\d|\d[\w+/-]*[A-Z]|[^\x00-\x7f]"  # for RE2: random text has a capital and a digit
 _HEX = re.compile(r"(?<![^\W_])I?(?:[0-9a-f-]{7,}|[0-9A-F-]{7,})(?![^\W_])")
+# The start of a candidate secret that can be masked in code without hiding any syntax. It is group 1.
 _PLAIN = re.compile(
     r"""
     (?: \\*["'] | \$\{\w+:?- )*+                               # opening quotes, or the default value of a variable
@@ -111,7 +112,7 @@ _BY_HINT = {
     f"{PREFIXES}|eyJ": (KNOWN_TOKEN,),
 }
 _ANY_HINT = regex.union(_BY_HINT)
-OWN_TOKENS: set[str] = set()  # those of a server's settings and files, which need not look like secrets
+OWN_TOKENS: set[str] = set()  # the tokens in the server's settings and files, which need not look like secrets
 
 
 def masked(text: str, language: CodeLanguage | None = None) -> str:
@@ -120,26 +121,30 @@ def masked(text: str, language: CodeLanguage | None = None) -> str:
 
 
 def mask_text(text: str, before: str = "") -> str:
-    """Mask a text that continues `before`. A single word may be an id, so it is not judged by its randomness."""
+    """Mask a text that continues `before`, so that a secret split across the two is found. Return only `text`.
+
+    A single word may be an id, so it is not masked merely because it looks random.
+    """
     whole = before + text
     offset = len(before)
     spans = find_candidates(whole, may_be_random=" " in whole or "\n" in whole)
     return _replace(text, [(max(0, start - offset), end - offset) for start, end in spans if end > offset], MASK)
 
 
-@lru_cache(maxsize=4)  # a hook asks before it masks
+@lru_cache(maxsize=4)  # a hook first checks a text for candidates, then masks the same text
 def find_candidates(text: str, *, may_be_random: bool = True) -> list[TextSpan]:
-    """Return the spans that look like secrets, before any is left visible to show a command."""
+    """Return all spans that look like secrets, including those whose mask would hide a command."""
     spans = find_argument_secrets(text)
-    own = (*OWN_TOKENS, *os.environ.get("CLAUDEBENCH_TOKEN", "").split())
-    spans += [found.span() for token in own if token in text for found in re.finditer(re.escape(token), text)]
+    own_tokens = (*OWN_TOKENS, *os.environ.get("CLAUDEBENCH_TOKEN", "").split())
+    spans += [match.span() for token in own_tokens if token in text for match in re.finditer(re.escape(token), text)]
     if may_be_random and regex.search(_MIXED, text):
-        spans += [found.span() for found in _RANDOM.finditer(text) if _is_random(found[0])]
+        spans += [match.span() for match in _RANDOM.finditer(text) if _is_random(match[0])]
     if regex.search(_ANY_HINT, text):
-        patterns = [pattern for hint, some in _BY_HINT.items() if regex.search(hint, text) for pattern in some]
-        spans += [found.span(found.lastindex or 0) for pattern in patterns for found in pattern.finditer(text)]
-        for whole, part in ((_PRIVATE_KEY, _KEY_LINE), (_COOKIES, _COOKIE_VALUE)):  # a command line loses only parts
-            spans += [found.span(1) for outer in whole.finditer(text) for found in part.finditer(text, *outer.span())]
+        patterns = [pattern for hint, hinted in _BY_HINT.items() if regex.search(hint, text) for pattern in hinted]
+        spans += [match.span(match.lastindex or 0) for pattern in patterns for match in pattern.finditer(text)]
+        # In code, a mask covers one run of plain characters, so each line of a key and each cookie needs its own span.
+        for whole, part in ((_PRIVATE_KEY, _KEY_LINE), (_COOKIES, _COOKIE_VALUE)):
+            spans += [match.span(1) for outer in whole.finditer(text) for match in part.finditer(text, *outer.span())]
     # A reason quotes a command that is masked already. What follows its masks must stay visible.
     return [(start, end) for start, end in spans if start < end and not text.startswith(MASK, start)]
 
@@ -150,46 +155,58 @@ def _find_secrets(text: str, language: CodeLanguage | None) -> list[TextSpan]:
 
 
 def _keep_commands_visible(line: str, spans: list[TextSpan], language: CodeLanguage) -> list[TextSpan]:
+    """Narrow or drop candidate spans, so that masking them does not hide what a line runs.
+
+    Each span is cut to a quoted password or a run of plain characters. The line is then parsed with and without the
+    spans. If the outlines differ, spans whose text is in the outline are dropped. If they still differ, all are.
+    """
     quoted = [_QUOTED_PASSWORD.match(line, start, end + 1) for start, end in spans if language == "bash"]
-    spans = [found.span(1) for found in (*quoted, *(_PLAIN.match(line, *span) for span in spans)) if found]
+    plain = [_PLAIN.match(line, *span) for span in spans]
+    spans = [match.span(1) for match in (*quoted, *plain) if match]
     if not spans or language == "unknown":
         return spans
-    if (outline := _outline(line, language)) == _outline(_replace(line, spans), language):
+    outline = _outline(line, language)
+    if outline == _outline(_replace(line, spans), language):
         return spans
-    names = str(outline)  # a check of each secret by itself would let a line choose how often it is parsed
-    spans = [(start, end) for start, end in spans if line[start:end] not in names]
+    outline_text = str(outline)  # parsing again for each span would let a hostile line cause any number of parses
+    spans = [(start, end) for start, end in spans if line[start:end] not in outline_text]
     return spans if _outline(_replace(line, spans), language) == outline else []
 
 
 def _outline(line: str, language: Language) -> list[object]:
     """Return what no mask may change: programs, files, and text that is printed to be run."""
     commands = parse(line, language).commands
-    code = {index for each in commands for index in range(*each.code_from)}
+    code_sources = {index for command in commands for index in range(*command.code_from)}
     outline: list[object] = []
-    for index, each in enumerate(commands):
-        is_whole = each.program in FILE_PROGRAMS or (each.program in PRINTERS and index in code)
-        words = each.words if is_whole else each.words[:1]
-        outline.append((words, len(each.words), each.written.split()[:1], each.wrappers, each.redirects))
+    for index, command in enumerate(commands):
+        shows_arguments = command.program in FILE_PROGRAMS or (command.program in PRINTERS and index in code_sources)
+        words = command.words if shows_arguments else command.words[:1]
+        outline.append((words, len(command.words), command.written.split()[:1], command.wrappers, command.redirects))
     return outline
 
 
 def _replace(text: str, spans: list[TextSpan], mask: str = "") -> str:
-    """Replace spans, which may overlap. Without a mask, each becomes another name, which every language can parse."""
+    """Replace spans, which may overlap, with the mask.
+
+    Without a mask, a span becomes a letter that differs from its text. Unlike `***`, it parses in every language.
+    """
     parts = list[str]()
     position = 0
     for start, end in sorted(spans):
         if start > position or not parts:
-            parts += [text[position:start], mask or ("y" if text[start] == "x" else "x")]
+            placeholder = "y" if text[start] == "x" else "x"
+            parts += [text[position:start], mask or placeholder]
         position = max(position, end)
     return "".join([*parts, text[position:]])
 
 
 def _is_random(candidate: str) -> bool:
+    """Whether text looks like a generated token, rather than a hash, a path, a CamelCase name or encoded text."""
     text = _HEX.sub("", candidate)
-    outside = _WORD.sub("", text)
-    is_mixed = any(map(str.isdigit, text)) and any(map(str.isupper, outside)) and any(map(str.islower, outside))
+    non_words = _WORD.sub("", text)
+    is_mixed = any(map(str.isdigit, text)) and any(map(str.isupper, non_words)) and any(map(str.islower, non_words))
     is_path = max(map(len, text.split("/"))) < PATH_NAME_MAX
-    is_random = is_mixed and not is_path and len(text) >= RANDOM_MIN and len(outside) >= RANDOM_SHARE * len(text)
+    is_random = is_mixed and not is_path and len(text) >= RANDOM_MIN and len(non_words) >= RANDOM_SHARE * len(text)
     return is_random and not _is_encoded_text(candidate)
 
 
@@ -206,12 +223,15 @@ def mask_json(value: Any, language: CodeLanguage | None = None) -> Any:
     if isinstance(value, str):
         return masked(value, language)
     if isinstance(value, list):
-        return [mask_json(each, language) for each in value]
+        return [mask_json(element, language) for element in value]
     if isinstance(value, dict):
-        return {
-            name: MASK if is_secret_name(name) else mask_json(each, "bash" if name in LINE_FIELDS else language)
-            for name, each in value.items()
-        }
+        members: dict[str, Any] = {}
+        for name, member in value.items():
+            if is_secret_name(name):
+                members[name] = MASK
+            else:
+                members[name] = mask_json(member, "bash" if name in LINE_FIELDS else language)
+        return members
     return value
 
 
@@ -219,7 +239,12 @@ def find_hidden_secrets(line: str, language: Language) -> set[str]:
     """Return the secrets of a command line that occur nowhere in the masked line, for `hide_secrets`."""
     spans = _find_secrets(line, language)
     shown = _replace(line, spans, MASK)
-    return {secret for start, end in spans if len(secret := line[start:end]) >= HIDDEN_MIN and secret not in shown}
+    hidden = set()
+    for start, end in spans:
+        secret = line[start:end]
+        if len(secret) >= HIDDEN_MIN and secret not in shown:
+            hidden.add(secret)
+    return hidden
 
 
 def hide_secrets(text: str, secrets: Iterable[str]) -> str:

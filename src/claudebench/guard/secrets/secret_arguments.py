@@ -33,7 +33,7 @@ _NAME_PARTS = re.compile(r"[.:/]")  # separate the parts of `//registry.npmjs.or
 
 
 class SecretArguments(NamedTuple):
-    """Where a program takes secrets. `subcommands` must occur among its arguments."""
+    """The argument positions at which a program takes secrets, if all `subcommands` occur among its arguments."""
 
     subcommands: tuple[str, ...] = ()
     next_word: tuple[str, ...] = ()  # options whose secret is the next word: `-p SECRET`
@@ -44,6 +44,7 @@ class SecretArguments(NamedTuple):
 
 
 def _short(*options: str, subcommands: tuple[str, ...] = ()) -> SecretArguments:
+    """Describe short options that take a secret in either form: `-p SECRET` or `-pSECRET`."""
     return SecretArguments(subcommands, next_word=options, same_word=options)
 
 
@@ -153,11 +154,13 @@ def _find_in_words(words: Sequence[str]) -> Iterator[tuple[int, int]]:
 
 
 def _find_in(arguments: SecretArguments, words: Sequence[str], start: int) -> Iterator[tuple[int, int]]:
+    """Yield the word index and the offset of each secret that `arguments` describes, from word `start` on."""
     for subcommand in arguments.subcommands:
         if subcommand not in words[start:]:
             return
         start = words.index(subcommand, start) + 1
-    unused = {*arguments.next_word, *arguments.same_word}  # an option of `sshpass` is not one of `ssh` after it
+    # An option counts only once: in `sshpass -p SECRET ssh -p 22`, the second `-p` belongs to `ssh`.
+    unused = {*arguments.next_word, *arguments.same_word}
     operands = 0
     for index in range(start, len(words)):
         word = words[index]
@@ -183,20 +186,23 @@ def _last_option(word: str) -> str:
 
 
 def _find_in_option(arguments: SecretArguments, index: int, word: str, unused: set[str]) -> Iterator[tuple[int, int]]:
+    """Yield `index` and the offset of a secret inside an option word: `-pSECRET`, `--user=NAME:SECRET`."""
     for option in arguments.same_word:
         if option in unused and word.startswith(option) and word != option:
             unused.discard(option)
             yield index, len(option)
             return
     for option in arguments.pairs:
-        if word.startswith(prefix := f"{option}=" if option.startswith("--") else option):
+        prefix = f"{option}=" if option.startswith("--") else option
+        if word.startswith(prefix):
             yield from _second_of_pair(index, word, len(prefix))
     yield from ((index, len(option) + 1) for option in arguments.next_word if word.startswith(f"{option}="))
 
 
 def _second_of_pair(index: int, word: str, start: int) -> Iterator[tuple[int, int]]:
-    if found := _SEPARATOR.search(word, start):
-        yield index, found.end()
+    """Yield `index` and the offset of the secret in a pair such as `USER:SECRET`, which begins at `start`."""
+    if separator := _SEPARATOR.search(word, start):
+        yield index, separator.end()
 
 
 def _names_secret(word: str) -> bool:
@@ -220,28 +226,35 @@ def find_argument_secrets(line: str) -> list[TextSpan]:
         spans += [(offset + start, offset + end) for start, end in _find_in_nodes(nodes, text) if 0 <= start < end]
         if depth < NESTED_MAX:
             texts += [(offset + start, text[start:end], depth + 1) for start, end in _nested_texts(nodes, text)]
-    if variables := {found[1] for start, end in spans if (found := _VARIABLE.fullmatch(line, start, end))}:
+    # In `P=SECRET; sshpass -p $P`, the secret is in the assignment.
+    variables = {variable[1] for start, end in spans if (variable := _VARIABLE.fullmatch(line, start, end))}
+    if variables:
         names = "|".join(sorted(variables)[:VARIABLES_MAX])
-        assigned = re.finditer(rf"""(?<!\w)(?:{names})=(["']?)((?<=")[^"]+|(?<=')[^']+|(?<==)[^\s;|&"']+)""", line)
-        spans += [found.span(2) for found in assigned]
+        assignments = re.finditer(rf"""(?<!\w)(?:{names})=(["']?)((?<=")[^"]+|(?<=')[^']+|(?<==)[^\s;|&"']+)""", line)
+        spans += [assignment.span(2) for assignment in assignments]
     return spans
 
 
 def _needs_parser(text: str) -> bool:
+    """Whether a text has the words of a command that takes a secret. This quick test avoids most parsing."""
     # Most lines with `gh` or `curl` lack the subcommand or the option that takes a secret.
     words = set(text.encode(errors="ignore").translate(_WORD_ENDS).decode().split())
-    for each in (arguments for name in PROGRAMS.keys() & words for arguments in PROGRAMS[name]):
-        options = (*each.next_word, *each.same_word, *each.pairs)
-        if words.issuperset(each.subcommands) and (
-            each.operands_from is not None
-            or (each.after_name and may_contain_secret(text.encode(errors="ignore")))
-            or any(word.startswith(options) or _last_option(word) in options for word in words if word[0] == "-")
-        ):
-            return True
+    for program in PROGRAMS.keys() & words:
+        for arguments in PROGRAMS[program]:
+            if not words.issuperset(arguments.subcommands):
+                continue
+            if arguments.operands_from is not None:
+                return True
+            if arguments.after_name and may_contain_secret(text.encode(errors="ignore")):
+                return True
+            options = (*arguments.next_word, *arguments.same_word, *arguments.pairs)
+            if any(word.startswith(options) or _last_option(word) in options for word in words if word[0] == "-"):
+                return True
     return _reads_secret(words)
 
 
 def _list_nodes(tree: syntax.SyntaxNode) -> list[object]:
+    """Return all nodes of a syntax tree and the values of their fields, breadth first."""
     nodes: list[object] = [tree]
     for node in nodes:  # the list grows
         if isinstance(node, (list, tuple, syntax.SyntaxNode)) and not isinstance(node, syntax.LiteralText):
@@ -250,24 +263,28 @@ def _list_nodes(tree: syntax.SyntaxNode) -> list[object]:
 
 
 def _nested_texts(nodes: list[object], line: str) -> list[TextSpan]:
-    spans = {found.span(1) for found in _COMMENT.finditer(line)}
+    """Return the spans that may hold another command line: comments, heredocs and quoted text with a space."""
+    spans = {comment.span(1) for comment in _COMMENT.finditer(line)}
     for node in nodes:
         if isinstance(node, syntax.ShellRedirection) and node.operator in ("<<", "<<-"):
             spans.add((node.target.start, node.target.end))
         elif isinstance(node, syntax.ShellWord) and node.start >= 0 and " " in line[node.start : node.end]:
-            spans.update(found.span(found.lastindex or 0) for found in _QUOTED.finditer(line, node.start, node.end))
+            spans.update(quoted.span(quoted.lastindex or 0) for quoted in _QUOTED.finditer(line, node.start, node.end))
     return sorted((start, end) for start, end in spans if " " in line[start:end])
 
 
 def _find_in_nodes(nodes: list[object], line: str) -> Iterator[TextSpan]:
+    """Yield the spans of secrets in each command's arguments, and in its input if it reads a secret from there."""
     pipelines = (node.members for node in nodes if isinstance(node, syntax.ShellPipeline))
     upstream = {id(reader): writer for members in pipelines for writer, reader in pairwise(members)}
     for command in (node for node in nodes if isinstance(node, syntax.SimpleCommand)):
         spans = [_without_quotes(word, line) for word in command.words]
         words = [line[start:end] for start, end in spans]
-        yield from ((spans[index][0] + start, spans[index][1]) for index, start in _find_in_words(words))
+        for index, offset in _find_in_words(words):
+            word_start, word_end = spans[index]
+            yield word_start + offset, word_end
         if _reads_secret(set(map(basename, words))):
-            sources = [each for each in (command, upstream.get(id(command))) if isinstance(each, syntax.SimpleCommand)]
+            sources = [node for node in (command, upstream.get(id(command))) if isinstance(node, syntax.SimpleCommand)]
             yield from (_without_quotes(word, line) for source in sources for word in _inputs_of(source))
 
 
@@ -275,10 +292,12 @@ def _inputs_of(command: syntax.SimpleCommand) -> list[syntax.ShellWord]:
     """Return the heredocs and here-strings of a command, and the words that it prints if it is `echo` or the like."""
     printed = dropwhile(lambda word: basename(word.literal or "") not in PRINTERS, command.words)
     words = [word for word in printed if not (word.literal or "").startswith("-")]
-    return [each.target for each in command.redirections if each.operator.startswith("<<")] + words[1:]
+    heredocs = [redirection.target for redirection in command.redirections if redirection.operator.startswith("<<")]
+    return heredocs + words[1:]  # the first word is the program
 
 
 def _without_quotes(word: syntax.ShellWord, line: str) -> TextSpan:
-    text = line[word.start : word.end].removesuffix("\n")  # of a heredoc
+    """Return the span of a word without its surrounding quotes."""
+    text = line[word.start : word.end].removesuffix("\n")  # a heredoc ends with a newline
     quote = next((quote for quote in ('"', "'", '\\"') if text.startswith(quote)), "")
     return word.start + len(quote), word.start + len(text.removesuffix(quote or '\\"'))
