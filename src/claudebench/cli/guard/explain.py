@@ -8,7 +8,7 @@ import shlex
 from contextlib import suppress
 from copy import copy
 from itertools import chain, pairwise
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, TypedDict, cast
 
 import click
 
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from claudebench.guard.corpus import ExpectedDecision
     from claudebench.guard.engine import CheckedText, ExplainedDecision
     from claudebench.guard.facts.tools import Kind
-    from claudebench.guard.model import Action
+    from claudebench.guard.model import Action, Severity, Verdict
     from claudebench.guard.rules.rule_file import RuleFile
     from claudebench.shell import Language, ShellCommand
 
@@ -41,15 +41,89 @@ UNKNOWN_CHAR = "?"  # for text that is only known when the command runs
 COMMAND_SHOWN_MAX = 160  # characters
 LABEL_WIDTH = len("allow ")
 INDENT = " " * LABEL_WIDTH
+# The parameter that receives CALL if it is not JSON, for each kind of tool.
 PARAMETERS: dict[Kind, str] = {"shell": "command", "write": "file_path", "other": "url"}
 
 PROGRESS_LINES_MIN = 200  # fewer lines take less than a second
 
 
+class RuleHitJson(TypedDict):
+    """A rule that matched. `command` is the matched command's number, or None for a hit on the whole text."""
+
+    id: str
+    severity: Severity
+    action: Action
+    shared: str | None
+    command: int | None
+    reason: str
+    because: str
+
+
+class ShellCommandJson(TypedDict):
+    """One command of a line and the decision on it. Other commands are referred to by their numbers."""
+
+    number: int
+    program: str
+    written: str
+    words: list[str]
+    assignments: list[str]
+    wrappers: list[str]
+    redirects: list[str]
+    directory: str
+    stdin: str | None
+    readsOutputOf: list[int]
+    runsOutputOf: list[int]
+    substitutes: list[int]
+    decision: Action
+
+
+class CheckedTextJson(TypedDict):
+    """A checked command line, path or tool name, with the rules that matched it."""
+
+    text: str
+    commands: list[ShellCommandJson]
+    uncertain: list[str]
+    unchecked: list[str]
+    hits: list[RuleHitJson]
+
+
+class GuardDecisionJson(TypedDict):
+    """The decision on a whole call."""
+
+    decision: Verdict
+    ruleId: str | None
+    severity: Severity | None
+    reason: str | None
+    warnings: list[str]
+    modified: object
+
+
+class ExplanationJson(TypedDict):
+    """The result of `guard explain`, with secrets masked. The text output is formatted from it too."""
+
+    kind: str
+    texts: list[CheckedTextJson]
+    decision: GuardDecisionJson
+    exceptions: list[str]  # ids of rules that an exception kept from matching
+    unsigned: list[str]  # rules files that would loosen the matched rules if they were signed
+    changes: list[str]
+
+
+class CorpusFailure(TypedDict):
+    """A corpus line that got an unexpected decision."""
+
+    line: str
+    why: str
+    expected: list[Verdict]
+    decision: Verdict
+    ruleId: str | None
+    reason: str | None
+
+
 @click.command(
     "explain",
     epilog=example("claudebench guard explain 'curl -s https://x.org | sudo bash'"),
-    context_settings={"ignore_unknown_options": True, "allow_extra_args": True},  # of a line without quotes
+    context_settings={"ignore_unknown_options": True, "allow_extra_args": True},  # to detect a line without quotes
 )
 @click.argument(
     "command",
@@ -69,21 +143,23 @@ def explain_call(context: click.Context, command: str, cwd: Path, tool: str, jso
 
 
 def explain(line: str, *, cwd: Path, tool: str, json: bool) -> None:
+    """Decide a call with the rules that apply in `cwd`, and print the explanation."""
     rules, root, layers = load_rules(cwd)
     call = ToolCall(tool, _tool_params(line, kind_of(tool)), cwd=str(cwd.absolute()), root=root)
-    own = (str(load().data_dir.resolve()),)
-    explanation = explanation_to_json(Guard(rules, own_directories=own).explain(call))
+    data_dirs = (str(load().data_dir.resolve()),)
+    explanation = explanation_to_json(Guard(rules, own_directories=data_dirs).explain(call))
     if rules.exceptions:
-        without = copy(rules)
-        without.exceptions = {}
-        matching = _rule_ids(explanation_to_json(Guard(without, own_directories=own).explain(call)))
+        # Decide again without the exceptions, to find the rules that they kept from matching.
+        without_exceptions = copy(rules)
+        without_exceptions.exceptions = {}
+        matching = _rule_ids(explanation_to_json(Guard(without_exceptions, own_directories=data_dirs).explain(call)))
         explanation["exceptions"] = sorted(matching - _rule_ids(explanation))
     actions = {hit["id"]: hit["action"] for text in explanation["texts"] for hit in text["hits"]}
     explanation["unsigned"] = [
         layer.path for layer in layers if not layer.may_loosen and _would_loosen(layer.file, actions)
     ]
     if json:
-        output.print_json({"tool": tool, "cwd": call.cwd, "rulesVersion": rules.version} | explanation)
+        output.print_json({"tool": tool, "cwd": call.cwd, "rulesVersion": rules.version, **explanation})
         return
     output.print_text("\n".join((*_format_explanation(explanation), *_suggest_tool(tool))))
 
@@ -95,20 +171,23 @@ def _suggest_tool(tool: str) -> Iterator[str]:
         yield f"  the guard knows no tool {tool!r}; did you mean {known!r}?"
 
 
-def _rule_ids(explanation: dict[str, Any]) -> set[str]:
+def _rule_ids(explanation: ExplanationJson) -> set[str]:
     return {hit["id"] for text in explanation["texts"] for hit in text["hits"]}
 
 
 def _would_loosen(file: RuleFile, actions: dict[str, Action]) -> bool:
     """Whether a file has an exception from one of these rules, or an override that makes one less strict."""
-    return any(actions.get(each.rule, "deny") != "deny" for each in file.exceptions) or any(
-        each.action == "off" or STRICTNESS[each.action] < STRICTNESS[actions[each.id]]
-        for each in file.overrides
-        if each.id in actions
+    if any(actions.get(exception.rule, "deny") != "deny" for exception in file.exceptions):
+        return True
+    return any(
+        override.action == "off" or STRICTNESS[override.action] < STRICTNESS[actions[override.id]]
+        for override in file.overrides
+        if override.id in actions
     )
 
 
 def _tool_params(text: str, kind: Kind) -> object:
+    """Return the text as a JSON object if it is one, or else as the main parameter for this kind of tool."""
     with suppress(ValueError):
         params = jsonlib.loads(text)
         if isinstance(params, dict):
@@ -116,10 +195,10 @@ def _tool_params(text: str, kind: Kind) -> object:
     return {PARAMETERS[kind]: text}
 
 
-def explanation_to_json(explanation: ExplainedDecision) -> dict[str, Any]:
+def explanation_to_json(explanation: ExplainedDecision) -> ExplanationJson:
     """Return an explanation as JSON values. Command numbers start at 1."""
     decision = explanation.decision
-    explained = {
+    explained: ExplanationJson = {
         "kind": explanation.kind,
         "texts": [_text_to_json(text, explanation.language) for text in explanation.checked_texts],
         "decision": {
@@ -130,20 +209,20 @@ def explanation_to_json(explanation: ExplainedDecision) -> dict[str, Any]:
             "warnings": list(decision.warnings),
             "modified": mask_json(decision.modified),
         },
-        "exceptions": [],  # ids of rules that an exception kept from matching
-        "unsigned": [],  # rules files that would loosen these rules if they were signed
+        "exceptions": [],
+        "unsigned": [],
         "changes": [*decision.effects.files, *decision.effects.globs] if decision.effects else [],
     }
     lines = [checked.text for checked in explanation.checked_texts if checked.script]
-    secrets = set[str]().union(*(find_hidden_secrets(line, explanation.language) for line in lines))
-    return cast("dict[str, Any]", _hide(explained, secrets))
+    secrets = {secret for line in lines for secret in find_hidden_secrets(line, explanation.language)}
+    return cast("ExplanationJson", _hide(explained, secrets))
 
 
-def _text_to_json(checked: CheckedText, language: Language) -> dict[str, Any]:
+def _text_to_json(checked: CheckedText, language: Language) -> CheckedTextJson:
     script = checked.script
     commands = script.commands if script else ()
     numbers = {id(command): number for number, command in enumerate(commands, 1)}
-    hits = [
+    hits: list[RuleHitJson] = [
         {
             "id": hit.rule.id,
             "severity": hit.rule.severity,
@@ -158,7 +237,7 @@ def _text_to_json(checked: CheckedText, language: Language) -> dict[str, Any]:
     return {
         "text": _printable(masked(checked.text, language if script else None)),
         "commands": [
-            _command_to_json(command, number) | {"decision": _strictest_action(hits, {number})}
+            _command_to_json(command, number, _strictest_action(hits, {number}))
             for number, command in enumerate(commands, 1)
         ],
         "uncertain": [masked(doubt) for doubt in script.uncertain] if script else [],
@@ -167,40 +246,45 @@ def _text_to_json(checked: CheckedText, language: Language) -> dict[str, Any]:
     }
 
 
-def _strictest_action(hits: list[dict[str, Any]], commands: Collection[int | None]) -> Action:
+def _strictest_action(hits: list[RuleHitJson], commands: Collection[int | None]) -> Action:
     """Return the decision on some commands. Rules for shared checkouts do not count: they need another agent."""
     actions = (hit["action"] for hit in hits if hit["command"] in commands and not hit["shared"])
     return max(actions, key=STRICTNESS.__getitem__, default="allow")
 
 
 def _hide(value: Any, secrets: set[str]) -> Any:
+    """Return a copy of a JSON value with the given secrets masked in all its strings."""
     if isinstance(value, str):
         return hide_secrets(value, secrets)
     if isinstance(value, list):
-        return [_hide(each, secrets) for each in value]
-    return {name: _hide(each, secrets) for name, each in value.items()} if isinstance(value, dict) else value
+        return [_hide(element, secrets) for element in value]
+    if isinstance(value, dict):
+        return {name: _hide(member, secrets) for name, member in value.items()}
+    return value
 
 
-def _command_to_json(command: ShellCommand, number: int) -> dict[str, Any]:
-    assigned = [f"{name}={value}" for name, value in command.assignments]
+def _command_to_json(command: ShellCommand, number: int, decision: Action) -> ShellCommandJson:
+    assignments = [f"{name}={value}" for name, value in command.assignments]
+    masked_assignments = masked_words(("", *assignments))[1:]  # "" takes the place of the program
     return {
         "number": number,
         "program": _printable(command.program),
         "written": _printable(masked(command.written, "bash")),
         "words": [_printable(word) for word in masked_words(command.words)],
-        "assignments": [_printable(word) for word in masked_words(("", *assigned))][1:],
+        "assignments": [_printable(word) for word in masked_assignments],
         "wrappers": list(command.wrappers),
-        "redirects": [f"{each.operator} {_printable(masked(each.target))}" for each in command.redirects],
+        "redirects": [f"{redirect.operator} {_printable(masked(redirect.target))}" for redirect in command.redirects],
         "directory": _printable(command.directory),
         "stdin": None if command.stdin is None else _printable(masked(command.stdin, "bash")),
         "readsOutputOf": _command_numbers(command.upstream),
         "runsOutputOf": _command_numbers(command.code_from),
         "substitutes": _command_numbers(command.substitutions),
+        "decision": decision,
     }
 
 
 def _command_numbers(span: tuple[int, int]) -> list[int]:
-    return [at + 1 for at in range(*span)]
+    return [index + 1 for index in range(*span)]
 
 
 def _printable(text: str) -> str:
@@ -210,7 +294,8 @@ def _printable(text: str) -> str:
 # -- text output
 
 
-def _format_explanation(explanation: dict[str, Any]) -> Iterator[str]:
+def _format_explanation(explanation: ExplanationJson) -> Iterator[str]:
+    """Yield the output lines: each checked text, then the decision with any details that were not yet shown."""
     decision = explanation["decision"]
     doubt = decision["reason"] if decision["ruleId"] in (UNCERTAIN, UNCHECKED) else ""
     for number, checked in enumerate(explanation["texts"]):
@@ -232,48 +317,54 @@ def _format_explanation(explanation: dict[str, Any]) -> Iterator[str]:
 
 def show_params(params: Any) -> str:
     """Return the parameters of a call as text: a command line as it is, and others as JSON."""
-    return str(params["command"]) if isinstance(params, dict) and [*params] == ["command"] else jsonlib.dumps(params)
+    if isinstance(params, dict) and list(params) == ["command"]:
+        return str(params["command"])
+    return jsonlib.dumps(params)
 
 
-def _format_text(checked: dict[str, Any], doubt: str) -> Iterator[str]:
-    """Yield each command with its decision. What another command runs belongs to that one, and a loop is shown once.
+def _format_text(checked: CheckedTextJson, doubt: str | None) -> Iterator[str]:
+    """Yield each top-level command with its decision, which includes the commands that it runs.
 
-    `doubt` is why the guard asks about the whole line, since it may run more than these commands.
+    `doubt` is why the guard cannot check the line. If it is set, the whole line is shown instead of its commands.
     """
     if doubt:
         yield f"{'ask':<{LABEL_WIDTH - 1}} {_shorten(checked['text'])}"
         yield f"{INDENT}{doubt}"
         return
     commands = checked["commands"]
-    starts = [at for at, command in enumerate(commands) if not (at and command["wrappers"])]
-    parts: dict[tuple[str, ...], None] = {}
-    for start, end in pairwise([*starts, len(commands)]):
+    top_level = [index for index, command in enumerate(commands) if index == 0 or not command["wrappers"]]
+    parts: dict[tuple[str, ...], None] = {}  # an ordered set, so that a loop's repeated commands are shown once
+    for start, end in pairwise([*top_level, len(commands)]):
         numbers = {command["number"] for command in commands[start:end]}
-        parts[tuple(_format_part(_command_text(commands[start]), checked["hits"], numbers))] = None
+        lines = tuple(_format_part(_command_text(commands[start]), checked["hits"], numbers))
+        parts[lines] = None
     yield from chain.from_iterable(parts)
     if not commands or any(hit["command"] is None for hit in checked["hits"]):
         yield from _format_part(checked["text"], checked["hits"], {None})
 
 
-def _format_part(text: str, hits: list[dict[str, Any]], commands: Collection[int | None]) -> Iterator[str]:
+def _format_part(text: str, hits: list[RuleHitJson], commands: Collection[int | None]) -> Iterator[str]:
+    """Yield the decision on the commands with these numbers, the rule that decided, and other rules that matched."""
     decision = _strictest_action(hits, commands)
     yield f"{decision:<{LABEL_WIDTH - 1}} {_shorten(text)}"
-    found = {hit["id"]: hit for hit in reversed(hits) if hit["command"] in commands}
-    always = [hit for hit in found.values() if not hit["shared"]]
-    shared = [hit for hit in found.values() if hit["shared"]]
+    first_hit_by_rule = {hit["id"]: hit for hit in reversed(hits) if hit["command"] in commands}
+    unconditional = [hit for hit in first_hit_by_rule.values() if not hit["shared"]]
+    shared = [hit for hit in first_hit_by_rule.values() if hit["shared"]]
     strictest = max(
-        always, key=lambda hit: (STRICTNESS[hit["action"]], -SEVERITIES.index(hit["severity"])), default=None
+        unconditional, key=lambda hit: (STRICTNESS[hit["action"]], -SEVERITIES.index(hit["severity"])), default=None
     )
     if strictest:
         yield f"{INDENT}rule {strictest['id']}: {strictest['reason']}"
-        yield from [f"{INDENT}because  {strictest['because']}"] if strictest["because"] else []
-    if others := [f"{hit['id']} ({hit['action']})" for hit in reversed(always) if hit is not strictest]:
+        if strictest["because"]:
+            yield f"{INDENT}because  {strictest['because']}"
+    if others := [f"{hit['id']} ({hit['action']})" for hit in reversed(unconditional) if hit is not strictest]:
         yield f"{INDENT}also     {', '.join(others)}"
-    for hit in shared[-1:]:
+    if shared:
+        hit = shared[-1]
         yield f"{INDENT}{hit['action']} if another agent works in this {hit['shared']}: rule {hit['id']}"
 
 
-def _command_text(command: dict[str, Any]) -> str:
+def _command_text(command: ShellCommandJson) -> str:
     words = (*command["assignments"], *map(_quote_word, command["words"]), *command["redirects"])
     return command["written"] or " ".join(words)
 
@@ -296,9 +387,10 @@ def run_corpus(file: Path, cwd: Path, json: bool) -> int:
     cases = parse_corpus(read_rule_text(file, bytes_max=16 * 2**20), str(file))
     guard = Guard(load_rules(cwd).rules)
     failed = [failure for case in _with_progress(cases, json=json) if (failure := _find_failure(guard, case))]
+    exit_code = 1 if failed else 0
     if json:
         output.print_json({"file": str(file), "lines": len(cases), "failed": failed})
-        return bool(failed)
+        return exit_code
     for failure in failed:
         rule = failure["ruleId"] or "no rule"
         expected = " or ".join(failure["expected"])
@@ -306,7 +398,7 @@ def run_corpus(file: Path, cwd: Path, json: bool) -> int:
         if failure["why"]:
             output.print_text(f"    expected because: {failure['why']}")
     output.print_text(f"{len(cases) - len(failed)} of {len(cases)} lines decided as expected")
-    return bool(failed)
+    return exit_code
 
 
 def _with_progress(cases: list[ExpectedDecision], *, json: bool) -> Iterable[ExpectedDecision]:
@@ -319,7 +411,7 @@ def _with_progress(cases: list[ExpectedDecision], *, json: bool) -> Iterable[Exp
     return track(cases, "checking", console=console, transient=True)
 
 
-def _find_failure(guard: Guard, expected: ExpectedDecision) -> dict[str, Any] | None:
+def _find_failure(guard: Guard, expected: ExpectedDecision) -> CorpusFailure | None:
     case = expected.case
     decision = guard.decide(ToolCall("Bash", {"command": case.line}, cwd=case.cwd))
     if decision.decision in expected.accepted:

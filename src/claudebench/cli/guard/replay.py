@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypedDict
 
 import click
 import msgspec
@@ -41,14 +41,26 @@ if TYPE_CHECKING:
 PAGE_SIZE = 1_000
 CHANGES_SHOWN_MAX = 100
 NOT_REPEATABLE = frozenset({"leased-file", "halted"})  # decisions that depend on what others did at that time
-ASKING = frozenset({"unsure", "unchecked", "rules-unreadable"})  # decisions of no rule that ask
+ASKING = frozenset({"unsure", "unchecked", "rules-unreadable"})  # ids under which the guard asks without a rule
 QUESTION_EVENTS = ["approval.requested", "approval.answered", "approval.closed", "hook.dialog_allowed"]
 
 
-class RecordedQuestion(msgspec.Struct):
-    """A question of a rule. Only an answer of the operator has an id, which is the same for all that it ended."""
+class QuestionedCall(TypedDict):
+    """The call in an `approval.requested` event. Only the fields that the guard commands read are listed."""
 
-    call: dict[str, Any]
+    ruleId: str
+    tool: str
+    call: str
+    cwd: str
+
+
+class RecordedQuestion(msgspec.Struct):
+    """A question that a rule asked, and its outcome.
+
+    Only an answer from the operator has an `answer_id`. All questions that one answer settled share that id.
+    """
+
+    call: QuestionedCall
     time: str
     state: str = "unanswered"
     reason: str = ""
@@ -56,6 +68,8 @@ class RecordedQuestion(msgspec.Struct):
 
 
 class ChangedDecision(msgspec.Struct, frozen=True):
+    """A recorded call that the new rules decide differently."""
+
     before: str
     after: str
     rule_id: str | None
@@ -82,7 +96,7 @@ def replay(client: TerminalClient, file: Path, since: str, json: bool) -> None:
         rule_id = event["payload"]["ruleId"]
         if call is None or rule_id in NOT_REPEATABLE:
             continue
-        # of a question, the log has the answer
+        # For a question, the log records the answer, so the original `ask` is inferred from the rule.
         recorded = event["payload"].get("wouldBe", event["payload"]["decision"])
         before = "ask" if rule_id in asking else recorded
         decision = guard.decide(call)
@@ -104,19 +118,20 @@ def replay(client: TerminalClient, file: Path, since: str, json: bool) -> None:
 def watched(client: TerminalClient, since: str, json: bool) -> None:
     """List the calls that the guard would have stopped in the mode watch."""
     events = _with_progress(recorded_events(client, start_position(since), ["hook.decided"]), json=json)
-    calls = [{"time": each["time"], **each["payload"]} for each in events if "wouldBe" in each["payload"]]
+    calls = [{"time": event["time"], **event["payload"]} for event in events if "wouldBe" in event["payload"]]
     if json:
         output.print_json({"calls": calls})
     elif calls:
-        found = Counter((each["wouldBe"], each["ruleId"], _show_call(each)) for each in calls)
-        output.print_table(("times", "would", "rule", "call"), [(times, *row) for row, times in found.most_common()])
+        counts = Counter((call["wouldBe"], call["ruleId"], _show_call(call)) for call in calls)
+        output.print_table(("times", "would", "rule", "call"), [(times, *row) for row, times in counts.most_common()])
     else:
         output.print_text(f"The guard would have stopped no call here in the last {since}.")
 
 
 def _show_call(decided: dict[str, Any]) -> str:
-    what = " ".join(decided.get("paths", ())) or decided.get("input", "")
-    return printable(decided.get("command") or f"{decided['tool']} {what}")
+    """Return one line for a `hook.decided` payload: the command, or the tool with its paths or input."""
+    details = " ".join(decided.get("paths", ())) or decided.get("input", "")
+    return printable(decided.get("command") or f"{decided['tool']} {details}")
 
 
 def start_position(since: str) -> str:
@@ -185,19 +200,29 @@ def learn_rules(since: str, apply: bool, url: str, workspace: str | None, token_
 def learn(client: TerminalClient, workspace: str | None, since: str, *, apply: bool, json: bool) -> None:
     """Print the proposals as the text of a rules file, or add them to the user's file."""
     rules = load_user_rules()
-    answers = {each.answer_id: each for each in recorded_questions(client, workspace, start_position(since))}
+    questions = recorded_questions(client, workspace, start_position(since))
+    # An answer that settled several questions counts once.
+    by_answer = {question.answer_id: question for question in questions if question.answer_id}
     calls = [
-        AnsweredLine(q.call["ruleId"], q.call["tool"], q.call["call"], q.call["cwd"], q.state == "allowed", q.reason)
-        for q in answers.values()
-        if q.answer_id
+        AnsweredLine(
+            rule_id=question.call["ruleId"],
+            tool=question.call["tool"],
+            line=question.call["call"],
+            cwd=question.call["cwd"],
+            is_allowed=question.state == "allowed",
+            reason=question.reason,
+        )
+        for question in by_answer.values()
     ]
     proposals = propose_rules(calls, rules)
-    known = {rule.id for rule in rules.rules}
-    texts = [to_toml(proposal, known) for proposal in proposals]
-    path = change_user_rules(lambda text: "\n".join([text, *texts]).lstrip()) if apply and texts else None
+    known_ids = {rule.id for rule in rules.rules}
+    texts = [to_toml(proposal, known_ids) for proposal in proposals]
+    path = None
+    if apply and texts:
+        path = change_user_rules(lambda text: "\n".join([text, *texts]).lstrip())
     if json:
-        found = [_to_json(proposal) | {"toml": text} for proposal, text in zip(proposals, texts, strict=True)]
-        output.print_json({"answers": len(calls), "proposals": found, "file": path and str(path)})
+        entries = [_to_json(proposal) | {"toml": text} for proposal, text in zip(proposals, texts, strict=True)]
+        output.print_json({"answers": len(calls), "proposals": entries, "file": str(path) if path else None})
         return
     output.print_text("\n".join(texts), end="")
     if not texts:
@@ -213,7 +238,8 @@ def learn(client: TerminalClient, workspace: str | None, since: str, *, apply: b
 
 def recorded_questions(client: TerminalClient, workspace: str | None, after: str) -> Iterator[RecordedQuestion]:
     """Yield the questions that rules have asked after a position, in one workspace or in all."""
-    for name in [workspace] if workspace else client.call("workspace.list")["workspaces"]:
+    workspaces = [workspace] if workspace else client.call("workspace.list")["workspaces"]
+    for name in workspaces:
         client.select_workspace(name)
         questions: dict[str, RecordedQuestion] = {}
         for event in _question_events(client, after):
@@ -223,19 +249,23 @@ def recorded_questions(client: TerminalClient, workspace: str | None, after: str
                 case "approval.requested", _ if payload["question"].get("ruleId"):
                     questions[id_] = RecordedQuestion(payload["question"], event["time"])
                 case "approval.answered", RecordedQuestion() as question:
-                    question.state, question.reason = payload["state"], payload["reason"]
+                    question.state = payload["state"]
+                    question.reason = payload["reason"]
                     question.answer_id = payload.get("remembered", {}).get("id", id_)
                 case "approval.closed", RecordedQuestion() as question if payload["reason"] == ANSWERED_THERE:
-                    question.state = "denied"  # unless the call runs
+                    question.state = "denied"  # unless `hook.dialog_allowed` follows
                 case "hook.dialog_allowed", RecordedQuestion() as question:
                     question.state = "allowed"
         yield from questions.values()
 
 
 def _question_events(client: TerminalClient, after: str) -> list[dict[str, Any]]:
-    """Return the oldest first. The SQL record is quicker and reaches further back; the log has the rest."""
+    """Return the events about questions after a position, the oldest first.
+
+    They are read from the SQL record, which is faster and reaches further back. Newer events come from the log.
+    """
     try:
-        recorded = max(after, client.call("record.status")["position"], key=parse_position)
+        record_end = max(after, client.call("record.status")["position"], key=parse_position)
     except Unavailable:
         return [*recorded_events(client, after, QUESTION_EVENTS)]
     search: dict[str, Any] = {"archived": True, "types": QUESTION_EVENTS, "after": after, "limit": PAGE_SIZE}
@@ -243,7 +273,7 @@ def _question_events(client: TerminalClient, after: str) -> list[dict[str, Any]]
     while pages[-1]["hasMore"]:
         pages.append(client.call("event.search", **search, before=pages[-1]["nextBefore"]))
     events = [event for page in pages for event in page["events"]]
-    return [*reversed(events), *recorded_events(client, recorded, QUESTION_EVENTS)]
+    return [*reversed(events), *recorded_events(client, record_end, QUESTION_EVENTS)]
 
 
 def _to_json(proposal: Proposal) -> dict[str, Any]:
@@ -256,34 +286,44 @@ def _to_json(proposal: Proposal) -> dict[str, Any]:
 
 
 def to_toml(proposal: Proposal, known_ids: set[str]) -> str:
-    """Return a proposal as tables of a rules file, with a comment that states what it is based on."""
-    places = len({directory for covered in proposal.covered for directory in covered.directories})
-    where = f"{places} repositories" if places > 1 else "one repository"
-    done, other = ("allowed", "denied") if proposal.is_allowed else ("denied", "allowed")
-    patterns = {pattern for covered in proposal.covered for pattern in covered.words}
-    command = printable(proposal.command if len(patterns) > 1 else min(patterns))
-    comment = f"# You {done} `{command}` {proposal.times} times in {where}, and never {other} it.\n"
+    """Return a proposal as tables of a rules file, after a comment that states what it is based on.
+
+    An allowed command becomes an `[[exception]]`. A denied one becomes a `[[rule]]`, whose id is added to `known_ids`.
+    """
+    comment = _proposal_comment(proposal)
     wrapped = {"wrapped": [*proposal.wrapped]} if proposal.wrapped else {}
-    tables = [{"words": [*words], "directories": [*places]} | wrapped for words, places in proposal.covered]
+    tables = [{"words": [*words], "directories": [*directories]} | wrapped for words, directories in proposal.covered]
     if proposal.is_allowed:
-        return comment + "".join(f"[[exception]]\n{_to_lines({'rule': proposal.rule_id} | each)}" for each in tables)
+        return comment + "".join(f"[[exception]]\n{_to_lines({'rule': proposal.rule_id} | table)}" for table in tables)
     id_ = re.sub(r"[^\w.-]+", "-", f"denied-{proposal.command}")[:80]
     while id_ in known_ids:
         id_ += "-2"
     known_ids.add(id_)
-    reason = f"the user always denies this{f': {proposal.reason}' if proposal.reason else '. Ask what to do instead.'}"
+    if proposal.reason:
+        reason = f"the user always denies this: {proposal.reason}"
+    else:
+        reason = "the user always denies this. Ask what to do instead."
     rule = {"id": id_, "severity": "medium", "action": "deny", "reason": reason}
     program = {"program": [proposal.command.partition(" ")[0]]}
-    commands = "".join(f"[[rule.command]]\n{_to_lines(program | each)}" for each in tables)
+    commands = "".join(f"[[rule.command]]\n{_to_lines(program | table)}" for table in tables)
     return f"{comment}[[rule]]\n{_to_lines(rule)}{commands}"
 
 
+def _proposal_comment(proposal: Proposal) -> str:
+    repositories = {directory for covered in proposal.covered for directory in covered.directories}
+    where = f"{len(repositories)} repositories" if len(repositories) > 1 else "one repository"
+    answer = "allowed" if proposal.is_allowed else "denied"
+    opposite = "denied" if proposal.is_allowed else "allowed"
+    patterns = {pattern for covered in proposal.covered for pattern in covered.words}
+    command = printable(proposal.command if len(patterns) > 1 else min(patterns))
+    return f"# You {answer} `{command}` {proposal.times} times in {where}, and never {opposite} it.\n"
+
+
 def _to_lines(values: dict[str, Any]) -> str:
+    """Return a table's keys as TOML. If wildcards would shorten its `words`, a comment suggests them."""
     lines = "".join(f"{key} = {tomlkit.item(value).as_string()}\n" for key, value in values.items())
     words = values.get("words", [])
     wider = wider_patterns(words)
-    return (
-        lines
-        if len(wider) >= len(words)
-        else f"{lines}# for other names too: words = {tomlkit.item(wider).as_string()}\n"
-    )
+    if len(wider) < len(words):
+        lines += f"# for other names too: words = {tomlkit.item(wider).as_string()}\n"
+    return lines

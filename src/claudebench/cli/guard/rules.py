@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json as jsonlib
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypedDict
 
 import click
 import msgspec
@@ -36,7 +36,32 @@ if TYPE_CHECKING:
 RULE_TABLES = ("command", "file", "call")
 app = create_group("rules", "claudebench guard rules list")
 
-WITHIN_S = 2.0
+WITHIN_S = 2.0  # the timeout for reading remembered answers from the server
+
+# The fields that `list` and `show` both print. `from` is a keyword, so this cannot be a class.
+RuleSummary = TypedDict("RuleSummary", {"id": str, "severity": str, "tools": list[str], "action": str, "from": str})
+
+
+class RuleFileStatus(TypedDict, total=False):
+    """A rules file, as `guard rules list` reports it. A missing file has only `path` and `exists`."""
+
+    path: str
+    exists: bool
+    rules: int
+    overrides: int
+    exceptions: int
+    loosens: bool
+    error: str | None
+
+
+class ListedAnswer(TypedDict):
+    """A remembered answer in the reply of `approval.list_remembered`, with the fields that the table shows."""
+
+    id: str
+    state: str
+    instanceId: str | None
+    ageMs: int
+    covers: str
 
 
 def load_rules(cwd: Path) -> EffectiveRules:
@@ -45,9 +70,9 @@ def load_rules(cwd: Path) -> EffectiveRules:
     return RuleLoader(settings.rules_file, RuleSigner(settings.data_dir)).load_sync(str(cwd.absolute()))
 
 
-def _describe_files(effective: EffectiveRules) -> list[dict[str, Any]]:
+def _describe_files(effective: EffectiveRules) -> list[RuleFileStatus]:
     """Describe the rules files in force. The user's file is listed even if it does not exist."""
-    files = [
+    files: list[RuleFileStatus] = [
         {
             "path": layer.path,
             "exists": True,
@@ -73,20 +98,22 @@ def list_(cwd: Path, json: bool, **server: Any) -> None:
     """List the rules of a directory, and your remembered answers."""
     answers = read_answers(**server)
     effective = load_rules(cwd)
-    found = effective.rules
+    rule_set = effective.rules
     files = _describe_files(effective)
     rules = [
-        {**_rule_summary(rule, effective), "shared": rule.shared, "reason": rule.reason} for rule in found.all_rules
+        {**_rule_summary(rule, effective), "shared": rule.shared, "reason": rule.reason} for rule in rule_set.all_rules
     ]
     if json:
-        error = found.load_error or None
+        error = rule_set.load_error or None
         output.print_json(
-            {"version": found.version, "error": error, "files": files, "rules": rules, "answers": answers}
+            {"version": rule_set.version, "error": error, "files": files, "rules": rules, "answers": answers}
         )
         return
-    rows = [(each["id"], each["action"], each["from"], each["reason"]) for each in rules]
+    rows = [(rule["id"], rule["action"], rule["from"], rule["reason"]) for rule in rules]
     output.print_table(("id", "action", "from", "reason"), rows)
-    output.print_note(f"{len(rows)} rules, version {found.version}; to see all of one: claudebench guard rules show ID")
+    output.print_note(
+        f"{len(rows)} rules, version {rule_set.version}; to see all of one: claudebench guard rules show ID"
+    )
     for file in files:
         output.print_note(f"{file['path']}: {_file_status(file)}")
     if answers:
@@ -115,14 +142,16 @@ def show(rule_id: str, cwd: Path, json: bool) -> None:
         similar = nearest(rule_id, known)
         raise NotFound(f"there is no rule {rule_id!r}" + (f"; did you mean {similar!r}?" if similar else ""))
     rule = known[rule_id]
-    values = {
+    values: dict[str, Any] = {
         **_rule_summary(rule, effective),
         "shared": rule.shared,
         "reason": rule.reason,
         "failMode": rule.fail_mode,
-    } | {name: [_non_default_fields(table) for table in getattr(rule, name)] for name in RULE_TABLES}
+    }
+    for kind in RULE_TABLES:
+        values[kind] = [_non_default_fields(table) for table in getattr(rule, kind)]
     values["examples"] = shipped_examples().get(rule_id, [])
-    values["exceptions"] = [_non_default_fields(each) for each in rules.exceptions.get(rule_id, ())]
+    values["exceptions"] = [_non_default_fields(exception) for exception in rules.exceptions.get(rule_id, ())]
     if json:
         output.print_json(values)
         return
@@ -132,12 +161,21 @@ def show(rule_id: str, cwd: Path, json: bool) -> None:
         output.print_text(f"{'shared':<9} applies while another agent works in the same {rule.shared}")
     output.print_text(f"{'tools':<9} {', '.join(values['tools'])}")
     output.print_text(f"{'from':<9} {values['from']}")
-    for kind in (*RULE_TABLES, "exceptions"):
-        for number, table in enumerate(values[kind]):
-            conditions = (f"{key} = {jsonlib.dumps(value)}" for key, value in table.items() if key != "rule")
-            lines = [values["examples"][number]] if kind == "command" and values["examples"] else []
-            for label, line in zip((kind.removesuffix("ions"), ""), (*lines, "; ".join(conditions)), strict=False):
-                output.print_text(f"{label:<9} {line}")
+    _print_tables("command", values["command"], values["examples"])
+    _print_tables("file", values["file"])
+    _print_tables("call", values["call"])
+    _print_tables("except", values["exceptions"])
+
+
+def _print_tables(label: str, tables: list[dict[str, Any]], examples: list[str] | None = None) -> None:
+    """Print each table's conditions on one line, below its example command if there are examples."""
+    for index, table in enumerate(tables):
+        conditions = "; ".join(f"{key} = {jsonlib.dumps(value)}" for key, value in table.items() if key != "rule")
+        if examples:
+            output.print_text(f"{label:<9} {examples[index]}")
+            output.print_text(f"{'':<9} {conditions}")
+        else:
+            output.print_text(f"{label:<9} {conditions}")
 
 
 @app.command(epilog=example("claudebench guard rules check rules.toml"))
@@ -167,7 +205,7 @@ def sign(file: Path, data_dir: Path | None) -> None:
     output.print_text(f"{file}: signed. Sign it again after every change.")
 
 
-def _file_status(file: dict[str, Any]) -> str:
+def _file_status(file: RuleFileStatus) -> str:
     if not file["exists"]:
         return "does not exist; create it to add your own rules"
     if file["error"]:
@@ -176,19 +214,21 @@ def _file_status(file: dict[str, Any]) -> str:
     return f"rules: {file['rules']}, overrides: {file['overrides']}, exceptions: {file['exceptions']}; {permission}"
 
 
-def _rule_summary(rule: Rule, effective: EffectiveRules) -> dict[str, Any]:
-    kinds = zip(("any shell", "any writer", "any other"), (rule.command, rule.file, rule.call), strict=True)
-    tools = list(rule.tools) or [kind for kind, tables in kinds if tables]
+def _rule_summary(rule: Rule, effective: EffectiveRules) -> RuleSummary:
+    tables_by_kind = {"any shell": rule.command, "any writer": rule.file, "any other": rule.call}
+    tools = list(rule.tools) or [kind for kind, tables in tables_by_kind.items() if tables]
     origin = _rule_origin(rule, effective)
     return {"id": rule.id, "severity": rule.severity, "tools": tools, "action": rule.action, "from": origin}
 
 
 def _rule_origin(rule: Rule, effective: EffectiveRules) -> str:
     """Return "built-in", the pack or the path of the file that defines a rule."""
-    for origin, file in (("built-in", builtin_file()), *((f"pack {name}", pack_file(name)) for name in pack_names())):
-        if shipped := next((each for each in file.rules if each.id == rule.id), None):
-            return origin if shipped == rule else f"{origin}, overridden"
-    return next(layer.path for layer in effective.layers if any(each.id == rule.id for each in layer.file.rules))
+    shipped_files = {"built-in": builtin_file()} | {f"pack {name}": pack_file(name) for name in pack_names()}
+    for origin, file in shipped_files.items():
+        for shipped in file.rules:
+            if shipped.id == rule.id:
+                return origin if shipped == rule else f"{origin}, overridden"
+    return next(layer.path for layer in effective.layers if any(defined.id == rule.id for defined in layer.file.rules))
 
 
 def _non_default_fields(table: msgspec.Struct) -> dict[str, Any]:
@@ -197,23 +237,28 @@ def _non_default_fields(table: msgspec.Struct) -> dict[str, Any]:
     return {field.name: values[field.name] for field in fields if getattr(table, field.name) != field.default}
 
 
-def read_answers(url: str, workspace: str | None, token_file: Path | None) -> list[dict[str, Any]] | None:
+def read_answers(url: str, workspace: str | None, token_file: Path | None) -> list[ListedAnswer] | None:
     """Return the remembered answers of a workspace, or None if the server does not reply."""
     from claudebench.cli.client import connect
 
     try:
-        answers: list[dict[str, Any]] = connect(url, workspace, token_file, timeout_s=WITHIN_S).call(
-            "approval.list_remembered"
-        )["answers"]
+        client = connect(url, workspace, token_file, timeout_s=WITHIN_S)
+        answers: list[ListedAnswer] = client.call("approval.list_remembered")["answers"]
     except Unavailable:
         return None
     return answers
 
 
-def print_answers(answers: list[dict[str, Any]]) -> None:
+def print_answers(answers: list[ListedAnswer]) -> None:
     rows = (
-        (each["id"], each["state"], each["instanceId"] or "always", format_duration(each["ageMs"]), each["covers"])
-        for each in answers
+        (
+            answer["id"],
+            answer["state"],
+            answer["instanceId"] or "always",
+            format_duration(answer["ageMs"]),
+            answer["covers"],
+        )
+        for answer in answers
     )
     output.print_table(("answer", "calls are", "for", "since", "covers"), rows, fold=2)
 
@@ -223,7 +268,7 @@ def print_answers(answers: list[dict[str, Any]]) -> None:
 @server_options
 @json_option
 def revoke(answer_id: str, url: str, workspace: str | None, token_file: Path | None, json: bool) -> None:
-    """Take back a remembered answer. Such calls need your approval again."""
+    """Revoke a remembered answer. Such calls need your approval again."""
     from claudebench.cli.client import connect
 
     client = connect(url, workspace, token_file)
@@ -232,4 +277,7 @@ def revoke(answer_id: str, url: str, workspace: str | None, token_file: Path | N
         answers = client.call("approval.list_remembered", allWorkspaces=True)["answers"]
         client.select_workspace(find_workspace(answers, answer_id) or client.workspace)
     revoked = client.call("approval.revoke", id=answer_id)
-    output.print_json(revoked) if json else output.print_text(f"{revoked['covers']}: needs your approval again")
+    if json:
+        output.print_json(revoked)
+    else:
+        output.print_text(f"{revoked['covers']}: needs your approval again")

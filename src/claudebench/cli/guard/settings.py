@@ -51,21 +51,24 @@ def show_or_set_mode(name: str | None, here: bool, cwd: Path, json: bool) -> Non
     With `standard`, commands that it cannot check are allowed with a warning. With `strict`, they need your approval.
     With `watch`, the guard records what it would have stopped, and stops nothing.
     """
-    set_mode(name, cwd, here=here, json=json) if name else show_mode(cwd, json=json)
+    if name:
+        set_mode(name, cwd, here=here, json=json)
+    else:
+        show_mode(cwd, json=json)
 
 
 def show_mode(cwd: Path, *, json: bool) -> None:
     effective = load_rules(cwd)
     mode = effective.rules.mode
     file = read_user_rules()
-    own = file.mode or "standard"
+    user_mode = file.mode or "standard"
     if json:
-        output.print_json({"mode": mode, "yours": own, "watched": file.watch})
+        output.print_json({"mode": mode, "yours": user_mode, "watched": file.watch})
         return
     output.print_text(f"{mode}: {EFFECTS[mode]}")
-    if mode not in (own, "watch"):
-        output.print_note(f"a rules file of this repository sets this mode; yours is {own}")
-    if watching := describe_watching(RuleLoader(_path()).load_sync(None)):
+    if mode not in (user_mode, "watch"):
+        output.print_note(f"a rules file of this repository sets this mode; yours is {user_mode}")
+    if watching := describe_watching(RuleLoader(_user_rules_path()).load_sync(None)):
         output.print_note(f"the guard {watching}; to end this: claudebench guard mode standard")
     print_load_error(effective)
 
@@ -79,19 +82,25 @@ def set_mode(mode: str, cwd: Path, *, here: bool, json: bool) -> None:
 
 
 def _with_mode(text: str, mode: str) -> str:
-    """Set the mode of all repositories, also of those that were watched."""
-    return with_value(with_value(text, "watch", []) if tomlkit.parse(text).get("watch") else text, "mode", mode)
+    """Return the rules file's text with one mode for all repositories. This empties the `watch` list."""
+    if tomlkit.parse(text).get("watch"):
+        text = with_value(text, "watch", [])
+    return with_value(text, "mode", mode)
 
 
 def _with_mode_here(text: str, mode: str, cwd: Path) -> str:
-    file = parse_rule_file(text, str(_path()))
+    """Return the rules file's text with the repository of `cwd` added to or removed from the `watch` list."""
+    file = parse_rule_file(text, str(_user_rules_path()))
     repository = find_main_directory(str(cwd.absolute()))
     if not repository:
         raise SettingsError(f"{cwd} is in no repository; change to one, or leave out --here")
-    if mode not in ("watch", own := file.mode or "standard"):
-        raise SettingsError(f"your mode is {own}, and one repository can only differ by watch; leave out --here")
-    others = [each for each in file.watch if each != repository]
-    return with_value(text, "watch", [*others, repository] if mode == "watch" else others)
+    user_mode = file.mode or "standard"
+    if mode not in ("watch", user_mode):
+        raise SettingsError(f"your mode is {user_mode}, and one repository can only differ by watch; leave out --here")
+    watched = [path for path in file.watch if path != repository]
+    if mode == "watch":
+        watched.append(repository)
+    return with_value(text, "watch", watched)
 
 
 @click.command("packs", epilog=example("claudebench guard packs enable aws"))
@@ -104,21 +113,24 @@ def list_or_switch_packs(action: str | None, names: tuple[str, ...], cwd: Path, 
 
     A pack has more rules for a kind of work, such as for people who work with Kubernetes.
     """
-    switch_packs(action, names, cwd, json=json) if action else show_packs(cwd, json=json)
+    if action:
+        switch_packs(action, names, cwd, json=json)
+    else:
+        show_packs(cwd, json=json)
 
 
 def show_packs(cwd: Path, *, json: bool) -> None:
     """Print all rule packs, and whether they apply in a directory."""
     effective = load_rules(cwd)
     enabled = {name for layer in effective.layers for name in layer.file.packs}
-    packs: list[dict[str, Any]] = [
+    packs = [
         {"name": name, "enabled": name in enabled, "rules": len(pack_file(name).rules), "for": pack_description(name)}
         for name in pack_names()
     ]
     if json:
         output.print_json({"packs": packs})
         return
-    rows = [(each["name"], "on" if each["enabled"] else "off", each["rules"], each["for"]) for each in packs]
+    rows = [(pack["name"], "on" if pack["enabled"] else "off", pack["rules"], pack["for"]) for pack in packs]
     output.print_table(("pack", "state", "rules", "for"), rows)
     print_load_error(effective)
 
@@ -134,7 +146,9 @@ def switch_packs(action: str, names: tuple[str, ...], cwd: Path, *, json: bool) 
     path = change_user_rules(lambda text: with_packs(text, names, enabled=ACTIONS[action]))
     show_packs(cwd, json=json)
     output.print_note(f"saved in {path}")
-    for layer in [] if ACTIONS[action] else load_rules(cwd).layers:
+    if action == "enable":
+        return
+    for layer in load_rules(cwd).layers:
         for name in sorted({*names} & {*layer.file.packs}):
             output.print_note(f"{name} stays on here, because {layer.path} enables it")
 
@@ -145,13 +159,13 @@ def read_user_rules() -> RuleFile:
     Raises:
         SettingsError: the file is invalid.
     """
-    path = _path()
+    path = _user_rules_path()
     return parse_rule_file(_read(path), str(path))
 
 
 def load_user_rules() -> RuleSet:
     """Return the rules that apply outside of repositories."""
-    return RuleLoader(_path()).load_sync(None).rules
+    return RuleLoader(_user_rules_path()).load_sync(None).rules
 
 
 def change_user_rules(change: Callable[[str], str]) -> Path:
@@ -160,7 +174,7 @@ def change_user_rules(change: Callable[[str], str]) -> Path:
     Raises:
         SettingsError: the old or the new text is invalid, or the file cannot be written.
     """
-    path = _path()
+    path = _user_rules_path()
     try:
         target = path.resolve()  # a link into a repository of dotfiles stays
         target.parent.mkdir(parents=True, exist_ok=True)
@@ -185,6 +199,7 @@ def _locked(folder: Path) -> Iterator[None]:
 
 
 def _changed_text(path: Path, change: Callable[[str], str]) -> str:
+    """Return a rules file's text with a change applied. Raise `SettingsError` if the old or new text is invalid."""
     before = _read(path)
     parse_rule_file(before, str(path))
     after = change(before)
@@ -202,7 +217,9 @@ def with_value(text: str, key: str, value: Any) -> str:
         return tomlkit.dumps(document)
     # `tomlkit` would put a new key between the first table and its comment
     line = f"{key} = {tomlkit.item(value).as_string()}\n"
-    return line + (text if not text or {"mode", "packs", "watch"} & {*document} else f"\n{text}")
+    has_settings = any(setting in document for setting in ("mode", "packs", "watch"))
+    blank_line = "\n" if text and not has_settings else ""
+    return line + blank_line + text
 
 
 def with_packs(text: str, names: Iterable[str], *, enabled: bool) -> str:
@@ -217,7 +234,7 @@ def with_packs(text: str, names: Iterable[str], *, enabled: bool) -> str:
     return tomlkit.dumps(document) if "packs" in document else with_value(text, "packs", packs)
 
 
-def _path() -> Path:
+def _user_rules_path() -> Path:
     return load().rules_file
 
 

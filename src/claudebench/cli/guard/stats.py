@@ -1,4 +1,4 @@
-"""`claudebench guard stats` counts the questions of each rule. `guard silence` ends those of one rule."""
+"""`claudebench guard stats` counts each rule's questions. `guard silence` stops a rule from asking."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from claudebench.cli.client import TerminalClient
 
 COLUMNS = ("rule", "asked", "allowed", "denied", "unanswered", "last")
-ANSWERS_TO_OFFER = 5
+ANSWERS_TO_OFFER = 5  # approvals before `stats` offers to silence a rule
 NOT_SILENCEABLE = "it is unknown, does not ask, is critical, protects the guard, or is set in your rules file"
 # Not "off": an exception, or an override of a repository, that names a missing rule makes its file invalid.
 OVERRIDE = '\n[[override]]\nid = "{}"\naction = "warn"\nwhy = "claudebench guard silence"\n'
@@ -31,16 +31,17 @@ OVERRIDE = '\n[[override]]\nid = "{}"\naction = "warn"\nwhy = "claudebench guard
 @json_option
 def stats(client: TerminalClient, since: str, json: bool) -> None:
     """Show how often each rule asked and how you answered, and offer to silence those that you always allow."""
-    questions = sorted(recorded_questions(client, None, start_position(since)), key=lambda each: each.time)
+    questions = sorted(recorded_questions(client, None, start_position(since)), key=lambda question: question.time)
     rows = []
     offered = []
     silenceable = _silenceable_rules()
-    for rule, asked in Counter(each.call["ruleId"] for each in questions).most_common():
-        own = [each for each in questions if each.call["ruleId"] == rule]
-        states = Counter(each.state for each in own)
-        rows.append((rule, asked, states["allowed"], states["denied"], states["unanswered"], own[-1].call["call"]))
-        # An agent can invent answers in its dialog, but not the time, so those of one hour count as one.
-        answers = {each.answer_id or each.time.partition(":")[0] for each in own}
+    for rule, asked in Counter(question.call["ruleId"] for question in questions).most_common():
+        rule_questions = [question for question in questions if question.call["ruleId"] == rule]
+        states = Counter(question.state for question in rule_questions)
+        last_call = rule_questions[-1].call["call"]
+        rows.append((rule, asked, states["allowed"], states["denied"], states["unanswered"], last_call))
+        # An agent can forge answers in its dialog, but not their time, so dialog answers count once per hour.
+        answers = {question.answer_id or question.time.partition(":")[0] for question in rule_questions}
         if rule in silenceable and states["allowed"] == asked and len(answers) >= ANSWERS_TO_OFFER:
             offered.append(rule)
     if json:
@@ -74,12 +75,14 @@ def silence(rule: str, undo: bool) -> None:
             raise SettingsError(f"{rule!r} cannot be silenced: {NOT_SILENCEABLE}. See: claudebench guard rules list")
         return text.replace(override, "") if undo else text + override
 
-    effect = "asks again" if undo else f"only warns; to take this back: claudebench guard silence {rule} --undo"
-    output.print_text(f"saved in {change_user_rules(change)}\n{rule} {effect}")
+    path = change_user_rules(change)
+    effect = "asks again" if undo else f"only warns; to undo this: claudebench guard silence {rule} --undo"
+    output.print_text(f"saved in {path}\n{rule} {effect}")
 
 
 def _silenceable_rules() -> set[str]:
+    """Return the ids of the rules that ask, except critical ones, the guard's own and any set in the user's file."""
     file = read_user_rules()
-    kept = {rule.id for rule in (*shipped_file("builtin/claudebench.toml").rules, *file.rules)}
+    protected = {rule.id for rule in (*shipped_file("builtin/claudebench.toml").rules, *file.rules)}
     asking = {rule.id for rule in load_user_rules().all_rules if rule.action == "ask" and rule.severity != "critical"}
-    return asking - kept - {override.id for override in file.overrides}
+    return asking - protected - {override.id for override in file.overrides}
