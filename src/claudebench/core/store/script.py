@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
     from importlib.resources.abc import Traversable
 
-LINES_MAX = 200
+LINES_MAX = 270
 SHARED_PARTS = ("core/store/scripts/lib", "core/ledger", "core/log/scripts/lib", "core/resilience/scripts/lib")
 IDEMPOTENCY_ARGUMENTS = ["once_key", "fingerprint"]
 _HEADER = re.compile(r"^-- (\w+)(?:: | {2})(.*)$")

@@ -151,7 +151,7 @@ def test_a_script_has_at_most_200_lines(load: Load) -> None:
     """A script with 201 lines is rejected."""
     lines = GOOD.splitlines()
     load("\n".join([*lines, *["-- more"] * (LINES_MAX - len(lines))]))
-    with pytest.raises(ScriptError, match="more than 200 lines"):
+    with pytest.raises(ScriptError, match="more than 270 lines"):
         load("\n".join([*lines, *["-- more"] * (LINES_MAX + 1 - len(lines))]))
 
 

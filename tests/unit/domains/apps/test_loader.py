@@ -264,7 +264,7 @@ def test_a_command_in_two_modules(write: Write) -> None:
         (store_with_handler(), SCRIPT.replace("k_one", "'cb:{default}:meta'"), "probe.lua: SET needs a key of the app"),
         (store_with_handler(key=""), SCRIPT, "unknown keys ['one']"),
         (store_with_handler(), "return 1", "must begin with '-- probe"),
-        (store_with_handler(), SCRIPT + "-- more\n" * 200, "more than 200 lines"),
+        (store_with_handler(), SCRIPT + "-- more\n" * 270, "more than 270 lines"),
     ],
 )
 def test_invalid_stores(write: Write, text: str, lua: str, expected: str) -> None:
