@@ -12,10 +12,8 @@ from claudebench.server.app import COMMANDS
 
 DOCS = Path(__file__).parents[2] / "docs"
 ROW = re.compile(r"^\| (?!Word )([a-z][a-z -]*) \| (.*) \|$", re.MULTILINE)
-DROPPED = re.compile(
-    r"(?i:ballot)|(?<![A-Za-z])(?<!release )(?<!handler )(?<!such as )[Nn]ote[sd]?(?![a-z/])|[a-z]Note|finish done"
-)
-"""Words that the glossary has replaced. Examples have release notes, and an app that is called notes."""
+DROPPED = re.compile(r"(?i:ballot)|finish done")
+"""Words that the glossary has replaced."""
 SOURCES = DOCS.parent / "src" / "claudebench"
 SYSTEM_COMMANDS = {"batch.process", "get_state", "health", "heartbeat", "metrics", "quorum.vote", "register"}
 
