@@ -10,7 +10,7 @@ reason why they may be incomplete or wrong.
     programs/     handlers of programs that run others, such as `find` and `python`
     languages/    what code in Python, awk, PowerShell and others runs
     bash/         handlers of statements, of the parts of a command, and of wrappers such as `sudo`
-    translators/  cmd, fish and nushell, as bash
+    translators/  cmd and fish, as bash
 
 Work is bounded by `limits`. Exceeding a limit is a reason for uncertainty, and so is a program name that depends on a
 variable whose value is not certain.

@@ -25,7 +25,7 @@ ALTERNATIVES_MAX = 7  # combinations of earlier values of variables
 TRAP_RUNS_MAX = 16  # with different values
 READS_MAX = 16  # lines consumed by `read`
 
-TOKENS_MAX = 2048  # in one text of cmd, fish or nushell
+TOKENS_MAX = 2048  # in one text of cmd or fish
 SUBSTITUTIONS_MAX = 16  # inside each other in such a text
 
 # code in other languages

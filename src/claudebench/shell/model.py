@@ -11,6 +11,8 @@ UNKNOWN = "\0"  # replaces text in a word that is known only at run time and may
 UNKNOWN_NONEMPTY = "\x01"  # the same for text that is never empty
 
 Language = Literal["bash", "powershell", "cmd", "applescript", "fish", "nushell"]
+# The reason for uncertainty about Nushell code. It needs approval even where other uncertainty is tolerated.
+NUSHELL_CODE = "Nushell code is not analysed"
 
 IndexRange = tuple[int, int]  # commands[start:end] of a script
 EMPTY_RANGE: IndexRange = (0, 0)

@@ -22,7 +22,15 @@ from claudebench.shell.limits import (
     STEPS_MAX,
     VALUE_SOURCES_MAX,
 )
-from claudebench.shell.model import EMPTY_RANGE, UNKNOWN, IndexRange, ShellCommand, WrittenFile, resolve_directory
+from claudebench.shell.model import (
+    EMPTY_RANGE,
+    NUSHELL_CODE,
+    UNKNOWN,
+    IndexRange,
+    ShellCommand,
+    WrittenFile,
+    resolve_directory,
+)
 from claudebench.shell.quoting import mark_braces, mark_quoted, mark_separators
 from claudebench.shell.scope import UNKNOWN_VALUE, VariableValue
 from claudebench.shell.syntax.nodes import FunctionDefinition, LiteralText
@@ -76,7 +84,7 @@ class ParseState(msgspec.Struct):
 
     @contextmanager
     def unchecked_if_uncertain(self, part: str) -> Iterator[None]:
-        """Turn all reasons for uncertainty in this block into one unchecked part.
+        """Turn all reasons for uncertainty in this block into one unchecked part. Nushell code also stays uncertain.
 
         If the block exceeds a limit, the rest of the line may still use half of what was left before.
         """
@@ -91,6 +99,8 @@ class ParseState(msgspec.Struct):
             self.steps = min(self.steps, (steps + STEPS_MAX) // 2)
             self.parser_work = min(self.parser_work, (work + PARSER_WORK_MAX) // 2)
             self.bytes = min(self.bytes, (size + SOURCE_BYTES_MAX - LINE_BYTES_MAX) // 2)
+        if NUSHELL_CODE in self.uncertain:
+            before[NUSHELL_CODE] = False
         self.uncertain = before
 
     def exceeds_step_limit(self) -> bool:

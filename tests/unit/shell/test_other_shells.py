@@ -1,4 +1,4 @@
-"""Commands found in cmd, fish, nushell and AppleScript."""
+"""Commands found in cmd, fish and AppleScript."""
 
 from __future__ import annotations
 
@@ -18,17 +18,7 @@ CASES: list[tuple[Language, str, list[str]]] = [
     ("fish", "set l a b; rm x$l", ["rm xa xb"]),
     ("fish", "alias q 'rm -r'; q a", ["q a", 'eval rm -r "$@"', "rm -r a"]),
     ("fish", "set x a; function f; set -l x b; end; f; r\\\nm $x {$x,c}", ["f", "local", "rm a a c"]),
-    ("nushell", "let x = '/'; rm -rf $x", ["rm -rf /"]),
     ("fish", "{ rm a; rm b } | cat; { ls }", ["rm a", "rm b", "cat", "ls"]),
-    ("nushell", "ls | select name", ["ls", "cut name"]),
-    ("nushell", "let x = rm a | complete", ["rm a", "complete"]),
-    ("nushell", "mut x = 'a'; $x += 'b'; (rm $x\n c)", ["rm ab c", ": \x00"]),
-    ("nushell", "alias q = rm a; q b", ["q b", "rm a b"]),
-    ("nushell", "def --env f [a: string, b = 'c'] { rm $a $b }; f d", ["f d", "rm d c"]),
-    ("nushell", "[a b] | each {|f| rm $f }", [": a b", "rm a", "rm b"]),
-    ("nushell", "if ($x > 3) { ^rm a } else { rm b }", [": \x00 > 3", ": if \x00 else", "rm a", "rm b"]),
-    ("nushell", "def f [d] { rm $d }; f a", ["f a", "rm a"]),
-    ("nushell", "{a: 'rm b'} | to json | save c", [": rm b", "to json", "tee c"]),
     ("cmd", "if exist a (del /q a) else rd /s /q b", ["rm -f a", "rm -rf b"]),
     ("cmd", "set X=a& d^el %X%\\b", ["export", "rm -f a/b"]),
     ("cmd", "for %i in (a b) do del %i", ["rm -f a b"]),
@@ -57,15 +47,13 @@ def test_commands_have_their_effect_in_bash(language: Language, code: str, comma
     assert script.uncertain == ()
 
 
-@pytest.mark.parametrize(
-    "line", ["cmd.exe /c 'del a'", "fish -c 'rm -f a'", "nu -c 'rm -f a'", "echo 'rm -f a' | fish"]
-)
+@pytest.mark.parametrize("line", ["cmd.exe /c 'del a'", "fish -c 'rm -f a'", "echo 'rm -f a' | fish"])
 def test_other_shells_are_followed_from_bash(line: str) -> None:
     """Code for another shell in a command line of bash is read in its own language."""
     assert ("rm", "-f", "a") in [command.words for command in parse(line).commands]
 
 
-@pytest.mark.parametrize("language", ["fish", "nushell", "cmd"])
+@pytest.mark.parametrize("language", ["fish", "cmd"])
 @pytest.mark.parametrize("code", ["echo (a", "a; " * TOKENS_MAX], ids=["unclosed", "long"])
 def test_unreadable_code_is_uncertain(language: Language, code: str) -> None:
     """Code that is wrong or too long is never taken for harmless."""

@@ -11,12 +11,19 @@ from msgspec.structs import replace
 from claudebench.shell.bash.written_files import texts_of
 from claudebench.shell.command_builder import CommandBuilder, ExpandedWord, Stdin, substitutions_of
 from claudebench.shell.limits import LINE_BYTES_MAX, NESTED_MAX, SOURCE_BYTES_MAX
-from claudebench.shell.model import EMPTY_RANGE, UNKNOWN, UNKNOWN_NONEMPTY, IndexRange, ShellCommand, has_unknown
+from claudebench.shell.model import (
+    EMPTY_RANGE,
+    NUSHELL_CODE,
+    UNKNOWN,
+    UNKNOWN_NONEMPTY,
+    IndexRange,
+    ShellCommand,
+    has_unknown,
+)
 from claudebench.shell.quoting import insert_variables
 from claudebench.shell.scope import ARGUMENTS, UNKNOWN_VALUE, Scope, VariableValue, array_value
 from claudebench.shell.translators.cmd_code import cmd_to_bash
 from claudebench.shell.translators.fish_code import fish_to_bash
-from claudebench.shell.translators.nushell_code import nushell_to_bash
 from claudebench.shell.visitor import Visitor
 
 if TYPE_CHECKING:
@@ -25,7 +32,7 @@ if TYPE_CHECKING:
 SHELLS = frozenset({"sh", "bash", "dash", "zsh", "ksh", "ash", "fish", "nu", "rbash", "mksh"})
 INTERPRETER_PREFIXES = ("python", "node", "perl", "ruby", "php", "deno", "bun", "lua", "tclsh", "osascript", "pwsh")
 
-_TO_BASH = {"fish": fish_to_bash, "nu": nushell_to_bash, "cmd": cmd_to_bash, "cmd.exe": cmd_to_bash}
+_TO_BASH = {"fish": fish_to_bash, "cmd": cmd_to_bash, "cmd.exe": cmd_to_bash}
 _OPTIONS_WITH_VALUE = frozenset({"-o", "-O", "+o", "+O", "--rcfile", "--init-file"})
 _STDIN_FILES = ("/dev/stdin", "-", "/dev/fd/0", "/proc/self/fd/0")
 _REBINDING_OPTIONS = {"hash": "p", "enable": "fn", "compgen": "CF", "set": "k"}
@@ -62,13 +69,17 @@ def visit_nested_script(
     arguments: Sequence[ExpandedWord] | None = None,
     lenient: bool = False,
 ) -> None:
-    """Visit shell code that a command runs. Code for fish, nushell and cmd is translated first.
+    """Visit shell code that a command runs. Code for fish and cmd is translated first. Nushell code is uncertain.
 
     With `same_shell` the code runs in the current shell. Otherwise it inherits the exported variables and gets
     `arguments`, beginning with `$0`. With `lenient`, unknown text is accepted in the arguments of read-only programs.
     """
-    if command.words and (to_bash := _TO_BASH.get(command.name)):
-        text = to_bash(text)
+    name = command.name if command.words else "assignment"
+    if name == "nu":
+        visitor.state.mark_uncertain(NUSHELL_CODE)
+        return
+    if name in _TO_BASH:
+        text = _TO_BASH[name](text)
     first_command = len(visitor.state.commands)
     is_unclear = has_unknown(text) and not _has_harmless_values(visitor, command)
     if is_unclear:
@@ -84,7 +95,6 @@ def visit_nested_script(
     scope = visitor.scope if same_shell else _scope_of(visitor, command, arguments)
     stdin = scope.stdin
     scope.stdin = command.stdin or scope.stdin
-    name = command.name if command.words else "assignment"
     outer = CommandBuilder(
         wrappers=(*command.wrappers, name),
         wrapper_spans=tuple((wrapper, None) for wrapper, _ in command.wrapper_spans),
@@ -139,7 +149,7 @@ def _set_positional_parameters(scope: Scope, command: CommandBuilder, arguments:
 
 
 def shell(visitor: Visitor, command: CommandBuilder) -> None:
-    if command.name in _TO_BASH:
+    if command.name in ("fish", "nu"):
         command = replace(command, words=[part for word in command.words for part in _short_option(word)])
     kind, index = _locate_shell_code(command.words)
     word = command.words[index] if index < len(command.words) else None

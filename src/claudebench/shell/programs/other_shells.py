@@ -1,6 +1,7 @@
-"""Code for shells that do not read the language of bash: PowerShell, cmd, AppleScript, fish and nushell.
+"""Code for shells that do not read the language of bash: PowerShell, cmd, AppleScript, fish and Nushell.
 
-fish, nushell and cmd are translated to bash, so that variables, pipes and nested code need no second reader.
+fish and cmd are translated to bash, so that variables, pipes and nested code need no second reader. Nushell code is
+not analysed, and always makes the result uncertain.
 """
 
 from __future__ import annotations
