@@ -14,6 +14,8 @@ if TYPE_CHECKING:
 
 
 class Stdin(msgspec.Struct, frozen=True, gc=False):
+    """What is known about a command's standard input."""
+
     text: str | None = None  # None if it is not certain
     source: IndexRange = EMPTY_RANGE  # the commands whose output is read
     unknown: bool = False  # whether there is input although `text` is None
@@ -26,6 +28,8 @@ class Stdin(msgspec.Struct, frozen=True, gc=False):
 
 
 class ExpandedWord(msgspec.Struct, frozen=True, gc=False):
+    """One word of a command after expansion and quote removal."""
+
     text: str
     start: int = 0  # in the line; negative if the line does not have the word as it is
     sure: bool = True  # False if the text is only likely
@@ -37,6 +41,8 @@ def substitutions_of(words: Iterable[ExpandedWord]) -> tuple[IndexRange, ...]:
 
 
 class CommandBuilder(msgspec.Struct):
+    """A command under construction. Fields that `ShellCommand` also has are described there."""
+
     words: list[ExpandedWord] = []
     assignments: list[tuple[str, str]] = []
     redirects: list[Redirect] = []

@@ -131,6 +131,7 @@ def first_argument(words: Sequence[str]) -> int:
 
 
 def _first_script_argument(words: Sequence[str]) -> int:
+    """Return the index of the first argument that an interpreter passes to its script or module, or 0."""
     for index, word in enumerate(words[1:], 1):
         if word == "-m":
             return index + 2 if words[index + 1 : index + 2] and words[index + 1] not in DATA_PROGRAMS else 0

@@ -83,6 +83,8 @@ class ShellScript(msgspec.Struct, frozen=True, gc=False):
 
 
 class WrittenFile(msgspec.Struct):
+    """What is known about a file that the line writes, copies or links."""
+
     texts: list[str] = []  # `UNKNOWN` replaces parts that are known only at run time
     originals: list[str] = []  # files that it is a copy of, or a link to
     executable: bool = False

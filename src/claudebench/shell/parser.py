@@ -48,10 +48,13 @@ def _parse(line: str, language: Language) -> ShellScript:
     _visit_to_end(visitor, visitor.visit_script)
     # Agents write fish if that is the login shell of their user.
     if state.uncertain and _FISH.search(line) and not _NOT_FISH.search(_QUOTED.sub("''", line)):
-        state.uncertain = {why: limit for why, limit in state.uncertain.items() if not why.startswith(SYNTAX_ERROR)}
+        state.uncertain = {
+            reason: is_partial for reason, is_partial in state.uncertain.items() if not reason.startswith(SYNTAX_ERROR)
+        }
         _visit_to_end(visitor, lambda: visit_other_shell(visitor, line, CommandBuilder(), "fish"))
     if _CONTROL.search(line):
         state.mark_uncertain("it contains control characters")
+    # A cmdlet such as `Remove-Item` suggests that the line is PowerShell, so also read it as that.
     if "-" in line and any(is_cmdlet(command.program) for command in state.commands if "-" in command.program):
         visitor = Visitor(line, state, Scope(), GRAMMAR)
         _visit_to_end(visitor, lambda: visit_powershell(visitor, line, CommandBuilder()))

@@ -44,6 +44,7 @@ def has_substitution(text: str) -> bool:
 
 
 def mark_quoted(text: str) -> str:
+    """Replace special characters by their marks, so that they are neither split nor expanded."""
     return _replace(text, _QUOTED)
 
 
@@ -94,6 +95,7 @@ def decode_echo(text: str) -> str:
 
 
 def _ansi_char(code: str) -> str:
+    """Return the character for one escape of a `$'...'` string. `code` is the text after the backslash."""
     if code == "x{":
         return UNKNOWN
     if code[0] in "xuU" and len(code) > 1:

@@ -23,6 +23,8 @@ ARGUMENTS = "@"  # name of the variable that holds $1, $2 and so on
 
 
 class VariableValue(NamedTuple):
+    """The possible values of a shell variable or array."""
+
     text: str
     sure: bool  # whether `text` and `others` are all values that it may have
     items: tuple[VariableValue, ...] | None = None  # of an array
@@ -53,6 +55,7 @@ class VariableValue(NamedTuple):
         return items[index] if self.sure and all(item.sure for item in before) else items[index].as_uncertain
 
     def items_from(self, count: int) -> tuple[VariableValue, ...]:
+        """Return the items after the first `count`. They are uncertain if the array or a skipped item is."""
         items = self.items or ()
         sure = self.sure and all(item.sure for item in items[:count])
         return items[count:] if sure else tuple([item.as_uncertain for item in items[count:]])
@@ -66,6 +69,7 @@ UNKNOWN_VALUE = VariableValue(UNKNOWN, sure=False)
 
 
 def array_value(items: tuple[VariableValue, ...], *, sure: bool = True) -> VariableValue:
+    """Return the value of an array. As in bash, its plain text is its first item."""
     return VariableValue(items[0].text if items else "", sure and all(item.sure for item in items[:1]), items)
 
 
@@ -89,6 +93,8 @@ class PendingTrap(Protocol):
 
 
 class Scope(msgspec.Struct):
+    """The state of one shell: its variables, working directory, input and traps."""
+
     variables: dict[str, VariableValue] = {}
     directory: str = ""
     stdin: Stdin = Stdin()
@@ -98,7 +104,8 @@ class Scope(msgspec.Struct):
     sources: dict[str, tuple[IndexRange, ...]] = {}  # the commands that printed a value
     exported: frozenset[str] = frozenset(_DEFAULTS)
     traps: tuple[PendingTrap, ...] = ()
-    hidden: dict[str, tuple[VariableValue | None, tuple[IndexRange, ...]]] = {}  # by local variables of a function
+    # The outer values and sources of the variables that the current function has declared `local`
+    hidden: dict[str, tuple[VariableValue | None, tuple[IndexRange, ...]]] = {}
 
     def copy(self) -> Scope:
         """Return the scope of a subshell. It has no traps."""
@@ -126,7 +133,9 @@ class Scope(msgspec.Struct):
 
     def value(self, name: str) -> VariableValue:
         """Return the value of a variable, or of the environment if the script did not set it."""
-        return self.variables.get(name) or (self._argument(name) if name.isdigit() else _from_environment(name))
+        if name in self.variables:
+            return self.variables[name]
+        return self._argument(name) if name.isdigit() else _from_environment(name)
 
     def is_assigned(self, name: str) -> bool:
         return (ARGUMENTS if name.isdigit() else name) in self.variables
@@ -136,7 +145,10 @@ class Scope(msgspec.Struct):
         return UNKNOWN_VALUE if arguments.items is None or number == "0" else arguments.item(int(number) - 1)
 
     def sources_of(self, name: str) -> tuple[IndexRange, ...]:
-        return self.sources.get(ARGUMENTS if name.isdigit() else name, ()) if self.sources else ()
+        """Return the commands whose output is in a variable's value."""
+        if not self.sources:
+            return ()
+        return self.sources.get(ARGUMENTS if name.isdigit() else name, ())
 
     def assign(self, name: str, value: str, *, sure: bool, sources: tuple[IndexRange, ...] = ()) -> None:
         self.set_value(name, VariableValue(value, sure), sources)
@@ -145,12 +157,15 @@ class Scope(msgspec.Struct):
         self.variables[name] = value
         if sources or name in self.sources:
             self.sources[name] = sources
-        self.splits = self.splits and name != "IFS"
+        if name == "IFS":
+            self.splits = False
 
     def remaining_input(self) -> tuple[str | None, tuple[str, ...] | None]:
         """Return what a loop may consume: standard input and the arguments."""
         arguments = self.variables.get(ARGUMENTS, UNKNOWN_VALUE)
-        return self.stdin.text, None if arguments.items is None else tuple([item.text for item in arguments.items])
+        if arguments.items is None:
+            return self.stdin.text, None
+        return self.stdin.text, tuple([argument.text for argument in arguments.items])
 
     def mark_mentioned_uncertain(self, body: str) -> None:
         """Mark every variable that a loop body may set as uncertain, because an earlier iteration may have done so."""
@@ -161,6 +176,7 @@ class Scope(msgspec.Struct):
 
 
 def _from_environment(name: str) -> VariableValue:
+    """Return the assumed value of a variable that the line does not set."""
     if name in _DEFAULTS:
-        return VariableValue(_DEFAULTS[name], name != "TMPDIR")
+        return VariableValue(_DEFAULTS[name], sure=name != "TMPDIR")
     return VariableValue(UNKNOWN_NONEMPTY, sure=False) if name in _NEVER_EMPTY else UNKNOWN_VALUE

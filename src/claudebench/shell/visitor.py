@@ -46,6 +46,8 @@ SYNTAX_ERROR = "it cannot be parsed"
 
 
 class Grammar(NamedTuple):
+    """The handlers for each kind of statement, each kind of expansion and each known program."""
+
     statements: Mapping[type, Callable[[Visitor, Any], object]]
     expansions: Mapping[type, Callable[[Visitor, Any], str]]  # return text with quoted special characters marked
     programs: Mapping[str, Callable[[Visitor, CommandBuilder], None]]
@@ -112,10 +114,13 @@ class ParseState(msgspec.Struct):
         return True
 
     def commands_since(self, first: int) -> IndexRange:
+        """Return the range of the commands recorded from index `first` on."""
         return (first, len(self.commands)) if len(self.commands) > first else EMPTY_RANGE
 
 
 class Visitor:
+    """A walker over one text's syntax tree, which records the commands in the shared `ParseState`."""
+
     def __init__(
         self,
         code: str,
@@ -126,7 +131,7 @@ class Visitor:
         nested: int = 0,
         outer: CommandBuilder | None = None,
     ) -> None:
-        """`nested` counts the shells around the text. Its commands inherit the wrappers and sources of `outer`."""
+        """Create a visitor for code inside `nested` shells. Its commands inherit the wrappers of `outer`."""
         self.state = state
         self.scope = scope
         self.grammar = grammar
@@ -184,7 +189,9 @@ class Visitor:
         return True
 
     def visit_statements(self, statements: Iterable[Statement]) -> None:
-        outer, self.conditional_changes = self.conditional_changes, {}  # `v=a && { b; $v; }` has the value
+        # Set the enclosing list's changes aside: inside the group of `v=a && { b; $v; }`, `v` is certain.
+        outer = self.conditional_changes
+        self.conditional_changes = {}
         for statement in statements:
             if not self.visit_statement(statement):
                 break
@@ -228,11 +235,11 @@ class Visitor:
         """
         before = dict(self.scope.variables)
         yield
-        now = self.scope.variables
-        for name, value in now.items():
+        variables = self.scope.variables
+        for name, value in variables.items():
             if before.get(name) != value:
-                either = value if runs else value.or_earlier(before.get(name))
-                now[name] = either if whole else either.as_uncertain
+                merged = value if runs else value.or_earlier(before.get(name))
+                variables[name] = merged if whole else merged.as_uncertain
 
     @contextmanager
     def inside_directory(self, directory: str | None) -> Iterator[None]:
@@ -262,7 +269,10 @@ class Visitor:
 
 
 class _Subshell:
-    """A class, because it is entered for each member of a pipeline, and `contextmanager` takes three times as long."""
+    """A context manager that gives a block its own copy of the scope.
+
+    It is entered for each member of a pipeline, and `contextmanager` would take three times as long.
+    """
 
     def __init__(self, visitor: Visitor) -> None:
         self.visitor = visitor

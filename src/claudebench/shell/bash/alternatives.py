@@ -20,14 +20,16 @@ if TYPE_CHECKING:
 def each_alternative(
     visitor: Visitor, ambiguous: dict[str, VariableValue], *, names_program: bool = False
 ) -> Iterator[None]:
-    """Set these variables to each other combination of their possible values, and yield after each.
+    """Assign each other combination of the variables' possible values in a subshell, and yield while it applies.
 
-    If there are too many, the first ones are enough, unless the values name a program.
+    Combinations beyond a limit are skipped. That makes the line uncertain only if `names_program` is set, which means
+    that the variables may determine which program runs.
     """
     choices = ((value.text, *value.others) for value in ambiguous.values())
-    for count, texts in enumerate(islice(product(*choices), 1, None), 1):
-        is_long = visitor.state.steps > STEPS_MAX // 2 or len(visitor.state.commands) > COMMANDS_MAX // 2
-        if is_long or count > ALTERNATIVES_MAX:
+    other_combinations = islice(product(*choices), 1, None)  # the caller has already visited the first
+    for count, texts in enumerate(other_combinations, 1):
+        is_half_spent = visitor.state.steps > STEPS_MAX // 2 or len(visitor.state.commands) > COMMANDS_MAX // 2
+        if is_half_spent or count > ALTERNATIVES_MAX:
             if names_program:
                 visitor.state.mark_uncertain("a program name is known only at run time")
             return

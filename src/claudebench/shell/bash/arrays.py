@@ -14,8 +14,8 @@ from claudebench.shell.scope import ARGUMENTS, UNKNOWN_VALUE, VariableValue, arr
 if TYPE_CHECKING:
     from claudebench.shell.visitor import Visitor
 
-_LIST = re.compile(r"\$(?:[@*]|\{(?:(\w+)\[[@*]\]|[@*])(?::(\d+)(?::(\d+))?)?\})")
-_ELEMENT = re.compile(r"\$\{(\w+)\[(-?\d+)\]\}")
+_LIST = re.compile(r"\$(?:[@*]|\{(?:(?P<name>\w+)\[[@*]\]|[@*])(?::(?P<offset>\d+)(?::(?P<length>\d+))?)?\})")
+_ELEMENT = re.compile(r"\$\{(?P<name>\w+)\[(?P<index>-?\d+)\]\}")
 
 
 def expand_quoted_array(visitor: Visitor, source: str) -> tuple[VariableValue, ...] | None:
@@ -35,29 +35,31 @@ def expand_quoted_array(visitor: Visitor, source: str) -> tuple[VariableValue, .
 def expand_array(visitor: Visitor, text: str, *, quoted: bool) -> str | None:
     """Return the text of a list or an element inside a word, or None if `text` is neither."""
     if match := _ELEMENT.fullmatch(text):
-        return _element(visitor, match[1], int(match[2]), quoted=quoted)
+        return _element(visitor, match["name"], int(match["index"]), quoted=quoted)
     match = _LIST.fullmatch(text)
     if match is None:
         return None
     items = _items(visitor, match)
-    separate = quoted and "@" in text
-    if items is None or (separate and any(not item.text for item in items)):
+    one_word_per_item = quoted and "@" in text
+    if items is None or (one_word_per_item and any(not item.text for item in items)):
         visitor.sure = False
         return UNKNOWN
-    visitor.sure = visitor.sure and all(item.sure for item in items) and (separate or visitor.scope.splits)
+    visitor.sure = visitor.sure and all(item.sure for item in items) and (one_word_per_item or visitor.scope.splits)
     texts = [item.text for item in items]
-    if separate:
+    if one_word_per_item:
         return " ".join(map(mark_quoted_value, texts))
     return mark_quoted_value(" ".join(texts)) if quoted else " ".join(map(visitor.mark_unquoted, texts))
 
 
 def arguments(visitor: Visitor) -> list[ExpandedWord]:
+    """Return the positional parameters as words, for a `for` loop without a list."""
     items = visitor.scope.variables.get(ARGUMENTS, UNKNOWN_VALUE)
     visitor.add_value_sources(visitor.scope.sources_of("1"))
     return [ExpandedWord(item.text, sure=item.sure) for item in _all_items(items)]
 
 
 def _element(visitor: Visitor, name: str, index: int, *, quoted: bool) -> str:
+    """Expand `${name[index]}`."""
     visitor.add_value_sources(visitor.scope.sources_of(name))
     array = visitor.scope.variables.get(name)
     if array is None or array.items is None:
@@ -69,17 +71,20 @@ def _element(visitor: Visitor, name: str, index: int, *, quoted: bool) -> str:
 
 
 def _items(visitor: Visitor, match: re.Match[str]) -> tuple[VariableValue, ...] | None:
-    name = match[1] or ARGUMENTS
+    """Return the items that a list expansion such as `${a[@]:1:2}` selects, or None if they are unknown."""
+    name = match["name"] or ARGUMENTS
     visitor.add_value_sources(visitor.scope.sources_of(name))
     array = visitor.scope.variables.get(name)
     if array is None or (array.items is None and (name == ARGUMENTS or UNKNOWN in array.text)):
         return None
-    if array.items is None:
+    if array.items is None:  # bash treats a plain variable as an array with one item
         array = array_value((array.as_uncertain if array.others else array,))
-    if match[2] is None:
+    if match["offset"] is None:
         return _all_items(array)
-    start = int(match[2]) - 1 if name == ARGUMENTS else int(match[2])  # `${@:1}` starts with $1
-    return _slice_items(array, start, match[3])
+    start = int(match["offset"])
+    if name == ARGUMENTS:
+        start -= 1  # `${@:1}` starts with $1
+    return _slice_items(array, start, match["length"])
 
 
 def _slice_items(array: VariableValue, start: int, length: str | None) -> tuple[VariableValue, ...] | None:
@@ -89,5 +94,6 @@ def _slice_items(array: VariableValue, start: int, length: str | None) -> tuple[
 
 
 def _all_items(array: VariableValue) -> tuple[VariableValue, ...]:
+    """Return an array's items, each marked as uncertain if the array is."""
     items = array.items or ()
     return items if array.sure or not items else tuple([item.as_uncertain for item in items])

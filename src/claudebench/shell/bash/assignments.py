@@ -30,7 +30,7 @@ _COMMAND_VARIABLES = frozenset({  # some program runs their value as a shell com
     "SUDO_ASKPASS", "SUDO_EDITOR", "MANPAGER", "LESSOPEN", "LESSCLOSE", "FCEDIT", "BROWSER", "RUSTC_WRAPPER",
     "RUSTC_WORKSPACE_WRAPPER", "PSQL_PAGER", "PSQL_EDITOR", "SYSTEMD_PAGER", "GH_PAGER", "GH_EDITOR", "GH_BROWSER",
 })  # fmt: skip
-_COMPILER_VARIABLES = frozenset({  # the same, and often set to what another variable or `which` says
+_COMPILER_VARIABLES = frozenset({  # also run as commands, but often set from another variable or from `which`
     "CC", "CXX", "CPP", "LD", "AR", "AS", "FC", "NM", "STRIP", "HOSTCC", "HOSTCXX", "RUSTC", "RUSTDOC", "MAKE",
     "CONFIG_SHELL", "FZF_DEFAULT_COMMAND", "JAVACMD", "NPM_CONFIG_SCRIPT_SHELL",
     "npm_config_script_shell", "TAR", "RSYNC_RSH", "CVS_RSH",
@@ -42,34 +42,34 @@ _NAMES_ELEMENT = re.compile(r"\w\[")  # arithmetic expands the subscript in a va
 _NAME = re.compile(r"[A-Za-z_]\w*")
 _PLAIN_READ = re.compile(r"read(?: -[ers]+)*((?: [A-Za-z_]\w*)*)")
 _PLAIN_MAPFILE = re.compile(r"(?:mapfile|readarray) -t ([A-Za-z_]\w*)")
-_PLAIN_ELEMENT = re.compile(r"(\d{1,3})\]=([\w./~:@%+-]+)")
+_PLAIN_ELEMENT = re.compile(r"(?P<index>\d{1,3})\]=(?P<value>[\w./~:@%+-]+)")  # the text after `name[`
 _SUBSCRIPT = re.compile(r"\[.*\]\+?=", re.DOTALL)
 _SUBSCRIPT_SUBSTITUTION = re.compile(r"\[[^\]]*(\$\(|`)")
 
 
 def assign(visitor: Visitor, node: ShellAssignment) -> list[tuple[str, str]]:
-    """Evaluate an assignment and return what it sets."""
+    """Evaluate an assignment, and return the name and value that it sets."""
     name = node.name
     appends = node.operator == "+="
     if node.elements is not None:
         return _assign_array(visitor, name, node.elements, appends=appends)
     if node.operator == "[" or visitor.scope.variables.get(name, UNKNOWN_VALUE).items is not None:
         return _assign_element(visitor, node)
-    before = visitor.value_sources
+    outer_sources = visitor.value_sources
     visitor.value_sources = {}
     with visitor.collect_ambiguous() as ambiguous:
         word = expand_unsplit(visitor, node.value)
-    others = (
-        [expand_unsplit(visitor, node.value).text for _ in each_alternative(visitor, ambiguous)] if ambiguous else []
-    )
-    sources = visitor.take_value_sources(before) + substitutions_of([word])
+    other_texts = []
+    if ambiguous:
+        other_texts = [expand_unsplit(visitor, node.value).text for _ in each_alternative(visitor, ambiguous)]
+    sources = visitor.take_value_sources(outer_sources) + substitutions_of([word])
     if appends:
         current = visitor.scope.variables.get(name, UNKNOWN_VALUE)
         word = replace(word, text=current.text + word.text, sure=current.sure and word.sure)
         sources = visitor.scope.sources.get(name, ()) + sources
     _store(visitor, name, word, sources)
-    if others:
-        visitor.scope.variables[name] = visitor.scope.variables[name]._replace(others=tuple(others))
+    if other_texts:
+        visitor.scope.variables[name] = visitor.scope.variables[name]._replace(others=tuple(other_texts))
     return [(name, word.text)]
 
 
@@ -80,22 +80,25 @@ def _assign_element(visitor: Visitor, node: ShellAssignment) -> list[tuple[str, 
     expand_twice(visitor, node.value.parts)
     _store(visitor, name, ExpandedWord(UNKNOWN, sure=False), ())
     plain = _PLAIN_ELEMENT.fullmatch(node.value.literal or "") if node.operator == "[" else None
-    if plain and current.items is not None and int(plain[1]) <= len(current.items) < ELEMENTS_MAX:
-        items = list(current.items)
-        items[int(plain[1]) : int(plain[1]) + 1] = [VariableValue(plain[2], sure=True)]
-        visitor.scope.set_value(name, array_value(tuple(items), sure=current.sure))
+    if plain and current.items is not None:
+        index = int(plain["index"])
+        if index <= len(current.items) < ELEMENTS_MAX:
+            items = list(current.items)
+            items[index : index + 1] = [VariableValue(plain["value"], sure=True)]  # replaces or appends
+            visitor.scope.set_value(name, array_value(tuple(items), sure=current.sure))
     return [(name, UNKNOWN)]
 
 
 def _assign_array(visitor: Visitor, name: str, words: list[ShellWord], *, appends: bool) -> list[tuple[str, str]]:
-    before = visitor.value_sources
+    """Evaluate `name=(...)` or `name+=(...)`. The array stays unknown unless all its elements can be tracked."""
+    outer_sources = visitor.value_sources
     visitor.value_sources = {}
     with visitor.collect_ambiguous() as ambiguous:
         elements = [element for word in words for element in expand_word(visitor, word)]
     if ambiguous:
         elements = [replace(element, sure=False) for element in elements]
     current = visitor.scope.variables.get(name, UNKNOWN_VALUE)
-    sources = visitor.take_value_sources(before) + substitutions_of(elements)
+    sources = visitor.take_value_sources(outer_sources) + substitutions_of(elements)
     items = word_values(elements)
     if appends:
         items = current.items_from(0) + items
@@ -104,12 +107,14 @@ def _assign_array(visitor: Visitor, name: str, words: list[ShellWord], *, append
     is_unknown = name in visitor.state.variables_with_attributes or any(
         has_substitution(word.text) or _SUBSCRIPT.match(word.text) for word in elements
     )
-    if not is_unknown and len(items) <= ELEMENTS_MAX and (current.items is not None or not appends):
+    appends_to_unknown = appends and current.items is None
+    if not is_unknown and not appends_to_unknown and len(items) <= ELEMENTS_MAX:
         visitor.scope.set_value(name, array_value(items), sources[:VALUE_SOURCES_MAX])
     return [(name, UNKNOWN)]
 
 
 def _store(visitor: Visitor, name: str, word: ExpandedWord, sources: tuple[IndexRange, ...]) -> None:
+    """Set a variable, and handle the variables that run code or change how later commands work."""
     if has_substitution(word.text) and (_EXPANDED_VARIABLES.fullmatch(name) or _NAMES_ELEMENT.search(word.text)):
         visitor.state.mark_uncertain("a variable contains a quoted substitution")
     follow_command_variable(visitor, name, word.text)
@@ -123,6 +128,7 @@ def _store(visitor: Visitor, name: str, word: ExpandedWord, sources: tuple[Index
 
 
 def follow_command_variable(visitor: Visitor, name: str, value: str) -> None:
+    """Visit a variable's value as shell code if programs run it, as they do with `EDITOR`."""
     holds_command = name in _COMMAND_VARIABLES
     if not holds_command and (name in _COMPILER_VARIABLES or name.endswith(_COMMAND_SUFFIXES)):
         holds_command = not has_unknown(value)
@@ -131,12 +137,13 @@ def follow_command_variable(visitor: Visitor, name: str, value: str) -> None:
 
 
 def _follow_startup_file(visitor: Visitor, name: str, value: str) -> None:
-    """A shell runs the file that `BASH_ENV` names, which the line may have written."""
+    """Visit the startup file that `BASH_ENV` or `ENV` names, if the line wrote it."""
     if name in ("BASH_ENV", "ENV") and visitor.state.files:
         follow_written_script(visitor, value, CommandBuilder())
 
 
 def assign_operands(visitor: Visitor, command: CommandBuilder, sources: tuple[IndexRange, ...] = ()) -> None:
+    """Make every variable that a builtin's operands name unknown, as after `unset x` or `let x=1`."""
     check_subscripts(visitor, command)
     for word in command.words[1:]:
         name = _NAME.match(word.text)
@@ -145,18 +152,19 @@ def assign_operands(visitor: Visitor, command: CommandBuilder, sources: tuple[In
 
 
 def read(visitor: Visitor, command: CommandBuilder) -> None:
+    """Handle `read`. Its variables get the first line of the input if that is known, and are unknown otherwise."""
     stdin = visitor.stdin_of(command)
     assign_operands(visitor, command, (stdin.source,) if stdin.source != EMPTY_RANGE else ())
     if stdin.text is None or stdin.text.count("\n") > READS_MAX:
         return
     line, _, rest = stdin.text.partition("\n")
-    match = _PLAIN_READ.fullmatch(" ".join(word.text for word in command.words))
+    plain_read = _PLAIN_READ.fullmatch(" ".join(word.text for word in command.words))
     if "\\" in line or not all(word.sure for word in command.words) or _may_fail(command):
-        match = None
-    if match and visitor.scope.splits:
-        _assign_fields(visitor, match[1].split() or ["REPLY"], line, command)
-    if command.stdin is None:
-        visitor.scope.stdin = Stdin(rest if match else None, stdin.source, unknown=True)
+        plain_read = None
+    if plain_read and visitor.scope.splits:
+        _assign_fields(visitor, plain_read[1].split() or ["REPLY"], line, command)
+    if command.stdin is None:  # it has consumed a line of the shell's own input
+        visitor.scope.stdin = Stdin(rest if plain_read else None, stdin.source, unknown=True)
 
 
 def _may_fail(command: CommandBuilder) -> bool:
@@ -165,8 +173,11 @@ def _may_fail(command: CommandBuilder) -> bool:
 
 
 def _assign_fields(visitor: Visitor, names: list[str], line: str, command: CommandBuilder) -> None:
+    """Split a line as `read` does, and assign the fields to the named variables."""
     fields = _split_fields(line, len(names), command.assignments)
-    for name, text in zip_longest(names, fields, fillvalue="") if fields is not None else ():
+    if fields is None:
+        return
+    for name, text in zip_longest(names, fields, fillvalue=""):
         if name not in visitor.state.variables_with_attributes:
             visitor.scope.assign(name, text, sure=command.stdin is not None, sources=visitor.scope.sources_of(name))
 
@@ -186,21 +197,22 @@ def _split_fields(line: str, count: int, assignments: list[tuple[str, str]]) -> 
 
 
 def assign_lines(visitor: Visitor, command: CommandBuilder) -> None:
+    """Handle `mapfile` and `readarray`, which store the input's lines in an array."""
     if any(re.match(r"-\w*C", word.text) for word in command.words):
         visitor.state.mark_uncertain("mapfile runs a callback command")
     stdin = visitor.stdin_of(command)
     assign_operands(visitor, command, (stdin.source,) if stdin.source != EMPTY_RANGE else ())
     match = _PLAIN_MAPFILE.fullmatch(" ".join(word.text for word in command.words))
-    lines = (stdin.text or "").split("\n")
-    if (
-        match
-        and stdin.text is not None
-        and not _may_fail(command)
-        and len(lines) <= ELEMENTS_MAX
-        and match[1] not in visitor.state.variables_with_attributes
-    ):
-        items = tuple([VariableValue(line, command.stdin is not None) for line in (lines if lines[-1] else lines[:-1])])
-        visitor.scope.set_value(match[1], array_value(items), visitor.scope.sources_of(match[1]))
+    if not match or stdin.text is None or _may_fail(command):
+        return
+    name = match[1]
+    lines = stdin.text.split("\n")
+    if len(lines) > ELEMENTS_MAX or name in visitor.state.variables_with_attributes:
+        return
+    if not lines[-1]:
+        del lines[-1]  # the final newline starts no line
+    items = tuple([VariableValue(line, sure=command.stdin is not None) for line in lines])
+    visitor.scope.set_value(name, array_value(items), visitor.scope.sources_of(name))
 
 
 def check_subscripts(visitor: Visitor, command: CommandBuilder) -> None:
@@ -210,11 +222,16 @@ def check_subscripts(visitor: Visitor, command: CommandBuilder) -> None:
 
 
 def assign_printed(visitor: Visitor, command: CommandBuilder) -> None:
-    """`printf -v NAME TEMPLATE VALUES` sets a variable to what it would print."""
-    option, *rest = [*command.words[1:], ExpandedWord("")]
-    if option.text.startswith("-v"):
-        name, *words = [replace(option, text=option.text[2:]), *rest[:-1]] if option.text != "-v" else rest
-        assign_operands(visitor, replace(command, words=[command.words[0], name]))
-        text = printf_output([word.text for word in words if word.text])
-        if text is not None and _NAME.fullmatch(name.text) and all(word.sure for word in words):
-            visitor.scope.assign(name.text, text, sure=name.text not in visitor.state.variables_with_attributes)
+    """Handle `printf -v NAME TEMPLATE VALUES`, which stores its output in a variable."""
+    option, *rest = [*command.words[1:], ExpandedWord("")]  # the empty word stands in for a missing option or name
+    if not option.text.startswith("-v"):
+        return
+    if option.text == "-v":
+        name, *words = rest
+    else:  # `-vNAME`
+        name = replace(option, text=option.text[2:])
+        words = rest[:-1]
+    assign_operands(visitor, replace(command, words=[command.words[0], name]))
+    text = printf_output([word.text for word in words if word.text])
+    if text is not None and _NAME.fullmatch(name.text) and all(word.sure for word in words):
+        visitor.scope.assign(name.text, text, sure=name.text not in visitor.state.variables_with_attributes)

@@ -20,30 +20,37 @@ if TYPE_CHECKING:
 
 _ASSIGNED = re.compile(r"([A-Za-z_]\w*)(?:=(.*))?", re.DOTALL)
 _DECLARES_LOCAL = ("local", "declare", "typeset")
-_VALUE_ATTRIBUTES = re.compile(r"[-+]\w*[rilucn]")
+_VALUE_ATTRIBUTES = re.compile(r"[-+]\w*[rilucn]")  # options for read-only, integer, case conversion and references
 
 
 def visit_declaration(visitor: Visitor, node: DeclarationCommand) -> None:
+    """Record a command such as `export` or `local`, and apply it to the scope."""
     first = len(visitor.state.commands)
-    words = [each for word in node.words for each in expand_word(visitor, word)]
+    words = [expanded for word in node.words for expanded in expand_word(visitor, word)]
     if not words:  # beyond a limit
         return
     command = CommandBuilder(words, wrappers=visitor.outer.wrappers)
     if command.name in _DECLARES_LOCAL and all(word.text != "-g" for word in words):
-        for name in [each.name for each in node.assignments] + [word.text.partition("=")[0] for word in words[1:]]:
+        names = [assignment.name for assignment in node.assignments]
+        names += [word.text.partition("=")[0] for word in words[1:]]
+        for name in names:
             visitor.scope.hide(name)
-    command.assignments = [pair for each in node.assignments for pair in assign(visitor, each)]
+    command.assignments = [pair for assignment in node.assignments for pair in assign(visitor, assignment)]
     command.substitutions = visitor.state.commands_since(first)
-    for quoted in filter(None, (_ASSIGNED.fullmatch(word.text) for word in words if "=" in word.text)):
-        visitor.scope.assign(quoted[1], quoted[2], sure=False)  # `export "A=b"`
+    for word in words:
+        quoted_assignment = _ASSIGNED.fullmatch(word.text) if "=" in word.text else None  # `export "A=b"`
+        if quoted_assignment:
+            visitor.scope.assign(quoted_assignment[1], quoted_assignment[2], sure=False)
     _check_attributes(visitor, command)
     _export(visitor, command)
     add_command(visitor, command)
-    if any(re.fullmatch(r"-\w*n\w*", word.text) for word in command.words[1:]) and command.words[0].text != "export":
+    has_reference_option = any(re.fullmatch(r"-\w*n\w*", word.text) for word in command.words[1:])
+    if has_reference_option and command.words[0].text != "export":  # `export -n` only stops exporting
         visitor.state.mark_uncertain("a variable refers to another variable")
 
 
 def _export(visitor: Visitor, command: CommandBuilder) -> None:
+    """Update the set of exported variables for `export`, `export -n`, `declare -x` and `declare +x`."""
     name = command.name
     words = [word.text for word in command.words[1:]]
     options = "".join(word for word in words if re.match(r"[-+]\w", word))
@@ -59,15 +66,20 @@ def declare(visitor: Visitor, command: CommandBuilder) -> None:
     for word in command.words[1:]:
         match = _ASSIGNED.fullmatch(word.text)
         if match:
+            name = match[1]
+            value = UNKNOWN if match[2] is None else match[2]
             if command.name in _DECLARES_LOCAL:
-                visitor.scope.hide(match[1])
-            visitor.scope.assign(match[1], match[2] if match[2] is not None else UNKNOWN, sure=False)
-            visitor.state.variables_with_attributes.add(match[1])
+                visitor.scope.hide(name)
+            visitor.scope.assign(name, value, sure=False)
+            visitor.state.variables_with_attributes.add(name)
     _export(visitor, command)
 
 
 def _check_attributes(visitor: Visitor, command: CommandBuilder) -> None:
-    """An integer, read-only or lower-case variable may not hold the value that is assigned to it."""
+    """Mark variables as uncertain if a declaration gives them an attribute.
+
+    An integer, read-only or lower-case variable may not hold the value that is assigned to it.
+    """
     check_subscripts(visitor, command)
     name, *words = [word.text for word in command.words]
     if any(has_substitution(word) for word in words):
@@ -83,6 +95,7 @@ def _check_attributes(visitor: Visitor, command: CommandBuilder) -> None:
 
 
 def change_directory(visitor: Visitor, command: CommandBuilder) -> None:
+    """Handle `cd` and `pushd`, following links that the line created."""
     operands = [word.text for word in command.words[1:] if not re.fullmatch(r"-[LPe@]+|--", word.text)]
     target = operands[0] if operands else "~"
     if visitor.state.files:
@@ -91,4 +104,5 @@ def change_directory(visitor: Visitor, command: CommandBuilder) -> None:
 
 
 def pop_directory(visitor: Visitor, _command: CommandBuilder) -> None:
+    """Handle `popd`. The directory stack is not tracked, so the directory becomes unknown."""
     visitor.scope.directory = UNKNOWN

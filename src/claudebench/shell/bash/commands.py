@@ -34,6 +34,7 @@ _VERSIONED = re.compile(r"(python|pypy|perl|ruby|php)[\d.]+")
 _ASSIGNMENT = re.compile(r"[A-Za-z_]\w*(\[.*\])?\+?=")
 _ZSH_PROGRAM = re.compile(r"([{=]|\$[=~^])[^\W\d]")  # `{rm x}` and `=rm x` run `rm`, and `$=v` the value of `v`
 _GLOB = re.compile(r"[*?\[]")
+# A program in a build or test directory, whose name may have a glob: `./build/test_*`
 _BUILT_PROGRAM = re.compile(r"(\./)?(build|cmake-build-\w+|target|dist|out|tests?)(/(?!\.\.)[\w.-]+)*/[\w.*?-]+")
 _RESERVED = frozenset({
     "!", "then", "do", "done", "fi", "else", "elif", "if", "while", "until", "for", "case", "esac", "function",
@@ -66,18 +67,23 @@ def visit_simple_command(visitor: Visitor, node: SimpleCommand) -> None:
         return
     with visitor.conditional_branch(runs=True):
         follow(visitor, command)
-    for _ in each_alternative(visitor, ambiguous, names_program=bool(node.words) and node.words[0].literal is None):
+    name_has_expansion = bool(node.words) and node.words[0].literal is None
+    for _ in each_alternative(visitor, ambiguous, names_program=name_has_expansion):
         visit_simple_command(visitor, node)
 
 
 def _add_plain_words(visitor: Visitor, node: SimpleCommand, command: CommandBuilder) -> bool:
-    """Fill a command without variables and substitutions, in less time. Return False for any other."""
+    """Fill `command` if the node needs no expansion, and return whether it did. This is the fast path."""
     words = [ExpandedWord(word.plain, word.start) for word in node.words if word.plain is not None]
-    if len(words) < len(node.words) or node.assignments or any(each.target.plain is None for each in node.redirections):
+    if len(words) < len(node.words) or node.assignments:
+        return False
+    if any(redirection.target.plain is None for redirection in node.redirections):
         return False
     visitor.state.steps += len(words)
-    visitor.state.chars += node.words[-1].end - node.words[0].start if words else 0
-    command.words, command.value_sources = words, visitor.outer.value_sources
+    if words:
+        visitor.state.chars += node.words[-1].end - node.words[0].start
+    command.words = words
+    command.value_sources = visitor.outer.value_sources
     for redirection in node.redirections:
         add_redirect(visitor, redirection, command)
     return True
@@ -96,9 +102,9 @@ def _expand_command(visitor: Visitor, node: SimpleCommand, command: CommandBuild
         add_redirect(visitor, redirection, command)
     if node.assignments and command.words:
         with visitor.subshell():  # each assignment sees those before it, and all end with the command
-            command.assignments = [pair for each in node.assignments for pair in assign(visitor, each)]
+            command.assignments = [pair for assignment in node.assignments for pair in assign(visitor, assignment)]
     elif node.assignments:
-        command.assignments = [pair for each in node.assignments for pair in assign(visitor, each)]
+        command.assignments = [pair for assignment in node.assignments for pair in assign(visitor, assignment)]
     command.substitutions = visitor.state.commands_since(first)
     command.value_sources = visitor.outer.value_sources + visitor.take_value_sources(sources_before)
     command.unknown_variables = tuple(visitor.unknown_variables)
@@ -118,24 +124,28 @@ def _follow_with_assignments(visitor: Visitor, command: CommandBuilder) -> None:
 
 
 def follow_command(visitor: Visitor, command: CommandBuilder) -> None:
+    """Record a command, then find and record the commands that it runs in turn."""
     if visitor.state.exceeds_step_limit():
         return
     add_command(visitor, command)
     if not command.words:
         return
-    _check_words(visitor, command)
+    _check_program_name(visitor, command)
     _follow_program(visitor, command)
     if visitor.state.files:
         _use_written_files(visitor, command)
 
 
 def _follow_program(visitor: Visitor, command: CommandBuilder) -> None:
+    """Visit the shell function with the command's name, if any, and call the program's handler."""
     name = command.name
     if name in visitor.state.functions:
         call(visitor, name, command)
     follow = visitor.grammar.programs.get(name)
-    if follow is None and name[-1:].isdigit() and (versioned := _VERSIONED.fullmatch(name)):
-        follow = visitor.grammar.programs[versioned[1]]
+    if follow is None and name[-1:].isdigit():
+        versioned = _VERSIONED.fullmatch(name)  # `python3.12` has the handler of `python`
+        if versioned:
+            follow = visitor.grammar.programs[versioned[1]]
     if follow is not None:
         follow(visitor, command)
     elif name in SHELLS:
@@ -157,6 +167,7 @@ def _use_written_files(visitor: Visitor, command: CommandBuilder) -> None:
 
 
 def _follow_written_program(visitor: Visitor, command: CommandBuilder) -> None:
+    """Follow a program that the line created: a script through its interpreter, a copy or link as its original."""
     files = visitor.state.files
     path = command.words[0].text
     for interpreter in interpreters_of(files, path):
@@ -168,6 +179,7 @@ def _follow_written_program(visitor: Visitor, command: CommandBuilder) -> None:
 
 def _add_written_input(visitor: Visitor, command: CommandBuilder) -> None:
     """Record the statements in a file as the input of a database client: `psql -f a.sql`."""
+    # A file name may end a longer argument, as in `sqlite3 db ".read a.sql"`.
     names = [*(word.text.rpartition(" ")[2] for word in command.words[1:]), (command.stdin or Stdin()).file]
     texts = [text for name in names if name for text in texts_of(visitor.state.files, name)]
     if texts:
@@ -176,7 +188,8 @@ def _add_written_input(visitor: Visitor, command: CommandBuilder) -> None:
         )
 
 
-def _check_words(visitor: Visitor, command: CommandBuilder) -> None:
+def _check_program_name(visitor: Visitor, command: CommandBuilder) -> None:
+    """Mark the line as uncertain if the command's first word does not clearly identify a program."""
     name = command.words[0]
     if _GLOB.search(name.text) and name.text != "[":
         is_known = bool(_BUILT_PROGRAM.fullmatch(name.text)) and not visitor.scope.directory
@@ -205,6 +218,7 @@ def _has_known_name(visitor: Visitor, command: CommandBuilder) -> bool:
 
 
 def add_command(visitor: Visitor, command: CommandBuilder) -> None:
+    """Append a command to the result, track the files that it writes, and visit traps that run after commands."""
     stdin = visitor.stdin_of(command)
     scope = visitor.scope
     recorded = ShellCommand(

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
         CommandSubstitution,
         ParameterExpansion,
         ProcessSubstitution,
+        Statement,
         WordPart,
     )
     from claudebench.shell.visitor import Visitor
@@ -30,18 +31,20 @@ _PATTERN_CHARS = frozenset("*?[]\\\"'$`{}()~!")
 
 
 def _expand_value(visitor: Visitor, name: str, *, quoted: bool) -> str:
-    found = visitor.scope.value(name)
-    value = found.text
+    """Return a variable's text, and record on the visitor how certain it is and where it came from."""
+    variable = visitor.scope.value(name)
+    value = variable.text
     if UNKNOWN in value:
         visitor.unknown_variables[name] = None
-    visitor.sure = visitor.sure and found.sure
-    if found.others:
-        visitor.ambiguous_variables[name] = found
+    visitor.sure = visitor.sure and variable.sure
+    if variable.others:
+        visitor.ambiguous_variables[name] = variable
     visitor.add_value_sources(visitor.scope.sources_of(name))
     return mark_quoted_value(value) if quoted else visitor.mark_unquoted(value)
 
 
 def expand_parameter(visitor: Visitor, node: ParameterExpansion) -> str:
+    """Return the text of `$name` or `${...}`. Unsupported operators give `UNKNOWN`."""
     name = node.name
     operator = node.operator
     quoted = node.is_quoted
@@ -58,7 +61,8 @@ def expand_parameter(visitor: Visitor, node: ParameterExpansion) -> str:
     _expand_operand(visitor, node)
     visitor.sure = False
     if operator in _STRIP_OPERATORS:
-        return _expand_stripped(visitor, name, operator, node.source[len(f"${{{name}{operator}") : -1], quoted=quoted)
+        pattern_start = len("${" + name + operator)
+        return _expand_stripped(visitor, name, operator, node.source[pattern_start:-1], quoted=quoted)
     is_required = operator in (":?", "?")
     return _expand_value(visitor, name, quoted=quoted).replace(UNKNOWN, UNKNOWN_NONEMPTY) if is_required else UNKNOWN
 
@@ -78,8 +82,12 @@ def _expand_prefixed(visitor: Visitor, node: ParameterExpansion) -> str:
 
 
 def _expand_operand(visitor: Visitor, node: ParameterExpansion) -> str:
-    is_expanded_again = node.operator in (":", "[") or (node.is_quoted and node.operator[-1:] in ("-", "=", "+", "?"))
-    return expand_twice(visitor, node.operand) if is_expanded_again else visitor.expand_parts(node.operand)
+    """Expand the text after the operator in `${...}`."""
+    is_arithmetic = node.operator in (":", "[")  # an offset or a subscript
+    is_quoted_word = node.is_quoted and node.operator[-1:] in ("-", "=", "+", "?")
+    if is_arithmetic or is_quoted_word:
+        return expand_twice(visitor, node.operand)
+    return visitor.expand_parts(node.operand)
 
 
 def expand_twice(visitor: Visitor, parts: list[WordPart]) -> str:
@@ -91,6 +99,7 @@ def expand_twice(visitor: Visitor, parts: list[WordPart]) -> str:
 
 
 def _expand_stripped(visitor: Visitor, name: str, operator: str, pattern: str, *, quoted: bool) -> str:
+    """Expand `${name%pattern}`, `${name#pattern}` and their doubled forms."""
     value = visitor.scope.value(name)
     if value.others:
         visitor.ambiguous_variables[name] = value
@@ -133,6 +142,7 @@ def _strip_home_path(value: str, operator: str, text: str, *, starred: bool) -> 
 
 
 def _with_default(visitor: Visitor, node: ParameterExpansion) -> str:
+    """Expand `${name:-default}` and its variants. An unknown environment variable is assumed to be unset."""
     name = node.name
     operator = node.operator
     sure = visitor.sure
@@ -153,14 +163,18 @@ def _with_default(visitor: Visitor, node: ParameterExpansion) -> str:
 
 
 def expand_arithmetic(visitor: Visitor, node: ArithmeticExpansion) -> str:
+    """Visit the substitutions in `$((...))`. The result is not calculated."""
     expand_twice(visitor, node.parts)
     visitor.sure = False
     return UNKNOWN_NONEMPTY
 
 
 def expand_command_substitution(visitor: Visitor, node: CommandSubstitution) -> str:
+    """Visit the commands in `$(...)`, and return their known or likely output."""
     quoted = node.is_quoted
-    choice = f":{id(node)}"  # a variable that `each_alternative` sets
+    # A substitution with two possible outputs is treated as a variable with two values, under a name that no script
+    # can use. `each_alternative` sets that variable when the command is visited again.
+    choice = f":{id(node)}"
     if choice in visitor.scope.variables:
         return visitor.mark_unquoted(visitor.scope.variables[choice].text)
     first = len(visitor.state.commands)
@@ -171,10 +185,12 @@ def expand_command_substitution(visitor: Visitor, node: CommandSubstitution) -> 
     output = known_output(commands)
     if commands and commands[0].program in visitor.state.functions:
         output = None
-    is_either = any(isinstance(each, AndOrList) and each.members[-1][0] == "||" for each in node.statements)
-    if not quoted and output is None and is_either and (outputs := either_output(commands)):
-        visitor.ambiguous_variables[choice] = VariableValue(outputs[0], sure=True, others=outputs[1:])
-        return visitor.mark_unquoted(outputs[0])
+    has_fallback = any(map(_ends_with_or, node.statements))
+    if not quoted and output is None and has_fallback:
+        outputs = either_output(commands)
+        if outputs:
+            visitor.ambiguous_variables[choice] = VariableValue(outputs[0], sure=True, others=outputs[1:])
+            return visitor.mark_unquoted(outputs[0])
     if output is None:
         output = likely_output(commands)
         visitor.sure = False
@@ -182,7 +198,16 @@ def expand_command_substitution(visitor: Visitor, node: CommandSubstitution) -> 
     return mark_quoted(output) if quoted else visitor.mark_unquoted(output)
 
 
+def _ends_with_or(statement: Statement) -> bool:
+    """Whether a statement has the form `... || command`."""
+    if not isinstance(statement, AndOrList):
+        return False
+    last_operator, _ = statement.members[-1]
+    return last_operator == "||"
+
+
 def expand_process_substitution(visitor: Visitor, node: ProcessSubstitution) -> str:
+    """Visit the commands in `<(...)` or `>(...)`, which expands to an unknown path."""
     with visitor.subshell():
         if node.reads_input:
             visitor.scope.stdin = Stdin(unknown=True)

@@ -21,10 +21,12 @@ _USES_ARGUMENTS = re.compile(r"\$\{?[#!]?[@*\d#]|\b(shift|for)\b")
 
 
 def define(visitor: Visitor, function: FunctionDefinition) -> None:
+    """Store a function definition. Earlier ones are kept, because this one may not run."""
     visitor.state.functions.setdefault(function.name, []).append((visitor, function))
 
 
 def call(caller: Visitor, name: str, command: CommandBuilder) -> None:
+    """Visit every definition of a function with the call's arguments, input and environment."""
     arguments = word_values(command.words[1:])
     sources = command.value_sources + substitutions_of(command.words[1:])
     exported = {key for key, _ in command.assignments} - caller.scope.exported
@@ -33,20 +35,20 @@ def call(caller: Visitor, name: str, command: CommandBuilder) -> None:
     caller.scope.stdin = command.stdin or caller.scope.stdin
     for visitor, function in list(caller.state.functions[name]):
         if not caller.state.exceeds_step_limit() and _may_follow(visitor, function, arguments):
-            outer = visitor.scope
+            defining_scope = visitor.scope
             visitor.scope = caller.scope
             with caller.scope.local_variables():
                 caller.scope.hide(ARGUMENTS)
                 caller.scope.set_value(ARGUMENTS, array_value(arguments), sources)
                 _visit_body(visitor, function, arguments)
-            visitor.scope = outer
+            visitor.scope = defining_scope
     caller.scope.stdin = stdin
     caller.scope.exported -= exported
 
 
 def _may_follow(visitor: Visitor, function: FunctionDefinition, arguments: Arguments) -> bool:
-    """Follow a recursive call only if its arguments are new, up to `RECURSION_MAX` levels."""
-    active = [values for node, values in visitor.state.active_calls if node == id(function)]
+    """Whether to visit a call. A recursive one needs new arguments, and at most `RECURSION_MAX` levels are visited."""
+    active = [values for function_id, values in visitor.state.active_calls if function_id == id(function)]
     if not active:
         return True
     if arguments in active or not _USES_ARGUMENTS.search(function.source):
@@ -58,6 +60,7 @@ def _may_follow(visitor: Visitor, function: FunctionDefinition, arguments: Argum
 
 
 def visit_uncalled_functions(state: ParseState) -> None:
+    """Visit the functions that the line defines but never calls, because a later line may call them."""
     for name in list(state.functions):
         for visitor, function in state.functions[name]:
             if id(function) not in state.visited_functions:

@@ -92,7 +92,7 @@ def visit_nested_script(
     if visitor.nested >= NESTED_MAX or visitor.state.bytes > SOURCE_BYTES_MAX - LINE_BYTES_MAX:
         visitor.state.mark_partial("shells are nested too deeply")
         return
-    scope = visitor.scope if same_shell else _scope_of(visitor, command, arguments)
+    scope = visitor.scope if same_shell else _child_scope(visitor, command, arguments)
     stdin = scope.stdin
     scope.stdin = command.stdin or scope.stdin
     outer = CommandBuilder(
@@ -112,9 +112,9 @@ def visit_nested_script(
 def _has_harmless_values(visitor: Visitor, command: CommandBuilder) -> bool:
     """Whether all unknown text in a command is a word without shell syntax, as in `ssh h "cp a a.$(date +%F)"`."""
     ranges = (*command.value_sources, command.substitutions)
-    sources = [" ".join(each.words) for start, end in ranges for each in visitor.state.commands[start:end]]
-    is_printed = bool(sources) and not command.unknown_variables and all(map(_PRINTS_WORD.fullmatch, sources))
-    return is_printed or command.has_data_only
+    sources = [" ".join(source.words) for start, end in ranges for source in visitor.state.commands[start:end]]
+    are_plain_words = bool(sources) and not command.unknown_variables and all(map(_PRINTS_WORD.fullmatch, sources))
+    return are_plain_words or command.has_data_only
 
 
 def _is_read_only(command: ShellCommand) -> bool:
@@ -122,7 +122,8 @@ def _is_read_only(command: ShellCommand) -> bool:
     return command.program in _READ_ONLY_PROGRAMS and not has_unknown(targets) and "$_" not in targets
 
 
-def _scope_of(visitor: Visitor, command: CommandBuilder, arguments: Sequence[ExpandedWord] | None) -> Scope:
+def _child_scope(visitor: Visitor, command: CommandBuilder, arguments: Sequence[ExpandedWord] | None) -> Scope:
+    """Return the scope of a new shell that `command` starts, with the variables that it inherits."""
     outer = visitor.scope
     scope = Scope({}, outer.directory, outer.stdin, outer.upstream, outer.background)
     inherits = bool(command.words) and command.name in _INHERITING_PROGRAMS
@@ -141,19 +142,24 @@ def _scope_of(visitor: Visitor, command: CommandBuilder, arguments: Sequence[Exp
 
 
 def _set_positional_parameters(scope: Scope, command: CommandBuilder, arguments: Sequence[ExpandedWord]) -> None:
+    """Set `$0` to the first argument, and `$1` onwards to the others."""
     sources = substitutions_of(arguments)
-    values = word_values(arguments) + ((UNKNOWN_VALUE,) if command.open_ended else ())
+    values = word_values(arguments)
+    if command.open_ended:
+        values += (UNKNOWN_VALUE,)
     if values:
         scope.set_value("0", values[0], sources)
     scope.set_value(ARGUMENTS, array_value(values[1:]), sources)
 
 
 def shell(visitor: Visitor, command: CommandBuilder) -> None:
+    """Follow a shell such as `bash`, whose code comes from `-c`, standard input or a file."""
     if command.name in ("fish", "nu"):
         command = replace(command, words=[part for word in command.words for part in _short_option(word)])
     kind, index = _locate_shell_code(command.words)
     word = command.words[index] if index < len(command.words) else None
-    if any(not option.sure for option in takewhile(lambda word: word.text[:1] in ("-", "+"), command.words[1:])):
+    options = takewhile(lambda word: word.text[:1] in ("-", "+"), command.words[1:])
+    if any(not option.sure for option in options):
         visitor.state.mark_uncertain("the options of a shell are known only at run time")
     if kind == "text" and word is not None:
         _follow_code(visitor, word, command, command.words[index + 1 :])
@@ -175,12 +181,16 @@ def follow_written_script(
     *,
     same_shell: bool = False,
 ) -> None:
-    """Visit a script that the line wrote before. What is unclear in it is unchecked, as in a script written earlier."""
+    """Visit a script that the line wrote before.
+
+    Unclear code in it counts as unchecked rather than uncertain, because existing scripts are not checked either.
+    """
     files = visitor.state.files
     active = visitor.state.active_scripts
     for text in texts_of(files, path):
-        written = sum(len(file.texts) for file in files.values())  # a script may change those that it runs again
-        call = (str(written), text, *(word.text for word in arguments or ()))
+        # Skip a recursive call, unless its arguments differ or more text has been written since.
+        text_count = sum(len(file.texts) for file in files.values())
+        call = (str(text_count), text, *(word.text for word in arguments or ()))
         if call not in active:
             active.append(call)
             with visitor.state.unchecked_if_uncertain(f"the script {path}"):
@@ -195,12 +205,14 @@ def _short_option(word: ExpandedWord) -> list[ExpandedWord]:
     name, equals, code = word.text.partition("=")
     if name not in ("--command", "--commands"):
         return [word]
-    return [replace(word, text="-c"), *([replace(word, text=code)] if equals else [])]
+    option = replace(word, text="-c")
+    return [option, replace(word, text=code)] if equals else [option]
 
 
 def _follow_code(
     visitor: Visitor, word: ExpandedWord, command: CommandBuilder, arguments: Sequence[ExpandedWord]
 ) -> None:
+    """Visit the code after a shell's `-c`. If it is generated at run time, check which commands generate it."""
     is_unknown = word.text in (UNKNOWN, UNKNOWN_NONEMPTY)
     if is_unknown or not (word.sure or _has_harmless_values(visitor, command)):
         _check_generated_code(visitor, word.substitutions)
@@ -211,6 +223,7 @@ def _follow_code(
 def follow_stdin_script(
     visitor: Visitor, command: CommandBuilder, arguments: Sequence[ExpandedWord] | None = None
 ) -> None:
+    """Visit the shell code that a command reads from standard input."""
     stdin = visitor.stdin_of(command)
     if stdin.text is not None:
         visit_nested_script(visitor, stdin.text, command.without_input(), arguments=arguments)
@@ -224,13 +237,18 @@ def follow_stdin_script(
 
 
 def _check_generated_code(visitor: Visitor, source: IndexRange) -> None:
-    """Accept code printed by tools such as `direnv` or `ssh-agent`, which only configure the shell."""
-    programs = [command.program for command in visitor.state.commands[source[0] : source[1]]]
+    """Mark the line as uncertain, because it runs the output of the commands in `source`.
+
+    Tools such as `direnv` and `ssh-agent` are exempt: their output only configures the shell.
+    """
+    start, end = source
+    programs = [command.program for command in visitor.state.commands[start:end]]
     if not programs or not all(program in _PRINT_SETUP_CODE for program in programs):
         visitor.state.mark_uncertain("the output of a command is run as a script")
 
 
 def evaluate(visitor: Visitor, command: CommandBuilder) -> None:
+    """Handle `eval`, which runs its arguments in the current shell."""
     words = _operands(command.words)
     if len(words) == 1 and words[0].substitutions != EMPTY_RANGE and words[0].text == UNKNOWN:
         _check_generated_code(visitor, words[0].substitutions)
@@ -241,6 +259,7 @@ def evaluate(visitor: Visitor, command: CommandBuilder) -> None:
 
 
 def source_file(visitor: Visitor, command: CommandBuilder) -> None:
+    """Handle `source` and `.`. A file is visited only if the line wrote it."""
     words = _operands(command.words)
     if not words:
         return
@@ -260,6 +279,7 @@ def _operands(words: Sequence[ExpandedWord]) -> Sequence[ExpandedWord]:
 
 
 def alias(visitor: Visitor, command: CommandBuilder) -> None:
+    """Visit the code of each alias that the command defines, and remember its name."""
     for word in command.words[1:]:
         name, _, value = word.text.partition("=")
         if value:
@@ -268,14 +288,14 @@ def alias(visitor: Visitor, command: CommandBuilder) -> None:
 
 
 def check_rebinding(visitor: Visitor, command: CommandBuilder) -> None:
-    """Report `hash -p`, `enable`, `compgen -C` and `set -k`."""
+    """Mark the line as uncertain for `hash -p`, `enable -f`, `compgen -C`, `set -k` and similar options."""
     options = "".join(word.text for word in command.words[1:] if re.match(r"-\w", word.text))
     if any(letter in options for letter in _REBINDING_OPTIONS[command.name]):
         visitor.state.mark_uncertain("it changes which program a command name runs")
 
 
 def set_arguments(visitor: Visitor, command: CommandBuilder) -> None:
-    """`set -- a b` replaces the positional parameters; `set -e` does not."""
+    """Handle `set`. `set -- a b` replaces the positional parameters; `set -e` does not."""
     options = takewhile(lambda word: word.text != "--", command.words[1:])
     check_rebinding(visitor, replace(command, words=[command.words[0], *options]))
     words = _set_operands(command.words)
@@ -295,11 +315,12 @@ def _set_operands(words: Sequence[ExpandedWord]) -> Sequence[ExpandedWord]:
     while index < len(words) and words[index].text[:1] in ("-", "+") and words[index].text not in ("-", "--"):
         if not words[index].sure or not _SET_FLAGS.fullmatch(words[index].text):
             return [replace(words[index], sure=False)]
-        index += 2 if words[index].text.endswith("o") else 1
+        index += 2 if words[index].text.endswith("o") else 1  # `-o` takes a value, as in `-euo pipefail`
     return words[index:]
 
 
 def shift(visitor: Visitor, command: CommandBuilder) -> None:
+    """Handle `shift`, which drops the first positional parameters."""
     count = command.words[1] if len(command.words) > 1 else ExpandedWord("1")
     arguments = visitor.scope.variables.get(ARGUMENTS, UNKNOWN_VALUE)
     sources = visitor.scope.sources_of("1")
@@ -316,7 +337,9 @@ def code_from(words: Sequence[ExpandedWord], stdin: Stdin) -> IndexRange:
     name = words[0].text.rpartition("/")[2]
     if name in SHELLS:
         kind, index = _locate_shell_code(words)
-        return stdin.source if kind == "stdin" else (words[index].substitutions if index < len(words) else EMPTY_RANGE)
+        if kind == "stdin":
+            return stdin.source
+        return words[index].substitutions if index < len(words) else EMPTY_RANGE
     if name in ("eval", "source", "."):
         return next(iter(substitutions_of(words[1:])), EMPTY_RANGE)
     if name.startswith(INTERPRETER_PREFIXES):
@@ -325,6 +348,7 @@ def code_from(words: Sequence[ExpandedWord], stdin: Stdin) -> IndexRange:
 
 
 def _interpreter_code(words: Sequence[ExpandedWord], stdin: Stdin) -> IndexRange:
+    """Return the commands whose output an interpreter runs, as in `curl URL | python`."""
     for index, word in enumerate(words[1:], 1):
         if word.text in ("-c", "-e", "-r", "--eval"):
             return words[index + 1].substitutions if index + 1 < len(words) else EMPTY_RANGE

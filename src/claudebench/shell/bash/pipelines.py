@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 
 
 def visit_list(visitor: Visitor, node: AndOrList) -> None:
+    """Visit commands joined by `&&` and `||`, tracking the assignments that may be skipped."""
     for operator, member in node.members:
         if operator == "||":
             visitor.mark_changes_uncertain()
@@ -29,23 +30,24 @@ def visit_list(visitor: Visitor, node: AndOrList) -> None:
         before = dict(visitor.scope.variables)
         visitor.visit_statement(member)
         if operator and visitor.scope.variables != before:
-            _note_changes(visitor, before)
+            _record_conditional_changes(visitor, before)
 
 
 def _visit_after_failure(visitor: Visitor, member: Statement) -> None:
-    """Visit what runs if the command before it has failed. If that was `cd`, the directory is still the former one."""
-    after = visitor.scope.directory
+    """Visit the statement after `||`. If the failed command was `cd`, it runs in the previous directory."""
+    cd_target = visitor.scope.directory
     last = visitor.state.commands[-1] if visitor.state.commands else None
-    if last is None or last.program != "cd" or after != resolve_directory(last.directory, last.words[-1]):
+    if last is None or last.program != "cd" or cd_target != resolve_directory(last.directory, last.words[-1]):
         visitor.visit_statement(member)
         return
     visitor.scope.directory = last.directory
     visitor.visit_statement(member)
     if visitor.scope.directory == last.directory:
-        visitor.scope.directory = after
+        visitor.scope.directory = cd_target
 
 
-def _note_changes(visitor: Visitor, before: dict[str, VariableValue]) -> None:
+def _record_conditional_changes(visitor: Visitor, before: dict[str, VariableValue]) -> None:
+    """Remember the previous values of variables set after `&&`. They still apply if the list stops early."""
     changed = {name for name, value in visitor.scope.variables.items() if before.get(name) != value}
     for name in changed:
         earlier = visitor.conditional_changes.get(name)
@@ -56,17 +58,18 @@ def _note_changes(visitor: Visitor, before: dict[str, VariableValue]) -> None:
 def visit_pipeline(visitor: Visitor, node: ShellPipeline) -> None:
     """Visit the members of a pipeline, each with the output of those before it as standard input."""
     commands = visitor.state.commands
-    start = begin = len(commands)
+    pipeline_start = len(commands)
+    member_start = pipeline_start
     stdin = visitor.scope.stdin
     for index, member in enumerate(node.members):
         if index:
-            stdin = piped_input(commands[begin:], (start, len(commands)))
-        begin = len(commands)
+            stdin = piped_input(commands[member_start:], (pipeline_start, len(commands)))
+        member_start = len(commands)
         with visitor.subshell():
             visitor.scope.background = True
             visitor.scope.stdin = stdin
-            if begin > start:
-                visitor.scope.upstream = (start, begin)
+            if member_start > pipeline_start:
+                visitor.scope.upstream = (pipeline_start, member_start)
             visitor.visit_statement(member)
 
 
@@ -79,6 +82,7 @@ def visit_background_job(visitor: Visitor, node: BackgroundJob) -> None:
 
 
 def visit_redirected(visitor: Visitor, node: RedirectedStatement) -> None:
+    """Visit a statement such as `{ a; b; } > file`. Its redirections are recorded as a command without words."""
     first = len(visitor.state.commands)
     command = CommandBuilder(wrappers=(*visitor.outer.wrappers, "{"))  # unlike `> file` alone, this fills the file
     with visitor.collect_ambiguous() as ambiguous:

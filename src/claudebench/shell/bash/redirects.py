@@ -14,13 +14,14 @@ if TYPE_CHECKING:
 
 
 def add_redirect(visitor: Visitor, node: ShellRedirection, command: CommandBuilder) -> None:
+    """Expand a redirection, and add it to the command's redirects or make it the command's input."""
     operator = node.operator
     is_stdin = node.descriptor.strip("0") == ""
     if operator.startswith("<<"):
         word = expand_unsplit(visitor, node.target)
         text = f"{word.text}\n" if operator == "<<<" else word.text
         if is_stdin:
-            command.stdin = Stdin(text if word.sure else None, word.substitutions, not word.sure, likely=text)
+            command.stdin = Stdin(text if word.sure else None, word.substitutions, unknown=not word.sure, likely=text)
         return
     first = len(visitor.state.commands)
     targets = [word.text for word in expand_word(visitor, node.target)]

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     )
     from claudebench.shell.visitor import Visitor
 
-_CONSUMED = ("", ())
+_CONSUMED = ("", ())  # standard input and the arguments when nothing is left of them
 
 
 def visit_conditional(visitor: Visitor, node: ConditionalExpression) -> None:
@@ -56,29 +56,32 @@ def _visit_branch(visitor: Visitor, statements: Sequence[Statement]) -> None:
 def visit_if(visitor: Visitor, node: IfStatement) -> None:
     """Visit each branch with the variables and the directory from before it."""
     scope = visitor.scope
-    start = dict(scope.variables)
+    variables_before = dict(scope.variables)
     directory = scope.directory
-    ends: list[dict[str, VariableValue]] = []
+    outcomes: list[dict[str, VariableValue]] = []
     directories: list[str] = []
     for condition, body in node.branches:
-        scope.variables = dict(start)
+        scope.variables = dict(variables_before)
         scope.directory = directory
         visitor.visit_statements(condition)
-        start = dict(scope.variables)
+        variables_before = dict(scope.variables)
         directory = scope.directory
         visitor.visit_statements(body)
         if not _exits(body):
-            ends.append(scope.variables)
+            outcomes.append(scope.variables)
             directories.append(scope.directory)
-    if node.branches[-1][0]:  # no `else`
-        ends.append(start)
-    scope.variables = _merge_branches(ends or [scope.variables])
-    scope.directory = next((each for each in directories if each != directory), directory)
+    last_condition, _ = node.branches[-1]
+    if last_condition:  # there is no `else`, so it is possible that no branch runs
+        outcomes.append(variables_before)
+    scope.variables = _merge_branches(outcomes or [scope.variables])
+    # If a branch changes the directory, assume that the first such branch runs.
+    scope.directory = next((changed for changed in directories if changed != directory), directory)
 
 
 def _exits(statements: Sequence[Statement]) -> bool:
+    """Whether the last statement is a plain `exit`."""
     match statements[-1:]:
-        case [SimpleCommand([], [name, *status], [])]:
+        case [SimpleCommand(assignments=[], words=[name, *status], redirections=[])]:
             return name.literal == "exit" and len(status) <= 1
     return False
 
@@ -91,17 +94,17 @@ def visit_case(visitor: Visitor, node: CaseStatement) -> None:
         _visit_branch(visitor, [statement for item in node.items for statement in item.statements])
         return
     scope = visitor.scope
-    start = scope.variables
+    variables_before = scope.variables
     directory = scope.directory
-    ends: list[dict[str, VariableValue]] = []
+    outcomes: list[dict[str, VariableValue]] = []
     for item in node.items:
-        scope.variables = dict(start)
+        scope.variables = dict(variables_before)
         scope.directory = directory
         visitor.visit_statements(item.statements)
-        ends.append(scope.variables)
-    last = node.items[-1].patterns[0] if node.items else None
-    matches_all = last is not None and last.literal == "*" and not last.parts[0].is_quoted
-    scope.variables = _merge_branches(ends if matches_all else [*ends, start])
+        outcomes.append(scope.variables)
+    last_pattern = node.items[-1].patterns[0] if node.items else None
+    matches_all = last_pattern is not None and last_pattern.literal == "*" and not last_pattern.parts[0].is_quoted
+    scope.variables = _merge_branches(outcomes if matches_all else [*outcomes, variables_before])
 
 
 def _merge_branches(branches: Sequence[dict[str, VariableValue]]) -> dict[str, VariableValue]:
@@ -111,8 +114,12 @@ def _merge_branches(branches: Sequence[dict[str, VariableValue]]) -> dict[str, V
         for name in merged.keys() | variables.keys():
             value = variables.get(name)
             before = merged.get(name)
-            if value != before:
-                merged[name] = value.or_earlier(before) if value else (before or UNKNOWN_VALUE).as_uncertain
+            if value == before:
+                continue
+            if value:
+                merged[name] = value.or_earlier(before)
+            else:
+                merged[name] = (before or UNKNOWN_VALUE).as_uncertain
     return merged
 
 
@@ -138,15 +145,17 @@ def _runs_what_it_writes(visitor: Visitor, node: WhileLoop, files: set[str]) -> 
 
 
 def visit_for(visitor: Visitor, node: ForLoop) -> None:
+    """Visit the body of a `for` loop once for each value that its variable may take."""
     visitor.scope.mark_mentioned_uncertain(node.source)
     words = node.words or []
-    before = visitor.value_sources
+    outer_sources = visitor.value_sources
     visitor.value_sources = {}
     with visitor.collect_ambiguous() as ambiguous:
         values = [value for word in words for value in expand_word(visitor, word)] if words else arguments(visitor)
-    for _ in each_alternative(visitor, ambiguous) if ambiguous else ():
-        values += [value for word in words for value in expand_word(visitor, word)]
-    list_sources = visitor.take_value_sources(before)
+    if ambiguous:
+        for _ in each_alternative(visitor, ambiguous):
+            values += [value for word in words for value in expand_word(visitor, word)]
+    list_sources = visitor.take_value_sources(outer_sources)
     values = values or [ExpandedWord(UNKNOWN, sure=False)]
     with visitor.conditional_branch(runs=all(value.sure for value in values)):
         for value in values:

@@ -40,10 +40,13 @@ def piped_input(commands: Sequence[ShellCommand], source: IndexRange) -> Stdin:
 
 def either_output(commands: Sequence[ShellCommand]) -> tuple[str, ...]:
     """Return both outputs of `command -v X || echo Y`, of which one is printed, or nothing for other commands."""
-    if len(commands) != 2 or commands[0].words[:2] != ("command", "-v") or len(commands[0].words) != 3:  # noqa: PLR2004
+    if len(commands) != 2:  # noqa: PLR2004 - the lookup and its fallback
         return ()
-    other = known_output(commands[1:])
-    return (commands[0].words[2], other.rstrip("\n")) if other else ()
+    match commands[0].words:
+        case ("command", "-v", program):
+            fallback = known_output(commands[1:])
+            return (program, fallback.rstrip("\n")) if fallback else ()
+    return ()
 
 
 def likely_output(commands: Sequence[ShellCommand]) -> str:
@@ -82,6 +85,7 @@ def printed_text(command: ShellCommand) -> str | None:
 
 
 def _echo_output(words: Sequence[str]) -> str | None:
+    """Return what `echo` prints for these arguments, or None if an escape cuts the output short."""
     rest = list(words)
     escapes = False
     while rest and re.fullmatch(r"-[neE]+", rest[0]):
@@ -98,13 +102,20 @@ def printf_output(words: Sequence[str]) -> str | None:
     if not words or words[0].startswith("-") or _STOP_ESCAPE.search(" ".join(words)):
         return None
     pieces = _PRINTF_FIELD.split(words[0])  # text and the letters of fields in turn
+    texts = pieces[::2]
+    fields = pieces[1::2]
     values = list(words[1:])
-    if any("%" in text for text in pieces[::2]) or len(words[0]) * len(words) > EXPANDED_CHARS_MAX:
+    if any("%" in text for text in texts) or len(words[0]) * len(words) > EXPANDED_CHARS_MAX:
         return None
     output: list[str] = []
     while True:
-        for text, field in zip_longest(pieces[::2], pieces[1::2], fillvalue=""):
+        for text, field in zip_longest(texts, fields, fillvalue=""):
             value = values.pop(0) if field in ("s", "b") and values else ""
-            output += [decode_ansi(text), "%" if field == "%" else decode_echo(value) if field == "b" else value]
-        if not values or not {"s", "b"} & set(pieces[1::2]):
+            if field == "%":
+                value = "%"
+            elif field == "b":
+                value = decode_echo(value)
+            output += [decode_ansi(text), value]
+        consumes_values = "s" in fields or "b" in fields
+        if not values or not consumes_values:
             return "".join(output)

@@ -24,10 +24,13 @@ _FILES = {
     "make": _MAKEFILES, "gmake": _MAKEFILES, "just": _JUSTFILES,
     "npm": _PACKAGE, "pnpm": _PACKAGE, "yarn": _PACKAGE, "bun": _PACKAGE,
 }  # fmt: skip
-_RULE = re.compile(r"([^\s:=#][^:=#]*):(?![:=])([^;#]*)(?:;(.*))?")
-_ASSIGNMENT = re.compile(r"(?:export\s+)?([\w.-]+)\s*[:?+!]*=\s*(.*)")
-_REFERENCE = re.compile(r"\$(?:\(([\w.-]+)\)|\{([\w.-]+)\}|(\$)|\(shell ([^()]*)\)|\([^()]*\)|\{[^{}]*\}|[^\s\w(])")
-_UNKNOWN_VALUE = "$_"
+_RULE = re.compile(r"(?P<targets>[^\s:=#][^:=#]*):(?![:=])(?P<prerequisites>[^;#]*)(?:;(?P<recipe>.*))?")
+_ASSIGNMENT = re.compile(r"(?:export\s+)?(?P<name>[\w.-]+)\s*[:?+!]*=\s*(?P<value>.*)")
+_REFERENCE = re.compile(
+    r"\$(?:\((?P<name>[\w.-]+)\)|\{(?P<braced_name>[\w.-]+)\}|(?P<dollar>\$)|\(shell (?P<shell_code>[^()]*)\)"
+    r"|\([^()]*\)|\{[^{}]*\}|[^\s\w(])"  # other functions, and automatic variables such as `$@`
+)
+_UNKNOWN_VALUE = "$_"  # a shell variable whose value the parser does not know
 _VALUE_CHARS_MAX = 512
 _FILE_OPTION = re.compile(r"-[a-zA-Z]*f|--(?:make|just)?file")
 _FILE_IN_WORD = re.compile(r"(?:--(?:make|just)?file=|-f)(.+)", re.DOTALL)
@@ -37,37 +40,42 @@ _INSTALL_SCRIPTS = ("preinstall", "install", "postinstall", "prepare")
 
 
 class _Package(msgspec.Struct):
+    """The part of a `package.json` that defines scripts."""
+
     scripts: dict[str, str] = {}
 
 
 class _Rule(msgspec.Struct):
+    """The prerequisites and recipe lines of one make target."""
+
     prerequisites: list[str]
     recipe: list[str]
 
 
 def follow_tasks(visitor: Visitor, command: CommandBuilder) -> None:
     """Visit the tasks that a task runner starts, if the line wrote their file."""
-    names = _FILES.get(command.name)
-    if names is None:
+    default_files = _FILES.get(command.name)
+    if default_files is None:
         return
     words = [word.text for word in command.words]
-    named = [value for option, value in pairwise(words) if _FILE_OPTION.fullmatch(option)]
-    named += [match[1] for match in map(_FILE_IN_WORD.fullmatch, words) if match]
+    named_files = [value for option, value in pairwise(words) if _FILE_OPTION.fullmatch(option)]
+    named_files += [match[1] for match in map(_FILE_IN_WORD.fullmatch, words) if match]
     tasks = [
         word
         for option, word in pairwise(words)
         if word[:1] != "-" and "=" not in word and not _OPTION_WITH_VALUE.fullmatch(option)
     ]
     settings = {name: value for name, equals, value in (word.partition("=") for word in words) if equals}
-    for name in named or names:
+    for name in named_files or default_files:
         for text in texts_of(visitor.state.files, name):
-            lines = _package_scripts(text, tasks) if names is _PACKAGE else _recipes(text, tasks, settings)
+            lines = _package_scripts(text, tasks) if default_files is _PACKAGE else _recipes(text, tasks, settings)
             with visitor.state.unchecked_if_uncertain(f"the tasks in {name}"):
                 for line in lines:
                     visit_nested_script(visitor, line, command)
 
 
 def _package_scripts(text: str, words: Sequence[str]) -> Iterator[str]:
+    """Yield the `package.json` scripts that these operands run, including their `pre` and `post` hooks."""
     try:
         scripts = msgspec.json.decode(text, type=_Package).scripts
     except (msgspec.DecodeError, RecursionError):
@@ -91,10 +99,11 @@ def _recipes(text: str, targets: Sequence[str], settings: dict[str, str]) -> Ite
             done.add(name)
             waiting += rules[name].prerequisites
             yield from (_expand(line.lstrip("@-+ \t"), variables) for line in rules[name].recipe)
-    yield from (call[4] for call in _REFERENCE.finditer(text) if call[4])
+    yield from (call["shell_code"] for call in _REFERENCE.finditer(text) if call["shell_code"])
 
 
 def _read_makefile(text: str, settings: dict[str, str]) -> tuple[dict[str, _Rule], dict[str, str]]:
+    """Return a makefile's rules by target, and its variables. `settings` come from the command line."""
     rules: dict[str, _Rule] = {}
     variables: dict[str, str] = {}
     current: list[_Rule] = []
@@ -103,12 +112,13 @@ def _read_makefile(text: str, settings: dict[str, str]) -> tuple[dict[str, _Rule
             for rule in current:
                 rule.recipe.append(line)
         elif match := _RULE.match(line):
-            current = [rules.setdefault(name, _Rule([], [])) for name in match[1].split()]
+            current = [rules.setdefault(name, _Rule([], [])) for name in match["targets"].split()]
             for rule in current:
-                rule.prerequisites += match[2].split()
-                rule.recipe += [match[3]] if match[3] else []
+                rule.prerequisites += match["prerequisites"].split()
+                if match["recipe"]:
+                    rule.recipe.append(match["recipe"])
         elif match := _ASSIGNMENT.match(line):
-            variables[match[1]] = match[2]
+            variables[match["name"]] = match["value"]
     variables |= settings  # `make NAME=value` replaces the value in the file
     return rules, {name: _expand(value, variables) for name, value in variables.items()}
 
@@ -117,8 +127,10 @@ def _expand(line: str, variables: dict[str, str]) -> str:
     """Replace references to variables. The shell expands those that the file does not set."""
 
     def value(reference: re.Match[str]) -> str:
-        name = reference[1] or reference[2]
-        found = variables.get(name, f"${{{name}}}") if name else "$" if reference[3] else _UNKNOWN_VALUE
-        return found if len(found) <= _VALUE_CHARS_MAX else _UNKNOWN_VALUE
+        name = reference["name"] or reference["braced_name"]
+        if not name:
+            return "$" if reference["dollar"] else _UNKNOWN_VALUE
+        text = variables.get(name, f"${{{name}}}")
+        return text if len(text) <= _VALUE_CHARS_MAX else _UNKNOWN_VALUE
 
     return _REFERENCE.sub(value, line)

@@ -55,14 +55,15 @@ class Trap:
 
 
 def trap(visitor: Visitor, command: CommandBuilder) -> None:
+    """Handle `trap`: register its code, unless the command only lists or resets traps."""
     operands = [word.text for word in command.words[1:] if word.text not in ("-", "--", "-p", "-l")]
     if len(operands) > 1 or (operands and len(operands[0].split()) > 1):
-        new = Trap(operands[0], command, operands[1:])
-        visitor.scope.traps = (*visitor.scope.traps, new)
-        if new.runs_after_commands:
-            new.run(visitor)
+        new_trap = Trap(operands[0], command, operands[1:])
+        visitor.scope.traps = (*visitor.scope.traps, new_trap)
+        if new_trap.runs_after_commands:
+            new_trap.run(visitor)
 
 
 def exit_shell(visitor: Visitor, _command: CommandBuilder) -> None:
-    """`exit` runs the traps of the shell, and `kill` may do so."""
+    """Visit the shell's traps at an `exit`, or at a `kill`, which may also trigger them."""
     visitor.run_traps(at_exit=True)

@@ -41,11 +41,12 @@ _FULL_NAME_MAX = 5  # a longer option name may be abbreviated
 
 
 def follow_subcommand(visitor: Visitor, command: CommandBuilder) -> None:
+    """Find a program's subcommand, such as `docker compose exec`, and follow the command that it runs, if any."""
     name = command.name
     words = command.words
     parent = ""
     while name in SUBCOMMAND_PROGRAMS:
-        index, _ = _parse_options(visitor, words, SUBCOMMAND_PROGRAMS[name], sure=False)
+        index, _ = _parse_options(visitor, words, SUBCOMMAND_PROGRAMS[name], strict=False)
         if index >= len(words):
             return
         parent = name
@@ -71,8 +72,9 @@ def follow_wrapper(visitor: Visitor, command: CommandBuilder) -> None:
 
 
 def _unwrap(visitor: Visitor, command: CommandBuilder, words: Sequence[ExpandedWord], wrapper: Wrapper) -> None:
+    """Follow the shell code in a wrapper's options, and the command in its operands."""
     has_known_options = bool(wrapper.flags) or (wrapper.double_dash and any(word.text == "--" for word in words))
-    index, scripts = _parse_options(visitor, words, wrapper, sure=not has_known_options)
+    index, scripts = _parse_options(visitor, words, wrapper, strict=not has_known_options)
     rest = _wrapped_words(words, index, wrapper)
     name = command.name
     with visitor.inside_directory(_directory(words[1:index], wrapper) if wrapper.chdir else None):
@@ -82,7 +84,7 @@ def _unwrap(visitor: Visitor, command: CommandBuilder, words: Sequence[ExpandedW
             for code in scripts:
                 visit_nested_script(visitor, code.text, command)
             if wrapper.lines:
-                _follow_each(visitor, command, rest)
+                _follow_command_lines(visitor, command, rest)
             elif wrapper.same_program:
                 _follow_operands(visitor, command, (), [command.words[0], *rest] if rest else ())
             elif not wrapper.joined:
@@ -91,7 +93,7 @@ def _unwrap(visitor: Visitor, command: CommandBuilder, words: Sequence[ExpandedW
                 _follow_joined(visitor, command, rest, index)
 
 
-def _follow_each(visitor: Visitor, command: CommandBuilder, rest: Sequence[ExpandedWord]) -> None:
+def _follow_command_lines(visitor: Visitor, command: CommandBuilder, rest: Sequence[ExpandedWord]) -> None:
     """Follow operands that are command lines. One without a space is a script of the package, or a pattern of them."""
     for word in rest:
         if " " in word.text.strip():
@@ -100,7 +102,8 @@ def _follow_each(visitor: Visitor, command: CommandBuilder, rest: Sequence[Expan
 
 def _follow_joined(visitor: Visitor, command: CommandBuilder, rest: Sequence[ExpandedWord], index: int) -> None:
     """Follow operands that are joined into shell code. After an unknown host, any of them may be its start."""
-    if command.name == "adb":  # its device has no secrets, and words such as a process id come from another `adb shell`
+    if command.name == "adb":
+        # Unknown text is accepted: it runs on a device, and is usually a process id from another `adb shell`.
         text = " ".join(word.text for word in rest)
         visit_nested_script(visitor, insert_variables(text), command)
         return
@@ -128,7 +131,9 @@ def _option_directory(text: str, wrapper: Wrapper) -> str | None:
         name, _, value = text.partition("=")
         matches = len(name) > _FULL_NAME_MAX and any(option.startswith(name) for option in wrapper.chdir)
         return value if matches else None
-    for index, letter in enumerate(text[1:] if text.startswith("-") else "", 2):
+    if not text.startswith("-"):
+        return None
+    for index, letter in enumerate(text[1:], 2):  # `index` is the position after the letter
         if f"-{letter}" in wrapper.chdir:
             return text[index:]
         if f"-{letter}" in wrapper.values:
@@ -150,6 +155,7 @@ def _split_string(visitor: Visitor, value: ExpandedWord) -> list[ExpandedWord]:
 def _follow_operands(
     visitor: Visitor, command: CommandBuilder, options: Sequence[ExpandedWord], rest: Sequence[ExpandedWord]
 ) -> None:
+    """Follow `rest` as the wrapped command, with the special cases of `command -v` and `exec < file`."""
     if command.name == "command" and any(word.text in ("-v", "-V") for word in options):
         return  # prints the path of a program
     if command.name == "exec" and not rest and command.stdin is not None:
@@ -158,6 +164,7 @@ def _follow_operands(
 
 
 def _wrapped_words(words: Sequence[ExpandedWord], index: int, wrapper: Wrapper) -> Sequence[ExpandedWord]:
+    """Return the words of the command that a wrapper runs. `index` is the position of its first operand."""
     texts = [word.text for word in words]
     if wrapper.double_dash and "--" in texts:
         return words[texts.index("--") + 1 :]
@@ -188,6 +195,7 @@ def _image_program(image: ExpandedWord) -> list[ExpandedWord]:
 
 
 def _entrypoint(options: Sequence[ExpandedWord], name: str) -> list[ExpandedWord]:
+    """Return the value of the option `name`, such as `--entrypoint`, as a list of at most one word."""
     for index, word in enumerate(options):
         if word.text == name:
             return list(options[index + 1 : index + 2])
@@ -197,6 +205,7 @@ def _entrypoint(options: Sequence[ExpandedWord], name: str) -> list[ExpandedWord
 
 
 def follow_wrapped_command(visitor: Visitor, command: CommandBuilder, words: Sequence[ExpandedWord], name: str) -> None:
+    """Follow `words` as the command that `command`, a wrapper called `name`, runs."""
     if not words:
         if command.open_ended and not (name in WRAPPERS and WRAPPERS[name].anywhere):
             visitor.state.mark_uncertain("xargs passes a wrapper a command that is known only at run time")
@@ -205,13 +214,14 @@ def follow_wrapped_command(visitor: Visitor, command: CommandBuilder, words: Seq
         visitor.state.mark_partial("it is nested too deeply or runs too many commands")
         return
     span = (command.words[0].start, words[0].start)
+    is_in_line = not visitor.nested and min(span) >= 0
     inner = replace(
         command,
         words=list(words),
         assignments=[],
         redirects=[],
         wrappers=(*command.wrappers, name),
-        wrapper_spans=(*command.wrapper_spans, (name, None if visitor.nested or min(span) < 0 else span)),
+        wrapper_spans=(*command.wrapper_spans, (name, span if is_in_line else None)),
         environment=_environment(command, name, len(words)),
     )
     if name in _ACCEPT_ASSIGNMENTS:
@@ -219,24 +229,23 @@ def follow_wrapped_command(visitor: Visitor, command: CommandBuilder, words: Seq
     follow_command(visitor, inner)
 
 
-def _environment(command: CommandBuilder, name: str, count: int) -> tuple[tuple[str, str], ...] | None:
+def _environment(command: CommandBuilder, name: str, wrapped_word_count: int) -> tuple[tuple[str, str], ...] | None:
     """Return the variables set so far, or None if the command does not inherit them."""
-    options = [word.text for word in command.words[1 : len(command.words) - count]]
-    clears = _CLEARS_ENVIRONMENT.get(name)
-    if (
-        command.environment is None
-        or name not in INHERITING_WRAPPERS
-        or (clears and any(map(clears.fullmatch, options)))
-    ):
+    options = [word.text for word in command.words[1 : len(command.words) - wrapped_word_count]]
+    if command.environment is None or name not in INHERITING_WRAPPERS:
+        return None
+    clearing_option = _CLEARS_ENVIRONMENT.get(name)
+    if clearing_option and any(map(clearing_option.fullmatch, options)):
         return None
     return (*command.environment, *command.assignments)
 
 
 def _move_assignments(visitor: Visitor, command: CommandBuilder) -> None:
+    """Move leading `NAME=value` words, as accepted by `env` and `sudo`, to the command's assignments."""
     if command.words[0].text == "-" and command.wrappers[-1] == "env":
         command.words.pop(0)
-    allows_empty_name = command.wrappers[-1] == "env"  # `env =x t` runs t
-    while command.words and command.words[0].text.find("=") >= (0 if allows_empty_name else 1):
+    name_length_min = 0 if command.wrappers[-1] == "env" else 1  # `env =x t` runs t
+    while command.words and command.words[0].text.find("=") >= name_length_min:
         word = command.words.pop(0)
         key, _, value = word.text.partition("=")
         follow_command_variable(visitor, key, value)
@@ -249,9 +258,12 @@ def first_operand(visitor: Visitor, command: CommandBuilder) -> int:
 
 
 def _parse_options(
-    visitor: Visitor, words: Sequence[ExpandedWord], wrapper: Wrapper, *, sure: bool = True
+    visitor: Visitor, words: Sequence[ExpandedWord], wrapper: Wrapper, *, strict: bool = True
 ) -> tuple[int, list[ExpandedWord]]:
-    """Return the index of the first operand, and the option values that are shell code."""
+    """Return the index of the first operand, and the option values that are shell code.
+
+    With `strict`, an unknown first operand makes the line uncertain, because it may be another option.
+    """
     scripts: list[ExpandedWord] = []
     index = 1
     while index < len(words):
@@ -265,7 +277,7 @@ def _parse_options(
                 continue
             following = words[index + 1].text if index + 1 < len(words) else "0"
             is_skipped = wrapper.skip and (wrapper.joined or not following[:1].isdigit())  # `timeout $TIME make`
-            if word.text.startswith(UNKNOWN) and sure and not is_skipped:
+            if word.text.startswith(UNKNOWN) and strict and not is_skipped:
                 visitor.state.mark_uncertain("the options of a wrapper command are known only at run time")
             break
         index += 1
@@ -301,12 +313,12 @@ def _parse_option(text: str, wrapper: Wrapper) -> tuple[str | None, bool]:
     """Return the shell code in an option word ("" if it is the next word), and whether it takes the next word."""
     if text.startswith("--"):
         name, equals, value = text.partition("=")
-        code = name in wrapper.code or (
-            len(name) > _FULL_NAME_MAX and any(option.startswith(name) for option in wrapper.code)
-        )
-        takes_value = code or name in wrapper.values or bool(wrapper.flags and name not in wrapper.flags)
-        return (value if code else None), takes_value and not equals
-    for index, letter in enumerate(text[1:], 2):
+        is_code = name in wrapper.code
+        if not is_code and len(name) > _FULL_NAME_MAX:  # it may be an abbreviation
+            is_code = any(option.startswith(name) for option in wrapper.code)
+        takes_value = is_code or name in wrapper.values or bool(wrapper.flags and name not in wrapper.flags)
+        return (value if is_code else None), takes_value and not equals
+    for index, letter in enumerate(text[1:], 2):  # `index` is the position after the letter
         if f"-{letter}" in wrapper.code:
             return text[index:], index == len(text)
         if f"-{letter}" in wrapper.values or (wrapper.flags and f"-{letter}" not in wrapper.flags):

@@ -37,14 +37,17 @@ def expand_word(visitor: Visitor, word: ShellWord) -> list[ExpandedWord]:
             return [ExpandedWord(item.text, word.start, item.sure) for item in listed]
     first = len(visitor.state.commands)
     raw, sure = _resolve(visitor, word)
-    inner = visitor.state.commands_since(first)
+    substitutions = visitor.state.commands_since(first)
     texts = expand_braces(raw) if 0 < raw.count("{") <= BRACES_MAX else [raw]
     if len(texts) > WORDS_MAX or raw.count("{") > BRACES_MAX:
         visitor.state.mark_partial("a brace expansion has too many words")
     pieces: Iterable[str] = chain.from_iterable(map(split_fields, texts[:WORDS_MAX]))
     if sure and not any(part.is_quoted for part in word.parts):
         pieces = filter(None, pieces)
-    return [ExpandedWord(remove_marks(p), word.start, sure and not has_unknown(p), inner) for p in pieces]
+    return [
+        ExpandedWord(remove_marks(piece), word.start, sure and not has_unknown(piece), substitutions)
+        for piece in pieces
+    ]
 
 
 def expand_braces(raw: str) -> list[str]:
@@ -64,16 +67,16 @@ def _first_brace_group(raw: str) -> tuple[int, int, list[str]] | None:
     """Return start, end and alternatives of the first group that expands."""
     for start in (index for index, char in enumerate(raw) if char == "{"):
         depth = 0
-        commas = [start]
+        delimiters = [start]
         for index in range(start, len(raw)):
             depth += {"{": 1, "}": -1}.get(raw[index], 0)
             if depth == 1 and raw[index] == ",":
-                commas.append(index)
+                delimiters.append(index)
             if depth == 0:
                 content = raw[start + 1 : index]
-                if len(commas) > 1:
-                    commas.append(index)
-                    return start, index + 1, [raw[a + 1 : b] for a, b in pairwise(commas)]
+                if len(delimiters) > 1:
+                    delimiters.append(index)
+                    return start, index + 1, [raw[left + 1 : right] for left, right in pairwise(delimiters)]
                 if _NUMBERS.fullmatch(content) or _LETTERS.fullmatch(content):
                     return start, index + 1, [UNKNOWN_NONEMPTY]
                 break
@@ -84,8 +87,8 @@ def expand_unsplit(visitor: Visitor, word: ShellWord) -> ExpandedWord:
     """Expand a word that is neither split nor brace-expanded, such as the value of an assignment or a heredoc."""
     first = len(visitor.state.commands)
     raw, sure = _resolve(visitor, word)
-    inner = visitor.state.commands_since(first)
-    return ExpandedWord(remove_marks(raw), word.start, sure and not has_unknown(raw), inner)
+    substitutions = visitor.state.commands_since(first)
+    return ExpandedWord(remove_marks(raw), word.start, sure and not has_unknown(raw), substitutions)
 
 
 def _resolve(visitor: Visitor, word: ShellWord) -> tuple[str, bool]:

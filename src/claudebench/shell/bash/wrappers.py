@@ -7,6 +7,8 @@ from msgspec.structs import replace
 
 
 class Wrapper(msgspec.Struct, frozen=True):
+    """The argument syntax of a program that runs another command."""
+
     values: frozenset[str] = frozenset()  # options that take the next word
     skip: int = 0  # operands before the command, which can follow `--` then
     code: frozenset[str] = frozenset()  # options whose value is shell code
@@ -23,6 +25,7 @@ class Wrapper(msgspec.Struct, frozen=True):
 
 
 def _wrapper(values: str = "", skip: int = 0, *, code: str = "", tail: str = "", **fields: bool) -> Wrapper:
+    """Build a `Wrapper` from space-separated option names."""
     wrapper = Wrapper(frozenset(values.split()), skip, frozenset(code.split()), frozenset(tail.split()))
     return replace(wrapper, **fields)
 
@@ -36,6 +39,7 @@ def _for_each(names: str, spec: Wrapper) -> dict[str, Wrapper]:
 
 
 def _container(skip: int = 1, entrypoint: str = "") -> Wrapper:
+    """Return the syntax of `docker run` and similar commands, whose first operand is an image or a container."""
     return Wrapper(skip=skip, flags=_CONTAINER_FLAGS, entrypoint=entrypoint)
 
 

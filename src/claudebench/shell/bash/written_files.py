@@ -44,20 +44,26 @@ def name_of(path: str) -> str:
 
 
 def note_output(state: ParseState, redirects: Iterable[Redirect], commands: Sequence[ShellCommand]) -> None:
-    """Note what commands print into the files of redirections."""
-    written = [r for r in redirects if r.writes and not r.target.startswith("/dev/")]
-    written = [r for r in written if r.operator != ">&" or not has_unknown(r.target)]  # `>&$fd` names a descriptor
+    """Record the commands' output as the content of the files that it is redirected to."""
+    written = [redirect for redirect in redirects if redirect.writes and not redirect.target.startswith("/dev/")]
+    written = [
+        redirect for redirect in written if redirect.operator != ">&" or not has_unknown(redirect.target)
+    ]  # `>&$fd` names a descriptor
     if not written:
         return
     copied = [word for command in commands if command.program == "cat" for word in command.words[1:]]
     printed = [printed_text(command) for command in commands]
-    text = None if None in printed else "".join(filter(None, printed)).replace("./~", "~")  # see `remove_marks`
+    text = None
+    if None not in printed:
+        # `remove_marks` turned a quoted `~` into `./~`. In the file it has no quotes.
+        text = "".join(filter(None, printed)).replace("./~", "~")
     for redirect in written:
         write_file(state, redirect.target, text, appends=">>" in redirect.operator)
         _file(state, redirect.target).originals += copied
 
 
 def write_file(state: ParseState, path: str, text: str | None, *, appends: bool = False) -> None:
+    """Add a possible content to a tracked file. None stands for unknown text. Nothing is written to disk."""
     file = _file(state, path)
     text = UNKNOWN if text is None else text
     if appends and file.texts:
@@ -69,6 +75,7 @@ def write_file(state: ParseState, path: str, text: str | None, *, appends: bool 
 
 
 def _file(state: ParseState, path: str) -> WrittenFile:
+    """Return the record of a written file, creating it if necessary."""
     name = name_of(path)
     if len(state.files) >= WRITTEN_FILES_MAX and name not in state.files:
         state.mark_uncertain("it writes too many files")
@@ -85,16 +92,16 @@ def _matching(files: dict[str, WrittenFile], path: str) -> Iterable[WrittenFile]
     """Return the files with this name, and those that they are copies of."""
     if not files:
         return ()
-    found: dict[str, WrittenFile] = {}
+    matches: dict[str, WrittenFile] = {}
     names = [name_of(path)]
     while names:
         pattern = names.pop()
-        end = _UNKNOWN_NAME.split(pattern)[-1]
-        matching = {pattern} if end == pattern else {name for name in files if name.endswith(end)}
-        for name in matching & files.keys() - found.keys():
-            found[name] = files[name]
+        suffix = _UNKNOWN_NAME.split(pattern)[-1]  # a glob is compared only by the text after its last wildcard
+        candidates = {pattern} if suffix == pattern else {name for name in files if name.endswith(suffix)}
+        for name in candidates & (files.keys() - matches.keys()):
+            matches[name] = files[name]
             names += map(name_of, files[name].originals)
-    return found.values()
+    return matches.values()
 
 
 def interpreters_of(files: dict[str, WrittenFile], path: str) -> set[tuple[str, ...]]:
@@ -104,6 +111,7 @@ def interpreters_of(files: dict[str, WrittenFile], path: str) -> set[tuple[str, 
 
 
 def _interpreter(text: str) -> tuple[str, ...]:
+    """Return the interpreter and options in a script's `#!` line, without `env`."""
     line = _SHEBANG.match(text)
     words = line[1].split() if line else []
     if words and name_of(words[0]) == "env":
@@ -123,7 +131,10 @@ def originals_of(files: dict[str, WrittenFile], path: str) -> Iterator[str]:
     if any(path in file.originals for file in files.values()):
         return  # it is such a program itself; as a glob, it could match its own copy again
     for file in _matching(files, path):
-        yield from (each for each in file.originals if each[-1:] != "/" and name_of(each) not in files)
+        for original in file.originals:
+            is_directory = original[-1:] == "/"
+            if not is_directory and name_of(original) not in files:
+                yield original
 
 
 def resolve_link(files: dict[str, WrittenFile], path: str) -> str:
@@ -138,6 +149,7 @@ def resolve_link(files: dict[str, WrittenFile], path: str) -> str:
 
 
 def tee(visitor: Visitor, command: CommandBuilder) -> None:
+    """Record the input of `tee` as the content of its files."""
     stdin = visitor.stdin_of(command)
     words = [word.text for word in command.words[1:]]
     appends = any(word in ("-a", "--append") for word in words)
@@ -153,15 +165,20 @@ def write_with_dd(visitor: Visitor, command: CommandBuilder) -> None:
 
 
 def copy(visitor: Visitor, command: CommandBuilder) -> None:
-    """`cp`, `mv`, `ln` and `install`. Files that keep their name need no note."""
+    """Record that `cp`, `mv`, `ln` or `install` gives a file another name."""
     operands = [word.text for word in command.words[1:] if not word.text.startswith("-")]
-    if len(operands) >= 2 and name_of(operands[-1]) != name_of(operands[-2]):  # noqa: PLR2004 - source and target
-        file = _file(visitor.state, operands[-1])
-        file.originals.append(operands[-2])
-        file.target = operands[-2] if command.name == "ln" else ""
+    if len(operands) < 2:  # noqa: PLR2004 - source and destination
+        return
+    source = operands[-2]
+    destination = operands[-1]
+    if name_of(destination) != name_of(source):
+        file = _file(visitor.state, destination)
+        file.originals.append(source)
+        file.target = source if command.name == "ln" else ""
 
 
 def change_mode(visitor: Visitor, command: CommandBuilder) -> None:
+    """Handle `chmod`. Any mode is assumed to make a written file executable."""
     for word in command.words[1:]:
         if file := visitor.state.files.get(name_of(word.text)):
             file.executable = True

@@ -73,7 +73,10 @@ def read_applescript(effects: SideEffects, code: str, nested: int = 0) -> None:
 def _evaluate(code: str, index: int, values: dict[str, str]) -> str:
     """Return the text of an expression, with a variable of the shell for each unknown part."""
     parts: list[str] = []
-    while len(parts) < _TERMS_MAX and (term := _TERM.match(code, index)):
+    while len(parts) < _TERMS_MAX:
+        term = _TERM.match(code, index)
+        if not term:
+            break
         other = _OPTIONS.sub("", term["other"] or "")
         name = _NAME.fullmatch(other)
         text = values.get(name[1]) if name else None

@@ -18,13 +18,14 @@ _TOKEN = re.compile(
     r"|(?P<open>[(\[])|(?P<close>[)\]])|(?P<end>[;}\n])|#[^\n]*|.",
     re.DOTALL,
 )
-_DEPTHS = {"system": 1, "open": 1, "close": -1}
+_DEPTHS = {"system": 1, "open": 1, "close": -1}  # how each kind of token changes the number of open brackets
 _DANGEROUS = re.compile(r"system|getline|print")
 _RUNS_OR_WRITES = re.compile(r"system|[>|]")  # `getline` and `print` need an operator for that
 _ESCAPED = re.compile(r"\\(.)", re.DOTALL)
 
 
 def read_awk(effects: SideEffects, code: str) -> None:
+    """Record the commands that an awk program runs and the files that it writes."""
     if not _RUNS_OR_WRITES.search(code):
         return
     if len(code) > CODE_BYTES_MAX or len(_DANGEROUS.findall(code)) > CODE_CALLS_MAX:
@@ -44,10 +45,11 @@ def read_awk(effects: SideEffects, code: str) -> None:
         depth = 0 if kind == "print" else depth + _DEPTHS.get(kind or "", 0)
         is_printing = kind == "print" or (is_printing and kind not in ("end", "out"))
         if not token[0].isspace():
-            last_string = _plain(token[1]) if token[1] is not None else None
+            last_string = _unescape(token[1]) if token[1] is not None else None
 
 
 def _output(effects: SideEffects, operator: str, target: str | None) -> None:
+    """Record the target of `print > file` or `print | command`."""
     if operator.startswith(">"):
         effects.write(target)
     else:
@@ -55,9 +57,10 @@ def _output(effects: SideEffects, operator: str, target: str | None) -> None:
 
 
 def _literal(code: str, index: int) -> str | None:
+    """Return the string literal at `index`, or None if the expression there is anything else."""
     match = _LITERAL.match(code, index)
-    return _plain(match[1]) if match else None
+    return _unescape(match[1]) if match else None
 
 
-def _plain(text: str) -> str:
+def _unescape(text: str) -> str:
     return _ESCAPED.sub(lambda match: match[1], text)

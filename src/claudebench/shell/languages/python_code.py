@@ -14,7 +14,7 @@ import warnings
 from collections import Counter
 from itertools import product
 from math import prod
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from claudebench.shell.command_builder import Stdin
 from claudebench.shell.languages.side_effects import HOME
@@ -34,6 +34,15 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
 
     from claudebench.shell.languages.side_effects import SideEffects, TextValue
+
+
+class _FileFunction(NamedTuple):
+    """A Python function's equivalent shell command."""
+
+    words: tuple[str, ...]
+    operand_count: int = 1
+    needs_known_paths: bool = False
+
 
 Value = TypeVar("Value")
 _SUSPICIOUS = re.compile(
@@ -67,18 +76,30 @@ _RUN_PROGRAM = frozenset({
 _EXEC_FAMILY = re.compile(r"os\.(exec[lv]p?e?|spawn[lv]p?e?|posix_spawnp?)|asyncio\.create_subprocess_exec")
 _RUN_CODE = frozenset({"eval", "exec", "builtins.eval", "builtins.exec", "compile"})
 _OPEN_FUNCTIONS = frozenset({"open", "io.open", "codecs.open", "builtins.open"})
-# The equivalent command, the number of paths, and whether they must be known
-_FILE_FUNCTIONS: dict[str, tuple[tuple[str, ...], int, bool]] = {
-    "os.remove": (("rm",), 1, True), "os.unlink": (("rm",), 1, True), "os.rmdir": (("rmdir",), 1, True),
-    "os.removedirs": (("rmdir", "-p"), 1, True), "shutil.rmtree": (("rm", "-r"), 1, True),
-    "os.rename": (("mv",), 2, False), "os.replace": (("mv",), 2, False), "shutil.move": (("mv",), 2, False),
-    "shutil.copy": (("cp",), 2, False), "shutil.copy2": (("cp",), 2, False), "shutil.copyfile": (("cp",), 2, False),
-    "shutil.copytree": (("cp", "-r"), 2, False), "os.symlink": (("ln", "-s"), 2, False), "os.link": (("ln",), 2, False),
-    "os.chmod": (("chmod", "0"), 1, False), "os.chown": (("chown", "0"), 1, False), "os.kill": (("kill",), 2, False),
-    "os.truncate": (("truncate",), 1, True), "os.mkdir": (("mkdir",), 1, False),
-    "os.makedirs": (("mkdir", "-p"), 1, False), "pathlib.Path.unlink": (("rm",), 1, True),
-    "pathlib.Path.rmdir": (("rmdir",), 1, True),
-}  # fmt: skip
+_FILE_FUNCTIONS = {
+    "os.remove": _FileFunction(("rm",), needs_known_paths=True),
+    "os.unlink": _FileFunction(("rm",), needs_known_paths=True),
+    "os.rmdir": _FileFunction(("rmdir",), needs_known_paths=True),
+    "os.removedirs": _FileFunction(("rmdir", "-p"), needs_known_paths=True),
+    "shutil.rmtree": _FileFunction(("rm", "-r"), needs_known_paths=True),
+    "os.rename": _FileFunction(("mv",), operand_count=2),
+    "os.replace": _FileFunction(("mv",), operand_count=2),
+    "shutil.move": _FileFunction(("mv",), operand_count=2),
+    "shutil.copy": _FileFunction(("cp",), operand_count=2),
+    "shutil.copy2": _FileFunction(("cp",), operand_count=2),
+    "shutil.copyfile": _FileFunction(("cp",), operand_count=2),
+    "shutil.copytree": _FileFunction(("cp", "-r"), operand_count=2),
+    "os.symlink": _FileFunction(("ln", "-s"), operand_count=2),
+    "os.link": _FileFunction(("ln",), operand_count=2),
+    "os.chmod": _FileFunction(("chmod", "0")),
+    "os.chown": _FileFunction(("chown", "0")),
+    "os.kill": _FileFunction(("kill",), operand_count=2),
+    "os.truncate": _FileFunction(("truncate",), needs_known_paths=True),
+    "os.mkdir": _FileFunction(("mkdir",)),
+    "os.makedirs": _FileFunction(("mkdir", "-p")),
+    "pathlib.Path.unlink": _FileFunction(("rm",), needs_known_paths=True),
+    "pathlib.Path.rmdir": _FileFunction(("rmdir",), needs_known_paths=True),
+}
 _DELETE_METHODS: dict[str, tuple[str, ...]] = {"unlink": ("rm",), "rmdir": ("rmdir",)}
 _WRITE_METHODS = frozenset({"write_text", "write_bytes"})
 _PASS_THROUGH = frozenset({
@@ -91,12 +112,12 @@ _BINDING_NODES = frozenset({  # see `_PythonReader._bind`
     ast.Import, ast.ImportFrom, ast.Assign, ast.AnnAssign, ast.NamedExpr, ast.AugAssign, ast.For, ast.comprehension,
     ast.withitem, ast.arg,
 })  # fmt: skip
-_DANGEROUS = (
-    _RUN_SHELL | _RUN_PROGRAM | _RUN_CODE | frozenset(name for name, change in _FILE_FUNCTIONS.items() if change[2])
-)
+_DESTRUCTIVE = frozenset(name for name, function in _FILE_FUNCTIONS.items() if function.needs_known_paths)
+_DANGEROUS = _RUN_SHELL | _RUN_PROGRAM | _RUN_CODE | _DESTRUCTIVE
 
 
 def read_python(effects: SideEffects, code: str, depth: int = 0) -> None:
+    """Record the side effects of Python code. `depth` counts the `exec` and `eval` calls around it."""
     if not _SUSPICIOUS.search(code) and not _is_indirect(code):
         return
     for char, mark in _MARKS.items():
@@ -116,6 +137,7 @@ def read_python(effects: SideEffects, code: str, depth: int = 0) -> None:
 
 
 def _is_indirect(code: str) -> bool:
+    """Whether code may reach a function without naming it, as through `__builtins__` or `ctypes`."""
     return any(map(code.__contains__, _INDIRECT_HINTS)) and _INDIRECT.search(code) is not None
 
 
@@ -159,6 +181,7 @@ class _PythonReader:
                 self.effects.mark_uncertain("gives a dangerous function another name")
 
     def _bind_all(self, nodes: Sequence[ast.AST], calls: Sequence[ast.Call], called: set[int]) -> None:
+        """Collect the possible values of all names. `called` has the ids of the nodes that are called."""
         passed = {node.id for node in nodes if isinstance(node, ast.Name) and id(node) not in called}
         functions = [node for node in nodes if isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef))]
         definitions = Counter(function.name for function in functions)
@@ -171,30 +194,32 @@ class _PythonReader:
 
     def _bind_parameters(self, function: ast.FunctionDef | ast.AsyncFunctionDef, calls: Sequence[ast.Call]) -> None:
         """Let the parameters of a function stand for the arguments of all its calls."""
-        own = [call for call in calls if isinstance(call.func, ast.Name) and call.func.id == function.name]
+        function_calls = [call for call in calls if isinstance(call.func, ast.Name) and call.func.id == function.name]
         parameters = [*function.args.posonlyargs, *function.args.args]
         is_method = bool(parameters) and parameters[0].arg in ("self", "cls")
-        if is_method or any(isinstance(arg, ast.Starred) for call in own for arg in call.args):
+        if is_method or any(isinstance(arg, ast.Starred) for call in function_calls for arg in call.args):
             return
         defaults = [None] * (len(parameters) - len(function.args.defaults)) + list(function.args.defaults)
-        for call in own:
+        for call in function_calls:
             named = {keyword.arg: keyword.value for keyword in call.keywords}
             for index, parameter in enumerate(parameters):
                 value = call.args[index] if index < len(call.args) else named.get(parameter.arg, defaults[index])
                 self._assign(ast.Name(parameter.arg), value)
             if function.args.vararg:
                 self._assign(ast.Name(function.args.vararg.arg), ast.Tuple(call.args[len(parameters) :]))
-        if own:
+        if function_calls:
             self.bound.update(map(id, [*parameters, function.args.vararg]))
 
     def _bind(self, node: ast.AST) -> None:
+        """Record the imports or variable values that one node introduces. None stands for an unknown value."""
         if isinstance(node, ast.Import):
             self.names.update({alias.asname: alias.name for alias in node.names if alias.asname})
         elif isinstance(node, ast.ImportFrom):
             self.star_imports += [node.module or "" for alias in node.names if alias.name == "*"]
             self.names.update({alias.asname or alias.name: f"{node.module}.{alias.name}" for alias in node.names})
         elif isinstance(node, ast.Assign | ast.AnnAssign | ast.NamedExpr):
-            for name in node.targets if isinstance(node, ast.Assign) else [node.target]:
+            targets = node.targets if isinstance(node, ast.Assign) else [node.target]
+            for name in targets:
                 self._assign(name, node.value)
         elif isinstance(node, ast.For | ast.comprehension):
             items = node.iter.elts if isinstance(node.iter, ast.Tuple | ast.List | ast.Set) else [node.iter]
@@ -241,7 +266,8 @@ class _PythonReader:
             if name is None:
                 self.effects.mark_uncertain("imports a module that is known only at run time")
             return name or ""
-        if function == "getattr" and (module := self.name(node.args[0])) in _KNOWN_MODULES:
+        module = self.name(node.args[0]) if function == "getattr" else ""
+        if module in _KNOWN_MODULES:
             if name is None:
                 self.effects.mark_uncertain("may call a dangerous function indirectly")
             return f"{module}.{name}"
@@ -280,14 +306,16 @@ class _PythonReader:
         """Return the values of several expressions together: of `f"{a}-{b}"` each pair."""
         texts = [self.texts(part, depth + 1) or [None] for part in parts]
         if prod(map(len, texts)) > CODE_VALUES_MAX:
-            texts = [each if len(each) == 1 else [None] for each in texts]
+            texts = [possible if len(possible) == 1 else [None] for possible in texts]
         return list(product(*texts))
 
-    def _first(self, node: ast.expr, depth: int) -> TextValue:
+    def _single_text(self, node: ast.expr, depth: int) -> TextValue:
+        """Return an expression's value if it has exactly one, and None otherwise."""
         texts = self.texts(node, depth + 1)
         return texts[0] if len(texts) == 1 else None
 
     def _call_texts(self, node: ast.Call, depth: int) -> list[TextValue]:  # noqa: PLR0911 - one for each kind of call
+        """Return the possible results of a call that builds a path, or `[None]` for other calls."""
         name = self.name(node.func)
         if name in ("pathlib.Path.home", "Path.home") or (
             name in ("os.getenv", "os.environ.get") and "HOME" in ast.dump(node)
@@ -298,22 +326,27 @@ class _PythonReader:
         if name.startswith("tempfile."):
             return [f"/tmp/{UNKNOWN_NONEMPTY}"]  # noqa: S108
         if name == "os.path.expanduser" and node.args:
-            return [_expanded(text) for text in self.texts(node.args[0], depth + 1)]
+            return [_expand_home(text) for text in self.texts(node.args[0], depth + 1)]
         if name in ("os.path.join", "Path", "pathlib.Path") and len(node.args) != 1:
-            return [_path([self._first(arg, depth) for arg in node.args] or ["."])]
+            return [_path([self._single_text(arg, depth) for arg in node.args] or ["."])]
         if (name in _PASS_THROUGH or name == "Path") and node.args:
             return self.texts(node.args[0], depth + 1)
         if isinstance(node.func, ast.Attribute) and node.func.attr in _PASS_THROUGH_METHODS:
             texts = self.texts(node.func.value, depth + 1)
-            return [_expanded(text) for text in texts] if node.func.attr == "expanduser" else texts
+            return [_expand_home(text) for text in texts] if node.func.attr == "expanduser" else texts
         if isinstance(node.func, ast.Attribute) and node.func.attr in ("glob", "rglob", "joinpath"):
-            return [_path([self._first(node.func.value, depth), *(self._first(arg, depth) for arg in node.args)])]
+            return [
+                _path(
+                    [self._single_text(node.func.value, depth), *(self._single_text(arg, depth) for arg in node.args)]
+                )
+            ]
         return [None]
 
     def _texts(self, nodes: Sequence[ast.expr]) -> list[TextValue]:
-        return [self._first(node, 0) for node in nodes]
+        return [self._single_text(node, 0) for node in nodes]
 
     def _call(self, call: ast.Call) -> None:
+        """Record the side effect of a call, if it is a known function."""
         name = self.name(call.func)
         if name in _RUN_SHELL:
             self._report_each(call.args[:1], self.effects.shell)
@@ -322,7 +355,7 @@ class _PythonReader:
         elif name in _RUN_CODE:
             self._run_code(call)
         elif name in _FILE_FUNCTIONS:
-            self._change(call, *_FILE_FUNCTIONS[name])
+            self._change(call, _FILE_FUNCTIONS[name])
         elif name == "shutil.unpack_archive":
             self._extract(call, call.args[1:2])
         elif name in _OPEN_FUNCTIONS:
@@ -333,31 +366,37 @@ class _PythonReader:
             self._method(call, call.func)
 
     def _report_each(self, nodes: Sequence[ast.expr], report: Callable[[TextValue], None]) -> None:
+        """Call `report` with each possible value of the first node, or with None if there is no node."""
         for text in self.texts(nodes[0] if nodes else None):
             report(text)
 
-    def _change(self, call: ast.Call, words: tuple[str, ...], paths: int, strict: bool) -> None:  # noqa: FBT001 - from _FILE_FUNCTIONS
+    def _change(self, call: ast.Call, function: _FileFunction) -> None:
+        """Record a call such as `os.remove` as its equivalent command."""
+        words = function.words
+        strict = function.needs_known_paths
         arguments = [*call.args, *(keyword.value for keyword in call.keywords if keyword.arg in ("path", "src", "dst"))]
-        if paths == 1:
+        if function.operand_count == 1:
             self._report_each(arguments[:1], lambda text: self.effects.change(*words, text, strict=strict))
         elif words == ("kill",):
-            number, signal = [*self._texts(arguments), None, None][:2]
-            self.effects.change("kill", f"-{signal or 'TERM'}", number, strict=False)
+            process_id, signal = [*self._texts(arguments), None, None][:2]
+            self.effects.change("kill", f"-{signal or 'TERM'}", process_id, strict=False)
         else:
-            self.effects.change(*words, *self._texts(arguments[:paths]), strict=strict)
+            self.effects.change(*words, *self._texts(arguments[: function.operand_count]), strict=strict)
 
     def _open(self, path: Sequence[ast.expr], call: ast.Call, mode: Sequence[ast.expr]) -> None:
+        """Record a write if the mode of an `open` call is unknown or allows writing."""
         modes = [*mode, *(keyword.value for keyword in call.keywords if keyword.arg == "mode")]
         if modes and any(text is None or set(text) & set("wax+") for text in self.texts(modes[0])):
             self._report_each(path, self.effects.write)
 
     def _extract(self, call: ast.Call, directory: Sequence[ast.expr]) -> None:
-        """Record the extraction of an archive like that by tar."""
+        """Record an archive's extraction as `tar -x`."""
         named = [keyword.value for keyword in call.keywords if keyword.arg in ("path", "extract_dir")]
         for path in self._texts([*directory, *named]):
             self.effects.command(["tar", "-x", "-C", path])
 
     def _method(self, call: ast.Call, function: ast.Attribute) -> None:
+        """Record the side effect of a method such as `unlink`, which is recognised by its name alone."""
         if function.attr in _DELETE_METHODS:
             words = _DELETE_METHODS[function.attr]
             self._report_each([function.value], lambda text: self.effects.change(*words, text))
@@ -371,6 +410,7 @@ class _PythonReader:
             self._open([function.value], call, call.args[:1])
 
     def _run_code(self, call: ast.Call) -> None:
+        """Analyse the code passed to `exec`, `eval` or `compile`."""
         if file := self._file_read(call.args[0] if call.args else None):
             self.effects.command(["python3", file])
             return
@@ -388,7 +428,7 @@ class _PythonReader:
             case ast.Call(
                 func=ast.Attribute(value=ast.Call(func=function, args=[path, *_]), attr="read" | "read_text")
             ):
-                return self._first(path, 0) if self.name(function) in (*_OPEN_FUNCTIONS, "pathlib.Path") else None
+                return self._single_text(path, 0) if self.name(function) in (*_OPEN_FUNCTIONS, "pathlib.Path") else None
         return None
 
     def _run_program(self, call: ast.Call) -> None:
@@ -402,15 +442,17 @@ class _PythonReader:
         if not isinstance(node, ast.Name) or depth > CODE_DEPTH_MAX or self.steps > CODE_STEPS_MAX:
             return [None if isinstance(node, ast.Name) else node]
         values = _limited(self.values.get(node.id, [None]))
-        return _limited([found for value in values for found in self._possible_values(value, depth + 1)])
+        return _limited([possible for value in values for possible in self._possible_values(value, depth + 1)])
 
     def _run_words(self, words: list[TextValue], options: Mapping[str | None, ast.expr]) -> None:
+        """Record a `subprocess` call, taking its `shell`, `cwd` and input options into account."""
         shell = options.get("shell")
         scope = self.effects.visitor.scope
         before = scope.directory
         if "cwd" in options:
-            scope.directory = resolve_directory(before, self._first(options["cwd"], 0) or UNKNOWN)
-        if shell is not None and not (isinstance(shell, ast.Constant) and not shell.value):
+            scope.directory = resolve_directory(before, self._single_text(options["cwd"], 0) or UNKNOWN)
+        is_disabled = isinstance(shell, ast.Constant) and not shell.value
+        if shell is not None and not is_disabled:
             self.effects.shell(words[0] if words else None)
         else:
             self.effects.command(words, self._stdin(options))
@@ -418,23 +460,24 @@ class _PythonReader:
 
     def _stdin(self, options: Mapping[str | None, ast.expr]) -> Stdin | None:
         if "input" in options:
-            text = self._first(options["input"], 0)
+            text = self._single_text(options["input"], 0)
             return Stdin(text, unknown=text is None)
         return Stdin(unknown=True) if "stdin" in options else None
 
     def _words(self, node: ast.expr | None) -> Iterator[TextValue]:
+        """Yield the words of a command that is given as a list, a sum of lists or a split string."""
         if isinstance(node, ast.Name) and len(self.values.get(node.id, [])) == 1:
             node = self.values[node.id][0]
         if (arguments := self._script_arguments(node)) is not None:
             yield from arguments
         elif isinstance(node, ast.List | ast.Tuple):
-            yield from (None if isinstance(item, ast.Starred) else self._first(item, 0) for item in node.elts)
+            yield from (None if isinstance(item, ast.Starred) else self._single_text(item, 0) for item in node.elts)
         elif isinstance(node, ast.BinOp) and isinstance(node.left, ast.List):
             yield from (*self._words(node.left), *self._words(node.right))
         elif isinstance(node, ast.Call) and self.name(node.func) == "shlex.split" and node.args:
-            yield from _split(self._first(node.args[0], 0))
+            yield from _split(self._single_text(node.args[0], 0))
         elif isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute) and node.func.attr == "split":
-            yield from _split(None if node.args else self._first(node.func.value, 0))
+            yield from _split(None if node.args else self._single_text(node.func.value, 0))
         else:
             yield from self.texts(node)
 
@@ -446,34 +489,38 @@ class _PythonReader:
             ):
                 words = [word.text for word in self.effects.interpreter.words]
                 if self.name(value) == "sys.argv" and "-c" in words and first > 0:
-                    return [_expanded(word) for word in words[words.index("-c") + 1 + first :]]
+                    return [_expand_home(word) for word in words[words.index("-c") + 1 + first :]]
         return None
 
     def _exec(self, name: str, call: ast.Call) -> None:
-        args = call.args[1:] if ".spawn" in name else call.args
+        """Record the program that `os.exec*`, `os.spawn*` or a similar function starts."""
+        args = call.args[1:] if ".spawn" in name else call.args  # `os.spawn*` takes a mode first
         if name == "asyncio.create_subprocess_exec":
             self.effects.command(self._texts(args))
         elif re.search(r"(exec|spawn)l", name):
             self.effects.command([*self._texts(args[:1]), *self._texts(args[2:])])
         else:
             words = list(self._words(args[1])) if len(args) > 1 else []
-            program = self._first(args[0], 0) if args else None
+            program = self._single_text(args[0], 0) if args else None
             self.effects.command([program or next(iter(words), None), *words[1:]])
 
 
 def _limited(values: Sequence[Value]) -> list[Value | None]:
     """Return the first values, and None for all others together."""
-    return [*values[:CODE_VALUES_MAX], *([None] if len(values) > CODE_VALUES_MAX else [])]
+    if len(values) > CODE_VALUES_MAX:
+        return [*values[:CODE_VALUES_MAX], None]
+    return [*values]
 
 
 def _constant(value: object) -> TextValue:
+    """Return a constant as text, restoring the placeholders for unknown text that `read_python` replaced."""
     text = value.decode("latin-1") if isinstance(value, bytes) else str(value)
     for char, mark in _MARKS.items():
         text = text.replace(mark, char)
     return text
 
 
-def _expanded(text: TextValue) -> TextValue:
+def _expand_home(text: TextValue) -> TextValue:
     return HOME + text[1:] if text and text.startswith("~") else text
 
 

@@ -110,25 +110,26 @@ _RUN_QUOTES = re.compile(
 
 @cache
 def _dangerous_names(language: str) -> re.Pattern[str]:
-    """Return the pattern when it is needed, because compiling all of them would delay the start of the server."""
+    """Return a pattern for a language's dangerous functions. It is compiled on first use, to keep startup fast."""
     names = ((kind, getattr(LANGUAGES[language], kind)) for kind in _KINDS)
     kinds = "|".join(rf"(?P<{kind}>(?:{pattern})(?!\w))" for kind, pattern in names)
     return re.compile(rf"(?<![\w$@%])(?=[A-Za-z_])(?:{kinds})")  # fast: tries only the start of each word
 
 
 def read_script(effects: SideEffects, code: str, language: str) -> None:
+    """Record the side effects of Perl, Ruby, JavaScript or PHP code."""
     if len(code) > CODE_BYTES_MAX:
         effects.mark_uncertain("is too long to analyse")
         return
     syntax = LANGUAGES[language]
-    runs = not syntax.hint or re.search(syntax.hint, code) is not None
-    processes = 0
+    can_start_processes = not syntax.hint or re.search(syntax.hint, code) is not None
+    starts_process = False
     for count, match in enumerate(_dangerous_names(language).finditer(code)):
         if count > CODE_CALLS_MAX:
             effects.mark_uncertain("is too long to analyse")
             return
-        if (runs or match.lastgroup not in _PROCESSES) and _is_called(code, match, language):
-            processes += match.lastgroup in _PROCESSES
+        if (can_start_processes or match.lastgroup not in _PROCESSES) and _is_called(code, match, language):
+            starts_process = starts_process or match.lastgroup in _PROCESSES
             _report_call(effects, syntax, code, match)
         elif match.lastgroup in _DELETIONS and _is_passed(code, match, language):
             effects.change("rm", None)
@@ -138,7 +139,7 @@ def read_script(effects: SideEffects, code: str, language: str) -> None:
                 effects.mark_uncertain("is too long to analyse")
                 return
             effects.shell(_interpolate(next((group for group in match.groups() if group), ""), syntax))
-    if language == "javascript" and _INDIRECT.search(code) and (not processes or _RENAMES.search(code)):
+    if language == "javascript" and _INDIRECT.search(code) and (not starts_process or _RENAMES.search(code)):
         effects.mark_uncertain("may call a dangerous function indirectly")
 
 
@@ -215,6 +216,7 @@ def _unescape(match: re.Match[str]) -> str:
 
 
 def _report_call(effects: SideEffects, syntax: ScriptLanguage, code: str, match: re.Match[str]) -> None:
+    """Record the side effect of the call whose function name is `match`."""
     kind = match.lastgroup or ""
     if kind == "opens":
         _open(effects, _statement_literals(code, match.end(), syntax))
@@ -234,8 +236,9 @@ def _report_call(effects: SideEffects, syntax: ScriptLanguage, code: str, match:
     elif kind == "writes":
         effects.write(texts[0])
     else:
+        command = ("rm", "-r") if kind == "trees" else ("rm",)
         for text in texts:
-            effects.change(*(("rm", "-r") if kind == "trees" else ("rm",)), text)
+            effects.change(*command, text)
 
 
 def _assigned_texts(code: str, index: int, syntax: ScriptLanguage) -> list[TextValue]:
@@ -243,13 +246,17 @@ def _assigned_texts(code: str, index: int, syntax: ScriptLanguage) -> list[TextV
     variable = _FIRST_VARIABLE.match(code, index)
     if variable is None:
         return [None]
-    values = re.finditer(rf"(?<![\w$.]){re.escape(variable[1])}\s*=(?![=>~])\s*", code)
-    literals = [_LITERAL.match(code, value.end()) for value in values]
-    whole = [each for each in literals if each and not _CONTINUES.match(code, each.end())]
-    return [_decode_literal(each[0].strip(), syntax) for each in whole] if len(whole) == len(literals) > 0 else [None]
+    texts: list[TextValue] = []
+    for assignment in re.finditer(rf"(?<![\w$.]){re.escape(variable[1])}\s*=(?![=>~])\s*", code):
+        literal = _LITERAL.match(code, assignment.end())
+        if not literal or _CONTINUES.match(code, literal.end()):
+            return [None]  # one unknown value makes the variable unknown
+        texts.append(_decode_literal(literal[0].strip(), syntax))
+    return texts or [None]
 
 
 def _report_unknown(effects: SideEffects, kind: str, texts: Sequence[TextValue]) -> None:
+    """Record a call whose arguments are not literals. `texts` are the first argument's possible values."""
     if kind == "writes":
         for text in texts:
             effects.write(text)
@@ -278,14 +285,14 @@ def _open(effects: SideEffects, texts: Sequence[TextValue]) -> None:
     known = [text or "" for text in texts]
     pipe = next((text for text in known if text.strip().startswith(("|", "-|")) or text.rstrip().endswith("|")), None)
     mode = next((text for text in known if _MODE.fullmatch(text)), None)
-    joined = next((text for text in known if re.match(r"\s*\+?>", text)), None)
+    mode_and_path = next((text for text in known if re.match(r"\s*\+?>", text)), None)
     if pipe is not None:
         rest = [text for text in known if text != pipe]
         effects.shell(pipe.strip().strip("|-").strip() or " ".join(rest) or None)
     elif mode is not None:
         paths = [text for text in texts if text != mode]
         effects.write(paths[0] if paths else None)
-    elif joined is not None:
-        effects.write(joined.strip().lstrip("+>").strip() or None)
+    elif mode_and_path is not None:
+        effects.write(mode_and_path.strip().lstrip("+>").strip() or None)
     elif not texts and effects.interpreter.name == "perl":
         effects.mark_uncertain("opens a file that is known only at run time")

@@ -37,6 +37,8 @@ _FOLDER_IN_HOME = re.compile(r"(~|/(home|Users)/[^/]+)(/(?!Library)\w[^/]*)+/?")
 
 
 class SideEffects:
+    """A recorder that turns the actions of an interpreter's code into equivalent shell commands."""
+
     def __init__(self, visitor: Visitor, interpreter: CommandBuilder) -> None:
         self.visitor = visitor
         self.interpreter = interpreter
@@ -44,6 +46,7 @@ class SideEffects:
 
     def stays_in_workspace(self) -> bool:
         """Whether the code names no sensitive place, so it may write and delete single files with unknown names."""
+        # The added quotes make arguments look like string literals, which `_SENSITIVE_PLACE` expects.
         words = [f"'{word.text}" for word in self.interpreter.words[1:]]
         directory = "" if _FOLDER_IN_HOME.fullmatch(self.visitor.scope.directory) else self.visitor.scope.directory
         return bool(self.code) and not any(map(_SENSITIVE_PLACE.search, (self.code, f"'{directory}", *words)))
@@ -52,12 +55,14 @@ class SideEffects:
         self.visitor.state.mark_uncertain(f"{self.interpreter.name} code {reason}")
 
     def shell(self, code: TextValue) -> None:
+        """Record that the code runs a shell command line. None means that the line is unknown."""
         if code is None:
             self.mark_uncertain("runs a shell command that is known only at run time")
         else:
             visit_nested_script(self.visitor, code.replace(HOME, "~"), self.interpreter.without_input())
 
     def command(self, words: Sequence[TextValue], stdin: Stdin | None = None) -> None:
+        """Record that the code starts a program without a shell."""
         if not words or not words[0] or words[0].startswith((UNKNOWN, UNKNOWN_NONEMPTY)):
             self.mark_uncertain("runs a program that is known only at run time")
             return
@@ -68,12 +73,15 @@ class SideEffects:
     def change(self, *words: TextValue, strict: bool = True) -> None:
         """Record a call as the command with the same effect. With `strict`, unknown paths are uncertain."""
         is_unknown = strict and any(word is None or word.startswith((UNKNOWN, UNKNOWN_NONEMPTY)) for word in words)
-        if is_unknown and (words[0] != "rm" or "-r" in words or not self.stays_in_workspace()):
-            self.mark_uncertain("deletes or writes a path that is known only at run time")
+        if not is_unknown:
+            self.command(words)
+        elif words[0] == "rm" and "-r" not in words and self.stays_in_workspace():
+            self.command(("rm", f"./{UNKNOWN_NONEMPTY}"))
         else:
-            self.command(("rm", f"./{UNKNOWN_NONEMPTY}") if is_unknown else words)
+            self.mark_uncertain("deletes or writes a path that is known only at run time")
 
     def write(self, path: TextValue) -> None:
+        """Record that the code writes a file. An unknown path is uncertain unless the code stays in the workspace."""
         if path is None or path.startswith((UNKNOWN, UNKNOWN_NONEMPTY)):
             if not self.stays_in_workspace():
                 self.mark_uncertain("deletes or writes a path that is known only at run time")
@@ -96,4 +104,5 @@ def _word(text: TextValue) -> ExpandedWord:
 
 
 def _literal(path: str) -> str:
+    """Convert a path to shell notation: a literal `~` becomes `./~`, and the `HOME` marker becomes `~`."""
     return f"./{path}" if path.startswith("~") else path.replace(HOME, "~")

@@ -28,16 +28,18 @@ _FILTERS = re.compile(  # `! -name` keeps some files and selects all others
 
 
 def find(visitor: Visitor, command: CommandBuilder) -> None:
+    """Follow the commands of `find -exec`, and record the files that actions such as `-fprint` write."""
     texts = [word.text for word in command.words]
     paths = _found_paths(texts)
-    first = len(visitor.state.commands) - 1  # the command itself
+    find_index = len(visitor.state.commands) - 1  # the command itself
     index = 0
     while index < len(texts):
-        action, index = texts[index].replace(UNKNOWN, ""), index + 1  # an unset variable is empty
+        action = texts[index].replace(UNKNOWN, "")  # an unset variable is empty
+        index += 1
         if action in _WRITE_ACTIONS:
-            found = visitor.state.commands[first]
+            recorded = visitor.state.commands[find_index]
             written = Redirect(">", "".join(texts[index : index + 1]))
-            visitor.state.commands[first] = replace(found, redirects=(*found.redirects, written))
+            visitor.state.commands[find_index] = replace(recorded, redirects=(*recorded.redirects, written))
         if action not in _EXEC_ACTIONS:
             continue
         end = next((i for i in range(index, len(texts)) if texts[i] in (";", "+")), len(texts))
@@ -61,10 +63,11 @@ def _insert_path(word: ExpandedWord, path: str) -> ExpandedWord:
 
 
 def _found_paths(texts: Sequence[str]) -> list[str]:
+    """Return the paths that stand in for `{}`: the start paths, or a name below each if the search is filtered."""
     start_paths = start_paths_of(texts)
     starts_at_root = any(start.startswith("/") and start.rstrip("/.*") == "" for start in start_paths)
-    is_part = is_filtered(texts) and not starts_at_root
-    return [f"{start.rstrip('/')}/{{}}" for start in start_paths] if is_part else start_paths
+    selects_some_files = is_filtered(texts) and not starts_at_root
+    return [f"{start.rstrip('/')}/{{}}" for start in start_paths] if selects_some_files else start_paths
 
 
 def is_filtered(texts: Sequence[str]) -> bool:

@@ -48,9 +48,11 @@ _OPTIONS_WITH_VALUE = frozenset(
 
 
 def git(visitor: Visitor, command: CommandBuilder) -> None:
+    """Record the directory that git works in, and visit the shell code in its settings and options."""
     texts = [word.text for word in command.words]
     index = _subcommand_index(texts)
-    name, rest = (texts[index], texts[index + 1 :]) if index < len(texts) else ("", [])
+    name = texts[index] if index < len(texts) else ""
+    rest = texts[index + 1 :]
     directory = _directory(visitor, command, texts[1:index])
     with visitor.inside_directory(directory):
         if directory and visitor.state.commands[-1].words == tuple(texts):
@@ -72,7 +74,9 @@ def _directory(visitor: Visitor, command: CommandBuilder, options: Sequence[str]
             work_tree = value
         elif option.startswith("--work-tree="):
             work_tree = option.partition("=")[2]
-    return (resolve_directory(directory, work_tree) if work_tree else directory) or None
+    if work_tree:
+        directory = resolve_directory(directory, work_tree)
+    return directory or None
 
 
 def _work_tree_variable(visitor: Visitor, command: CommandBuilder) -> str:
@@ -89,6 +93,7 @@ def _subcommand_index(texts: Sequence[str]) -> int:
 
 
 def _settings(options: Sequence[str], name: str, rest: Sequence[str]) -> Iterator[tuple[str, str]]:
+    """Yield the keys and values that `git -c`, `git clone -c` or `git config` may set."""
     for option, value in pairwise([*options, ""]):
         if option == "-c":
             yield value.partition("=")[0], value.partition("=")[2]
@@ -100,6 +105,7 @@ def _settings(options: Sequence[str], name: str, rest: Sequence[str]) -> Iterato
 
 
 def _follow_setting(visitor: Visitor, command: CommandBuilder, key: str, value: str) -> None:
+    """Visit a git setting's value if git runs it as a command."""
     if _MARKED_COMMAND_SETTINGS.fullmatch(key) and value.startswith("!"):
         visit_nested_script(visitor, value[1:], command)
     elif key.lower().startswith("alias.") and value:
@@ -109,6 +115,7 @@ def _follow_setting(visitor: Visitor, command: CommandBuilder, key: str, value: 
 
 
 def _command_lines(name: str, rest: Sequence[str]) -> Iterator[str]:
+    """Yield the shell code in the arguments of the git subcommand `name`, as in `rebase --exec CODE`."""
     if name == "bisect" and rest[:1] == ["run"]:
         yield " ".join(rest[1:])
     if name == "submodule" and "foreach" in rest:

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 _MODULE_OPTION = re.compile(r"-\w*m")
 _VALUE_OPTION = re.compile(r"-[A-Za-ln-z]*[cWX]")
-_OWN_PROGRAM = re.compile(r"(-\w*m|.*/)?claudebench([./](__main__|cli)[\w./]*|/)?", re.DOTALL)
+_CLAUDEBENCH_PROGRAM = re.compile(r"(-\w*m|.*/)?claudebench([./](__main__|cli)[\w./]*|/)?", re.DOTALL)
 _NAMES_OTHER_PLACE = re.compile(r"[\"'](~|/)(?!tmp/)")
 # `alarm 60; exec @ARGV`, which replaces `timeout` on macOS
 _RUNS_ARGUMENTS = re.compile(
@@ -36,18 +36,20 @@ _STDIN_FILES = ("-", "/dev/stdin", "/dev/fd/0", "/proc/self/fd/0")
 
 
 class _Interpreter(msgspec.Struct, frozen=True):
+    """An interpreter's language, and the syntax of the arguments that pass code to it."""
+
     language: str
     code: str = ""  # letters of options whose value is code
     values: str = ""  # letters of options that take a value, attached or in the next word
     attached: str = ""  # letters of options that take the rest of their word
     long: tuple[str, ...] = ()  # long options whose value is code
     subcommands: tuple[str, ...] = ()  # subcommands followed by code
-    first: bool = False  # the first operand is code
+    first_operand_is_code: bool = False
 
 
-_PYTHON = _Interpreter("python", "c", "WX", "m")
-_NODE = _Interpreter("javascript", "ep", "r", long=("--eval", "--print"))
-_AWK = _Interpreter("awk", "e", "vFfi", long=("--source",), first=True)
+_PYTHON = _Interpreter("python", code="c", values="WX", attached="m")
+_NODE = _Interpreter("javascript", code="ep", values="r", long=("--eval", "--print"))
+_AWK = _Interpreter("awk", code="e", values="vFfi", long=("--source",), first_operand_is_code=True)
 _OTHER_PROGRAMS = (  # languages without a reader
     "R", "Rscript", "julia", "lua", "luajit", "elixir", "scala", "kotlin", "groovy", "clojure", "bb", "guile", "racket",
     "sbcl", "emacs", "tclsh", "ghc", "swift", "nim", "octave", "octave-cli", "maxima", "gnuplot",
@@ -55,9 +57,10 @@ _OTHER_PROGRAMS = (  # languages without a reader
 _OTHER = _Interpreter("other", "eE", long=("--eval", "--batch-string"))
 INTERPRETERS: dict[str, _Interpreter] = {
     "python": _PYTHON, "pypy": _PYTHON,
-    "perl": _Interpreter("perl", "eE", "I", "i0lFMmxCDV"), "ruby": _Interpreter("ruby", "e", "rIEC", "iFKWTx"),
+    "perl": _Interpreter("perl", code="eE", values="I", attached="i0lFMmxCDV"),
+    "ruby": _Interpreter("ruby", code="e", values="rIEC", attached="iFKWTx"),
     "node": _NODE, "nodejs": _NODE, "bun": _NODE, "deno": _Interpreter("javascript", subcommands=("eval",)),
-    "php": _Interpreter("php", "rBRE", "dcfzt"),
+    "php": _Interpreter("php", code="rBRE", values="dcfzt"),
     "ipython": _PYTHON, "sage": _PYTHON, "tsx": _NODE, "ts-node": _NODE,
     "rails": _Interpreter("ruby", subcommands=("runner", "r")),
     "awk": _AWK, "gawk": _AWK, "mawk": _AWK, "nawk": _AWK,
@@ -66,6 +69,7 @@ INTERPRETERS: dict[str, _Interpreter] = {
 
 
 def interpret(visitor: Visitor, command: CommandBuilder) -> None:
+    """Analyse the code that an interpreter gets from its arguments, its input or a file that the line wrote."""
     name = command.name if command.name in INTERPRETERS else command.name.rstrip("0123456789.")
     interpreter = INTERPRETERS[name]
     scripts, reads_stdin = _find_code(interpreter, [word.text for word in command.words])
@@ -95,9 +99,12 @@ def _command_in_arguments(words: Sequence[ExpandedWord], scripts: Sequence[str])
     match = _RUNS_ARGUMENTS.fullmatch(scripts[0]) if len(scripts) == 1 else None
     if match is None:
         return None
-    first = next((index for index, word in enumerate(words) if word.text.endswith(scripts[0])), len(words)) + 1
-    first += [word.text for word in words[first : first + 1]] == ["--"]
-    return words[first + (match[1] is not None) :]
+    code_index = next((index for index, word in enumerate(words) if word.text.endswith(scripts[0])), len(words))
+    arguments = words[code_index + 1 :]
+    if arguments and arguments[0].text == "--":
+        arguments = arguments[1:]
+    shifts_timeout = match[1] is not None  # `alarm shift` consumes the first argument
+    return arguments[1:] if shifts_timeout else arguments
 
 
 def _analyse_likely_code(effects: SideEffects, language: str, stdin: str | None) -> None:
@@ -110,14 +117,18 @@ def _analyse_likely_code(effects: SideEffects, language: str, stdin: str | None)
 
 
 def _analyse_written_script(effects: SideEffects, language: str) -> None:
+    """Analyse the interpreter's script file, if the line wrote it."""
     command = effects.interpreter
     state = effects.visitor.state
     operands = [word.text for word in command.words[1:] if not word.text.startswith("-")]
     modules = [f"{value.text}.py" for option, value in pairwise(command.words) if _MODULE_OPTION.fullmatch(option.text)]
     scripts = [word for word in operands if _SCRIPT_SUFFIX.search(word)]
     stdin = effects.visitor.stdin_of(command)
-    file = next(iter([*modules, *scripts, *operands, stdin.file]))
-    for code in texts_of(state.files, file) if file else ():
+    candidates = [*modules, *scripts, *operands]  # the most likely first
+    file = candidates[0] if candidates else stdin.file
+    if not file:
+        return
+    for code in texts_of(state.files, file):
         with state.unchecked_if_uncertain(f"the script {file}"):
             _analyse(effects, language, code)
 
@@ -126,7 +137,7 @@ def _follow_module(visitor: Visitor, command: CommandBuilder) -> None:
     """Follow `python -m claudebench` and `python bin/claudebench` like `claudebench`."""
     words = command.words
     index = 1
-    while index < len(words) and not _OWN_PROGRAM.fullmatch(words[index].text):
+    while index < len(words) and not _CLAUDEBENCH_PROGRAM.fullmatch(words[index].text):
         if not words[index].text.startswith("-"):
             return
         index += 2 if _VALUE_OPTION.fullmatch(words[index].text) else 1
@@ -168,7 +179,8 @@ def _find_code(interpreter: _Interpreter, words: Sequence[str]) -> tuple[list[st
             takes_value = not equals
         index += 1
         if takes_value and index < len(words):
-            scripts += [words[index]] if code is not None else []
+            if code is not None:
+                scripts.append(words[index])
             index += 1
         elif code:
             scripts.append(code)
@@ -177,9 +189,11 @@ def _find_code(interpreter: _Interpreter, words: Sequence[str]) -> tuple[list[st
     operands = list(words[index:])
     if interpreter.subcommands and operands[:1] and operands[0] in interpreter.subcommands:
         return [word for word in operands[1:] if not word.startswith("-")], False
-    if interpreter.first:
+    if interpreter.first_operand_is_code:
         from_file = any(word.startswith(("-f", "--file")) for word in words[1:index])
-        return scripts or ([] if from_file else operands[:1]), False
+        if scripts or from_file:
+            return scripts, False
+        return operands[:1], False
     return scripts, not scripts and (not operands or operands[0] in _STDIN_FILES)
 
 

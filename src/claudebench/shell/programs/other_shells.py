@@ -43,7 +43,7 @@ def visit_other_shell(visitor: Visitor, code: str, command: CommandBuilder, lang
 
 
 def cmd(visitor: Visitor, command: CommandBuilder) -> None:
-    """`cmd /c COMMAND` and `cmd FILE`. Git Bash needs `//c`, because it takes `/c` for a path."""
+    """Follow `cmd /c COMMAND` and `cmd FILE`. Git Bash needs `//c`, because it takes `/c` for a path."""
     texts = [word.text for word in command.words]
     index = next((index for index, text in enumerate(texts) if _RUNS.fullmatch(text)), None)
     if index is not None:
@@ -55,7 +55,7 @@ def cmd(visitor: Visitor, command: CommandBuilder) -> None:
 
 
 def osascript(visitor: Visitor, command: CommandBuilder) -> None:
-    """Each `-e` is one line of the script. Without any, it comes from standard input."""
+    """Analyse the script of `osascript`: one line for each `-e`, or else standard input."""
     texts = [word.text for word in command.words]
     lines = [line for option, line in pairwise(texts) if option == "-e"]
     stdin = visitor.stdin_of(command)

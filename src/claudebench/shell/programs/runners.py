@@ -41,7 +41,7 @@ _LISTS_JOBS = re.compile(r"-[lrdcfV]")
 
 
 def parallel(visitor: Visitor, command: CommandBuilder) -> None:
-    """`parallel command ::: items`. Without a command, each item is one."""
+    """Follow `parallel COMMAND ::: ITEMS`. Without a command, each item is run as one."""
     words = [word.text for word in command.words[first_operand(visitor, command) :]]
     separator = next((index for index, word in enumerate(words) if word.startswith(":::")), None)
     line = " ".join(words[:separator])
@@ -61,14 +61,21 @@ def _input_lines(visitor: Visitor, command: CommandBuilder) -> list[str]:
 
 
 def _with_item(line: str, item: str) -> str:
+    """Return the line that `parallel` runs for an item, which replaces the placeholders or is appended."""
     if not line:
         return item
     head, slash, rest = item.partition("/")  # in quotes, `~` would no longer be the home directory
-    quoted = head + slash + (rest and shlex.quote(rest)) if head == "~" else shlex.quote(item)
+    if head != "~":
+        quoted = shlex.quote(item)
+    elif rest:
+        quoted = head + slash + shlex.quote(rest)
+    else:
+        quoted = item
     return _PLACEHOLDER.sub(lambda _: quoted, line) if _PLACEHOLDER.search(line) else f"{line} {quoted}"
 
 
 def tmux(visitor: Visitor, command: CommandBuilder) -> None:
+    """Follow each of the tmux commands that `;` separates."""
     words = [*command.words[1:], replace(command.words[0], text=";")]
     start = 0
     for index, word in enumerate(words):
@@ -78,13 +85,16 @@ def tmux(visitor: Visitor, command: CommandBuilder) -> None:
 
 
 def _tmux_command(visitor: Visitor, command: CommandBuilder, words: Sequence[str]) -> None:
+    """Visit the shell code that one tmux command starts, or types with `send-keys`."""
     start = next((index for index, word in enumerate(words) if word in _START_COMMANDS or word in _SEND_KEYS), None)
     if start is None:
         return
     index = start + 1
     is_typing = words[start] in _SEND_KEYS
     while index < len(words) and words[index].startswith("-"):
-        index += 2 if words[index] in _TMUX_OPTIONS_WITH_VALUE and not (is_typing and words[index] == "-l") else 1
+        is_literal_flag = is_typing and words[index] == "-l"  # for other subcommands, `-l` takes a size
+        takes_value = words[index] in _TMUX_OPTIONS_WITH_VALUE and not is_literal_flag
+        index += 2 if takes_value else 1
     if is_typing:
         typed = "".join(_TYPED_KEYS.get(word, word) for word in words[index:] if not _OTHER_KEY.fullmatch(word))
         visit_nested_script(visitor, typed, command)
@@ -93,7 +103,7 @@ def _tmux_command(visitor: Visitor, command: CommandBuilder, words: Sequence[str
 
 
 def flock(visitor: Visitor, command: CommandBuilder) -> None:
-    """`flock FILE program` or `flock FILE -c 'code'`."""
+    """Follow `flock FILE PROGRAM` or `flock FILE -c CODE`."""
     following = [word.text for word in command.words[first_operand(visitor, command) + 1 :]]
     if following[:1] in (["-c"], ["--command"]):
         visit_nested_script(visitor, " ".join(following[1:2]), command)
@@ -102,13 +112,14 @@ def flock(visitor: Visitor, command: CommandBuilder) -> None:
 
 
 def ssh(visitor: Visitor, command: CommandBuilder) -> None:
-    """Without a command, the remote shell runs its standard input."""
+    """Follow the remote command of `ssh`. Without one, the remote shell runs standard input."""
     follow_wrapper(visitor, command)
     if len(command.words) <= first_operand(visitor, command) + 1:
         follow_stdin_script(visitor, command)
 
 
 def screen(visitor: Visitor, command: CommandBuilder) -> None:
+    """Follow the program that `screen` starts, or the text that it types with `stuff`."""
     texts = [word.text for word in command.words]
     if "stuff" in texts:
         typed = " ".join(texts[texts.index("stuff") + 1 :])
@@ -122,14 +133,14 @@ def screen(visitor: Visitor, command: CommandBuilder) -> None:
 
 
 def claudebench(visitor: Visitor, command: CommandBuilder) -> None:
-    """`claudebench worker PROGRAM` puts the texts of tasks into the arguments and the input of the program."""
+    """Follow a program that `claudebench` runs. A worker puts unknown task text into its arguments and input."""
     words = [replace(word, text=_TASK_FIELD.sub(UNKNOWN, word.text)) for word in command.words]
     words = [replace(word, sure=False) if UNKNOWN in word.text else word for word in words]
     follow_subcommand(visitor, replace(command, words=words, stdin=Stdin(unknown=True)))
 
 
 def ansible(visitor: Visitor, command: CommandBuilder) -> None:
-    """`ansible hosts -a 'command'`. Arguments of other modules are settings: `-m apt -a 'name=nginx'`."""
+    """Follow an ad hoc `ansible` call whose module runs a command, shuts a host down or deletes a file."""
     values = dict(pairwise(word.text for word in command.words))
     module = (values.get("-m") or values.get("--module-name") or "command").rpartition(".")[2]
     arguments = values.get("-a") or values.get("--args") or ""
@@ -137,23 +148,26 @@ def ansible(visitor: Visitor, command: CommandBuilder) -> None:
         visit_nested_script(visitor, arguments, command)
     elif module in ("reboot", "shutdown"):
         visit_nested_script(visitor, module, command)
-    elif module == "file" and "state=absent" in arguments and (path := _ANSIBLE_PATH.search(arguments)):
-        visit_nested_script(visitor, f"rm -r {path[1]}", command)
+    elif module == "file" and "state=absent" in arguments:
+        path = _ANSIBLE_PATH.search(arguments)
+        if path:
+            visit_nested_script(visitor, f"rm -r {path[1]}", command)
 
 
 def bun(visitor: Visitor, command: CommandBuilder) -> None:
-    """An interpreter, a package manager, and a runner like `npx`."""
+    """Follow `bun` as an interpreter, as a package manager, and as a runner like `npx`."""
     interpret(visitor, command)
     follow_subcommand(visitor, command)
 
 
 def at(visitor: Visitor, command: CommandBuilder) -> None:
+    """Visit the job that `at` or `batch` reads from standard input."""
     if not any(_LISTS_JOBS.match(word.text) for word in command.words[1:]):
         follow_stdin_script(visitor, command)
 
 
 def vim(visitor: Visitor, command: CommandBuilder) -> None:
-    """`vim -c ':!command'`, and the same in its input."""
+    """Visit the `:!COMMAND` lines in an editor's options and input. Other ways to run code are uncertain."""
     texts = [word.text for word in command.words[1:]]
     commands = [value for option, value in pairwise(texts) if option in ("-c", "--cmd")]
     typed = [line for line in _input_lines(visitor, command) if line.lstrip(": ")[:1] == "!"]

@@ -27,6 +27,7 @@ _ITEM = re.compile(r"""(?:'[^'\n]*'|"[^"\n]*"|\\.|[^\s'"\\])+""", re.DOTALL)
 
 
 def xargs(visitor: Visitor, command: CommandBuilder) -> None:
+    """Follow the command that `xargs` runs, with the input items inserted or appended."""
     index = first_operand(visitor, command)
     options = [word.text for word in command.words[1:index]]
     words = command.words[index:]
@@ -34,16 +35,18 @@ def xargs(visitor: Visitor, command: CommandBuilder) -> None:
         return
     placeholder = _replacement_string(options)
     items = _input_items(options, visitor.stdin_of(command).text, by_line=bool(placeholder))
-    rest = command if any(_READS_FILE.match(option) for option in options) else command.without_input()
-    rest = replace(rest, open_ended=items is None and not placeholder)
+    wrapper = command if any(_READS_FILE.match(option) for option in options) else command.without_input()
+    wrapper = replace(wrapper, open_ended=items is None and not placeholder)
     if placeholder:
-        rest.has_data_only = _reads_local_data(visitor, command, words)
-        unknown = UNKNOWN if words[0].text in SHELLS else UNKNOWN_NONEMPTY  # `cd {} && rm *` then asks
-        for item in items[: COMMANDS_MAX + 1] if items is not None else [unknown]:
-            follow_wrapped_command(visitor, rest, [_insert_item(word, placeholder, item) for word in words], "xargs")
+        wrapper.has_data_only = _reads_local_data(visitor, command, words)
+        if items is None:
+            # For a shell, the item may be empty, so that `cd {} && rm *` needs approval.
+            items = [UNKNOWN if words[0].text in SHELLS else UNKNOWN_NONEMPTY]
+        for item in items[: COMMANDS_MAX + 1]:
+            follow_wrapped_command(visitor, wrapper, [_insert_item(word, placeholder, item) for word in words], "xargs")
     else:
         _check_code(visitor, words, items)
-        follow_wrapped_command(visitor, rest, [*words, *map(ExpandedWord, items or ())], "xargs")
+        follow_wrapped_command(visitor, wrapper, [*words, *map(ExpandedWord, items or ())], "xargs")
 
 
 def _reads_local_data(visitor: Visitor, command: CommandBuilder, words: Sequence[ExpandedWord]) -> bool:
@@ -62,7 +65,8 @@ def _input_items(options: Sequence[str], text: str | None, *, by_line: bool) -> 
     if any(quote in _QUOTED.sub("", text) for quote in ("'", '"')):
         return None
     if by_line:
-        return [item for line in text.split("\n") if (item := _unquoted(line.lstrip()))]
+        lines = [_unquoted(line.lstrip()) for line in text.split("\n")]
+        return [line for line in lines if line]
     return [_unquoted(item) for item in _ITEM.findall(text)]
 
 
@@ -71,6 +75,7 @@ def _unquoted(item: str) -> str:
 
 
 def _replacement_string(options: Sequence[str]) -> str:
+    """Return the placeholder that `-I`, `-i` or `--replace` sets, or ""."""
     for index, option in enumerate(options):
         if option == "-I":
             return options[index + 1] if index + 1 < len(options) else ""
@@ -90,5 +95,6 @@ def _insert_item(word: ExpandedWord, placeholder: str, item: str) -> ExpandedWor
 
 
 def _check_code(visitor: Visitor, words: Sequence[ExpandedWord], items: Sequence[str] | None) -> None:
+    """Mark the line as uncertain if the input becomes code, as in `xargs sh -c`, unless it is one known item."""
     if words[-1].text in ("-c", "eval") and (items is None or len(items) != 1):
         visitor.state.mark_uncertain("xargs passes a shell text that is known only at run time")

@@ -10,7 +10,7 @@ import msgspec
 
 
 class SyntaxNode(msgspec.Struct, gc=False):
-    """A tree has no cycles, so the garbage collector need not look at it."""
+    """The base class of all nodes. A tree has no cycles, so the garbage collector need not track it."""
 
 
 class LiteralText(SyntaxNode):
@@ -21,7 +21,7 @@ class LiteralText(SyntaxNode):
 
 
 class ParameterExpansion(SyntaxNode):
-    """`$name` or `${prefix name operator operand}`."""
+    """A variable expansion: `$name` or `${prefix name operator operand}`."""
 
     source: str
     is_quoted: bool
@@ -32,7 +32,7 @@ class ParameterExpansion(SyntaxNode):
 
 
 class ArithmeticExpansion(SyntaxNode):
-    """`$((...))`, or the statement `((...))`."""
+    """An arithmetic expression: `$((...))`, or the statement `((...))`."""
 
     parts: list[WordPart]
     is_quoted: bool = False
@@ -53,6 +53,8 @@ WordPart = LiteralText | ParameterExpansion | ArithmeticExpansion | CommandSubst
 
 
 class ShellWord(SyntaxNode):
+    """One word as written, made of literal text and expansions."""
+
     parts: list[WordPart]
     start: int
     end: int
@@ -85,7 +87,7 @@ class SimpleCommand(SyntaxNode):
 
 
 class DeclarationCommand(SyntaxNode):
-    """`export`, `local` and the like, whose assignments follow the name of the command."""
+    """A command such as `export` or `local`, whose assignments follow its name."""
 
     assignments: list[ShellAssignment]
     words: list[ShellWord]
@@ -130,14 +132,14 @@ class CaseStatement(SyntaxNode):
 
 
 class WhileLoop(SyntaxNode):
-    """`while`, `until` or `for ((...))`."""
+    """A loop with a condition: `while`, `until` or `for ((...))`."""
 
     statements: list[Statement]  # the condition, then the body
     source: str
 
 
 class ForLoop(SyntaxNode):
-    """`for` or `select`."""
+    """A loop over words: `for` or `select`."""
 
     name: str
     words: list[ShellWord] | None  # None without `in`
@@ -146,7 +148,7 @@ class ForLoop(SyntaxNode):
 
 
 class ConditionalExpression(SyntaxNode):
-    """`[[ ... ]]`, without its operators."""
+    """A `[[ ... ]]` test, without its operators."""
 
     words: list[ShellWord]
 
@@ -165,6 +167,8 @@ Statement = (
 
 
 class BashTree(SyntaxNode):
+    """The result of parsing one text."""
+
     statements: list[Statement]
-    error: str  # the first syntax error, or ""; the parser goes on after it
+    error: str  # the first syntax error, or ""; the parser continues after it
     work: int  # more than `PARSER_WORK_MAX` if the end of the text was not read

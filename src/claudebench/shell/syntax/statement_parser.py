@@ -1,6 +1,6 @@
 """A recursive parser for the statements of bash.
 
-It goes on after a syntax error, so that the commands around the error are still judged. It may accept a line that bash
+It continues after a syntax error, so that the commands around it are still judged. It may accept a line that bash
 refuses, since bash then runs fewer commands, but it must never read a command as something else.
 """
 
@@ -42,7 +42,9 @@ _BEGINS_PIPELINE = _OPENING | {"", "!", "time"}
 _CASE_ENDS = (";;", ";&", ";;&")
 _TIME = re.compile(rf"time(?:[ \t]+-p{_WORD_END})?(?:[ \t]+--{_WORD_END})?(?![ \t]+-[^p]|[ \t]+-p{_WORD_END})")
 _COPROCESS_NAME = re.compile(rf"\w+[ \t]*(?=\(|(?<=\s)(?:\{{|\[\[|if|while|until|for|select|case){_WORD_END})")
-_REDIRECTION = re.compile(r"([0-9]{1,9}|\{[A-Za-z_]\w*\}|)(<<[<-]?|<[&>]|>[>&|]|[<>](?!\())|()(&>>?)")
+_REDIRECTION = re.compile(
+    r"(?P<descriptor>[0-9]{1,9}|\{[A-Za-z_]\w*\}|)(?P<operator><<[<-]?|<[&>]|>[>&|]|[<>](?!\())|(?P<both_outputs>&>>?)"
+)
 _ASSIGNMENT = re.compile(r"([A-Za-z_]\w*)(\+?=|\[(?=[^ \t\n;&|<]*\]\+?=))", re.ASCII)
 _PARENTHESES = re.compile(r"\([ \t]*\)")
 _TEST_OPERATOR = re.compile(r"&&|\|\||[()]|[<>](?!\()")
@@ -58,19 +60,24 @@ def parse_bash(text: str, work: int = 0) -> BashTree:
 
 
 class _StatementParser(BashWordParser):
+    """A recursive parser for lists, pipelines, and simple and compound commands."""
+
     def _peek(self) -> str:
         """Skip blanks, line continuations and a comment. Return the operator or reserved word that follows, or ""."""
-        while found := _TOKEN.match(self.text, self.index):
-            self.index = found.start(1)
-            if found[1] != "\\\n":
-                return found[1]
+        while match := _TOKEN.match(self.text, self.index):
+            self.index = match.start(1)
+            if match[1] != "\\\n":
+                return match[1]
             self.skip_continuation()
         return ""
 
     def _peek_after_newlines(self) -> str:
-        while (token := self._peek()) == "\n" and self.spend():
+        """Skip newlines, reading the heredocs that begin after them, and return the next token as `_peek` does."""
+        token = self._peek()
+        while token == "\n" and self.spend():
             self.index += 1
             self.read_heredocs()
+            token = self._peek()
         return token if self.index < len(self.text) else ""
 
     def _take(self, *tokens: str) -> str:
@@ -93,7 +100,10 @@ class _StatementParser(BashWordParser):
 
     def read_statements(self, *ends: str) -> list[Statement]:
         statements: list[Statement] = []
-        while (token := self._peek_after_newlines()) not in ends and self.spend():
+        while True:
+            token = self._peek_after_newlines()
+            if token in ends or not self.spend():
+                break
             if token not in _BEGINS_PIPELINE:
                 self.fail(f"`{token}` is misplaced")
                 self.index += len(token)
@@ -114,20 +124,23 @@ class _StatementParser(BashWordParser):
             pipeline, token = self._read_pipeline(token)
             members.append((operator, pipeline))
             if token not in ("&&", "||"):
-                return AndOrList(members) if operator else pipeline, token
+                statement = AndOrList(members) if operator else pipeline
+                return statement, token
             self.index += len(token)
             operator = token
             token = self._peek_after_newlines()
 
     def _read_pipeline(self, token: str) -> tuple[Statement, str]:
-        while token == "!" or (token == "time" and self._run(_TIME)):  # with other options, `time` is the program
-            self.index += len(self._run(_TIME) or token)
+        """Read a pipeline, skipping a leading `!` or `time`. Also return the token after it."""
+        while token == "!" or (token == "time" and self._peek_text(_TIME)):  # with other options, `time` is the program
+            self.index += len(self._peek_text(_TIME) or token)
             token = self._peek() if self.spend() else ""
         members = [self._read_command(token)]
         while (token := self._peek()) in ("|", "|&"):
             self.index += len(token)
             members.append(self._read_command(self._peek_after_newlines()))
-        return ShellPipeline(members) if len(members) > 1 else members[0], token
+        statement = ShellPipeline(members) if len(members) > 1 else members[0]
+        return statement, token
 
     def _read_command(self, token: str) -> Statement:
         if token not in _OPENING:
@@ -143,11 +156,14 @@ class _StatementParser(BashWordParser):
     # -- simple commands
 
     def _read_simple_command(self) -> Statement:
+        """Read a simple command, a declaration such as `export A=b`, or a function definition `name() ...`."""
         command = SimpleCommand([], [], [])
         words = command.words
         declares = False
         while self.spend():
-            if (declares or not words) and (name := _ASSIGNMENT.match(self.text, self.index)):
+            # Assignments precede the program name, or follow a declaration such as `export`.
+            name = _ASSIGNMENT.match(self.text, self.index) if declares or not words else None
+            if name:
                 command.assignments.append(self._read_assignment(name))
             elif word := self.read_plain_word():
                 declares = declares if words else word.plain in DECLARATIONS and not command.assignments
@@ -155,7 +171,7 @@ class _StatementParser(BashWordParser):
             elif _COMMAND_END.match(self.text, self.index):
                 break
             elif self.text.startswith((" ", "\t", "#", "\\\n"), self.index):
-                self._peek()
+                self._peek()  # skips blanks, a comment or a line continuation
             elif not self._read_redirection(command.redirections):
                 words.append(self.read_word())
         if len(words) == 1 and not command.assignments and _PARENTHESES.match(self.text, self.index):
@@ -172,7 +188,10 @@ class _StatementParser(BashWordParser):
         assignment = ShellAssignment(name[1], name[2], self.read_word())
         if not assignment.value.parts and self.accept("("):
             assignment.elements = []
-            while self._peek_after_newlines() != ")" and (word := self.read_word()).parts:
+            while self._peek_after_newlines() != ")":
+                word = self.read_word()
+                if not word.parts:
+                    break
                 assignment.elements.append(word)
             self.expect(")")
             if self.read_word().parts:
@@ -180,18 +199,19 @@ class _StatementParser(BashWordParser):
         return assignment
 
     def _read_redirection(self, redirections: list[ShellRedirection]) -> bool:
-        found = _REDIRECTION.match(self.text, self.index)
-        if found is None:
+        """Append the next redirection to `redirections`, and return whether there was one."""
+        match = _REDIRECTION.match(self.text, self.index)
+        if match is None:
             return False
-        self.index = found.end()
-        operator = found[2] or found[4]
+        self.index = match.end()
+        operator = match["operator"] or match["both_outputs"]
         self._peek()
         if operator in ("<&", ">&") and self.text.startswith("-", self.index):  # `>&-rm x` runs `rm x`
             dash = self._literal("-", self.index + 1, quoted=False)
             target = ShellWord([dash], dash.start, dash.end)
         else:
             target = self._require_word()
-        redirections.append(ShellRedirection(found[1] or "", operator, target))
+        redirections.append(ShellRedirection(match["descriptor"] or "", operator, target))
         if operator in ("<<", "<<-"):
             self.heredocs.append(redirections[-1])
             if target.literal is None:
@@ -208,7 +228,8 @@ class _StatementParser(BashWordParser):
         statement: Statement
         match token:
             case "(" | "{":
-                statement = StatementGroup(self._read_until(")" if token == "(" else "}"), token == "(")
+                is_subshell = token == "("
+                statement = StatementGroup(self._read_until(")" if is_subshell else "}"), is_subshell)
             case "if":
                 statement = self._read_if()
             case "while" | "until":
@@ -222,9 +243,9 @@ class _StatementParser(BashWordParser):
                 statement = self._read_conditional()
             case "function":
                 statement = self._read_function(self._require_word())
-            case _:
+            case _:  # `coproc`
                 if self._peek() not in _OPENING:
-                    self.index += len(self._run(_COPROCESS_NAME))
+                    self.index += len(self._peek_text(_COPROCESS_NAME))
                 statement = BackgroundJob(self._read_command(self._peek()), is_coprocess=True)
         return statement
 
@@ -251,7 +272,10 @@ class _StatementParser(BashWordParser):
         words: list[ShellWord] | None = None
         if self._peek_after_newlines() == "in" and self.accept("in"):
             words = []
-            while self._peek() not in (";", "\n") and (word := self.read_word()).parts:
+            while self._peek() not in (";", "\n"):
+                word = self.read_word()
+                if not word.parts:
+                    break
                 words.append(word)
         statements = self._read_loop_body()
         return ForLoop(name, words, statements, self.text[start : self.index])
@@ -274,15 +298,18 @@ class _StatementParser(BashWordParser):
                 patterns.append(self._require_word())
             self._require(")")
             statements = self.read_statements(*_CASE_ENDS, "esac")
-            statement.items.append(CaseItem(patterns, statements, "&" in self._take(*_CASE_ENDS)))
+            falls_through = "&" in self._take(*_CASE_ENDS)
+            statement.items.append(CaseItem(patterns, statements, falls_through))
         self._require("esac")
         return statement
 
     def _read_conditional(self) -> ConditionalExpression:
+        """Read the words of a test after its opening `[[`."""
         words: list[ShellWord] = []
         is_pattern = False
         while self._peek_after_newlines() != "]]" and self.spend():
-            if not is_pattern and (operator := self._run(_TEST_OPERATOR)):
+            operator = "" if is_pattern else self._peek_text(_TEST_OPERATOR)
+            if operator:
                 self.index += len(operator)
                 continue
             word = self.read_word(is_pattern=is_pattern)
@@ -295,7 +322,7 @@ class _StatementParser(BashWordParser):
 
     def _read_function(self, name: ShellWord) -> FunctionDefinition:
         self._peek()
-        self.index += len(self._run(_PARENTHESES))
+        self.index += len(self._peek_text(_PARENTHESES))
         if self._peek_after_newlines() not in _OPENING or name.literal is None:
             self.fail("a function needs a plain name and a body in braces")
         start = self.index

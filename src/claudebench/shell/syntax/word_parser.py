@@ -66,11 +66,11 @@ _GLOB_QUALIFIERS = re.compile(
     r"(?<!=)\((?:[ND.@/*^,-]|[oO][nmLac]|[maL][Mwhmsk]?[-+]?\d+|\[-?\d+(?:,-?\d+)?\]|:t)+\)(?![^ \t\n;&|<>)])"
 )
 _FOLDER_GROUP = re.compile(r"(?<=[/\\])\(([\w-]+)(?:\\\\)?\)(?=/)")  # for zsh, `app/(shop)/a` is `app/shop/a`
-_NO_POSITION = -(2**30)
+_NO_POSITION = -(2**30)  # makes positions negative in text that does not appear verbatim in the line
 
 
 class BashWordParser(ABC):
-    """Reads `text` from `index` on. It raises no error: it keeps the first one and goes on."""
+    """A parser for the words of bash. It raises no syntax error: it stores the first one and continues."""
 
     def __init__(self, text: str, work: int) -> None:
         self.text = text
@@ -107,7 +107,7 @@ class BashWordParser(ABC):
             self.fail(f"a closing {token} is missing")
 
     def skip_continuation(self) -> None:
-        """Skip a backslash and a newline. Bash would also join the halves of an operator, which nobody writes."""
+        """Skip a backslash and a newline. Bash allows them inside an operator, but this parser reports an error."""
         if _SPLIT_OPERATOR.match(self.text, self.index):
             self.fail("a line continuation splits an operator")
         self.index += 2
@@ -115,7 +115,7 @@ class BashWordParser(ABC):
 
     @contextmanager
     def _reading(self, text: str, start: int, end: int) -> Iterator[None]:
-        """Read another text in this block: what bash makes of the range from `start` to `end`."""
+        """Parse `text` within this block. It is the range from `start` to `end` after bash has removed escapes."""
         outer = self.text, self.index, self.offset, self.heredocs, self._in_substitution
         self.offset += start if len(text) == end - start else _NO_POSITION
         self.text = text
@@ -130,32 +130,37 @@ class BashWordParser(ABC):
 
     def read_plain_word(self) -> ShellWord | None:
         """Read a word that needs no expansion and the blanks after it, if one follows. Most words are like that."""
-        found = _PLAIN_WORD.match(self.text, self.index)
-        if found is None:
+        match = _PLAIN_WORD.match(self.text, self.index)
+        if match is None:
             return None
-        group = found.lastindex or 0
+        group = match.lastindex or 0
         start = self.offset + self.index
-        self.index = found.end()
-        text = found[group]
-        quotes = int(group > 1)
-        end = start + len(text) + 2 * quotes
-        return ShellWord([LiteralText(text, start + quotes, end - quotes, group > 1)], start, end, text)
+        self.index = match.end()
+        text = match[group]
+        is_quoted = group > 1  # the groups are: no quotes, single quotes, double quotes
+        quote_length = 1 if is_quoted else 0
+        end = start + len(text) + 2 * quote_length
+        return ShellWord([LiteralText(text, start + quote_length, end - quote_length, is_quoted)], start, end, text)
 
     def read_word(self, *, is_pattern: bool = False) -> ShellWord:
         """Return the next word, which has no parts if there is none. A pattern of `[[` may contain `|` and groups."""
-        if not is_pattern and (word := self.read_plain_word()):
+        word = None if is_pattern else self.read_plain_word()
+        if word:
             return word
         start = self.index
         parts: list[WordPart] = []
         self._read_unquoted(parts, _IN_WORD)
-        while not is_pattern and (folder := _FOLDER_GROUP.match(self.text, self.index)):
-            parts.append(self._literal(folder[1], folder.end()))
-            self._read_unquoted(parts, _IN_WORD)
-        while is_pattern and self.text.startswith(("(", "|"), self.index):
-            if not self.accept("|"):
-                self._read_brackets(parts, _IN_PATTERN_GROUP)
-            self._read_unquoted(parts, _IN_WORD)
-        if parts and (qualifiers := _GLOB_QUALIFIERS.match(self.text, self.index)):
+        if is_pattern:
+            while self.text.startswith(("(", "|"), self.index):
+                if not self.accept("|"):
+                    self._read_brackets(parts, _IN_PATTERN_GROUP)
+                self._read_unquoted(parts, _IN_WORD)
+        else:
+            while folder := _FOLDER_GROUP.match(self.text, self.index):
+                parts.append(self._literal(folder[1], folder.end()))
+                self._read_unquoted(parts, _IN_WORD)
+        qualifiers = _GLOB_QUALIFIERS.match(self.text, self.index) if parts else None
+        if qualifiers:
             self.index = qualifiers.end()  # they only narrow or sort the matches
         return ShellWord(parts, self.offset + start, self.offset + self.index)
 
@@ -179,27 +184,34 @@ class BashWordParser(ABC):
             elif char == "\\" and following == "\n":
                 self.skip_continuation()
             elif char == "\\":
-                text = char + following if not following or (quoted and following not in '$`"\\}') else following
+                keeps_backslash = not following or (quoted and following not in '$`"\\}')
+                text = char + following if keeps_backslash else following
                 parts.append(self._literal(text, self.index + 1 + len(following)))
             elif char in "<>" and following == "(":
                 self.index += 2
                 self.depth += 1
-                parts.append(ProcessSubstitution(self._read_substitution(), char == ">"))
+                parts.append(ProcessSubstitution(self._read_substitution(), reads_input=char == ">"))
                 self.depth -= 1
             else:
                 return
 
     def _read_quotes(self, parts: list[WordPart], *, quoted: bool) -> None:
+        """Read a string in single or double quotes, with an optional leading `$`, into `parts`."""
         has_dollar = self.accept("$")
         if self.accept('"'):
             parts += self._read_quoted(_IN_QUOTES, _ESCAPE_IN_QUOTES)
             self.expect('"')
             return
         self.index += 1
-        text = self._run(_IN_ANSI_QUOTES if has_dollar else _IN_SINGLE_QUOTES)
+        text = self._peek_text(_IN_ANSI_QUOTES if has_dollar else _IN_SINGLE_QUOTES)
         if quoted and _ACTIVE_IN_QUOTES.search(text):
             self.fail('single quotes in "${...}" do not protect their text')
-        value = decode_ansi(text) if has_dollar else f"'{text}'" if quoted else text
+        if has_dollar:
+            value = decode_ansi(text)
+        elif quoted:
+            value = f"'{text}'"  # inside double quotes, single quotes are ordinary characters
+        else:
+            value = text
         parts.append(self._literal(value, self.index + len(text)))
         self.expect("'")
 
@@ -208,16 +220,18 @@ class BashWordParser(ABC):
         parts: list[WordPart] = []
         while self.spend():
             if run := plain.match(self.text, self.index):
-                parts.append(self._literal(escape.sub(r"\1", run[0]) if "\\" in run[0] else run[0], run.end()))
+                text = escape.sub(r"\1", run[0]) if "\\" in run[0] else run[0]
+                parts.append(self._literal(text, run.end()))
             elif self.text[self.index] == '"':
                 break
             else:
                 parts.append(self._read_expansion(escape, quoted=True))
         return parts or [self._literal("", self.index)]
 
-    def _run(self, pattern: re.Pattern[str]) -> str:
-        found = pattern.match(self.text, self.index)
-        return found[0] if found else ""
+    def _peek_text(self, pattern: re.Pattern[str]) -> str:
+        """Return the text that a pattern matches at the current position, or "", without consuming it."""
+        match = pattern.match(self.text, self.index)
+        return match[0] if match else ""
 
     # -- expansions
 
@@ -244,7 +258,7 @@ class BashWordParser(ABC):
         return part
 
     def _read_variable(self, start: int, *, quoted: bool) -> WordPart:
-        name = self._run(_NAME)
+        name = self._peek_text(_NAME)
         self.index += len(name)
         if _SPLIT_EXPANSION.match(self.text, self.index):
             self.fail("a line continuation splits an expansion")
@@ -253,9 +267,12 @@ class BashWordParser(ABC):
         return LiteralText("$", self.offset + start, self.offset + self.index, quoted)
 
     def _read_parameter(self, start: int, *, quoted: bool) -> ParameterExpansion:
+        """Read the rest of a `${...}` expansion whose `$` is at `start`."""
         part = ParameterExpansion("", quoted, "")
         if head := _PARAMETER.match(self.text, self.index):
-            part.prefix, part.name, part.operator = head["prefix"], head["name"] or "", head["operator"] or ""
+            part.prefix = head["prefix"]
+            part.name = head["name"] or ""
+            part.operator = head["operator"] or ""
             self.index = head.end()
         else:
             self.fail("a ${...} expansion has an unknown form")
@@ -288,7 +305,10 @@ class BashWordParser(ABC):
         closing = ")" if opening == "(" else "]"
         while self.index < len(self.text):
             char = self.text[self.index]
-            depth += (char == opening) - (char == closing)
+            if char == opening:
+                depth += 1
+            elif char == closing:
+                depth -= 1
             parts.append(self._literal(char, self.index + 1))
             if not depth:
                 return
@@ -309,7 +329,7 @@ class BashWordParser(ABC):
 
     def _read_backticks(self, escape: re.Pattern[str]) -> list[Statement]:
         start = self.index
-        code = self._run(_IN_BACKTICKS)
+        code = self._peek_text(_IN_BACKTICKS)
         self.index += len(code)
         with self._reading(escape.sub(r"\1", code), start, self.index):
             statements = self.read_statements()
@@ -336,16 +356,16 @@ class BashWordParser(ABC):
     def _read_lines(self, delimiter: str, *, joins: bool, strips_tabs: bool) -> tuple[str, int]:
         """Return the lines before the delimiter, and where they end. As in bash, the end of the text ends them too."""
         lines: list[str] = []
-        for found in (_CONTINUED_LINE if joins else _LINE).finditer(self.text, self.index):
-            line = _CONTINUATION.sub(r"\1", found[1]) if joins and "\n" in found[1] else found[1]
+        for match in (_CONTINUED_LINE if joins else _LINE).finditer(self.text, self.index):
+            line = _CONTINUATION.sub(r"\1", match[1]) if joins and "\n" in match[1] else match[1]
             stripped = line.lstrip("\t") if strips_tabs else line
-            if delimiter in (line, stripped) or not found[0]:
-                self.index = found.end()
+            if delimiter in (line, stripped) or not match[0]:
+                self.index = match.end()
                 break
             if self._in_substitution and stripped.startswith(delimiter) and ")" in stripped[len(delimiter) :]:
-                self.index = found.end(1) - len(stripped) + len(delimiter)  # `EOF)`
-                if stripped[len(delimiter)] != ")" or line != found[1]:
+                self.index = match.end(1) - len(stripped) + len(delimiter)  # `EOF)`
+                if stripped[len(delimiter)] != ")" or line != match[1]:
                     self.fail("shells differ on the end of a heredoc")
                 break
             lines.append(stripped)
-        return "\n".join([*lines, ""]), found.start()
+        return "\n".join([*lines, ""]), match.start()

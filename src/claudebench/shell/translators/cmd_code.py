@@ -77,7 +77,7 @@ def cmd_to_bash(code: str) -> str:
 
 
 class _CmdReader:
-    """Reads words as plain text, in which private characters stand for expansions and redirections."""
+    """A translator from cmd to bash. In its words, private-use characters stand for expansions and redirections."""
 
     def __init__(self, code: str, nested: int = 0) -> None:
         self.code = _PRIVATE.sub("?", code.replace("\r", "").replace("^\n", ""))
@@ -90,13 +90,14 @@ class _CmdReader:
         self.phrases: dict[str, str] = {}  # values with several words, which cmd inserts as text
 
     def script(self) -> str:
+        """Translate all of the code."""
         output: list[str] = []
         group = -1  # position of the bracket whose partner was just closed
         while self.index < len(self.code):
             self.tokens += 1
             output += self._before_command(len(output))
             if words := self._words():
-                if group >= 0 and _REDIRECT in words[0]:
+                if group >= 0 and _REDIRECT in words[0]:  # `(a & b) > file` becomes `{ a; b; } > file`
                     output.insert(group, "{\n")
                     output.append("} ")
                 output.append(self._command(words))
@@ -126,11 +127,14 @@ class _CmdReader:
             self.index = match.end()
 
     def _loop_values(self, match: re.Match[str]) -> str:
+        """Return the values of a `for` loop as the right-hand side of a bash assignment."""
         kind = (match["kind"] or "").lower()
         values = match["values"].strip()
         if kind == "l":
             return "$?"  # a number
-        command_quote, text_quote = "`'" if "usebackq" in (match["option"] or "").lower() else "'\""
+        uses_backquotes = "usebackq" in (match["option"] or "").lower()
+        command_quote = "`" if uses_backquotes else "'"
+        text_quote = "'" if uses_backquotes else '"'
         if kind == "f" and values[:1] == command_quote:
             if self.nested == SUBSTITUTIONS_MAX:
                 return NOT_PARSED
@@ -152,7 +156,8 @@ class _CmdReader:
         if name := _GLUED_NAME.match(self.code, self.index):
             self.code = f"{self.code[: name.end()]} {self.code[name.end() :]}"
         words = [""]
-        in_string = in_argument = False  # as cmd reads the quotes, and as the program does
+        in_string = False  # inside quotes, as cmd reads them
+        in_argument = False  # inside quotes, as the program reads them
         while match := _PART.match(self.code, self.index):
             operator = _OPERATOR.match(self.code, self.index)
             if operator and (operator[0] == "\n" or not in_string) and (operator[0] != ")" or self.brackets):
@@ -181,6 +186,10 @@ class _CmdReader:
         return [word for word in words if word]
 
     def _part(self, match: re.Match[str], kind: str) -> str:
+        """Return a token's text within a word. A variable becomes a placeholder for its bash expansion.
+
+        A value with several words is inserted into the code instead, and read again.
+        """
         if kind in ("name", "delayed"):
             name = match[kind].upper()
             phrase = self.phrases.get(name)
@@ -188,22 +197,26 @@ class _CmdReader:
                 self.code = f"{self.code[: match.start()]}{phrase}{self.code[match.end() :]}"
                 self.index = match.start()
                 return ""
-            return self._insert(self.variables.get(name, f'"${{{re.sub(r"[^A-Z0-9_]", "_", name)}}}"'))
+            bash_name = re.sub(r"[^A-Z0-9_]", "_", name)
+            return self._insert(self.variables.get(name, f'"${{{bash_name}}}"'))
         if kind == "parameter":
             name = match[kind]
             if name in self.variables:
                 return self._insert(self.variables[name])
-            return match[0] if name.isalpha() else self._insert('"$@"' if name == "*" else f'"${name}"')
+            if name.isalpha():  # no loop defines this letter, so it is plain text
+                return match[0]
+            return self._insert('"$@"' if name == "*" else f'"${name}"')
         return match[kind]
 
     def _insert(self, code: str) -> str:
-        """Return the character that stands for code of bash."""
+        """Store a piece of bash code, and return the placeholder character for it."""
         if len(self.expansions) == _EXPANSIONS_MAX:
             return _NOT_PARSED_WORD
         self.expansions.append(code)
         return chr(_FIRST_EXPANSION + len(self.expansions) - 1)
 
     def to_bash(self, word: str) -> str:
+        """Return a word as bash: quote its text, and replace each placeholder by its code."""
         if _PATH.fullmatch(word.strip(_REDIRECT)):
             word = _slashes(word)
         if word[1:] in (f"{_REDIRECT}nul", f"{_REDIRECT}NUL"):
@@ -244,27 +257,31 @@ class _CmdReader:
         return ""
 
     def _called(self, words: list[str]) -> str:
-        """`call FILE`, and `call :LABEL`, whose commands are found below the label."""
+        """Translate `call FILE`. `call :LABEL` is skipped, because its commands are found below the label."""
         return self._command([] if words[1:2] and words[1].startswith(":") else words[1:])
 
     def _started(self, words: list[str]) -> str:
-        """`start "A title" /wait app.exe a`."""
+        """Translate `start "A title" /wait app.exe a` as the command that it starts."""
         has_title = len(words) > 2 and " " in words[1]  # noqa: PLR2004 - a command follows
-        return self._command(list(dropwhile(_SWITCH.fullmatch, words[1 + has_title :])))
+        arguments = words[2:] if has_title else words[1:]
+        return self._command(list(dropwhile(_SWITCH.fullmatch, arguments)))
 
     def _elevated(self, words: list[str]) -> str:
-        """`runas /user:NAME "COMMAND"`."""
+        """Translate `runas /user:NAME "COMMAND"` as `sudo`."""
         return f"sudo cmd /c {self.to_bash(words[-1])}"
 
     def _for_files(self, words: list[str]) -> str:
-        """`forfiles /p DIR /m MASK /c COMMAND`, where `@path` stands for each file."""
+        """Translate `forfiles /p DIR /m MASK /c COMMAND`, where `@path` stands for each file."""
         options = {option.lower(): value for option, value in pairwise(words)}
         files = f"{options.get('/p', '.')}\\{options.get('/m', '*')}"
-        return f"cmd /c {self.to_bash(re.sub('(?i)@(path|file|relpath)', lambda _: files, options.get('/c', '')))}"
+        command = re.sub("(?i)@(path|file|relpath)", lambda _: files, options.get("/c", ""))
+        return f"cmd /c {self.to_bash(command)}"
 
     def _assignment(self, words: list[str]) -> str:
+        """Translate `set NAME=VALUE` as `export`, and remember the variable."""
         if words[1:2] in (["/p"], ["/P"], ["/a"], ["/A"]):
-            return f"read {_NOT_IN_NAME.sub('', ''.join(words[2:]).partition('=')[0])}"  # typed, or a number
+            name = "".join(words[2:]).partition("=")[0]
+            return f"read {_NOT_IN_NAME.sub('', name)}"  # the value is typed or calculated, and so unknown
         name, equals, value = " ".join(words[1:]).partition("=")
         if not equals or not re.fullmatch(r"\w+", name):
             return "set"

@@ -48,10 +48,14 @@ _AFTER_CONDITION = {"if": "then", "while": "do", "for": "do"}
 def fish_to_bash(code: str) -> str:
     """Return bash code that runs the same programs with the same arguments."""
     code, groups = _GROUP_START.subn("begin;", code)
-    return _FishReader(_GROUP_END.sub(";end", code, count=groups) if groups else code).script()
+    if groups:
+        code = _GROUP_END.sub(";end", code, count=groups)
+    return _FishReader(code).script()
 
 
 class _FishReader:
+    """A translator from fish to bash that works token by token."""
+
     def __init__(self, code: str) -> None:
         self.code = code
         self.index = 0
@@ -94,24 +98,23 @@ class _FishReader:
         return "".join([*output, line])
 
     def _stop(self) -> str:
+        """Skip the rest of the code, and return text that bash cannot parse, which makes the line uncertain."""
         self.index = len(self.code)
         return NOT_PARSED
 
     def _statement(self, words: list[str], blocks: list[str], output: list[str]) -> str:
         """Translate a statement. `blocks` has the keywords of the open blocks."""
         while words and words[0] in ("and", "or", "not", "!", "time"):
-            if (
-                words[0] in _OPERATORS
-                and output[-1].endswith("\n")
-                and not output[-1].endswith((*_BLOCK_STARTS, "&\n"))
-            ):
+            follows_command = output[-1].endswith("\n") and not output[-1].endswith((*_BLOCK_STARTS, "&\n"))
+            if words[0] in _OPERATORS and follows_command:  # `a; and b` becomes `a && b`
                 output[-1] = f"{output[-1][:-1]} {_OPERATORS[words[0]]} "
             words = words[1:]
         words = [self._multiplied("!" if word == "not" else word) for word in words]
-        name, rest = (words[0], words[1:]) if words else ("", [])
+        name = words[0] if words else ""
+        rest = words[1:]
         if name in ("end", "else", "case"):
             if output[-1].endswith(_BLOCK_STARTS):
-                output.append(":\n")
+                output.append(":\n")  # bash allows no empty block
             return _next_branch(name, rest, blocks, is_first=output[-1].endswith(" in\n"))
         if name in _BLOCK_ENDS:
             blocks.append(name)
@@ -128,6 +131,7 @@ class _FishReader:
         return _LIST.sub(lambda match: _braces(self.lists.get(match[1], [match[0]])), word)
 
     def _assignment(self, words: list[str]) -> str:  # noqa: PLR0911 - one for each form of `set`
+        """Translate the arguments of `set` as a bash assignment, `export` or `unset`."""
         options = list(takewhile(_SET_OPTION.fullmatch, words))
         letters = "".join(option for option in options if option[1] != "-")
         name, *values = words[len(options) :] or [""]
@@ -137,7 +141,8 @@ class _FishReader:
         if "e" in letters or "--erase" in options:
             return f"unset {name}"
         if "x" in letters or "--export" in options:
-            return f"export {name}={(':' if name.endswith('PATH') else ' ').join(values)}"
+            separator = ":" if name.endswith("PATH") else " "
+            return f"export {name}={separator.join(values)}"
         if "a" in letters or "--append" in options:
             self.lists[name] = [f'"${{{name}[@]}}"']
             return f"{name}+=({' '.join(values)})"
@@ -165,9 +170,14 @@ class _FishReader:
             text = quote_word(re.sub(r"\\(['\\])", r"\1", text[1:-1]))
         elif kind in ("escaped", "other"):
             text = quote_word(match[kind]) if match[kind] != "\n" else ""
-        return f"$'{text}'" if kind == "ansi" else text.replace("?", "") if kind == "redirect" else text
+        elif kind == "ansi":
+            text = f"$'{text}'"
+        elif kind == "redirect":
+            text = text.replace("?", "")  # bash has no `>?` or `<?`
+        return text
 
     def _substitution(self) -> str:
+        """Translate a command substitution after its opening parenthesis. An index after it is dropped."""
         if self.nested >= SUBSTITUTIONS_MAX:
             return self._stop()
         self.nested += 1
@@ -180,6 +190,7 @@ class _FishReader:
         return f"$({code})"
 
     def _double_quoted(self) -> str:
+        """Translate a string after its opening double quote."""
         parts = ['"']
         while match := _IN_QUOTES.match(self.code, self.index):
             self.index = match.end()
@@ -204,11 +215,13 @@ class _FishReader:
         if text.startswith("$$"):
             return f"${{!{name}}}"
         if name in self.lists:
-            return f"${{{name}[{int(number) - 1 if number.isdigit() else '@'}]}}"
+            subscript = int(number) - 1 if number.isdigit() else "@"  # fish counts from 1
+            return f"${{{name}[{subscript}]}}"
         return f"${{{name}}}"
 
 
 def _braces(values: list[str]) -> str:
+    """Return several values as the brace expansion `{a,b}`, and a single value as it is."""
     return f"{{{','.join(values)}}}" if len(values) > 1 else "".join(values)
 
 
@@ -222,19 +235,24 @@ def _next_branch(name: str, rest: list[str], blocks: list[str], *, is_first: boo
 
 
 def _command(words: list[str]) -> str:
+    """Translate a simple command. Only `source`, `command` and `alias` differ from bash."""
     if words in (["source"], ["."]):
         return "source /dev/stdin"
     if words[:1] == ["command"] and words[1:2] and words[1] in ("-q", "-s", "-v", "--query", "--search"):
         words = ["command", "-v", *words[2:]]
     if words[:1] == ["alias"] and len(words) > 1:
-        name, _, value = " ".join(words[1:]).replace(" ", "=", 1 if "=" not in words[1] else 0).partition("=")
+        separator = "=" if "=" in words[1] else " "  # `alias NAME=VALUE` or `alias NAME VALUE`
+        name, _, value = " ".join(words[1:]).partition(separator)
         return f"{name}() {{ eval {value} '\"$@\"'\n}}"
     return " ".join(words)
 
 
 def _separator(operator: str, line: str) -> str:
+    """Return the bash text for the fish operator or statement end that follows `line`."""
     if operator in ("&&", "||", "|"):
         return f" {operator} "
     if operator.endswith("|"):
         return " 2>&1 | "
-    return " &\n" if operator == "&" else "\n" if line else ""
+    if operator == "&":
+        return " &\n"
+    return "\n" if line else ""

@@ -2,7 +2,7 @@
 
 parser        text to the tree that `syntax` describes
 visitor       runs through the tree: statements, variables, functions, pipelines
-expressions   values and the methods of .NET; `values` holds what they may be worth
+expressions   values and the methods of .NET; `values` represents their possible results
 cmdlets       one translation for each cmdlet; `arguments` binds their parameters
 launch        the programs `pwsh` and `powershell`, whose arguments hold code
 """

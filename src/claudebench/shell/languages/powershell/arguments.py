@@ -32,7 +32,8 @@ class Argument(msgspec.Struct, frozen=True):
             return items
         if self.option.endswith(":") or not items:
             return [(self.option, NOTHING), *items]
-        return [(f"{self.option}:{items[0][0]}", items[0][1]), *items[1:]]
+        first_text, first_value = items[0]
+        return [(f"{self.option}:{first_text}", first_value), *items[1:]]
 
 
 class Parameters(msgspec.Struct, frozen=True):
@@ -45,10 +46,10 @@ class Parameters(msgspec.Struct, frozen=True):
     @classmethod
     def of(cls, positional: str, values: str = "", switches: str = "") -> Parameters:
         """Create parameters from names that are separated by blanks."""
-        first = tuple(positional.split())
+        positional_names = tuple(positional.split())
         return cls(
-            first,
-            (*first, *values.split(), *_COMMON_VALUES.split()),
+            positional_names,
+            (*positional_names, *values.split(), *_COMMON_VALUES.split()),
             (*switches.split(), *_COMMON_SWITCHES.split()),
         )
 
@@ -58,7 +59,7 @@ class Parameters(msgspec.Struct, frozen=True):
         names = (*self.values, *self.switches)
         if name in names:
             return name
-        return next((each for each in names if name and each.startswith(name)), None)
+        return next((parameter for parameter in names if name and parameter.startswith(name)), None)
 
 
 class Bound(msgspec.Struct):
@@ -77,10 +78,10 @@ class Bound(msgspec.Struct):
 
     def paths(self) -> Value:
         """Return what the cmdlet works on: its path, or else its input."""
-        found = self.get("path", "literalpath", "filepath", "lp", "pspath")
+        explicit = self.get("path", "literalpath", "filepath", "lp", "pspath")
         entries = self.piped.entries or {}  # the input binds to the path by the name of a property
         piped = next((entries[name] for name in ("path", "fullname", "pspath") if name in entries), self.piped)
-        return found if found.items else piped
+        return explicit if explicit.items else piped
 
 
 def bind(parameters: Parameters, arguments: Sequence[Argument], piped: Value, *, strict: bool) -> Bound | None:
@@ -108,5 +109,6 @@ def bind(parameters: Parameters, arguments: Sequence[Argument], piped: Value, *,
 
 
 def _add_positional(values: dict[str, Value], positions: Iterator[str], value: Value) -> None:
+    """Bind a value to the next free positional parameter, or add it to `rest`."""
     name = next((name for name in positions if name not in values), "rest")
     values[name] = union((values[name], value)) if name in values else value

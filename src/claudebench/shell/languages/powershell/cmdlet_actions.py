@@ -34,6 +34,7 @@ _VARIABLE = re.compile(r"(env|variable):\w", re.IGNORECASE)
 
 
 def _files(value: Value) -> list[str]:
+    """Return a value's file paths, leaving out other drives such as `Env:`."""
     return [to_path(item) for item in value.items if not _NOT_FILES.match(item)]
 
 
@@ -41,9 +42,11 @@ def _files(value: Value) -> list[str]:
 
 
 def remove(shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Record `Remove-Item` as `rm`, or as `find -delete` if it is recursive and filtered."""
     files = _files(union((bound.paths(), bound.get("rest"))))
     paths = [path for path in files if not _CMD_SWITCH.fullmatch(path)]
-    recursive = bound.has("recurse") or len(paths) < len(files)
+    has_cmd_switch = len(paths) < len(files)
+    recursive = bound.has("recurse") or has_cmd_switch
     names = bound.get("filter", "include").items
     if bound.has("whatif") or not paths:
         return NOTHING
@@ -53,7 +56,10 @@ def remove(shell: PowerShellVisitor, bound: Bound) -> Value:
     elif names:
         shell.record(["rm", *(f"{path.removesuffix('/*')}/{name}" for path in paths for name in names)])
     else:
-        shell.record(["rm", *(["-r"] if recursive else []), *(["-f"] if bound.has("force") else []), *paths])
+        options = ["-r"] if recursive else []
+        if bound.has("force"):
+            options.append("-f")
+        shell.record(["rm", *options, *paths])
     return NOTHING
 
 
@@ -76,6 +82,7 @@ def move(shell: PowerShellVisitor, bound: Bound) -> Value:
 
 
 def create(shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Record `New-Item` as `mkdir`, `ln`, a write or `touch`."""
     path = bound.get("path")
     kind = bound.get("itemtype").text.lower()
     if bound.get("name").items:
@@ -97,8 +104,9 @@ def make_directory(shell: PowerShellVisitor, bound: Bound) -> Value:
 
 
 def write(shell: PowerShellVisitor, bound: Bound) -> Value:
-    given = bound.get("value", "inputobject")
-    content = given if given.items else bound.piped
+    """Record `Set-Content`, `Out-File` and similar cmdlets as a redirection."""
+    argument = bound.get("value", "inputobject")
+    content = argument if argument.items else bound.piped
     operator = ">>" if bound.has("append") else ">"
     files = _files(bound.get("path", "literalpath", "filepath"))
     record_write(shell, [Redirect(operator, file) for file in files], content)
@@ -119,6 +127,7 @@ def record_write(shell: PowerShellVisitor, redirects: Sequence[Redirect], conten
 
 
 def read(shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Record `Get-Content` as `cat`, or return the variable that a path such as `Env:HOME` names."""
     if not _files(bound.paths()):
         return _without_drive(shell, bound.paths())
     shell.record(["cat", *_files(bound.paths())])
@@ -126,6 +135,7 @@ def read(shell: PowerShellVisitor, bound: Bound) -> Value:
 
 
 def list_files(shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Record `Get-ChildItem` as `ls` or `find`, and return globs for the files that it lists."""
     paths = bound.paths() if bound.paths().items else text_value(".")
     if not _files(paths):
         if paths.text.lower().startswith("env:"):
@@ -145,8 +155,8 @@ def get_item(shell: PowerShellVisitor, bound: Bound) -> Value:
 
 def _without_drive(shell: PowerShellVisitor, paths: Value) -> Value:
     """Return the values of variables instead of their paths, such as `Env:HOME`."""
-    found = [shell.variable(path.lower()) if _VARIABLE.match(path) else Value((path,)) for path in paths.items]
-    return union(found)._replace(block=paths.block, entries=paths.entries)
+    values = [shell.variable(path.lower()) if _VARIABLE.match(path) else Value((path,)) for path in paths.items]
+    return union(values)._replace(block=paths.block, entries=paths.entries)
 
 
 def open_file(shell: PowerShellVisitor, bound: Bound) -> Value:
@@ -187,6 +197,7 @@ def join(_shell: PowerShellVisitor, bound: Bound) -> Value:
 
 
 def split(_shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Evaluate `Split-Path`: the parent directory, or unknown text for a part of the file name."""
     if bound.has("leaf") or bound.has("leafbase") or bound.has("extension"):
         return Value((UNKNOWN_NONEMPTY,))
     return join_path(bound.paths(), text_value(".."))
@@ -207,6 +218,7 @@ def print_text(shell: PowerShellVisitor, bound: Bound) -> Value:
 
 
 def show(shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Record `Write-Host` and similar cmdlets, which print but pass nothing to the pipeline."""
     print_text(shell, bound)
     return NOTHING
 
@@ -216,7 +228,7 @@ def discard(_shell: PowerShellVisitor, _bound: Bound) -> Value:
 
 
 def pass_through(_shell: PowerShellVisitor, bound: Bound) -> Value:
-    """Cmdlets that choose, sort or describe objects return some of their input."""
+    """Return the whole input, for cmdlets that select, sort or format objects."""
     return bound.piped if bound.piped.items else bound.get("inputobject")
 
 
@@ -227,8 +239,8 @@ def search(shell: PowerShellVisitor, bound: Bound) -> Value:
 
 def run_for_each(shell: PowerShellVisitor, bound: Bound) -> Value:
     """Visit the blocks of `ForEach-Object` with the input as `$_`. A name calls that method."""
-    given = [bound.get(name) for name in ("process", "begin", "end", "parallel", "rest")]
-    results = [shell.call(value.block, _=bound.piped, psitem=bound.piped) for value in given if value.block]
+    arguments = [bound.get(name) for name in ("process", "begin", "end", "parallel", "rest")]
+    results = [shell.call(value.block, _=bound.piped, psitem=bound.piped) for value in arguments if value.block]
     if results:
         return union(results)
     name = bound.get("membername", "process").text.lower()
@@ -236,6 +248,7 @@ def run_for_each(shell: PowerShellVisitor, bound: Bound) -> Value:
 
 
 def filter_objects(shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Visit the condition of `Where-Object`, and return the input that may pass it."""
     block = bound.get("filterscript").block
     if block:
         shell.call(block, _=bound.piped, psitem=bound.piped)
@@ -244,6 +257,7 @@ def filter_objects(shell: PowerShellVisitor, bound: Bound) -> Value:
 
 
 def name_command(_shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Evaluate `Get-Command` as the command's name."""
     return bound.get("name")
 
 
@@ -273,6 +287,7 @@ def evaluate(shell: PowerShellVisitor, bound: Bound) -> Value:
 
 
 def run_block(shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Visit the script block of `Invoke-Command`, `Start-Job` and similar cmdlets."""
     block = bound.get("scriptblock").block
     arguments = [Argument("", Value((item,))) for item in bound.get("argumentlist", "args").items]
     return shell.call(block, arguments, input=bound.piped) if block else UNKNOWN_VALUE
@@ -290,9 +305,9 @@ def request(shell: PowerShellVisitor, bound: Bound) -> Value:
     words = ["curl"]
     for option, name in (("-X", "method"), ("-T", "infile"), ("-o", "outfile"), ("-d", "body"), ("-F", "form")):
         value = bound.get(name)
-        words += (
-            [option, value.text if name in ("method", "body", "form") else to_path(value.text)] if value.items else []
-        )
+        if value.items:
+            is_file = name in ("infile", "outfile")
+            words += [option, to_path(value.text) if is_file else value.text]
     shell.record([*words, *bound.get("uri").items], bound.get("body"))
     return Value((UNKNOWN,), shell.state.commands_since(first))
 
@@ -308,7 +323,7 @@ def stop_process(shell: PowerShellVisitor, bound: Bound) -> Value:
 
 
 def get_named(_shell: PowerShellVisitor, bound: Bound) -> Value:
-    """`Get-Process` and `Get-Service` return what has one of the names, or everything."""
+    """Evaluate `Get-Process` or `Get-Service` as the requested names, or `*` for all."""
     name = bound.get("name", "processname")
     return name if name.items else text_value("*")
 
@@ -318,7 +333,7 @@ def list_drives(_shell: PowerShellVisitor, bound: Bound) -> Value:
 
 
 def new_object(_shell: PowerShellVisitor, bound: Bound) -> Value:
-    """An object that was made from a path, such as `IO.DirectoryInfo`, stands for it."""
+    """Evaluate `New-Object` as its arguments, so that an `IO.DirectoryInfo` stands for its path."""
     arguments = bound.get("argumentlist")
     return arguments if arguments.items else UNKNOWN_VALUE
 
@@ -332,7 +347,8 @@ def compile_code(shell: PowerShellVisitor, bound: Bound) -> Value:
 def query(shell: PowerShellVisitor, bound: Bound) -> Value:
     words = ["sqlcmd"]
     for option, name in (("-S", "serverinstance"), ("-d", "database"), ("-i", "inputfile"), ("-Q", "query")):
-        words += [option, bound.get(name).text] if bound.get(name).items else []
+        if bound.get(name).items:
+            words += [option, bound.get(name).text]
     shell.record(words)
     return UNKNOWN_VALUE
 
@@ -349,7 +365,7 @@ def mail(shell: PowerShellVisitor, bound: Bound) -> Value:
 
 
 def call_wmi(shell: PowerShellVisitor, bound: Bound) -> Value:
-    """`Create` of the class `Win32_Process` runs a command line."""
+    """Record the command line that a WMI `Create` call runs, as with `Win32_Process`."""
     entries = bound.get("arguments").entries or {}
     line = entries.get("commandline", bound.get("argumentlist"))
     if line.items and bound.get("methodname", "name").text.lower() == "create":

@@ -12,6 +12,8 @@ if TYPE_CHECKING:
 
 
 class Cmdlet(NamedTuple):
+    """A cmdlet's parameters, and the function that translates it."""
+
     parameters: Parameters
     run: Run
     runs_blocks: bool = False  # visits the blocks among its arguments itself

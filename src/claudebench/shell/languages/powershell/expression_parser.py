@@ -49,6 +49,7 @@ _NAMED_ARGUMENT = re.compile(r"[A-Za-z_]\w*\s*=(?!=)\s*")
 _UNARY = re.compile(r"!|-(?:not|bnot|join|[ic]?split)\b|\+\+|--|[+-](?=[\s\d$(.])|,", re.IGNORECASE)
 _BINARY = re.compile(r"-[A-Za-z]+|\.\.|\?\?(?!=)|[+\-*/%?:](?!=)")
 _MEMBER_NAME = re.compile(r"[A-Za-z_]\w*")
+_CODE_POINT = re.compile(r"\{([0-9A-Fa-f]{1,6})\}")
 
 
 class ExpressionParser(TextReader, ABC):
@@ -76,6 +77,7 @@ class ExpressionParser(TextReader, ABC):
         return self.enclosed("(", ")").statements
 
     def attribute(self) -> None:
+        """Skip a type or an attribute, such as `[string]` or `[Parameter(Mandatory)]`."""
         if self.take(TYPE):
             return
         self.expect("[")
@@ -86,6 +88,7 @@ class ExpressionParser(TextReader, ABC):
     # -- expressions
 
     def expression(self, *, commas: bool = True) -> Expression:
+        """Parse operands joined by binary operators, ignoring precedence. With `commas`, they may be arrays."""
         operands = [self.items() if commas else self.operand()]
         operators: list[str] = []
         while True:
@@ -98,6 +101,7 @@ class ExpressionParser(TextReader, ABC):
             operands.append(self.items() if commas else self.operand())
 
     def items(self) -> Expression:
+        """Parse one operand, or an array of operands separated by commas."""
         items = [self.operand()]
         while True:
             self.skip(BLANK)
@@ -107,6 +111,7 @@ class ExpressionParser(TextReader, ABC):
             items.append(self.operand())
 
     def operand(self) -> Expression:
+        """Parse a value with its unary operators, casts and member accesses."""
         self.count()
         self.skip(SPACE)
         if operator := self.take(_UNARY):
@@ -122,15 +127,17 @@ class ExpressionParser(TextReader, ABC):
         if name is None:
             self.attribute()
             return self.operand()
-        found = TypeName(name[1].lower().removeprefix("system."))
+        type_name = TypeName(name[1].lower().removeprefix("system."))
         after = BLANK.match(self.text, self.position)
         end = after.end() if after else self.position
-        if self.text[end : end + 1] in tuple("$\"'({[@0123456789") and not self.text.startswith("[]", end):
+        value_follows = self.text[end : end + 1] in tuple("$\"'({[@0123456789")
+        if value_follows and not self.text.startswith("[]", end):
             self.position = end
-            return Cast(found, self.operand())
-        return self.members(found)
+            return Cast(type_name, self.operand())
+        return self.members(type_name)
 
     def primary(self) -> Expression:
+        """Parse a literal, a variable, a block or an expression in parentheses."""
         if number := self.take(NUMBER):
             return Text((number[0],))
         if here := self.take(_HERE_STRING):
@@ -147,6 +154,7 @@ class ExpressionParser(TextReader, ABC):
         return Statements(self.condition())
 
     def dollar(self) -> Expression:
+        """Parse `$(...)`, a variable, or a literal dollar sign."""
         if self.accept("$("):
             self.position -= 1
             return Statements(self.condition())
@@ -177,14 +185,14 @@ class ExpressionParser(TextReader, ABC):
 
     def arguments(self) -> tuple[Expression, ...]:
         self.expect("(")
-        found: list[Expression] = []
+        arguments: list[Expression] = []
         while True:
             self.skip(SPACE)
             if self.accept(")"):
-                return tuple(found)
-            if not self.take(_FLAG):  # of an attribute, as is a named argument
+                return tuple(arguments)
+            if not self.take(_FLAG):  # only attributes have flags and named arguments
                 self.skip(_NAMED_ARGUMENT)
-                found.append(self.expression(commas=False))
+                arguments.append(self.expression(commas=False))
             self.skip(SPACE)
             if self.next() != ")":
                 self.expect(",")
@@ -205,9 +213,11 @@ class ExpressionParser(TextReader, ABC):
     # -- strings
 
     def escape(self) -> str:
+        """Consume a backtick escape, and return the character that it stands for."""
         char = self.text[self.position + 1 : self.position + 2]
         self.position += 2
-        if char == "u" and (code := self.take(re.compile(r"\{([0-9A-Fa-f]{1,6})\}"))):
+        code = self.take(_CODE_POINT) if char == "u" else None
+        if code:
             return chr(min(int(code[1], 16), 0x10FFFF))
         return _ESCAPES.get(char, char)
 
@@ -215,10 +225,10 @@ class ExpressionParser(TextReader, ABC):
         return Text((self.verbatim_string(),))
 
     def verbatim_string(self) -> str:
-        found = self.take(_VERBATIM_STRING)
-        if found is None:
+        match = self.take(_VERBATIM_STRING)
+        if match is None:
             raise PowerShellSyntaxError
-        return found[1].replace("''", "'")
+        return match[1].replace("''", "'")
 
     def expandable_string(self) -> Expression:
         self.position += 1
@@ -251,8 +261,9 @@ class ExpressionParser(TextReader, ABC):
         raise PowerShellSyntaxError
 
 
-def read_variable(found: re.Match[str]) -> Variable:
-    return Variable((found[1] or found[2] or found[3] or "").lower())
+def read_variable(match: re.Match[str]) -> Variable:
+    """Return the node for a match of `VARIABLE`: `${name}`, `$name` or a special variable such as `$?`."""
+    return Variable((match[1] or match[2] or match[3] or "").lower())
 
 
 def join_parts(parts: list[str | Expression]) -> Expression:

@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from claudebench.shell.languages.powershell.syntax import Expression
     from claudebench.shell.languages.powershell.visitor import PowerShellVisitor
 
+# Properties and methods whose result is treated as the object itself
 _SAME_TEXT = frozenset({
     "fullname", "path", "providerpath", "source", "definition", "value", "content", "tostring", "trim", "trimend",
     "root", "group", "currentuserallhosts", "currentusercurrenthost", "alluserscurrenthost", "allusersallhosts",
@@ -58,7 +59,7 @@ _FOLDERS = {
 
 
 def evaluate(shell: PowerShellVisitor, expression: Expression) -> Value:
-    """Return what an expression may be worth, and record the commands in it."""
+    """Return an expression's possible values, and record the commands in it."""
     return _EVALUATORS[type(expression)](shell, expression)
 
 
@@ -75,8 +76,8 @@ def _variable(shell: PowerShellVisitor, variable: Variable) -> Value:
 def _array(shell: PowerShellVisitor, array: Array) -> Value:
     values = [shell.evaluate(item) for item in array.items]
     items = tuple(item for value in values for item in value.items)
-    found = union(values)._replace(is_array=True)
-    return found._replace(items=items) if len(items) <= ITEMS_MAX else found  # `-join` needs duplicates
+    merged = union(values)._replace(is_array=True)
+    return merged._replace(items=items) if len(items) <= ITEMS_MAX else merged  # `-join` needs duplicates
 
 
 def _hashtable(shell: PowerShellVisitor, table: Hashtable) -> Value:
@@ -85,7 +86,7 @@ def _hashtable(shell: PowerShellVisitor, table: Hashtable) -> Value:
 
 
 def _block(shell: PowerShellVisitor, block: ScriptBlock) -> Value:
-    """A block may run at any later time, so its commands count where it stands."""
+    """Visit a script block where it is defined, because it may run at any later time."""
     shell.call(block)
     return Value(block=block)
 
@@ -101,6 +102,7 @@ def _type(_shell: PowerShellVisitor, type_name: TypeName) -> Value:
 
 
 def _cast(shell: PowerShellVisitor, cast: Cast) -> Value:
+    """Evaluate a cast. Only a conversion from numbers to characters changes the value."""
     value = shell.evaluate(cast.value)
     if cast.type.name in ("char", "char[]") and all(item.isdigit() for item in value.items):
         return value._replace(items=tuple(chr(int(item) % 0x110000) for item in value.items))
@@ -108,6 +110,7 @@ def _cast(shell: PowerShellVisitor, cast: Cast) -> Value:
 
 
 def _index(shell: PowerShellVisitor, index: Index) -> Value:
+    """Evaluate `target[index]` as any of the target's items."""
     position = shell.evaluate(index.index)
     value = shell.evaluate(index.target).element
     if len(value.items) == 1 and isinstance(index.index, Array | Operation) and position.items:
@@ -116,6 +119,7 @@ def _index(shell: PowerShellVisitor, index: Index) -> Value:
 
 
 def _operation(shell: PowerShellVisitor, operation: Operation) -> Value:
+    """Evaluate `+`, `-f`, `-join` and operators that choose an operand. Other results are unknown."""
     operands = [shell.evaluate(operand) for operand in operation.operands]
     operators = set(operation.operators)
     if operators == {"+"}:
@@ -132,8 +136,10 @@ def _operation(shell: PowerShellVisitor, operation: Operation) -> Value:
 
 
 def _format(template: Value, values: Value) -> Value:
-    def insert(found: re.Match[str]) -> str:
-        index = int(found[1])
+    """Evaluate `template -f values`."""
+
+    def insert(placeholder: re.Match[str]) -> str:
+        index = int(placeholder[1])
         return values.items[index] if index < len(values.items) else UNKNOWN
 
     return Value(tuple(_PLACEHOLDER.sub(insert, text) for text in template.items), values.source)
@@ -143,10 +149,11 @@ def _format(template: Value, values: Value) -> Value:
 
 
 def _member(shell: PowerShellVisitor, member: MemberAccess) -> Value:
+    """Evaluate a property access or a method call, on a type or on an object."""
     name = shell.evaluate(member.name).text.lower()
     arguments = [shell.evaluate(argument) for argument in member.arguments or ()]
     if isinstance(member.target, TypeName):
-        call = _same if name == "new" else _STATIC_METHODS.get(f"{member.target.name}.{name}")
+        call = _first_argument if name == "new" else _STATIC_METHODS.get(f"{member.target.name}.{name}")
         return call(shell, arguments) if call else UNKNOWN_VALUE
     target = shell.evaluate(member.target)
     if name in _ADDING and isinstance(member.target, Variable):
@@ -157,6 +164,7 @@ def _member(shell: PowerShellVisitor, member: MemberAccess) -> Value:
 
 
 def _property(target: Value, name: str) -> Value:
+    """Return the possible values of `target.name`."""
     if target.entries is not None:
         unknown = Value(target.items) if target.items else UNKNOWN_VALUE  # entries that were added later
         return union([*target.entries.values()]) if name == "values" else target.entries.get(name, unknown)
@@ -235,7 +243,10 @@ def _delete_argument(shell: PowerShellVisitor, _target: Value, arguments: Sequen
 
 
 def _run_line(shell: PowerShellVisitor, _target: Value, arguments: Sequence[Value]) -> Value:
-    """`Run` and `Exec` of `WScript.Shell` get a command line. Other objects have methods of that name too."""
+    """Record the command line passed to `Run` or `Exec` of `WScript.Shell`.
+
+    An unknown argument is ignored, because other objects have methods with these names too.
+    """
     if arguments and arguments[0].known and arguments[0].items:
         shell.start_program(arguments[0])
     return UNKNOWN_VALUE
@@ -257,6 +268,7 @@ def _add_program(shell: PowerShellVisitor, _target: Value, _arguments: Sequence[
 
 
 def _create(shell: PowerShellVisitor, target: Value, arguments: Sequence[Value]) -> Value:
+    """Record the command line passed to `Win32_Process.Create`."""
     return _run_line(shell, target, arguments) if target.text.lower() == "win32_process" else UNKNOWN_VALUE
 
 
@@ -319,10 +331,10 @@ def _list(shell: PowerShellVisitor, arguments: Sequence[Value]) -> Value:
 
 
 def _combine(_shell: PowerShellVisitor, arguments: Sequence[Value]) -> Value:
-    found = arguments[0] if arguments else UNKNOWN_VALUE
+    path = arguments[0] if arguments else UNKNOWN_VALUE
     for part in arguments[1:]:
-        found = join_path(found, part)
-    return found
+        path = join_path(path, part)
+    return path
 
 
 def _start(shell: PowerShellVisitor, arguments: Sequence[Value]) -> Value:
@@ -331,6 +343,7 @@ def _start(shell: PowerShellVisitor, arguments: Sequence[Value]) -> Value:
 
 
 def _folder(_shell: PowerShellVisitor, arguments: Sequence[Value]) -> Value:
+    """Evaluate `[Environment]::GetFolderPath`."""
     return text_value(*(_FOLDERS.get(item.lower(), UNKNOWN_NONEMPTY) for item in union(arguments[:1]).items))
 
 
@@ -339,8 +352,10 @@ def _environment(shell: PowerShellVisitor, arguments: Sequence[Value]) -> Value:
 
 
 def _expand(shell: PowerShellVisitor, arguments: Sequence[Value]) -> Value:
-    def value(found: re.Match[str]) -> str:
-        return shell.variable(f"env:{found[1].lower()}").text
+    """Replace each `%NAME%` in the first argument by that environment variable."""
+
+    def value(reference: re.Match[str]) -> str:
+        return shell.variable(f"env:{reference[1].lower()}").text
 
     return text_value(*(_WINDOWS_VARIABLE.sub(value, item) for item in union(arguments[:1]).items))
 
@@ -366,7 +381,7 @@ def _temporary(_shell: PowerShellVisitor, _arguments: Sequence[Value]) -> Value:
     return text_value(f"/tmp/{UNKNOWN_NONEMPTY}")  # noqa: S108
 
 
-def _same(_shell: PowerShellVisitor, arguments: Sequence[Value]) -> Value:
+def _first_argument(_shell: PowerShellVisitor, arguments: Sequence[Value]) -> Value:
     return union(arguments[:1]) if arguments else NONEMPTY_VALUE
 
 
@@ -391,7 +406,7 @@ _STATIC_METHODS: dict[str, Callable[[PowerShellVisitor, Sequence[Value]], Value]
     ),
     "io.path.combine": _combine,
     "io.path.join": _combine,
-    "io.path.getfullpath": _same,
+    "io.path.getfullpath": _first_argument,
     "io.path.gettemppath": _temporary,
     "io.path.gettempfilename": _temporary,
     "diagnostics.process.start": _start,

@@ -30,7 +30,8 @@ _OPTIONS = Parameters.of(
     "noprofile nop noninteractive nologo noexit login interactive sta mta commandwithargs cwa",
 )
 
-# In double quotes, bash replaces them first: by nothing, or by the name of a shell at the beginning of a line.
+# PowerShell variables that agents put into double quotes, where bash expands them first: to nothing, or, for `$_` in
+# a line's first command, to the shell's name.
 _MEANT_FOR_POWERSHELL = frozenset({"_", "true", "false", "null"})
 
 
@@ -86,12 +87,12 @@ def _locate_code(words: Sequence[ExpandedWord]) -> tuple[str, Sequence[ExpandedW
         text = words[index].text
         if not text.startswith(("-", "/")) or text == "-":
             return ("file" if text.lower().endswith(".ps1") else "command"), words[index:]
-        option = {"-e": "encodedcommand", "-ec": "encodedcommand"}.get(text.lower()) or _OPTIONS.find(
-            text.replace("/", "-")
-        )
+        option = "encodedcommand" if text.lower() in ("-e", "-ec") else _OPTIONS.find(text.replace("/", "-"))
         index += 1
-        if option in ("command", "encodedcommand", "file", "commandwithargs", "cwa"):
-            return option.replace("commandwithargs", "command").replace("cwa", "command"), words[index:]
+        if option in ("commandwithargs", "cwa"):
+            option = "command"
+        if option in ("command", "encodedcommand", "file"):
+            return option, words[index:]
         if option in _OPTIONS.values:
             index += 1
     return "", ()

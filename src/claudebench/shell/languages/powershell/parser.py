@@ -50,7 +50,7 @@ if TYPE_CHECKING:
 _NEXT_LINE_PIPE = re.compile(r"(?>(?:\s++|#[^\r\n]*+|<#.*?#>)*)\|(?!\|)", re.DOTALL)
 _SPLATTED = re.compile(r"@(\w+)")
 _OPTION = re.compile(r"-[A-Za-z_?][^\s{}();,|&.\[:'\"]*+(?!['\"])")
-_REDIRECTION = re.compile(r"([0-9*]?>>?)(&[12])?")
+_REDIRECTION = re.compile(r"(?P<operator>[0-9*]?>>?)(?P<descriptor>&[12])?")
 _VERBATIM = re.compile(r"--%([^\r\n|&]|&(?!&))*")
 _REST = re.compile(r"[^\r\n;|&)}]*")
 _ATTRIBUTE = re.compile(r"\[[A-Za-z][\w.]*\s*\(")
@@ -80,6 +80,7 @@ def parse_powershell(text: str) -> ScriptBlock:
 
 class _Parser(ExpressionParser):
     # -- statements
+    """A recursive parser for PowerShell statements, pipelines and commands."""
 
     def script(self, closer: str) -> ScriptBlock:
         self.depth += 1
@@ -110,11 +111,11 @@ class _Parser(ExpressionParser):
     def parameters(self) -> tuple[Parameter, ...]:
         """Parse `([Parameter(...)][string]$name = default, ...)`."""
         self.expect("(")
-        found: list[Parameter] = []
+        parameters: list[Parameter] = []
         while True:
             self.skip(SPACE)
             if self.accept(")"):
-                return tuple(found)
+                return tuple(parameters)
             while self.next() == "[":
                 self.attribute()
                 self.skip(SPACE)
@@ -123,7 +124,7 @@ class _Parser(ExpressionParser):
                 raise PowerShellSyntaxError
             self.skip(SPACE)
             default = self.expression(commas=False) if self.accept("=") else None
-            found.append(Parameter((name[1] or name[2] or "").lower(), default))
+            parameters.append(Parameter((name[1] or name[2] or "").lower(), default))
             self.skip(SPACE)
             self.accept(",")
 
@@ -223,12 +224,14 @@ class _Parser(ExpressionParser):
         return Function(name[0].rpartition(":")[2].lower(), replace(body, parameters=parameters or body.parameters))
 
     def ignored(self) -> Statement:
-        """`break` and `continue` may name a loop, `using` names a namespace."""
+        """Skip the rest of `break`, `continue` or `using`, which only names a loop or a namespace."""
         self.skip(_REST)
         return Pipeline(())
 
     def enumeration(self) -> Statement:
-        self.position = self.text.find("}", self.position) + 1 or len(self.text)
+        """Skip an `enum` definition."""
+        closing_brace = self.text.find("}", self.position)
+        self.position = closing_brace + 1 if closing_brace >= 0 else len(self.text)
         return Pipeline(())
 
     def unsupported(self) -> Statement:
@@ -249,11 +252,14 @@ class _Parser(ExpressionParser):
         return pipelines[0] if len(pipelines) == 1 else Compound(tuple(pipelines), ())
 
     def pipeline(self) -> Statement:
+        """Parse a pipeline or an assignment."""
         start = self.position
         first = self.pipeline_element()
-        if not isinstance(first, Command) and (operator := self.take(_ASSIGN)):
-            self.skip(SPACE)
-            return VariableAssignment(first, operator[0], self.statement_value())
+        if not isinstance(first, Command):
+            operator = self.take(_ASSIGN)
+            if operator:
+                self.skip(SPACE)
+                return VariableAssignment(first, operator[0], self.statement_value())
         elements = [first]
         while self.take(_NEXT_LINE_PIPE):
             self.skip(SPACE)
@@ -268,27 +274,30 @@ class _Parser(ExpressionParser):
         return self.statement() if self.keyword() in _STATEMENTS else self.pipeline()
 
     def pipeline_element(self) -> Command | Expression:
+        """Parse a command, or an expression with its redirections."""
         number = NUMBER.match(self.text, self.position)
         if call := self.take(_CALL):
             self.skip(SPACE)
             return self.command(call[0])
         if number or _BEGINS_EXPRESSION.match(self.text, self.position):
-            found = self.expression()
+            expression = self.expression()
             self.skip(BLANK)
             while redirection := self.take(_REDIRECTION):
                 self.skip(BLANK)
-                if not redirection[2]:
-                    found = Statements((Pipeline((found, self.redirecting(redirection[1]))),))
+                if not redirection["descriptor"]:
+                    expression = Statements((Pipeline((expression, self.redirecting(redirection["operator"]))),))
                 self.skip(BLANK)
-            return found
+            return expression
         return self.command("")
 
     def redirecting(self, operator: str) -> Command:
+        """Parse a redirection's target, and return a nameless command that writes its input there."""
         return Command("", (), (Redirection(operator, self.argument()),), "")
 
     # -- commands
 
     def command(self, call: str) -> Command:
+        """Parse a command's name, arguments and redirections. `call` is the `&` or `.` before it, if any."""
         start = self.position
         elements: list[Expression | Option] = []
         redirections = []
@@ -299,8 +308,8 @@ class _Parser(ExpressionParser):
                 break
             if redirection := self.take(_REDIRECTION):
                 self.skip(BLANK)
-                if not redirection[2]:
-                    redirections.append(Redirection(redirection[1], self.argument()))
+                if not redirection["descriptor"]:
+                    redirections.append(Redirection(redirection["operator"], self.argument()))
             elif verbatim := self.take(_VERBATIM):
                 elements += [Text((word,)) for word in verbatim[0][3:].split()]
             else:
@@ -343,8 +352,10 @@ class _Parser(ExpressionParser):
         if variable := self.take(VARIABLE):
             if self.next() == "=" or self.next() == "[" or MEMBER_OPERATOR.match(self.text, self.position):
                 return self.members(read_variable(variable))
-        elif (splatted := self.take(_SPLATTED)) and not WORD.match(self.text, self.position):
-            return Variable(splatted[1].lower(), splatted=True)
+        else:
+            splatted = self.take(_SPLATTED)
+            if splatted and not WORD.match(self.text, self.position):
+                return Variable(splatted[1].lower(), splatted=True)
         self.position = start
         return self.word()
 

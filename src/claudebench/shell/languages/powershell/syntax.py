@@ -30,7 +30,7 @@ class ScriptBlock(msgspec.Struct, frozen=True):
 
 
 class Statements(msgspec.Struct, frozen=True):
-    """`(...)`, `$(...)` or `@(...)`."""
+    """Statements used as a value: `(...)`, `$(...)` or `@(...)`."""
 
     statements: tuple[Statement, ...]
 
@@ -45,7 +45,7 @@ class Cast(msgspec.Struct, frozen=True):
 
 
 class MemberAccess(msgspec.Struct, frozen=True):
-    """`target.name`, or a call if `arguments` is not None."""
+    """A property access, `target.name`, or a method call if `arguments` is not None."""
 
     target: Expression
     name: Expression
@@ -70,7 +70,7 @@ class Parameter(msgspec.Struct, frozen=True):
 
 
 class Option(msgspec.Struct, frozen=True):
-    """`-name` or `-name:value` among the arguments of a command."""
+    """An option among a command's arguments: `-name` or `-name:value`."""
 
     name: str  # with its dash
     value: Expression | None = None
@@ -99,7 +99,7 @@ class VariableAssignment(msgspec.Struct, frozen=True):
 
 
 class Compound(msgspec.Struct, frozen=True):
-    """`if`, `while`, `try` and others: statements that always run, and bodies that may run."""
+    """A statement such as `if`, `while` or `try`, with parts that always run and bodies that may run."""
 
     always: tuple[Statement, ...]
     bodies: tuple[ScriptBlock, ...]

@@ -26,10 +26,12 @@ MEMBER_OPERATOR = re.compile(r"\?\.|::|\.(?![.\s])")
 
 
 class PowerShellSyntaxError(ValueError):
-    """The text is no PowerShell, or uses a part of the language that is not supported."""
+    """The text is not valid PowerShell, or uses an unsupported part of the language."""
 
 
 class TextReader:
+    """A cursor over PowerShell source text."""
+
     def __init__(self, text: str) -> None:
         self.text = text.translate(_PLAIN_SIGNS)
         self.position = 0
@@ -41,19 +43,21 @@ class TextReader:
         return self.text[self.position : self.position + 1]
 
     def skip(self, pattern: re.Pattern[str]) -> None:
-        found = pattern.match(self.text, self.position)
-        self.position = found.end() if found else self.position
+        match = pattern.match(self.text, self.position)
+        self.position = match.end() if match else self.position
 
     def take(self, pattern: re.Pattern[str]) -> re.Match[str] | None:
-        found = pattern.match(self.text, self.position)
-        if found:
-            self.position = found.end()
-        return found
+        """Consume and return the match at the current position, if there is one."""
+        match = pattern.match(self.text, self.position)
+        if match:
+            self.position = match.end()
+        return match
 
     def accept(self, token: str) -> bool:
-        found = self.text.startswith(token, self.position)
-        self.position += len(token) if found else 0
-        return found
+        is_next = self.text.startswith(token, self.position)
+        if is_next:
+            self.position += len(token)
+        return is_next
 
     def expect(self, token: str) -> None:
         self.skip(SPACE)
@@ -62,8 +66,8 @@ class TextReader:
 
     def keyword(self) -> str:
         """Return the name at this position in lower case, without taking it."""
-        found = KEYWORD.match(self.text, self.position)
-        return found[1].lower() if found else ""
+        match = KEYWORD.match(self.text, self.position)
+        return match[1].lower() if match else ""
 
     def accept_keyword(self, *names: str) -> bool:
         """Take one of some keywords, which may stand on a later line."""
@@ -76,6 +80,7 @@ class TextReader:
         return False
 
     def count(self) -> None:
+        """Count one syntax node, and fail if there are too many."""
         self.nodes += 1
         if self.nodes > NODES_MAX:
             raise PowerShellSyntaxError

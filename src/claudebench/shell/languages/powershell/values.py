@@ -1,4 +1,4 @@
-"""What an expression may be worth.
+"""The possible values of an expression.
 
 A value lists every text that it can hold: the items of an array, and the results of all branches. That is enough to
 judge the commands that use it.
@@ -22,6 +22,8 @@ CHARS_MAX = 16 * 1024  # of one value
 
 
 class Value(NamedTuple):
+    """Everything that a PowerShell expression may evaluate to."""
+
     items: tuple[str, ...] = ()
     source: IndexRange = EMPTY_RANGE  # the commands that printed it
     block: ScriptBlock | None = None
@@ -30,7 +32,7 @@ class Value(NamedTuple):
 
     @property
     def element(self) -> Value:
-        """One of its items."""
+        """The value of any one item: the same possible texts, but not an array."""
         return self._replace(is_array=False)
 
     @property
@@ -79,30 +81,30 @@ def automatic_value(name: str) -> Value:
 
 def union(values: Iterable[Value]) -> Value:
     """Return a value that holds everything that one of `values` may hold."""
-    found = [*values]
-    if len(found) == 1:
-        return found[0]
-    items = tuple(dict.fromkeys(item for value in found for item in value.items))
+    alternatives = [*values]
+    if len(alternatives) == 1:
+        return alternatives[0]
+    items = tuple(dict.fromkeys(item for value in alternatives for item in value.items))
     return Value(
-        items if len(items) <= ITEMS_MAX else (*items[: ITEMS_MAX - 1], UNKNOWN),
-        next((value.source for value in reversed(found) if value.source != EMPTY_RANGE), EMPTY_RANGE),
-        next((value.block for value in reversed(found) if value.block), None),
-        next((value.entries for value in reversed(found) if value.entries is not None), None),
-        any(value.is_array for value in found),
+        items=items if len(items) <= ITEMS_MAX else (*items[: ITEMS_MAX - 1], UNKNOWN),
+        source=next((value.source for value in reversed(alternatives) if value.source != EMPTY_RANGE), EMPTY_RANGE),
+        block=next((value.block for value in reversed(alternatives) if value.block), None),
+        entries=next((value.entries for value in reversed(alternatives) if value.entries is not None), None),
+        is_array=any(value.is_array for value in alternatives),
     )
 
 
 def concatenate(parts: Iterable[Value]) -> Value:
     """Return the possible texts of parts that follow each other. An array counts as each of its items."""
-    found = [*parts]
-    choices = [value.items or ("",) for value in found]
+    values = [*parts]
+    choices = [value.items or ("",) for value in values]
     count = 1
     for items in choices:
         count *= len(items)
-    joined = [*map("".join, product(*choices))] if count <= ITEMS_MAX else ["".join(items[0] for items in choices)]
-    if count > ITEMS_MAX or any(len(text) > CHARS_MAX for text in joined):
+    joined = [*map("".join, product(*choices))] if count <= ITEMS_MAX else [UNKNOWN]
+    if any(len(text) > CHARS_MAX for text in joined):
         joined = [UNKNOWN]
-    return Value(tuple(joined), next((value.source for value in found if value.source != EMPTY_RANGE), EMPTY_RANGE))
+    return Value(tuple(joined), next((value.source for value in values if value.source != EMPTY_RANGE), EMPTY_RANGE))
 
 
 def add(left: Value, right: Value) -> Value:

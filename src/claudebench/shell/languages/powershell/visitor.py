@@ -57,13 +57,17 @@ _SCOPE = re.compile(r"(?:global|local|script|private|using|variable):")
 
 
 class PowerShellVisitor:
+    """A visitor that tracks PowerShell variables and functions, and passes equivalent commands to the bash visitor."""
+
     def __init__(self, visitor: Visitor) -> None:
         self.visitor = visitor
         self.state = visitor.state
         self.variables: dict[str, Value] = {}
         self.functions: dict[str, ScriptBlock] = {}
         self.aliases: dict[str, str] = {}
-        self.calls = 0
+        self.calls = 0  # the depth of nested calls
+        self._written = ""  # the source text of the current command, see `writing`
+        self._redirects: Sequence[Redirect] = ()
 
     # -- scripts and statements
 
@@ -100,7 +104,8 @@ class PowerShellVisitor:
             words = split_line(arguments.text)
         if any(name in command.words for command in self.state.commands):
             name = f"./{name}" if "/" not in to_path(name) else name  # a file from earlier in the line
-        self.record([*(["sudo"] if elevated else []), _program_name(to_path(name)), *words])
+        wrapper = ["sudo"] if elevated else []
+        self.record([*wrapper, _program_name(to_path(name)), *words])
 
     def call(self, block: ScriptBlock, arguments: Sequence[Argument] = (), **variables: Value) -> Value:
         """Visit a block or a function with its arguments. Return what it prints."""
@@ -125,6 +130,7 @@ class PowerShellVisitor:
         return result
 
     def statements(self, statements: Sequence[Statement]) -> Value:
+        """Visit statements, and return everything that they may output."""
         values = [(statement, self.statement(statement)) for statement in statements]
         printed = [
             value for statement, value in values if value != NOTHING and not isinstance(statement, VariableAssignment)
@@ -148,12 +154,13 @@ class PowerShellVisitor:
         return self.branch(statement.body)
 
     def define(self, statement: Function) -> Value:
+        """Store a function, and visit it once in case it is only called later."""
         self.functions[statement.name] = statement.body
         self.call(statement.body)
         return NOTHING
 
     def branch(self, body: ScriptBlock) -> Value:
-        """Visit a body that may run, once or several times. Its variables keep their former values as well."""
+        """Visit a body that may run, once or several times. Its variables also keep their previous values."""
         before = dict(self.variables)
         result = self.statements(body.statements)
         if self.variables != before:
@@ -168,7 +175,7 @@ class PowerShellVisitor:
                 self.variables[name] = union((before[name], value))
 
     def assign(self, statement: VariableAssignment) -> Value:
-        """Return the new value, for `$a = $b = 1` and `($a = 1)`. A statement of its own prints nothing."""
+        """Apply an assignment, and return the new value for uses such as `$a = $b = 1`."""
         value = self.statement(statement.value)
         target = statement.target
         if not isinstance(target, Variable):
@@ -188,6 +195,7 @@ class PowerShellVisitor:
         return value
 
     def export(self, name: str, value: Value) -> None:
+        """Set an environment variable, and record that as `export`."""
         scope = self.visitor.scope
         scope.assign(name, value.text, sure=value.known)
         scope.exported |= {name}
@@ -202,16 +210,18 @@ class PowerShellVisitor:
         return evaluate(self, expression)
 
     def variable(self, name: str) -> Value:
+        """Return a variable's value: from this script, else from the enclosing shell, else its default."""
         name = _SCOPE.sub("", name)
-        found = self.variables.get(name)
-        if found is not None:
-            return found
+        value = self.variables.get(name)
+        if value is not None:
+            return value
         outer = self.visitor.scope.variables.get(name.removeprefix("env:").upper()) if name.startswith("env:") else None
         return Value((outer.text,)) if outer else automatic_value(name)
 
     # -- pipelines and commands
 
     def pipeline(self, pipeline: Pipeline) -> Value:
+        """Visit a pipeline, passing each element's output to the next, and return the last output."""
         commands = self.state.commands
         scope = self.visitor.scope
         start = len(commands)
@@ -229,10 +239,12 @@ class PowerShellVisitor:
         return value
 
     def command(self, command: Command, piped: Value) -> Value:
+        """Visit a command once for each name that it may have, and return its possible output."""
         redirects = []
         for redirection in command.redirections:
             target = self.evaluate(redirection.target).text
-            redirects += [Redirect(redirection.operator.lstrip("0123456789*"), to_path(target))] if target else []
+            if target:
+                redirects.append(Redirect(redirection.operator.lstrip("0123456789*"), to_path(target)))
         if not command.elements:
             record_write(self, redirects, piped)
             return NOTHING
@@ -245,6 +257,7 @@ class PowerShellVisitor:
             return union([self.run(program, command, piped) for program in programs])
 
     def run(self, name: Value, command: Command, piped: Value) -> Value:
+        """Visit a command as a script block, a function, a known cmdlet or a program, in this order of preference."""
         program = to_path(name.text)
         if name.block is not None:
             return self.call(name.block, self.arguments(command.elements[1:]), input=piped)
@@ -268,17 +281,19 @@ class PowerShellVisitor:
         return piped if piped.items and _CMDLET.fullmatch(program) else UNKNOWN_VALUE  # most cmdlets pass objects on
 
     def arguments(self, elements: Sequence[Expression | Option], *, visit_blocks: bool = True) -> list[Argument]:
-        found = []
+        arguments = []
         for element in elements:
             if isinstance(element, Option):
                 value = (
                     None if element.value is None else self._argument_value(element.value, visit_blocks=visit_blocks)
                 )
-                found.append(Argument(element.name, value))
+                arguments.append(Argument(element.name, value))
             else:
                 splatted = isinstance(element, Variable) and element.splatted
-                found.append(Argument("", self._argument_value(element, visit_blocks=visit_blocks), splatted=splatted))
-        return found
+                arguments.append(
+                    Argument("", self._argument_value(element, visit_blocks=visit_blocks), splatted=splatted)
+                )
+        return arguments
 
     def _argument_value(self, element: Expression, *, visit_blocks: bool) -> Value:
         if isinstance(element, ScriptBlock) and not visit_blocks:
@@ -324,9 +339,6 @@ class PowerShellVisitor:
         )
         follow_command(self.visitor, command)
 
-    _written = ""
-    _redirects: Sequence[Redirect] = ()
-
     @contextmanager
     def writing(self, written: str, redirects: Sequence[Redirect]) -> Iterator[None]:
         """Give the commands that are recorded in this block their text and redirections."""
@@ -361,7 +373,9 @@ def _match_parameters(block: ScriptBlock, arguments: Sequence[Argument]) -> tupl
         if argument.option:
             option = argument.option.strip("-:").lower()
             name = next((name for name in names if name.startswith(option)), None)
-            value = argument.value or (next(remaining, argument).value if name else None)
+            value = argument.value
+            if name and not value:  # `-Name value` rather than `-Name:value`
+                value = next(remaining, argument).value
             if name and value:
                 named[name] = value
         elif argument.value:
