@@ -1,4 +1,4 @@
-"""What happens around each task, in the thread, process or asyncio task that runs its function."""
+"""Setup and cleanup for each task, in the thread, process or asyncio task that runs its function."""
 
 import inspect
 import logging
@@ -14,11 +14,12 @@ from typing import Any
 
 from claudebench.worker.job import Job, current_job
 
-KEEP_UNDEFINED_NAMES: dict[str, Any] = {"annotation_format": 3} if sys.version_info >= (3, 14) else {}  # FORWARDREF
+# Keywords for `inspect.signature`. Python 3.14 evaluates annotations there; format 3 (FORWARDREF) allows unknown names.
+KEEP_UNDEFINED_NAMES: dict[str, Any] = {"annotation_format": 3} if sys.version_info >= (3, 14) else {}
 
 
 class AroundTasks:
-    """Forwards log records, closes the connections of Django, and runs the functions of `Worker.around_task`."""
+    """The wrapper of every task: forwards log records, closes Django's connections and runs `around_task` hooks."""
 
     def __init__(self) -> None:
         self._managers: list[Callable[[Job], Any]] = []
@@ -33,37 +34,43 @@ class AroundTasks:
         self._managers.append(contextmanager(function) if inspect.isgeneratorfunction(function) else function)
 
     def run(self, function: Callable[[Job], Any], job: Job) -> Any:
-        """Call a blocking function."""
+        """Call a blocking function inside all hooks, with `job` as the current job."""
         with ExitStack() as stack:
-            stack.callback(current_job.reset, current_job.set(job))
+            token = current_job.set(job)
+            stack.callback(current_job.reset, token)
             if db := _find_django_db():
                 db.close_old_connections()
-                is_kept = current_thread() is main_thread()  # any other thread ends with its task
-                stack.callback(db.close_old_connections if is_kept else db.connections.close_all)
-            self._enter(stack, job)
+                is_thread_reused = current_thread() is main_thread()  # any other thread ends with its task
+                stack.callback(db.close_old_connections if is_thread_reused else db.connections.close_all)
+            self._enter_hooks(stack, job)
             return function(job)
 
     async def run_async(self, function: Callable[[Job], Awaitable[Any]], job: Job) -> Any:
-        """Await an async function, in an asyncio task that ends with it."""
+        """Await an async function inside all hooks. Call it in a new asyncio task: `current_job` is not reset."""
         current_job.set(job)
-        if not (db := _find_django_db()) and not self._managers:
+        db = _find_django_db()
+        if not db and not self._managers:
             return await function(job)
         async with AsyncExitStack() as stack:
             if db:  # the queries get a thread of their own, so that no connection of another task is closed
                 sync = import_module("asgiref.sync")
                 context = await stack.enter_async_context(sync.ThreadSensitiveContext())
                 stack.push_async_callback(_close_connections, db, sync, context)
-            self._enter(stack, job)
+            self._enter_hooks(stack, job)
             return await function(job)
 
-    def _enter(self, stack: ExitStack | AsyncExitStack, job: Job) -> None:
+    def _enter_hooks(self, stack: ExitStack | AsyncExitStack, job: Job) -> None:
         for create in self._managers:
             manager = create(job)
             if not hasattr(manager, "__enter__"):
                 raise TypeError("a function of around_task is no context manager; add `yield` where the task runs")
             manager.__enter__()
-            # It must not suppress the exception: a missing `raise` would complete the tasks that fail.
-            stack.push(lambda *error, leave=manager.__exit__: leave(*error) and False)
+
+            def leave(*error: Any, exit_manager: Callable[..., object] = manager.__exit__) -> None:
+                # Drop the return value. A hook that suppressed the exception would complete a failed task.
+                exit_manager(*error)
+
+            stack.push(leave)
 
 
 async def _close_connections(db: Any, sync: Any, context: Any) -> None:
@@ -73,14 +80,18 @@ async def _close_connections(db: Any, sync: Any, context: Any) -> None:
 
 @cache
 def _forward_log_records() -> None:
-    """Copy records when they are created. A handler would switch off `basicConfig` and the handler of last resort."""
+    """Copy every log record of this process to the current job's output from now on.
+
+    This replaces the record factory, because adding a handler would disable `basicConfig` and `logging.lastResort`.
+    """
     create_record = logging.getLogRecordFactory()
     formatter = logging.Formatter("%(levelname)s %(name)s: %(message)s")
 
     def create_and_forward(*args: Any, **keywords: Any) -> logging.LogRecord:
         record = create_record(*args, **keywords)
-        if (job := current_job.get()) and record.name:  # `makeLogRecord` begins with an empty record
-            with suppress(Exception):  # the handlers of the program report a faulty message
+        job = current_job.get()
+        if job and record.name:  # `makeLogRecord` begins with an empty record
+            with suppress(Exception):  # the program's own handlers report a malformed message
                 job.log(formatter.format(copy(record)))  # a formatter leaves its text in the record
         return record
 
@@ -89,5 +100,6 @@ def _forward_log_records() -> None:
 
 
 def _find_django_db() -> Any:
+    """Return the module `django.db` if the program has configured Django, or None."""
     is_used = "django.db" in sys.modules and import_module("django.conf").settings.configured
     return import_module("django.db") if is_used else None

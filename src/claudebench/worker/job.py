@@ -17,10 +17,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 CancelReason = Literal["lost", "timeout", "stopped"]
-OUTPUT_MAX = 1_048_576  # bytes of a task
-OUTPUT_CALL_MAX = 65_536  # bytes of a report
+OUTPUT_MAX = 1_048_576  # bytes of output per task
+OUTPUT_CALL_MAX = 65_536  # bytes of output per `task.report` call
 CHUNK_CHARACTERS = OUTPUT_CALL_MAX // 8  # a character has up to 6 bytes in JSON
-MESSAGE_MAX = 500
+MESSAGE_MAX = 500  # characters in a progress message
 RESULT_MAX = 65_536  # bytes of JSON
 RELEASE_DELAY_MAX_S = 31_622_400  # 366 days
 
@@ -29,11 +29,12 @@ current_job: ContextVar[Job | None] = ContextVar("current_job", default=None)
 
 @cache
 def find_pydantic_adapter(type_: Any) -> Any:
-    """Return the `TypeAdapter` of a type of pydantic, and None for other types."""
+    """Return the `TypeAdapter` for a pydantic type, or None for any other type."""
     return import_module("pydantic").TypeAdapter(type_) if hasattr(type_, "__get_pydantic_core_schema__") else None
 
 
 def _encode_other(value: Any) -> Any:
+    """Convert a value that msgspec cannot encode to one that it can, or raise `TypeError`."""
     if adapter := find_pydantic_adapter(value.__class__):
         return adapter.dump_python(value, mode="json", by_alias=True, round_trip=True)
     if isinstance(value, PurePath):
@@ -47,7 +48,7 @@ _encode = msgspec.json.Encoder(enc_hook=_encode_other).encode
 
 
 class FailTask(Exception):
-    """Raise this in a function to fail the task for good, or with `retryable` only this attempt."""
+    """An exception that fails the task permanently. With `retryable`, it fails only this attempt."""
 
     def __init__(self, error: str = "failed", *, retryable: bool = False) -> None:
         """Create the exception. `error` is stored with the task."""
@@ -56,7 +57,7 @@ class FailTask(Exception):
 
 
 class ReleaseTask(Exception):
-    """Raise this in a function to return the task to the queue. It uses no attempt; 20 releases make a dead letter."""
+    """An exception that returns the task to the queue without using an attempt. 20 releases dead-letter the task."""
 
     def __init__(self, delay_s: float = 0.0) -> None:
         """Create the exception. The task cannot be claimed for `delay_s` seconds, at most 366 days.
@@ -71,16 +72,19 @@ class ReleaseTask(Exception):
 
 
 class Paused(ReleaseTask):
-    """The worker is paused. The task is not at fault, so the release does not count towards the 20 either."""
+    """A release because the worker is paused. It does not count towards the task's limit of 20 releases."""
 
     def __init__(self, reason: str = "", delay_s: float = 0.0) -> None:
-        """Create the exception. `reason` is a sentence for the person."""
+        """Create the exception. `reason` is a sentence for the user."""
         super().__init__(delay_s)
         self.reason = reason
 
 
 class AskPerson(Exception):
-    """Releases the task until a person answers. It uses no attempt. With `no change`, the person can also accept."""
+    """An exception that releases the task until the user answers a question. It uses no attempt.
+
+    If `kind` is `no change`, the user can also accept the task as done.
+    """
 
     def __init__(self, question: str, kind: Literal["question", "no change", "budget"] = "question") -> None:
         super().__init__(question)
@@ -89,7 +93,10 @@ class AskPerson(Exception):
 
 
 class SplitTask(Exception):
-    """Releases the task until its new parts are completed. A part has `text`, and can have `after`, such as ["#1"]."""
+    """An exception that splits the task into parts, and releases it until they are completed.
+
+    Each part has a `text`, and can list the parts that it depends on in `after`, such as ["#1"].
+    """
 
     def __init__(self, parts: list[dict[str, Any]]) -> None:
         super().__init__()
@@ -170,8 +177,11 @@ class Job:
             self._output.append(chunk)
 
     def set_waiting(self, id_: str, is_waiting: bool) -> None:  # noqa: FBT001 - a process sends it by position
-        """Report that the function begins or ceases to wait for the result of a task."""
-        (self.awaited.append if is_waiting else self.awaited.remove)(id_)
+        """Record that the function starts or stops waiting for another task's result."""
+        if is_waiting:
+            self.awaited.append(id_)
+        else:
+            self.awaited.remove(id_)
         self._on_wait()
 
     def take_report(self) -> dict[str, Any]:
@@ -183,14 +193,17 @@ class Job:
             report["progress"], report["message"] = progress
         chunks: list[str] = []
         size = 0
-        while self._output and (size := size + len(_encode(self._output[0]))) <= OUTPUT_CALL_MAX:
+        while self._output:
+            size += len(_encode(self._output[0]))
+            if size > OUTPUT_CALL_MAX:
+                break
             chunks.append(self._output.popleft())
         if chunks:
             report["output"] = "".join(chunks)
         return report
 
     def restore_report(self, report: dict[str, Any]) -> None:
-        """Take back a report that could not be sent."""
+        """Queue a report again that could not be sent. Newer progress is kept."""
         if "progress" in report and not self._progress:
             self._progress = (report["progress"], report["message"])
         if "output" in report:

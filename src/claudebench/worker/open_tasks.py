@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
     from claudebench.client.async_client import AsyncClient
 
-SOON_S = 900
+SOON_S = 900  # a worker waits for a delayed task that becomes ready within this time
 PAGE = 1000
 
 
@@ -21,38 +21,49 @@ async def read_open_tasks(client: AsyncClient) -> list[dict[str, Any]]:
     """Return the tasks that are pending or in progress."""
     tasks: dict[str, dict[str, Any]] = {}
     for status in ("in_progress", "pending", "in_progress"):  # a task can move either way between two calls
-        cursor: dict[str, Any] | None = {}
-        while cursor is not None:
+        cursor: dict[str, Any] = {}
+        while True:
             page = await client.call("task.list", status=status, limit=PAGE, **cursor)
             tasks |= {task["id"]: task for task in page["tasks"]}
-            cursor = {"cursor": page["nextCursor"]} if page["hasMore"] else None
+            if not page["hasMore"]:
+                break
+            cursor = {"cursor": page["nextCursor"]}
     return list(tasks.values())
 
 
 def can_do(registration: Mapping[str, Any], task: Mapping[str, Any]) -> bool:
-    """Return whether an instance has the type and the roles of a task, and takes the tasks of its person."""
-    has_needs = task.get("type") in registration.get("types", [None]) and {*task["requires"]} <= {
-        *registration["roles"]
-    }
-    persons = {member_of(registration["instanceId"]) or OWNER, *registration.get("fromMembers", ())}
-    return has_needs and bool(persons & {task.get("member", OWNER), EVERYBODY})
+    """Return whether an instance handles the task's type, has its required roles, and accepts its member's tasks."""
+    if task.get("type") not in registration.get("types", [None]):
+        return False
+    if not set(task["requires"]) <= set(registration["roles"]):
+        return False
+    instance_member = member_of(registration["instanceId"]) or OWNER
+    accepted_members = {instance_member, *registration.get("fromMembers", ())}
+    return EVERYBODY in accepted_members or task.get("member", OWNER) in accepted_members
 
 
-async def find_other_persons(client: AsyncClient, registration: Mapping[str, Any]) -> set[str]:
-    """Return the persons with ready tasks that no instance takes, and that this one could do with `--from`."""
+async def find_unserved_members(client: AsyncClient, registration: Mapping[str, Any]) -> set[str]:
+    """Return the members whose ready tasks have no worker, but which this instance could run with `--from`."""
     queues = (await client.call("task.backlog"))["unserved"]
-    for_all = {**registration, "fromMembers": [EVERYBODY]}
-    return {each.get("member", OWNER) for each in queues if can_do(for_all, each) and not can_do(registration, each)}
+    open_to_all = {**registration, "fromMembers": [EVERYBODY]}
+    return {
+        queue.get("member", OWNER) for queue in queues if can_do(open_to_all, queue) and not can_do(registration, queue)
+    }
 
 
 async def expects_task(client: AsyncClient, registration: Mapping[str, Any]) -> bool:
-    """Return whether a task of this instance is ready within 15 minutes, or only another worker has to end first.
+    """Return whether this instance may soon get a task, so that it is worth waiting.
 
-    A worker is an instance that loses its tasks as quickly as this one. A person or a session can keep a task for days.
+    That is the case if a suitable task is due within 15 minutes and depends only on tasks that workers are running.
+    A suitable task that another worker is running counts too, because that worker may die.
+
+    Only instances with a `deadAfterMs` as short as ours count as workers. A user or a session can hold a task for days.
     """
     tasks = await read_open_tasks(client)
     instances = (await client.call("instance.list", limit=PAGE))["instances"]
-    workers = {each["instanceId"] for each in instances if each["deadAfterMs"] <= registration["deadAfterMs"]}
+    workers = {
+        instance["instanceId"] for instance in instances if instance["deadAfterMs"] <= registration["deadAfterMs"]
+    }
     running = {task["id"] for task in tasks if task["status"] == "in_progress" and task.get("assignedTo") in workers}
 
     def is_expected(task: Mapping[str, Any]) -> bool:
@@ -60,6 +71,7 @@ async def expects_task(client: AsyncClient, registration: Mapping[str, Any]) -> 
             return task["id"] in running
         is_soon = "runAt" not in task or datetime.fromisoformat(task["runAt"]).timestamp() < time() + SOON_S
         is_free = task.get("assignedTo") in {None, registration["instanceId"]} and "question" not in task
-        return is_soon and is_free and not task.get("blocked") and running >= {*task.get("openDependencies", ())}
+        waits_only_for_running = set(task.get("openDependencies", ())) <= running
+        return is_soon and is_free and not task.get("blocked") and waits_only_for_running
 
     return any(can_do(registration, task) and is_expected(task) for task in tasks)

@@ -1,4 +1,4 @@
-"""Collects ended processes in a worker that is process 1, and so becomes the parent of every orphan."""
+"""Reaps zombies when the worker is process 1 of a container, which makes it the parent of every orphan."""
 
 from __future__ import annotations
 
@@ -14,29 +14,29 @@ if TYPE_CHECKING:
 
 
 def collect_orphans(execute: Callable[[Job], Awaitable[Any]]) -> Callable[[Job], Awaitable[Any]]:
-    """Return `execute`, which now collects zombies before and after each job.
+    """Wrap `execute` so that zombie processes are reaped before and after each job.
 
-    A function may still need the exit code of a process, so only zombies that are older than all running jobs count.
+    A running job may still need its child's exit code, so only zombies that predate all running jobs are reaped.
     """
     import multiprocessing  # noqa: PLC0415 - slow to import
 
-    older: dict[Job, set[int]] = {}
+    zombies_at_start: dict[Job, set[int]] = {}
 
-    def collect() -> set[int]:
+    def reap() -> set[int]:
         zombies = _find_zombies()
-        for pid in zombies.intersection(*older.values()):
-            multiprocessing.active_children()  # it must collect its own, or takes them for alive
+        for pid in zombies.intersection(*zombies_at_start.values()):
+            multiprocessing.active_children()  # it must reap its own children, or it considers them alive
             with suppress(ChildProcessError):
                 os.waitpid(pid, os.WNOHANG)
         return zombies
 
     async def run(job: Job) -> Any:
-        older[job] = collect()
+        zombies_at_start[job] = reap()
         try:
             return await execute(job)
         finally:
-            del older[job]
-            collect()
+            del zombies_at_start[job]
+            reap()
 
     return run
 
@@ -47,5 +47,9 @@ def _find_zombies() -> set[int]:
     with suppress(ChildProcessError):
         # `waitid` is much quicker than the list. Only a container on Linux makes a worker process 1.
         if sys.platform == "linux" and os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT):
-            return {each.pid for each in psutil.process_iter(["status"]) if each.info["status"] == psutil.STATUS_ZOMBIE}
+            return {
+                process.pid
+                for process in psutil.process_iter(["status"])
+                if process.info["status"] == psutil.STATUS_ZOMBIE
+            }
     return set()

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 ERROR_CHARACTERS_MAX = 2_000
 QUESTION_CHARACTERS_MAX = 4_000
 MINUTE_S = 60
-QUICK_LINES_MAX = 20
+QUICK_LINES_MAX = 20  # see `OutcomeLog`
 ENDINGS = {
     "task.complete": "completed",
     "task.fail": "failed",
@@ -50,7 +50,7 @@ def _mask_secrets(record: logging.LogRecord) -> bool:
 
 
 class Outcome(NamedTuple):
-    """A command and its parameters, without the instance."""
+    """How a job ended, as the command that reports it to the server. The sender adds `instanceId` to `params`."""
 
     job: Job
     method: str
@@ -72,8 +72,10 @@ def find_outcome(job: Job, execution: asyncio.Future[Any], *, is_stopping: bool)
         return None
     if job.cancel_reason == "timeout":
         return failed(job, f"the time limit of {job.task['timeoutMs'] / 1000:g} s was exceeded", retryable=True)
-    if error and (outcome := _released(job, error)):
-        return outcome
+    if error:
+        release = _find_release(job, error)
+        if release:
+            return release
     try:
         return _outcome(job, "task.complete", {"result": encode_result(execution.result())})
     except FailTask as failure:
@@ -85,11 +87,12 @@ def find_outcome(job: Job, execution: asyncio.Future[Any], *, is_stopping: bool)
         log.warning(
             "%s failed while the worker stops, and is released: %s", job.id, _printable(outcome.params["error"])
         )
-        return _released(job, ReleaseTask())
+        return _find_release(job, ReleaseTask())
     return outcome
 
 
-def _released(job: Job, error: BaseException) -> Outcome | None:
+def _find_release(job: Job, error: BaseException) -> Outcome | None:
+    """Return the outcome that hands the task back without failing it, or None if the exception is a failure."""
     if isinstance(error, AskPerson):
         question = to_utf8(error.question.strip()[-QUESTION_CHARACTERS_MAX:]) or "(no message)"
         return _outcome(job, "task.ask", {"question": question, "kind": error.kind})
@@ -120,19 +123,20 @@ def show_log() -> None:
 
 
 class OutcomeLog:
-    """Logs how jobs end. Nobody can read thousands of lines a second, and they cost the worker much of its time.
+    """A throttled log of how jobs end. Thousands of lines a second would be unreadable, and slow the worker down.
 
-    After 20 lines between two summaries, tasks that are completed within a second get their line at the level DEBUG.
+    Between two summaries, the first 20 tasks that complete in under a second are logged at INFO, and the rest at DEBUG.
     """
 
     def __init__(self) -> None:
-        self._quick = 0
+        self._quick_completions = 0
 
     def add(self, job: Job, outcome: Outcome | None, duration_s: float) -> None:
         """Log how a job ended. Without an outcome, its task was taken away."""
         is_quick = outcome is not None and outcome.method == "task.complete" and duration_s < 1
-        self._quick += is_quick
-        level = logging.DEBUG if is_quick and self._quick > QUICK_LINES_MAX else logging.INFO
+        if is_quick:
+            self._quick_completions += 1
+        level = logging.DEBUG if is_quick and self._quick_completions > QUICK_LINES_MAX else logging.INFO
         if log.isEnabledFor(level):
             ending = ENDINGS[outcome.method] if outcome else "was cancelled or has another worker"
             error = _printable(f": {outcome.params['error']}") if outcome and "error" in outcome.params else ""
@@ -140,9 +144,9 @@ class OutcomeLog:
 
     def summarise(self) -> None:
         """Log the number of tasks that have no line of their own."""
-        if self._quick > QUICK_LINES_MAX:
-            log.info("and %d more completed", self._quick - QUICK_LINES_MAX)
-        self._quick = 0
+        if self._quick_completions > QUICK_LINES_MAX:
+            log.info("and %d more completed", self._quick_completions - QUICK_LINES_MAX)
+        self._quick_completions = 0
 
 
 def log_exception(job: Job, error: BaseException) -> None:

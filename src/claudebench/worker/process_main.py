@@ -1,4 +1,4 @@
-"""The program of a process of the pool. Its arguments are its pipe, and a mark by which the watchdog finds it."""
+"""The entry point of a pool process. Its arguments are its pipe's file descriptor, and a marker for the watchdog."""
 
 import sys
 from multiprocessing import connection, current_process, spawn

@@ -1,7 +1,9 @@
 """Runs functions in processes of their own.
 
 A process imports the program of the worker again, as `multiprocessing` does with `spawn`, and is kept for later jobs.
-Tasks, output and results are JSON on a pipe.
+Tasks, output and results are JSON on a pipe. The worker sends `[function address, task]`, or an empty message to end
+the process. The process acknowledges a task with an empty message. It then sends any number of `[method, *arguments]`,
+which call that method of the worker's `Job`, and finally the outcome (see `_run_job`).
 
 SIGTERM does not cancel a job, because a service manager sends it to all processes of a worker that is to stop.
 """
@@ -52,7 +54,7 @@ class ProcessEnded(Exception):
 
 
 class ProcessPool:
-    """Starts a process whenever all others have a job."""
+    """The processes for functions with `process=True`. The pool grows whenever all of them are busy."""
 
     def __init__(self, directory: Path, max_tasks: int | None, max_memory_mb: float | None) -> None:
         """Create a pool without processes. They start in `directory`, and are replaced when they reach a limit."""
@@ -76,7 +78,8 @@ class ProcessPool:
                 return await self._run_in(self._idle.pop(), function, job)
         try:
             process = FunctionProcess(self._directory)
-            self._all = [process, *(each for each in self._all if not each.has_ended.is_set())]
+            alive = [other for other in self._all if not other.has_ended.is_set()]
+            self._all = [process, *alive]
             return await self._run_in(process, function, job)
         except (OSError, ProcessEnded) as error:
             log.warning("%s is released, because its process did not start: %s", job.id, error)
@@ -86,15 +89,17 @@ class ProcessPool:
         try:
             return await run_in_thread(partial(process.run, function, job), process.cancel)
         finally:
-            if process.is_idle and self._is_spent(process):
+            if process.is_idle and self._has_reached_limit(process):
                 process.close()
             elif process.is_idle:
                 self._idle.append(process)
 
-    def _is_spent(self, process: FunctionProcess) -> bool:
-        if self._max_memory_mb and (memory_mb := process.memory_mb()) > self._max_memory_mb:
-            log.info("process %d uses %d MB and is replaced", process.pid, memory_mb)
-            return True
+    def _has_reached_limit(self, process: FunctionProcess) -> bool:
+        if self._max_memory_mb:
+            memory_mb = process.memory_mb()
+            if memory_mb > self._max_memory_mb:
+                log.info("process %d uses %d MB and is replaced", process.pid, memory_mb)
+                return True
         return process.tasks >= (self._max_tasks or inf)
 
     def close(self) -> None:
@@ -114,7 +119,8 @@ class FunctionProcess:
         """Start the process."""
         self.tasks = 0
         self.has_ended = Event()
-        self._has_job = self._is_cancelled = False
+        self._has_job = False
+        self._is_cancelled = False
         self._pipe, other_end = Pipe()
         flags = subprocess._args_from_interpreter_flags()  # type: ignore[attr-defined]  # noqa: SLF001 - such as -O
         self._process = subprocess.Popen(  # noqa: S603 - this interpreter
@@ -168,22 +174,30 @@ class FunctionProcess:
             if self.tasks == 1:
                 self._pipe.send((os.getpid(), _describe_program()))
             self._pipe.send_bytes(_encode((function.address, job.task)))
-            self._pipe.recv_bytes()
+            self._pipe.recv_bytes()  # the acknowledgement
             has_begun = True
-            while (message := _decode(self._pipe.recv_bytes()))[0] in {"progress", "log", "set_waiting"}:
-                getattr(job, message[0])(*message[1:])
+            while True:
+                kind, *values = _decode(self._pipe.recv_bytes())
+                if kind not in {"progress", "log", "set_waiting"}:
+                    break  # this is the outcome
+                getattr(job, kind)(*values)
         except (EOFError, OSError):
             self.kill(KILL_AFTER_S)
             error = f"the process of the function ended with exit code {self._process.wait()}"
-            raise FailTask(error, retryable=True) if has_begun else ProcessEnded(error) from None
+            if has_begun:
+                raise FailTask(error, retryable=True) from None
+            raise ProcessEnded(error) from None
         if self._is_cancelled:
             self.close()
             self.has_ended.wait()
         self._has_job = False
-        return _finish(*message)
+        return _finish(kind, *values)
 
     def _watch(self, other_end: Connection) -> None:
-        """Wait for the end of the process. Its pipe does not show that, because its children can keep it open."""
+        """Wait until the process exits, then kill its children and shut down the pipe, which wakes up `run`.
+
+        The pipe would not close by itself, because children can inherit it.
+        """
         self._process.wait()
         self.kill()
         self.has_ended.set()
@@ -201,11 +215,14 @@ def _describe_program() -> dict[str, Any]:
     main = sys.modules["__main__"]
     program: dict[str, Any] = {"sys_path": sys.path, "sys_argv": sys.argv}
     if spec := getattr(main, "__spec__", None):
-        return program | {"init_main_from_name": spec.name}
-    return program | ({"init_main_from_path": main.__file__} if hasattr(main, "__file__") else {})
+        program["init_main_from_name"] = spec.name
+    elif hasattr(main, "__file__"):
+        program["init_main_from_path"] = main.__file__
+    return program
 
 
 def _finish(kind: str, *values: Any) -> Any:
+    """Turn an outcome of `_run_job` back into the function's result or exception."""
     if kind == "release":
         raise ReleaseTask(*values)
     if kind == "fail":
@@ -263,10 +280,12 @@ def run_jobs(pipe: Connection, worker_pid: int) -> None:
 
 
 def _enter_process(function: Any, stack: ExitStack) -> None:
-    for around in function._worker._around_process:  # noqa: SLF001 - of this package
-        if inspect.isgenerator(steps := around()):
-            next(steps)
-            stack.callback(next, steps, None)
+    """Run the worker's synchronous `around_process` hooks up to their `yield`. Closing `stack` runs the rest."""
+    for hook in function._worker._around_process:  # noqa: SLF001 - of this package
+        generator = hook()
+        if inspect.isgenerator(generator):
+            next(generator)
+            stack.callback(next, generator, None)
 
 
 def _cancel(job: Job, *_: object) -> NoReturn:
@@ -275,7 +294,7 @@ def _cancel(job: Job, *_: object) -> NoReturn:
 
 
 def _run_job(job: Job, address: list[str]) -> tuple[Any, ...]:
-    """Run a job and return its outcome for `_finish`."""
+    """Run a job and return `("complete", result)`, `("release", delay_s)` or `("fail", error, retryable)`."""
     try:
         function = find_function(*address)
         with continue_trace(job.traceparent):

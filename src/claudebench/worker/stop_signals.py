@@ -17,9 +17,9 @@ if TYPE_CHECKING:
     from claudebench.worker.task_loop import TaskLoop
 
 
-NUMBERS = (signal.SIGINT, signal.SIGTERM)
-_stops: list[Callable[[], None]] = []
-"""Stops each worker that runs in the main thread."""
+STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
+_stop_callbacks: list[Callable[[], None]] = []
+"""One callback for each worker that runs in the main thread."""
 
 
 @contextmanager
@@ -30,7 +30,8 @@ def stopped_by_signals(loop: TaskLoop, within_s: float) -> Iterator[None]:
     web server.
     """
     is_main = threading.current_thread() is threading.main_thread()
-    if not is_main or not (_stops or signal.getsignal(signal.SIGTERM) is signal.SIG_DFL):
+    has_foreign_handler = not _stop_callbacks and signal.getsignal(signal.SIGTERM) is not signal.SIG_DFL
+    if not is_main or has_foreign_handler:
         yield
         return
     event_loop = asyncio.get_running_loop()
@@ -45,31 +46,31 @@ def stopped_by_signals(loop: TaskLoop, within_s: float) -> Iterator[None]:
             log.warning("stopping; running tasks have %g s to end, a second signal stops at once", within_s)
             loop.stop(within_s)
 
-    if not _stops:
-        for number in NUMBERS:
+    if not _stop_callbacks:
+        for number in STOP_SIGNALS:
             event_loop.add_signal_handler(number, _stop_all)
-    _stops.append(stop)
+    _stop_callbacks.append(stop)
     try:
         yield
     finally:
-        _stops.remove(stop)
-        if not _stops:
-            for number in NUMBERS:
+        _stop_callbacks.remove(stop)
+        if not _stop_callbacks:
+            for number in STOP_SIGNALS:
                 event_loop.remove_signal_handler(number)
 
 
 def _stop_all() -> None:
-    for stop in _stops:
+    for stop in _stop_callbacks:
         stop()
 
 
-def _leave_signals() -> None:
-    """End a forked process with the signals that it receives. The handlers of its parent would stop the parent."""
-    if _stops:
-        _stops.clear()
+def _reset_signals_after_fork() -> None:
+    """Restore the default handlers in a forked child. With the inherited ones, its signals would stop the parent."""
+    if _stop_callbacks:
+        _stop_callbacks.clear()
         signal.set_wakeup_fd(-1)
-        for number in NUMBERS:
+        for number in STOP_SIGNALS:
             signal.signal(number, signal.SIG_DFL)
 
 
-os.register_at_fork(after_in_child=_leave_signals)
+os.register_at_fork(after_in_child=_reset_signals_after_fork)

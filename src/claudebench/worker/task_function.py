@@ -1,4 +1,4 @@
-"""Functions that do tasks, and the tasks that call them."""
+"""`TaskFunction`, a function declared with `@worker.task`, and `EnqueuedTask`, the handle of one call to it."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from importlib import import_module
 from inspect import Parameter
 from math import inf
 from time import monotonic
-from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Self, TypedDict, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, ParamSpec, Protocol, Self, TypedDict, TypeVar, Unpack
 
 from claudebench.core.telemetry.secret_names import MASK, names_secret
 from claudebench.worker.around import KEEP_UNDEFINED_NAMES
@@ -25,25 +25,58 @@ from claudebench.worker.values import ValueType, find_dropped_field
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
-    from claudebench.worker.worker import Worker
+    from claudebench.client.async_client import AsyncClient
+    from claudebench.client.client import Client
+    from claudebench.worker.around import AroundTasks
 
-SHARED_WAIT_MAX_S = 1.0  # of one call that takes turns with others
-REPLY_WITHIN_S = 5.0  # after the time that the server was asked to wait
-EXPLAIN_AFTER_S = 5.0  # and the longest call, since a thread cannot be interrupted in it
+SHARED_WAIT_MAX_S = 1.0  # the longest `task.wait` call while other callers need the connection
+REPLY_WITHIN_S = 5.0  # extra time for the reply, after the server's own wait has ended
+EXPLAIN_AFTER_S = 5.0  # when to call `task.why`; also the longest `task.wait`, which a thread cannot interrupt
 UNSERVED = frozenset({"no_worker", "type", "roles", "member", "halted"})
 """The reasons of `task.why` for which a task can wait forever."""
 
 BATCH_MAX = 100  # tasks in a request
 TEXT_MAX = 200
-NAMED = {Parameter.POSITIONAL_OR_KEYWORD, Parameter.KEYWORD_ONLY, Parameter.VAR_KEYWORD}
-DEPLOY_RELEASES_MAX, DEPLOY_DELAY_MAX_S = 19, 60  # 14 minutes in all; the next release would make a dead letter
-NEW_VALUE = re.compile(r"Invalid enum value|unknown field|\[type=(enum|literal_error|extra_forbidden)]")  # in errors
+NAMED_KINDS = {Parameter.POSITIONAL_OR_KEYWORD, Parameter.KEYWORD_ONLY, Parameter.VAR_KEYWORD}
+# During a deployment, a task waits 14 minutes in total for a newer worker. A 20th release would dead-letter it.
+DEPLOY_RELEASES_MAX = 19
+DEPLOY_DELAY_MAX_S = 60
+# Errors of msgspec and pydantic about an enum member or a field that newer code may have added.
+NEW_VALUE = re.compile(r"Invalid enum value|unknown field|\[type=(enum|literal_error|extra_forbidden)]")
 JSON_KEY = re.compile(r'"([\w-]{1,200})":')
 
 Arguments = ParamSpec("Arguments")
 Returned = TypeVar("Returned")  # by a direct call, so a coroutine for an async function
 Result = TypeVar("Result")
 _process_functions: dict[tuple[str, str, str], TaskFunction[..., Any, Any]] = {}
+"""The functions with `process=True`, by their address: module, qualified name and task type."""
+
+
+class ProcessRunner(Protocol):
+    """An object that runs a task function in another process. `ProcessPool` implements it."""
+
+    async def run(self, function: TaskFunction[..., Any, Any], job: Job) -> Any:
+        """Run the job and return its result."""
+
+
+class TaskHost(Protocol):
+    """The services that a task function needs to enqueue and run tasks. `Worker` implements it."""
+
+    @property
+    def client(self) -> Client:
+        """The blocking client."""
+
+    @property
+    def async_client(self) -> AsyncClient:
+        """The asyncio client."""
+
+    @property
+    def around(self) -> AroundTasks:
+        """The setup and cleanup for each task."""
+
+    @property
+    def processes(self) -> ProcessRunner:
+        """The runner for functions with `process=True`."""
 
 
 class TaskFailed(Exception):
@@ -51,9 +84,9 @@ class TaskFailed(Exception):
 
 
 class EnqueuedTask(Generic[Result]):
-    """A task that was created. `id` is such as `t-7`."""
+    """A handle of a created task, with which you can wait for its result. `id` is the task's id, such as `t-7`."""
 
-    def __init__(self, id_: str, worker: Worker, convert: Callable[[Any], Result] = lambda json: json) -> None:
+    def __init__(self, id_: str, worker: TaskHost, convert: Callable[[Any], Result] = lambda json: json) -> None:
         """Refer to a task, also to one that another process created."""
         self.id = id_
         self._convert = convert
@@ -66,8 +99,8 @@ class EnqueuedTask(Generic[Result]):
     def result(self, timeout_s: float | None = None) -> Result:
         """Wait for the end of the task and return the result of its function.
 
-        After 5 seconds it logs a warning if no worker can do the task. In the function of another task, it lends the
-        slot of that function to this task.
+        After 5 seconds it logs a warning if no worker can do the task. When called inside another task's function, the
+        worker may run this task in the waiting function's slot.
 
         Raises:
             TaskFailed: the task or one of its dependencies failed for good or was cancelled.
@@ -79,7 +112,7 @@ class EnqueuedTask(Generic[Result]):
         with _waiting_for(self.id):
             while True:
                 task = self._worker.client.call("task.wait", **self._wait_request(deadline, EXPLAIN_AFTER_S))
-                if _has_ended(task, deadline):
+                if _check_completed(task, deadline):
                     return self._convert(task.get("result"))
                 if task["status"] == "pending":
                     self._check_reason(task, self._worker.client.call("task.why", id=self.id))
@@ -97,30 +130,35 @@ class EnqueuedTask(Generic[Result]):
             async with asyncio.timeout(None if timeout_s is None else timeout_s + REPLY_WITHIN_S):
                 while True:
                     task = await client.call("task.wait", **self._wait_request(deadline, wait_max_s))
-                    if _has_ended(task, deadline):
+                    if _check_completed(task, deadline):
                         return self._convert(task.get("result"))
                     if task["status"] == "pending" and monotonic() >= explain_at:
                         self._check_reason(task, await client.call("task.why", id=self.id))
                     wait_max_s = SHARED_WAIT_MAX_S if client.is_crowded else EXPLAIN_AFTER_S
 
-    def _check_reason(self, task: dict[str, Any], found: dict[str, Any]) -> None:
+    def _check_reason(self, task: dict[str, Any], why: dict[str, Any]) -> None:
+        """Raise `TaskFailed` if the reply of `task.why` shows that the task cannot start. Warn once if it may not."""
         job = current_job.get()
-        if found["reason"] == "blocked":
-            raise TaskFailed(f"{self.id} cannot start. {found['explanation']} (see: claudebench task why {self.id})")
+        if why["reason"] == "blocked":
+            raise TaskFailed(f"{self.id} cannot start. {why['explanation']} (see: claudebench task why {self.id})")
         if job and job.id in task.get("openDependencies", ()):
             raise TaskFailed(f"{self.id} cannot start, because it depends on {job.id}, which waits for its result")
-        if (job or found["reason"] in UNSERVED) and not self._has_warned:
-            log.warning("%s waits: %s", self.id, found["explanation"])
+        if (job or why["reason"] in UNSERVED) and not self._has_warned:
+            log.warning("%s waits: %s", self.id, why["explanation"])
             self._has_warned = True
 
     def _wait_request(self, deadline: float, wait_max_s: float) -> dict[str, Any]:
+        """Return the arguments of a `task.wait` call that ends at the deadline, or after `wait_max_s` if sooner."""
         left_s = max(deadline - monotonic(), 0.0)
-        limit = {} if left_s == inf else {"timeout_s": left_s + REPLY_WITHIN_S}
-        return {"id": self.id, "timeoutMs": round(1000 * min(left_s, wait_max_s)), **limit}
+        request = {"id": self.id, "timeoutMs": round(1000 * min(left_s, wait_max_s))}
+        if left_s != inf:
+            request["timeout_s"] = left_s + REPLY_WITHIN_S
+        return request
 
 
 @contextmanager
 def _waiting_for(id_: str) -> Iterator[None]:
+    """Mark the current job as waiting for a task during the block, so that the worker can lend out its slot."""
     job = current_job.get() or Job({})  # outside of a task, nobody is notified
     job.set_waiting(id_, is_waiting=True)
     try:
@@ -129,7 +167,8 @@ def _waiting_for(id_: str) -> Iterator[None]:
         job.set_waiting(id_, is_waiting=False)
 
 
-def _has_ended(task: dict[str, Any], deadline: float) -> bool:
+def _check_completed(task: dict[str, Any], deadline: float) -> bool:
+    """Return whether the task is completed. Raise if it failed, was cancelled, or is still open at the deadline."""
     if task["status"] == "failed":
         raise TaskFailed(f"{task['id']}: {task['error']}")
     if task["status"] == "cancelled":
@@ -167,10 +206,10 @@ class TaskOptions(TypedDict, total=False):
 
 
 def _strings(values: Iterable[object]) -> list[object]:
-    found = list(values)
-    if isinstance(values, str) or not all(isinstance(each, str) for each in found):
+    strings = list(values)
+    if isinstance(values, str) or not all(isinstance(value, str) for value in strings):
         raise TypeError(f"{values!r} is not a list of strings; write it like labels=['nightly'], depends_on=[task.id]")
-    return found
+    return strings
 
 
 def _milliseconds(seconds: float | timedelta) -> int:
@@ -185,25 +224,31 @@ def _iso(time: datetime) -> str:
     return time.isoformat()
 
 
-FIELDS: dict[str, tuple[str, Callable[[Any], Any]]] = {
-    "text": ("text", str),
-    "priority": ("priority", int),
-    "delay_s": ("delayMs", _milliseconds),
-    "run_at": ("runAt", _iso),
-    "timeout_s": ("timeoutMs", _milliseconds),
-    "retries": ("maxAttempts", lambda retries: retries + 1),
-    "retry_delay_s": ("retryDelayMs", _milliseconds),
-    "requires": ("requires", _strings),
-    "depends_on": ("dependsOn", _strings),
-    "labels": ("labels", _strings),
+class OptionField(NamedTuple):
+    """The field of `task.create` that an option sets, and the function that converts the option's value."""
+
+    name: str
+    convert: Callable[[Any], Any]
+
+
+FIELDS = {
+    "text": OptionField("text", str),
+    "priority": OptionField("priority", int),
+    "delay_s": OptionField("delayMs", _milliseconds),
+    "run_at": OptionField("runAt", _iso),
+    "timeout_s": OptionField("timeoutMs", _milliseconds),
+    "retries": OptionField("maxAttempts", lambda retries: retries + 1),
+    "retry_delay_s": OptionField("retryDelayMs", _milliseconds),
+    "requires": OptionField("requires", _strings),
+    "depends_on": OptionField("dependsOn", _strings),
+    "labels": OptionField("labels", _strings),
 }
-"""The field of `task.create` for each option, and the function that converts its value."""
 
 
 class TaskFunction(Generic[Arguments, Returned, Result]):
     """A function that does the tasks of one type. Calling it runs it directly, as in a unit test."""
 
-    def __init__(self, function: Callable[..., Any], type_: str, worker: Worker, *, process: bool) -> None:
+    def __init__(self, function: Callable[..., Any], type_: str, worker: TaskHost, *, process: bool) -> None:
         """Create it with `Worker.task`.
 
         Raises:
@@ -225,14 +270,15 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
         namespace = getattr(original, "__globals__", {})
         self._result_type = ValueType(f"the result of {type_}", self._signature.return_annotation, namespace)
         self._types: dict[str, ValueType] = {}
-        self._other_type: Any = None  # of `**arguments`
+        self._kwargs_type: Any = None  # the type of a `**` parameter, if there is one
         for name, parameter in list(self._signature.parameters.items())[1:]:
             label = f"the argument {name} of {type_}"
             is_optional = parameter.default is None
             self._types[name] = ValueType(label, parameter.annotation, namespace, is_optional=is_optional)
             if parameter.kind is Parameter.VAR_KEYWORD:
-                self._other_type = self._types.pop(name)
+                self._kwargs_type = self._types.pop(name)
         if process:
+            # A pool process imports the main module under another name.
             self.address = (original.__module__.replace("__mp_main__", "__main__"), original.__qualname__, type_)
             _process_functions[self.address] = self
 
@@ -248,15 +294,15 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
             return await self._worker.processes.run(self, job)
         if self._is_async:
             return await run_in_event_loop(partial(self._worker.around.run_async, self._async_call, job))
-        return await run_in_thread(partial(self._worker.around.run, self._call_to_end, job))
+        return await run_in_thread(partial(self._worker.around.run, self._call_blocking, job))
 
     def run_in_process(self, job: Job) -> Any:
         """Run a job in the process that was started for it."""
         if self._is_async:
             return asyncio.run(self._worker.around.run_async(self._async_call, job))
-        return self._worker.around.run(self._call_to_end, job)
+        return self._worker.around.run(self._call_blocking, job)
 
-    def _call_to_end(self, job: Job) -> Any:
+    def _call_blocking(self, job: Job) -> Any:
         result = self._call(job)
         return asyncio.run(result) if inspect.iscoroutine(result) else result
 
@@ -266,31 +312,41 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
         return await result if inspect.isawaitable(result) else result
 
     def _call(self, job: Job) -> Any:
+        """Convert the job's JSON arguments to their annotated types, and call the function.
+
+        An unknown parameter, field or enum member may come from newer code, so the task is released instead of failed.
+        """
         arguments = {}
         for name, value in job.arguments.items():
-            if not (type_ := self._types.get(name, self._other_type)):
-                self._check({name: None for name in job.arguments if name in self._types})
+            type_ = self._types.get(name, self._kwargs_type)
+            if not type_:
+                # If a required argument is missing as well, the call is simply wrong, and fails here.
+                self._check_arguments({name: None for name in job.arguments if name in self._types})
                 raise self._leave_to_newer_worker(job, f"{self.type}{self._signature} has no parameter {name[:100]!r}")
             try:
                 arguments[name] = type_.decode(value)
             except TypeError as error:
-                is_new = NEW_VALUE.search(str(error))
-                raise self._leave_to_newer_worker(job, str(error)) if is_new else FailTask(str(error)) from None
-            if arguments[name] is not value and (field := find_dropped_field(value, arguments[name])):
-                raise self._leave_to_newer_worker(job, f"{name} of {self.type} has no field {field[:100]!r}")
+                if NEW_VALUE.search(str(error)):
+                    raise self._leave_to_newer_worker(job, str(error)) from None
+                raise FailTask(str(error)) from None
+            if arguments[name] is not value:
+                field = find_dropped_field(value, arguments[name])
+                if field:
+                    raise self._leave_to_newer_worker(job, f"{name} of {self.type} has no field {field[:100]!r}")
         try:
             return self._function(job, **arguments)
         except TypeError:
-            self._check(arguments)
+            self._check_arguments(arguments)  # if they match, the error came from inside the function
             raise
 
-    def _check(self, arguments: dict[str, Any]) -> None:
+    def _check_arguments(self, arguments: dict[str, Any]) -> None:
         try:
             self._signature.bind(None, **arguments)
         except TypeError as error:
             raise FailTask(f"the arguments do not match {self.type}{self._signature}: {error}") from None
 
     def _leave_to_newer_worker(self, job: Job, problem: str) -> Exception:
+        """Return the exception that releases the task with a growing delay, or fails it after too many releases."""
         releases = job.task.get("releases", 0)
         if releases >= DEPLOY_RELEASES_MAX:
             return FailTask(f"{problem}, and no newer worker took the task; correct the call or update the workers")
@@ -351,7 +407,8 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
                 "this process only imports the function of a task; enqueue below `if __name__ == '__main__':`"
             )
         options: dict[str, Any] = {"retry_delay_s": 1.0, **self._options}
-        for name in FIELDS.keys() & arguments.keys() - self._types.keys():
+        # A keyword is an option only if the function has no parameter of that name.
+        for name in FIELDS.keys() & (arguments.keys() - self._types.keys()):
             options[name] = arguments.pop(name)
         try:
             self._signature.bind(None, *args, **arguments)
@@ -359,16 +416,18 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
             raise TypeError(f"{self.type}({', '.join(self._types)}): {error}") from None
         shown = []
         encoded = {}
-        for name, value in (dict(zip(self._types, args, strict=False)) | arguments).items():
-            encoded[name] = self._types.get(name, self._other_type).encode(value)
+        named_arguments = dict(zip(self._types, args, strict=False)) | arguments
+        for name, value in named_arguments.items():
+            encoded[name] = self._types.get(name, self._kwargs_type).encode(value)
             names = {name, *JSON_KEY.findall(str(encoded[name], "utf-8"))}
-            shown.append(f"{name}={MASK if any(map(names_secret, names)) else repr(value)}")
+            has_secret = any(map(names_secret, names))
+            shown.append(f"{name}={MASK if has_secret else repr(value)}")
         call = f"{self.type}({', '.join(shown)})"
         return {
             "text": call if len(call) <= TEXT_MAX else call[: TEXT_MAX - 3] + "...",
             "type": self.type,
             "arguments": encoded,
-            **{FIELDS[name][0]: FIELDS[name][1](value) for name, value in options.items()},
+            **{FIELDS[option].name: FIELDS[option].convert(value) for option, value in options.items()},
         }
 
     def _enqueued(self, task: dict[str, Any]) -> EnqueuedTask[Result]:
@@ -377,27 +436,32 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
 
 def _find_original(function: Any) -> Any:
     """Return the function behind wrappers, `partial` and callable objects."""
-    if isinstance(function := inspect.unwrap(function), partial):
+    function = inspect.unwrap(function)
+    if isinstance(function, partial):
         return _find_original(function.func)
     return function if inspect.isroutine(function) or inspect.isclass(function) else _find_original(function.__call__)
 
 
-def _find_problem(original: Any, found: list[Parameter], *, process: bool) -> str:
+def _find_problem(original: Any, parameters: list[Parameter], *, process: bool) -> str:
+    """Return why a function cannot be declared as a task, or '' if it can."""
     if inspect.isclass(original) or inspect.isgeneratorfunction(original) or inspect.isasyncgenfunction(original):
         return "a class or a generator cannot do tasks; declare a function that returns its result"
-    if not found or found[0].kind >= Parameter.VAR_POSITIONAL or {each.kind for each in found[1:]} - NAMED:
+    takes_job = bool(parameters) and parameters[0].kind in {Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD}
+    others_are_named = all(parameter.kind in NAMED_KINDS for parameter in parameters[1:])
+    if not takes_job or not others_are_named:
         return "declare it as `def name(job, width, ...)`, with a name for each argument; wrappers need functools.wraps"
-    if found[0].name in {"self", "cls"}:
+    first = parameters[0]
+    if first.name in {"self", "cls"}:
         return "a method needs its object; declare it with `worker.task(mailer.send)`, or name the first parameter job"
-    if found[0].annotation is not Parameter.empty and not re.search(r"(?i)job\b|Any\b|object", str(found[0])):
-        return f"the first parameter receives the job; add `job` before `{found[0]}`"
+    if first.annotation is not Parameter.empty and not re.search(r"(?i)job\b|Any\b|object", str(first)):
+        return f"the first parameter receives the job; add `job` before `{first}`"
     if process and "<locals>" in original.__qualname__:
         return "a function with process=True must be at the top level of its module"
     return ""
 
 
 def find_function(module: str, name: str, type_: str) -> TaskFunction[..., Any, Any]:
-    """Return the function that has this `address` in the process of the worker, or raise `FailTask`."""
+    """Import a module in a pool process, and return the function with this address. Raise `FailTask` if it has none."""
     import_module(module)
     if function := _process_functions.get((module, name, type_)):
         return function

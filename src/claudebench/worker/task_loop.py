@@ -37,7 +37,7 @@ from claudebench.errors import (
 )
 from claudebench.retry import ExponentialBackoff
 from claudebench.worker.job import Job, ReleaseTask
-from claudebench.worker.open_tasks import can_do, expects_task, find_other_persons, read_open_tasks
+from claudebench.worker.open_tasks import can_do, expects_task, find_unserved_members, read_open_tasks
 from claudebench.worker.outcome import OutcomeLog, failed, find_outcome, log
 from claudebench.worker.threads import format_stack
 from claudebench.worker.watchdog import Watchdog
@@ -54,13 +54,14 @@ HEARTBEAT_S = 1.0
 HEARTBEAT_TIMEOUT_S = 1.5
 REPORT_S = 1.0
 DEAD_AFTER_MS = 5_000
-ABANDON_S = 12.0  # after 10, a process gets SIGKILL, and the server takes back a task that exceeded its time limit
-STUCK_DELAY_S = 15.0  # of a task whose former attempt still runs here
+ABANDON_S = 12.0  # longer than the 10 s after which a process gets SIGKILL and the server releases a timed-out task
+STUCK_DELAY_S = 15.0  # the release delay for a task whose previous attempt still runs here
 LOG_WAIT_AFTER_S = 60.0
 REQUEST_TIMEOUT_S = 10.0
-WAIT_MS, WAIT_UNTIL_EMPTY_MS = 25_000, 1_000  # of a claim
-PAUSED_CHECK_S = 10.0  # how often a paused worker looks whether a task is left
-RECOVERED_S = 60.0  # longer than any claim takes
+WAIT_MS = 25_000  # how long a claim waits for a task
+WAIT_UNTIL_EMPTY_MS = 1_000  # the same with `until_empty`
+PAUSED_CHECK_S = 10.0  # how often a paused worker checks whether a task is left
+RECOVERED_S = 60.0  # how long a recovered task is remembered; longer than any claim takes
 CLAIMS_MAX = 100  # tasks in a claim
 OUTCOMES_MAX = 100  # in a request
 OUTCOME_BYTES_MAX = 524_288  # in a request
@@ -75,7 +76,11 @@ TaskKey = tuple[str, int]
 
 @dataclass(slots=True, eq=False)
 class RunningJob:
-    """A job with its asyncio task and the timer of its next deadline, and the task that it last lent its slot to."""
+    """A job that has started, with the asyncio task that executes it.
+
+    `timer` fires at the job's timeout or, once it is cancelled, when it is to be abandoned. `borrower` is the id of the
+    task that last ran in this job's slot while the job waited for it.
+    """
 
     job: Job
     execution: asyncio.Future[Any]
@@ -86,7 +91,7 @@ class RunningJob:
 
 
 class TaskLoop:
-    """Claims tasks, runs `execute(job)` for each, and reports the outcome.
+    """A worker's main loop: claims tasks, runs `execute(job)` for each, and reports the outcome.
 
     The result of `execute` must be JSON and completes the task. `ReleaseTask` releases it, `FailTask` fails it for
     good, and any other exception is a failed attempt. When the result is no longer wanted, `execute` is cancelled, and
@@ -111,25 +116,28 @@ class TaskLoop:
         self._client = client
         self._instance = {"instanceId": instance_id}
         self._execute = execute
-        self._concurrency = self._jobs_max = concurrency
-        self._is_awaited = True
-        self._next_check_s = 0.0
-        self.is_patient = False
-        self.stop_within_s = 30.0  # if it stops by itself
+        self._concurrency = concurrency
+        self._jobs_max = concurrency  # a second limit, set by `throttle`
+        self._waits_out_pause = True
+        self._next_check_s = 0.0  # when `_is_out_of_work` may query the server again
+        self.is_patient = False  # see `run`
+        self.stop_within_s = 30.0  # the grace period when the loop stops itself
         self._registration: dict[str, Any] = {
             "roles": list(roles),
             "capacity": concurrency,
             "deadAfterMs": DEAD_AFTER_MS,
             "bootId": secrets.token_hex(16),
             **self._instance,
-            **({"types": list(types)} if types else {}),
-            **({"fromMembers": list(from_members)} if from_members else {}),
         }
+        if types:
+            self._registration["types"] = list(types)
+        if from_members:
+            self._registration["fromMembers"] = list(from_members)
         self._is_shared = False  # the server has members
-        self._reported_persons: set[str] = set()
+        self._reported_members: set[str] = set()
         self.watchdog = Watchdog(client, instance_id)
         self._jobs: dict[str, RunningJob] = {}
-        self._next_attempts: dict[str, dict[str, Any]] = {}  # claimed while the former attempt had not ended here
+        self._next_attempts: dict[str, dict[str, Any]] = {}  # claimed while the previous attempt had not ended here
         self._stuck: dict[str, RunningJob] = {}  # abandoned, and still running
         self._waits_changed = asyncio.Event()
         self._on_wait: Callable[[], object] = self._waits_changed.set
@@ -144,7 +152,7 @@ class TaskLoop:
         self._changed = asyncio.Event()
         self._reporting = asyncio.Lock()
         self._backoff = ExponentialBackoff(0.1, 5.0)
-        self._problem = ""  # why the last claim failed
+        self._last_error = ""  # why the last claim failed
         self._stopping = asyncio.Event()
         self._stopped_at = float("inf")
         self._revocation: Unauthorized | None = None
@@ -176,9 +184,10 @@ class TaskLoop:
         return len(self._jobs)
 
     def throttle(self, jobs_max: int | None, *, is_awaited: bool = True) -> None:
-        """Claim only while fewer than `jobs_max` jobs run; None ends this.
+        """Claim only while fewer than `jobs_max` jobs run. 0 pauses the loop, and None removes the limit.
 
-        With 0, `until_empty` ends the loop, unless the end of the pause `is_awaited` and a task is left.
+        A paused loop that runs with `until_empty` waits for the pause to end as long as a task is left. If `is_awaited`
+        is false, it ends instead.
         """
         limit = self._registration["capacity"] if jobs_max is None else jobs_max
         if limit < self._jobs_max:
@@ -189,7 +198,7 @@ class TaskLoop:
         if limit != self._jobs_max or not limit:
             self._changed.set()
         self._jobs_max = limit
-        self._is_awaited = is_awaited
+        self._waits_out_pause = is_awaited
 
     async def count_unfinished(self) -> int:
         """Return the number of pending and running tasks for which this loop has the type and the roles."""
@@ -213,8 +222,13 @@ class TaskLoop:
         background = [*map(asyncio.create_task, loops)]
         try:
             if self._is_shared:
-                await self._report_other_persons()
-            while self._jobs or self._outcomes or not (self.is_stopping or (until_empty and await self._is_empty())):
+                await self._warn_of_unserved_members()
+            while True:
+                is_idle = not self._jobs and not self._outcomes
+                if is_idle and self.is_stopping:
+                    break
+                if is_idle and until_empty and await self._is_out_of_work():
+                    break
                 await self._exchange(WAIT_UNTIL_EMPTY_MS if until_empty else WAIT_MS)
         finally:
             self._log.summarise()
@@ -224,21 +238,31 @@ class TaskLoop:
             self._cancel_all()
             with suppress(ClaudeBenchError):
                 await self._client.call("instance.unregister", timeout_s=HEARTBEAT_TIMEOUT_S, **self._instance)
-        if error := self._revocation or self._failure:
-            raise error
+        if self._revocation:
+            raise self._revocation
+        if self._failure:
+            raise self._failure
 
-    async def _is_empty(self) -> bool:
-        if self._jobs_max and not (self._is_drained and self.is_patient):
-            return self._is_drained
-        if not self._jobs_max and not self._is_awaited:
+    async def _is_out_of_work(self) -> bool:
+        """Return whether an idle loop with `until_empty` should end."""
+        is_paused = self._jobs_max == 0
+        if is_paused:
+            if not self._waits_out_pause:
+                return True
+        elif not self._is_drained:
+            return False
+        elif not self.is_patient:
             return True
+
+        # The loop is willing to wait, so check whether there is a task to wait for.
         if monotonic() < self._next_check_s or self._waiting_claim:
             return False
-        self._next_check_s = 0.0 if self._jobs_max else monotonic() + PAUSED_CHECK_S
+        self._next_check_s = monotonic() + PAUSED_CHECK_S if is_paused else 0.0
         try:
-            return not await expects_task(self._client, self._registration) and not self._jobs and not self._outcomes
+            is_task_expected = await expects_task(self._client, self._registration)
         except (RateLimited, TimedOut, Unavailable):
-            return False
+            is_task_expected = True
+        return not (is_task_expected or self._jobs or self._outcomes)  # a job may have started meanwhile
 
     def stop(self, within_s: float) -> None:
         """Claim no more tasks. Jobs that have not ended within this time are cancelled, and their tasks released.
@@ -272,6 +296,7 @@ class TaskLoop:
         self._changed.set()
 
     def _cancel(self, running: RunningJob, reason: CancelReason) -> None:
+        """Cancel a job once, and abandon it later if it does not end."""
         if not running.job.cancel_reason:
             running.job.cancel_reason = reason
             running.execution.cancel()
@@ -280,7 +305,10 @@ class TaskLoop:
             running.timer = asyncio.get_running_loop().call_later(ABANDON_S, self._abandon, running)
 
     def _abandon(self, running: RunningJob) -> None:
-        """Free the slot of a cancelled function that continues. Only the end of the process frees what it holds."""
+        """Free the slot of a cancelled function that is still running.
+
+        Only a restart frees its thread, so the worker stops when it has more such functions than slots.
+        """
         id_ = running.job.id
         if self._jobs.get(id_) is not running:
             return
@@ -303,29 +331,33 @@ class TaskLoop:
                 await self._pause(error)
             else:
                 self._is_shared = "instanceId" in reply
-                self._registration["instanceId"] = reply.get("instanceId", self.instance_id)  # as tasks name it
+                # A shared server qualifies the id with the member's name, and tasks use that form.
+                self._registration["instanceId"] = reply.get("instanceId", self.instance_id)
                 return
 
-    async def _report_other_persons(self) -> None:
+    async def _warn_of_unserved_members(self) -> None:
         with suppress(ClaudeBenchError):
-            for person in sorted(await find_other_persons(self._client, self._registration) - self._reported_persons):
-                log.warning("tasks of %s wait for their own worker; to run them here, pass --from %s", person, person)
-                self._reported_persons.add(person)
+            members = await find_unserved_members(self._client, self._registration)
+            for member in sorted(members - self._reported_members):
+                log.warning("tasks of %s wait for their own worker; to run them here, pass --from %s", member, member)
+                self._reported_members.add(member)
 
     async def _pause(self, error: ClaudeBenchError) -> None:
-        if str(error) != self._problem:  # an outage or a halt can last for hours
+        """Log an error unless it repeats the last one, and back off. Stopping the loop ends the wait."""
+        if str(error) != self._last_error:  # an outage or a halt can last for hours
             log.warning("%s; trying again", error)
-        self._problem = str(error)
+        self._last_error = str(error)
         with suppress(TimeoutError):
             await asyncio.wait_for(self._stopping.wait(), self._backoff.next_s())
 
     async def _exchange(self, wait_ms: int) -> None:
         """Send the outcomes and claim tasks. If there is nothing to send, wait until a job ends or a task arrives."""
-        jobs_max = 0 if self.is_stopping or self._waiting_claim else min(self._concurrency, self._jobs_max)
-        free = jobs_max - len(self._jobs)
-        if not self._outcomes and (free <= 0 or self._queue_is_empty):
-            if free > 0:
-                self._waiting_claim = asyncio.create_task(self._claim_waiting(free, wait_ms))
+        may_claim = not self.is_stopping and not self._waiting_claim
+        jobs_max = min(self._concurrency, self._jobs_max) if may_claim else 0
+        free_slots = jobs_max - len(self._jobs)
+        if not self._outcomes and (free_slots <= 0 or self._queue_is_empty):
+            if free_slots > 0:
+                self._waiting_claim = asyncio.create_task(self._claim_waiting(free_slots, wait_ms))
                 self._waiting_claim.add_done_callback(self._end_waiting_claim)  # also if it is cancelled unstarted
             await self._changed.wait()
             self._changed.clear()
@@ -334,46 +366,51 @@ class TaskLoop:
         try:
             while await self._send_reports([outcome.job for outcome in outcomes]):
                 pass  # first, because the server refuses reports about a task that has ended
-            await self._send_outcomes(outcomes, free)
+            await self._send_outcomes(outcomes, free_slots)
         except (InvalidRequest, ParseError) as error:
-            self._split(outcomes, error)
+            self._halve_batch(outcomes, error)
         except ClaudeBenchError as error:
-            await self._handle(error)
+            await self._handle_error(error)
 
-    async def _send_outcomes(self, outcomes: list[Outcome], free: int) -> None:
+    async def _send_outcomes(self, outcomes: list[Outcome], free_slots: int) -> None:
+        """Send outcomes, and a claim for the free slots, in one request. Raise any error that is worth a retry."""
         calls: list[BatchCall] = [
-            (each.method, each.params | self._instance, {"traceparent": each.job.traceparent}) for each in outcomes
+            (outcome.method, outcome.params | self._instance, {"traceparent": outcome.job.traceparent})
+            for outcome in outcomes
         ]
-        if free > 0:
-            calls.append(("task.claim", self._claim(free)))
-        is_last = not self._jobs and len(outcomes) == len(self._outcomes)
+        if free_slots > 0:
+            calls.append(("task.claim", self._claim_params(free_slots)))
+        was_idle = not self._jobs and len(outcomes) == len(self._outcomes)
         replies = await self._client.batch(calls, timeout_s=REQUEST_TIMEOUT_S, has_keys=False)
-        self._outcomes_max = min(2 * self._outcomes_max, OUTCOMES_MAX)
+        self._outcomes_max = min(2 * self._outcomes_max, OUTCOMES_MAX)  # grows back after `_halve_batch`
         for outcome, reply in zip(outcomes, replies, strict=False):
             if not isinstance(reply, ClaudeBenchError) or isinstance(reply, REFUSALS):
                 self._settle(outcome, reply)
-        if free > 0:
-            self._accept(replies[-1], free, is_last=is_last)
+        if free_slots > 0:
+            self._accept(replies[-1], free_slots, was_idle=was_idle)
         for reply in replies:
             if isinstance(reply, ClaudeBenchError) and not isinstance(reply, REFUSALS):
                 raise reply
         self._backoff.reset()
 
-    async def _claim_waiting(self, free: int, wait_ms: int) -> None:
-        is_last = not self._jobs and not self._outcomes
+    async def _claim_waiting(self, free_slots: int, wait_ms: int) -> None:
+        """Claim with a long poll: the server holds the request until a task is ready or `wait_ms` has passed."""
+        was_idle = not self._jobs and not self._outcomes
         try:
-            reply = await self._client.call("task.claim", idempotency_key="", waitMs=wait_ms, **self._claim(free))
-            self._accept(reply, free, is_last=is_last)
+            reply = await self._client.call(
+                "task.claim", idempotency_key="", waitMs=wait_ms, **self._claim_params(free_slots)
+            )
+            self._accept(reply, free_slots, was_idle=was_idle)
             if self._is_shared and self._is_drained:
-                await self._report_other_persons()
+                await self._warn_of_unserved_members()
         except ClaudeBenchError as error:
-            await self._handle(error)
+            await self._handle_error(error)
 
     def _end_waiting_claim(self, _: asyncio.Task[None]) -> None:
         self._waiting_claim = None
         self._changed.set()
 
-    async def _handle(self, error: ClaudeBenchError) -> None:
+    async def _handle_error(self, error: ClaudeBenchError) -> None:
         """Register again if the server does not know this instance. After other errors wait for a moment."""
         if self._revocation:
             self._lose_all()
@@ -390,32 +427,33 @@ class TaskLoop:
         await self._pause(error)
 
     def _lose_all(self) -> None:
-        """Give up all tasks. If the server has another store now, new tasks have their ids and epochs."""
+        """Give up all tasks without reporting them. A server with a new store may reuse their ids and epochs."""
         self._next_attempts.clear()
         self._outcomes.clear()
         self._recovered.clear()
         for running in self._jobs.values():
             self._cancel(running, "lost")
 
-    def _claim(self, free: int) -> dict[str, Any]:
-        return {"maxTasks": min(free, CLAIMS_MAX), **self._instance}
+    def _claim_params(self, free_slots: int) -> dict[str, Any]:
+        return {"maxTasks": min(free_slots, CLAIMS_MAX), **self._instance}
 
-    def _accept(self, reply: Any, free: int, *, is_last: bool) -> None:
+    def _accept(self, reply: Any, free_slots: int, *, was_idle: bool) -> None:
         """Start the tasks in the reply of a claim, or raise its error.
 
-        `is_last` means that no job ran when the claim was sent.
+        `was_idle` means that no job ran when the claim was sent.
         """
         if isinstance(reply, ClaudeBenchError):
             raise reply
-        self._problem = ""
+        self._last_error = ""
         tasks = reply["tasks"]
-        self._queue_is_empty = len(tasks) < min(free, CLAIMS_MAX)
-        self._is_drained = is_last and not tasks
+        self._queue_is_empty = len(tasks) < min(free_slots, CLAIMS_MAX)
+        self._is_drained = was_idle and not tasks
         for task in tasks:
             if (task["id"], task["epoch"]) not in self._recovered:
                 self._start(task)
 
     def _start(self, task: dict[str, Any]) -> None:
+        """Start a job for a claimed task. If its previous attempt still has a slot, start it after that one."""
         job = Job(task, self._on_wait)
         id_ = task["id"]
         self._not_running.discard((id_, job.epoch))
@@ -430,14 +468,17 @@ class TaskLoop:
         running.execution.add_done_callback(partial(self._end, running))
 
     def _end(self, running: RunningJob, execution: asyncio.Future[Any]) -> None:
+        """Queue a finished job's outcome for sending, and free its slot."""
         job = running.job
         id_ = running.job.id
         if running.timer:
             running.timer.cancel()
-        # A job that began later missed the signal. If it were released, a waiting function would start it again.
-        outcome = find_outcome(job, execution, is_stopping=self.is_stopping and running.begin <= self._stopped_at)
+        # Only jobs that were running at the stop can have failed because of its signal. Releasing a later one would
+        # loop, because the function that waits for it would start it again.
+        ran_during_stop = self.is_stopping and running.begin <= self._stopped_at
+        outcome = find_outcome(job, execution, is_stopping=ran_during_stop)
         self._log.add(job, outcome, monotonic() - running.begin)
-        if self._jobs.get(id_) is not running:
+        if self._jobs.get(id_) is not running:  # it was abandoned
             self._stuck.pop(id_, None)
             return
         del self._jobs[id_]
@@ -461,13 +502,14 @@ class TaskLoop:
     def _settle(self, outcome: Outcome, reply: Any) -> None:
         """Forget an outcome that the server accepted or refused. Fail a task whose result is not valid."""
         job = outcome.job
-        if not self._outcomes.pop((job.id, job.epoch), None) or not isinstance(reply, ClaudeBenchError):
+        was_pending = self._outcomes.pop((job.id, job.epoch), None)
+        if not was_pending or not isinstance(reply, ClaudeBenchError):
             return
         log.warning("%s: the server refused the outcome: %s", job.id, reply)
         if isinstance(reply, InvalidParams | LimitReached) and outcome.method != "task.fail":  # it still holds the task
             self._outcomes[job.id, job.epoch] = failed(job, f"the server does not accept the result: {reply}")
 
-    def _split(self, outcomes: list[Outcome], error: ClaudeBenchError) -> None:
+    def _halve_batch(self, outcomes: list[Outcome], error: ClaudeBenchError) -> None:
         """Send fewer outcomes at once if the server refused a request as a whole. Fail a task whose result it refuses.
 
         The server limits the number and the depth of the values in a request.
@@ -478,25 +520,34 @@ class TaskLoop:
             self._outcomes[job.id, job.epoch] = failed(job, f"the server does not accept the result: {error}")
 
     async def _send_reports(self, jobs: Iterable[Job]) -> bool:
-        """Send up to 64 KiB of what each job reported. Return whether there was output, which is limited for a job."""
+        """Send each job's progress and up to 64 KiB of its output. Return True if output was sent: more may be left.
+
+        After a temporary error, the unsent reports are queued again and the error is raised.
+        """
         async with self._reporting:  # a report that is still being sent must arrive before the outcome
-            reports = [(job, report) for job in jobs if (report := job.take_report())]
+            reports = []
+            for job in jobs:
+                report = job.take_report()
+                if report:
+                    reports.append((job, report))
             for start in range(0, len(reports), REPORTS_MAX):
-                some = reports[start : start + REPORTS_MAX]
+                batch = reports[start : start + REPORTS_MAX]
                 calls = [
-                    ("task.report", {"id": job.id, "epoch": job.epoch, **self._instance, **each}) for job, each in some
+                    ("task.report", {"id": job.id, "epoch": job.epoch, **self._instance, **report})
+                    for job, report in batch
                 ]
                 try:
                     replies = await self._client.batch(calls, timeout_s=REQUEST_TIMEOUT_S, has_keys=False)
                 except ClaudeBenchError as error:
-                    replies = [error] * len(some)
-                errors = [
+                    replies = [error] * len(batch)
+                needs_retry = [
                     isinstance(reply, ClaudeBenchError) and not isinstance(reply, REPORT_REFUSALS) for reply in replies
                 ]
-                if any(errors):
-                    for job, report in [*compress(some, errors), *reports[start + REPORTS_MAX :]]:
+                if any(needs_retry):
+                    unsent = [*compress(batch, needs_retry), *reports[start + REPORTS_MAX :]]
+                    for job, report in unsent:
                         job.restore_report(report)
-                    raise next(compress(replies, errors))
+                    raise next(compress(replies, needs_retry))
             return any("output" in report for _, report in reports)
 
     async def _send_heartbeats(self) -> None:
@@ -504,7 +555,7 @@ class TaskLoop:
             known = self._known_tasks()
             try:
                 reply = await self._client.call("system.heartbeat", timeout_s=HEARTBEAT_TIMEOUT_S, **self._instance)
-                await self._compare({(task["id"], task["epoch"]) for task in reply["held"]}, known)
+                await self._reconcile({(task["id"], task["epoch"]) for task in reply["held"]}, known)
             except Unauthorized as error:  # another worker gets the tasks, so their programs must end here
                 self._revocation = error
                 self._lose_all()
@@ -522,30 +573,38 @@ class TaskLoop:
                 await self._send_reports([running.job for running in self._jobs.values()])
 
     async def _lend_slots(self) -> None:
-        """If no slot is free, run a task that a function waits for in the slot of that function."""
+        """Run awaited tasks in the slots of the functions that wait for them, when no other slot is free.
+
+        Without this, a worker whose functions all wait for subtasks would deadlock.
+        """
         while True:
             with suppress(TimeoutError):  # a task can also become ready later
                 async with asyncio.timeout(HEARTBEAT_S):
                     await self._waits_changed.wait()
             self._waits_changed.clear()
-            for running in [each for each in self._jobs.values() if each.job.awaited and not each.job.cancelled]:
+            waiting = [running for running in self._jobs.values() if running.job.awaited and not running.job.cancelled]
+            for running in waiting:
                 if not running.is_wait_logged and monotonic() > running.begin + LOG_WAIT_AFTER_S:
                     running.is_wait_logged = True  # tasks that wait for each other can be on different workers
                     log.info("%s still waits for the result of %s", running.job.id, ", ".join(running.job.awaited[:10]))
                 is_full = len(self._jobs) >= self._concurrency or self.is_stopping
-                if is_full and running.borrower not in self._jobs and (awaited := running.job.awaited[:CLAIMS_MAX]):
-                    with suppress(ClaudeBenchError):
-                        reply = await self._client.call("task.claim", awaited=awaited, **self._claim(1))
-                        for task in reply["tasks"]:
-                            running.borrower = task["id"]
-                            if (task["id"], task["epoch"]) not in self._recovered:
-                                self._start(task)
+                is_slot_lent = running.borrower in self._jobs
+                awaited = running.job.awaited[:CLAIMS_MAX]
+                if not is_full or is_slot_lent or not awaited:
+                    continue
+                with suppress(ClaudeBenchError):
+                    reply = await self._client.call("task.claim", awaited=awaited, **self._claim_params(1))
+                    for task in reply["tasks"]:
+                        running.borrower = task["id"]
+                        if (task["id"], task["epoch"]) not in self._recovered:
+                            self._start(task)
 
     def _known_tasks(self) -> set[TaskKey]:
+        """Return the tasks that are running, have an unsent outcome, or wait for their previous attempt to end."""
         running = {(running.job.id, running.job.epoch) for running in self._jobs.values()}
         return running | self._outcomes.keys() | {(id_, task["epoch"]) for id_, task in self._next_attempts.items()}
 
-    async def _compare(self, held: set[TaskKey], known: set[TaskKey]) -> None:
+    async def _reconcile(self, held: set[TaskKey], known: set[TaskKey]) -> None:
         """Cancel jobs whose task is no longer held, and start held tasks that do not run.
 
         `known` are the tasks at the time of the request, since later ones may be missing in the reply.
@@ -555,24 +614,27 @@ class TaskLoop:
             if key in known and key not in held:
                 self._cancel(running, "lost")
         not_running = held - known - self._known_tasks()
-        for key in not_running & self._not_running:  # twice, because the reply of a claim may be on its way
+        # Wait until two heartbeats in a row report a task, because the claim's reply may still be on its way.
+        for key in not_running & self._not_running:
             await self._recover(key)
         self._not_running = not_running
 
     async def _recover(self, key: TaskKey) -> None:
         """Start a task that was claimed by a request whose reply got lost."""
-        task = await self._client.call("task.get", timeout_s=HEARTBEAT_TIMEOUT_S, id=key[0])
-        is_held = task["status"] == "in_progress" and task["epoch"] == key[1]
+        id_, epoch = key
+        task = await self._client.call("task.get", timeout_s=HEARTBEAT_TIMEOUT_S, id=id_)
+        is_held = task["status"] == "in_progress" and task["epoch"] == epoch
 
         def may_start() -> bool:
-            working = sum(not each.job.awaited for each in self._jobs.values())
+            working = sum(not running.job.awaited for running in self._jobs.values())
             return is_held and key in self._not_running and working < self._concurrency and not self.is_stopping
 
-        if may_start():  # only a change waits for the replicas, without which a failover could take the claim back
-            report: dict[str, Any] = {"id": key[0], "epoch": key[1], "progress": 0, **self._instance}
-            await self._client.call("task.report", timeout_s=HEARTBEAT_TIMEOUT_S, **report)
         if may_start():
-            log.info("%s was claimed by a request whose reply got lost", key[0])
+            # A failover could undo a claim that no replica has yet. Only writes wait for the replicas, so make one.
+            report: dict[str, Any] = {"id": id_, "epoch": epoch, "progress": 0, **self._instance}
+            await self._client.call("task.report", timeout_s=HEARTBEAT_TIMEOUT_S, **report)
+        if may_start():  # again, because the state may have changed during the call
+            log.info("%s was claimed by a request whose reply got lost", id_)
             self._recovered.add(key)
             asyncio.get_running_loop().call_later(RECOVERED_S, self._recovered.discard, key)
             self._start(task)

@@ -19,10 +19,11 @@ from weakref import WeakKeyDictionary
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
+    from types import FrameType
 
-CALLERS = ("threading", "claudebench.worker")
+CALLERS = ("threading", "claudebench.worker")  # modules whose frames are omitted at the start of a stack
 _interrupted: WeakKeyDictionary[Any, int] = WeakKeyDictionary()
-"""The id of the thread for whose end a cancelled asyncio task waits."""
+"""For each cancelled asyncio task, the id of the thread that it still waits for."""
 
 
 def is_importing() -> bool:
@@ -36,7 +37,7 @@ class JobCancelled(BaseException):
 
 
 async def run_in_event_loop(function: Callable[[], Awaitable[Any]]) -> Any:
-    """Await an async function."""
+    """Await an async function. `SystemExit` and `KeyboardInterrupt` become errors that do not end the event loop."""
     try:
         return await function()
     except (SystemExit, KeyboardInterrupt) as error:
@@ -54,7 +55,10 @@ async def run_in_thread(function: Callable[[], Any], interrupt: Callable[[], Non
     try:
         await asyncio.shield(thread.has_ended)
     except asyncio.CancelledError:
-        (interrupt or thread.interrupt)()
+        if interrupt:
+            interrupt()
+        else:
+            thread.interrupt()
         _interrupted[asyncio.current_task()] = thread.ident or 0
         await thread.has_ended
         raise
@@ -67,14 +71,25 @@ async def run_in_thread(function: Callable[[], Any], interrupt: Callable[[], Non
 
 def format_stack(execution: asyncio.Future[Any]) -> str:
     """Return where the function of a cancelled asyncio task is, in the form of a traceback."""
-    frame = sys._current_frames().get(_interrupted.get(execution, 0))  # noqa: SLF001 - documented for this
-    frames = [*traceback.walk_stack(frame)][::-1] if frame else []
-    coroutine = execution.get_coro() if isinstance(execution, asyncio.Task) and not frame else None
-    while frame := getattr(coroutine, "cr_frame", None):  # `get_stack` has only the outermost coroutine
-        frames.append((frame, frame.f_lineno))
-        coroutine = getattr(coroutine, "cr_await", None)
-    shown = dropwhile(lambda each: each[0].f_globals.get("__name__", "").startswith(CALLERS), frames)
+    thread_id = _interrupted.get(execution, 0)
+    thread_frame = sys._current_frames().get(thread_id)  # noqa: SLF001 - documented for this
+    frames = []  # with their line numbers, outermost first
+    if thread_frame:
+        frames = list(traceback.walk_stack(thread_frame))
+        frames.reverse()
+    elif isinstance(execution, asyncio.Task):
+        coroutine: object = execution.get_coro()
+        while frame := getattr(coroutine, "cr_frame", None):  # `get_stack` has only the outermost coroutine
+            frames.append((frame, frame.f_lineno))
+            coroutine = getattr(coroutine, "cr_await", None)
+    shown = dropwhile(_is_caller_frame, frames)
     return "".join(traceback.StackSummary.extract(shown).format()).rstrip()
+
+
+def _is_caller_frame(position: tuple[FrameType, int]) -> bool:
+    frame, _ = position
+    module: str = frame.f_globals.get("__name__", "")
+    return module.startswith(CALLERS)
 
 
 def _exited(error: SystemExit | KeyboardInterrupt) -> RuntimeError:
@@ -104,7 +119,8 @@ class FunctionThread(Thread):
             with self._lock:
                 self._is_running = True
             try:
-                self.result = None if self._is_cancelled else self._variables.run(self._function)
+                if not self._is_cancelled:
+                    self.result = self._variables.run(self._function)
             finally:
                 with self._lock:
                     self._is_running = False

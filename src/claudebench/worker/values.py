@@ -24,17 +24,22 @@ class ValueType:
     """The annotation of a parameter or a result. It is evaluated at its first use, so it can name later classes."""
 
     def __init__(self, label: str, annotation: Any, namespace: dict[str, Any], *, is_optional: bool = False) -> None:
-        """`label` names the value in errors. Names are looked up in `namespace`, then in `collections.abc`."""
+        """Store the annotation, whose names are looked up in `namespace` and then in `collections.abc`.
+
+        `label` names the value in error messages.
+        """
         self._label = label
         self._namespace = namespace
         self._is_optional = is_optional
         self._annotation = Any if annotation is Parameter.empty else annotation
-        self._unconverted: tuple[type, ...] = ()
-        self._members: tuple[Any, ...] = ()
+        # Both are set when `_decoders` is first read.
+        self._unconverted: tuple[type, ...] = ()  # values of these types are passed on as they are
+        self._members: tuple[Any, ...] = ()  # the members of a union, or the one annotated type
         self._advice = "convert it yourself, or annotate the parameter with its exact type"
 
     @cached_property
     def _decoders(self) -> list[msgspec.json.Decoder[Any]]:
+        """The decoders to try in order. An annotation that cannot be evaluated logs a warning and counts as `Any`."""
         try:
             holder = SimpleNamespace(__annotations__={"value": self._annotation})
             hint = get_type_hints(holder, vars(abc) | self._namespace, include_extras=True)["value"]
@@ -67,9 +72,12 @@ class ValueType:
         except TypeError as error:
             raise TypeError(f"{self._label} is not JSON: {error}; pass an id, a dataclass or plain values") from None
         arrived = self._decode(encoded)
-        is_exact = type(arrived) in SCALARS or type(value) in {str, int}  # only some floats equal their `Decimal`
+        # Allow a change of type if the value stays equal and gets the annotated type. A Django field, for example, can
+        # hold a `TextChoices` member or its text, and a `Decimal` or the default 0. Sent floats are excluded, because
+        # only some of them equal their `Decimal`.
+        is_exact = type(arrived) in SCALARS or type(value) in {str, int}
         if is_exact and type(arrived) in self._members and value == arrived:
-            return encoded  # a field of Django has a member of `TextChoices` or its text, a `Decimal` or a default 0
+            return encoded
         if change := _find_change(value, arrived):
             raise TypeError(f"{self._label} would not arrive unchanged ({change}); {self._advice}")
         return encoded
@@ -83,21 +91,28 @@ def find_dropped_field(sent: Any, converted: Any) -> str:
         return ""
 
 
-def _find_missing_key(sent: Any, kept: Any) -> str:
-    if isinstance(sent, dict) and isinstance(kept, dict):
-        if len(sent) > len(kept):  # names alone prove nothing, because a field can have several
-            return str(min(sent.keys() - kept.keys()))
-        sent, kept = [*sent.values()], [*map(kept.get, sent)]
-    is_different = isinstance(sent, list) and isinstance(kept, list) and sent != kept
-    return next(filter(None, map(_find_missing_key, sent, kept)), "") if is_different else ""
+def _find_missing_key(sent: Any, converted: Any) -> str:
+    """Compare two JSON values recursively, and return a key that only `sent` has, or ''."""
+    if isinstance(sent, dict) and isinstance(converted, dict):
+        if len(sent) > len(converted):  # compare sizes, because a field with an alias comes back under another name
+            return str(min(sent.keys() - converted.keys()))
+        converted = list(map(converted.get, sent))
+        sent = list(sent.values())
+    if isinstance(sent, list) and isinstance(converted, list) and sent != converted:
+        for sent_value, converted_value in zip(sent, converted, strict=False):
+            if key := _find_missing_key(sent_value, converted_value):
+                return key
+    return ""
 
 
 def _find_plain_types(hint: Any) -> tuple[Any, ...]:
+    """Return the types of decoded JSON that need no conversion for an annotation, such as `list` for `list[int]`."""
     origin = get_origin(hint)
     members = get_args(hint)
-    if (origin is list or (origin is dict and members[:1] == (str,))) and all(map(_find_plain_types, members)):
+    is_json_container = origin is list or (origin is dict and members[:1] == (str,))
+    if is_json_container and all(map(_find_plain_types, members)):
         return (origin,)
-    return tuple(each for each in (str, int, float, bool, list, dict) if hint in (each, Any))
+    return tuple(json_type for json_type in (str, int, float, bool, list, dict) if hint in (json_type, Any))
 
 
 def _make_decoders(hint: Any) -> list[msgspec.json.Decoder[Any]]:
@@ -110,6 +125,7 @@ def _make_decoders(hint: Any) -> list[msgspec.json.Decoder[Any]]:
 
 
 def _decode_other(type_: Any, value: Any) -> Any:
+    """Convert JSON to a type that msgspec does not know: a pydantic type or a path."""
     if adapter := find_pydantic_adapter(type_):
         try:
             return adapter.validate_json(msgspec.json.encode(value))
@@ -119,20 +135,30 @@ def _decode_other(type_: Any, value: Any) -> Any:
 
 
 def _find_change(sent: Any, arrived: Any) -> str:
-    """Return the first difference, or ''. Equality is not enough: the member of a `StrEnum` equals its text."""
+    """Describe the first difference in type or content between two values, or return ''.
+
+    Equality is not enough, because a `StrEnum` member equals its text. An int may become a float.
+    """
     try:  # compares built-in types and their content without a loop in Python
         if marshal.dumps(sent, 2) == marshal.dumps(arrived, 2):
             return ""
     except ValueError:
         pass
+    # Turn dicts, structs and dataclasses into lists, to compare them element by element.
     if isinstance(sent, dict) and isinstance(arrived, dict):
         sent = [*sent, *sent.values()]
         arrived = [*arrived, *arrived.values()]
     elif type(sent) is not type(arrived) and (type(sent), type(arrived)) != (int, float):
         return f"{type(sent).__name__} becomes {type(arrived).__name__}"
-    elif fields := getattr(sent, "__struct_fields__", None) or getattr(sent, "__dataclass_fields__", None):
-        sent, arrived = ([getattr(each, field, None) for field in fields] for each in (sent, arrived))
+    else:
+        fields = getattr(sent, "__struct_fields__", None) or getattr(sent, "__dataclass_fields__", None)
+        if fields:
+            sent = [getattr(sent, field, None) for field in fields]
+            arrived = [getattr(arrived, field, None) for field in fields]
     if isinstance(sent, list | tuple) and len(sent) == len(arrived):
-        return next(filter(None, map(_find_change, sent, arrived)), "")
-    # In the hour that a change of the clocks repeats, a time is not equal to itself with a fixed offset.
+        for change in map(_find_change, sent, arrived):
+            if change:
+                return change
+        return ""
+    # Skip datetimes: in the repeated hour at the end of summer time, one is unequal to its copy with a fixed offset.
     return "" if isinstance(sent, datetime) or sent == arrived else "its content changes"

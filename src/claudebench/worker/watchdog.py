@@ -12,12 +12,13 @@ from contextlib import suppress
 from pathlib import Path
 from signal import SIGXCPU
 from subprocess import DEVNULL, PIPE, Popen
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from claudebench.worker.outcome import log
 
 if TYPE_CHECKING:
     from claudebench.client.async_client import AsyncClient
+    from claudebench.worker.watchdog_program import WatchdogSettings
 
 PROGRAM = Path(__file__).with_name("watchdog_program.py")
 PULSE_S = 0.5
@@ -26,19 +27,19 @@ _MARK = os.urandom(8).hex()  # a worker in a container can have the same pid
 
 
 def pool_mark() -> str:
-    """Return the last argument of the processes that must end with this one."""
+    """Return the marker argument by which the watchdog recognises this worker's pool processes."""
     return f"--worker={os.getpid()}-{_MARK}"
 
 
 class Watchdog:
-    """The process that keeps the tasks of a worker whose interpreter is blocked."""
+    """The worker's handle of its watchdog: a process that sends heartbeats while the interpreter is blocked."""
 
     def __init__(self, client: AsyncClient, instance_id: str) -> None:
         """Create the watchdog without starting it."""
-        self._settings: dict[str, Any] = {
+        self._settings: WatchdogSettings = {
             "client": client.options() | {"on_degraded": None},
             "instance": instance_id,
-            "path": [str(Path(each).absolute()) for each in (*sys.path, str(PROGRAM.parents[2]))],
+            "path": [str(Path(folder).absolute()) for folder in (*sys.path, str(PROGRAM.parents[2]))],
             "pid": os.getpid(),
             "pool_mark": pool_mark(),
             "end_after_s": END_AFTER_S,
@@ -46,7 +47,10 @@ class Watchdog:
         }
 
     def allow_to_end_process(self) -> None:
-        """Let SIGXCPU print the stack of each thread and end this process, neither of which needs the interpreter."""
+        """Let the watchdog end this process with SIGXCPU, which first prints every thread's stack.
+
+        Both handlers are C functions, so they run even while the interpreter is blocked.
+        """
         libc = ctypes.CDLL(None)
         libc.signal(SIGXCPU, libc._exit)  # noqa: SLF001 - process 1 ignores signals without a handler, even SIGKILL
         faulthandler.register(SIGXCPU, file=2, chain=True)
@@ -54,12 +58,17 @@ class Watchdog:
 
     async def run(self) -> None:
         """Run the process until cancelled, and replace it when it was killed."""
+        is_frozen = getattr(sys, "frozen", False)  # a bundled program has no interpreter to start
         with suppress(OSError):
-            while not getattr(sys, "frozen", False) and await self._run_process() <= 0:  # noqa: ASYNC110 - a pause
+            while not is_frozen:
+                exit_code = await self._run_process()
+                if exit_code > 0:  # it failed to start
+                    break
                 await asyncio.sleep(PULSE_S)
         log.warning("the watchdog cannot run; a function that blocks this worker for 5 s loses its tasks")
 
     async def _run_process(self) -> int:
+        """Start the watchdog, send it pulses until it ends, and return the exit code of the process that forked it."""
         # In a session of its own, it survives a signal to the process group. The settings contain the token.
         command = (sys.executable or "", "-I", "-S", PROGRAM)
         with Popen(command, bufsize=0, stdin=PIPE, stdout=DEVNULL, start_new_session=True) as process:  # noqa: ASYNC220, S603

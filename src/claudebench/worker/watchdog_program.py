@@ -19,24 +19,39 @@ from select import select
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any
+    from typing import Any, TypedDict
+
+    class WatchdogSettings(TypedDict):
+        """The settings that the worker sends as the first line of standard input."""
+
+        client: dict[str, Any]  # arguments of `Client`
+        instance: str
+        path: list[str]  # the worker's `sys.path`
+        pid: int
+        pool_mark: str
+        end_after_s: float  # how long the worker may stay blocked after it has lost a task
+        may_end: bool  # whether the watchdog may end the worker's process
+
 
 TICK_S = 0.25  # silence is counted in ticks, because a clock would include the time in which the machine was suspended
-BLOCKED_S = 1.5
+BLOCKED_S = 1.5  # a worker that is silent for this long counts as blocked
+HEARTBEAT_EVERY_S = 0.5
 WARN_S = 3.0
 TIMEOUT_S = 1.5
 NOT_RUNNING = ("stopped", "tracing-stop", "zombie")
 
 
-def watch(settings: "dict[str, Any]") -> None:
-    """Return when the worker has stopped, has died or has been given up."""
+def watch(settings: "WatchdogSettings") -> None:
+    """Watch the worker until it stops, dies, or stays blocked for too long after losing a task."""
     silent_s = 0.0
     end_at_s = float("inf")
     held = set[str]()
     status = ""
     while _exists(settings["pid"]) and status != "zombie":  # a forked child of a dead worker keeps the pipe open
-        if select([0], [], [], TICK_S)[0]:
-            if not (data := os.read(0, 4096)):
+        has_input, _, _ = select([0], [], [], TICK_S)
+        if has_input:
+            data = os.read(0, 4096)
+            if not data:
                 break
             if b"x" in data:
                 return
@@ -45,27 +60,42 @@ def watch(settings: "dict[str, Any]") -> None:
             held = set()
             continue
         silent_s += TICK_S
-        if silent_s < BLOCKED_S or (status := _find_status(settings["pid"])) in NOT_RUNNING:
+        if silent_s < BLOCKED_S:
             continue
-        if silent_s == WARN_S:
-            _log("a function holds the interpreter lock or blocks the event loop; declare it with process=True")
-        if silent_s % 0.5 == 0 and (reply := _call(settings, "system.heartbeat")):
-            held |= (still_held := {task["id"] for task in reply["held"]})
-            if lost := held - still_held:  # cancelled, or past its time limit
-                end_at_s = min(end_at_s, silent_s + settings["end_after_s"])
-            if silent_s >= end_at_s:
-                _give_up(settings, ", ".join(sorted(lost)))
-                return
+        status = _find_status(settings["pid"])
+        if status in NOT_RUNNING:
+            continue
+        still_held = _cover_for_blocked_worker(settings, silent_s)
+        if still_held is None:
+            continue
+        held |= still_held
+        lost = held - still_held  # cancelled, or past their time limit
+        if lost:
+            end_at_s = min(end_at_s, silent_s + settings["end_after_s"])
+        if silent_s >= end_at_s:
+            _give_up(settings, ", ".join(sorted(lost)))
+            return
     _report_death(settings)
 
 
-def _report_death(settings: "dict[str, Any]") -> None:
+def _cover_for_blocked_worker(settings: "WatchdogSettings", silent_s: float) -> set[str] | None:
+    """Warn and send a heartbeat when these are due. Return the ids of the worker's tasks, or None without a reply."""
+    if silent_s == WARN_S:
+        _log("a function holds the interpreter lock or blocks the event loop; declare it with process=True")
+    if silent_s % HEARTBEAT_EVERY_S != 0:
+        return None
+    reply = _call(settings, "system.heartbeat")
+    return {task["id"] for task in reply["held"]} if reply else None
+
+
+def _report_death(settings: "WatchdogSettings") -> None:
     _kill_pool(settings["pool_mark"])
     if reply := _call(settings, "instance.unregister", died=True):
         _log(f"{settings['instance']} has died; released tasks: {', '.join(reply['released']) or 'none'}")
 
 
-def _give_up(settings: "dict[str, Any]", lost: str) -> None:
+def _give_up(settings: "WatchdogSettings", lost: str) -> None:
+    """Release all tasks of a worker that stays blocked, and end its process if that is allowed."""
     ending = "ends so that it can be restarted" if settings["may_end"] else "releases its tasks"
     _log(f"{lost} cannot be interrupted: a call holds the interpreter lock or the event loop; the worker {ending}")
     if settings["may_end"]:
@@ -84,7 +114,7 @@ def _exists(pid: int) -> bool:
 
 
 def _kill_pool(mark: str) -> None:
-    """A process of the pool cannot end by itself while its function holds the interpreter lock."""
+    """Kill the worker's pool processes. They cannot exit by themselves while a function holds the interpreter lock."""
     import psutil  # noqa: PLC0415 - slow to import
 
     for process in psutil.process_iter():
@@ -102,7 +132,8 @@ def _find_status(pid: int) -> str:
         return ""
 
 
-def _call(settings: "dict[str, Any]", method: str, **params: "Any") -> "Any":
+def _call(settings: "WatchdogSettings", method: str, **params: "Any") -> "Any":
+    """Run a command in the worker's name. Return its result, or None if it fails."""
     from claudebench.client.client import Client  # noqa: PLC0415 - see above
     from claudebench.errors import ClaudeBenchError  # noqa: PLC0415
 

@@ -55,7 +55,7 @@ TYPE = re.compile(r"[A-Za-z0-9._-]{1,64}")
 
 
 class Worker:
-    """Runs the functions that it declares with `task`, for the tasks of these types.
+    """A set of task functions, declared with `task`, and the means to enqueue and run their tasks.
 
     Any number of processes can run the same worker. A process that only enqueues tasks uses the same object, and does
     not call `run`.
@@ -77,9 +77,9 @@ class Worker:
         """Create a worker without connecting.
 
         Args:
-            name: the beginning of the instance id of each process.
+            name: the prefix of each process's instance id.
             roles: the roles that tasks can require.
-            from_members: other persons whose tasks it runs, like `--from`: members, `owner`, or `all`.
+            from_members: other users whose tasks it runs, like `--from`: members, `owner`, or `all`.
             concurrency: how many tasks a process runs at once, 1 to 1000.
             max_tasks_per_process: replace a process of the functions with `process=True` after this many tasks.
             max_memory_per_process_mb: replace such a process if it has more resident memory after a task.
@@ -116,7 +116,7 @@ class Worker:
         """The options of all clients. They must not depend on the working directory, which functions can change."""
         workspace = find_default_workspace(self.directory) if self._workspace is None else self._workspace
         file = self._token_file or os.environ.get(TOKEN_FILE_VARIABLE)
-        path = file and self.directory / Path(file).expanduser()
+        path = self.directory / Path(file).expanduser() if file else file
         return {"url": self._url, "workspace": workspace, "token_file": path}
 
     @cached_property
@@ -131,7 +131,7 @@ class Worker:
 
     @cached_property
     def around(self) -> AroundTasks:
-        """Runs the function of each task, with what belongs around it."""
+        """The setup and cleanup that run around each task."""
         from claudebench.worker.around import AroundTasks  # noqa: PLC0415 - not needed to enqueue
 
         return AroundTasks()
@@ -161,7 +161,8 @@ class Worker:
         """
 
         def declare(name: str, function: Callable[..., Any]) -> TaskFunction[..., Any, Any]:
-            if not (name := name or getattr(function, "__name__", "")):
+            name = name or getattr(function, "__name__", "")
+            if not name:
                 raise TypeError(f"{function!r} has no name; state its type, as in `worker.task('mail.send')(mailer)`")
             if not TYPE.fullmatch(name):
                 raise ValueError(f"{name!r} cannot be a type; use 1 to 64 letters, digits, dots, hyphens and _")
@@ -171,21 +172,23 @@ class Worker:
             self._functions[name] = declared
             return declared
 
-        return partial(declare, type_) if isinstance(type_, str) else declare("", type_)
+        if isinstance(type_, str):
+            return partial(declare, type_)
+        return declare("", type_)  # used without parentheses, so the argument is the function
 
     def around_task(self, function: Around) -> Around:
-        """Declare a generator function that gets each job and yields once, where the function of the task runs.
+        """Declare a hook around every task: a generator function that receives the job and yields while the task runs.
 
-        It runs in the same thread, process or asyncio task. `yield` raises the exception of the task, which it can
-        replace but not suppress. A function that returns a context manager works too. The first one is the outermost.
+        It runs in the task's thread, process or asyncio task. `yield` raises the task's exception, which the hook can
+        replace but not suppress. A function that returns a context manager works too. The first hook is the outermost.
         """
         self.around.add(function)
         return function
 
     def around_process(self, function: Around) -> Around:
-        """Declare a generator function that yields once: before the first task of a process, and until after its last.
+        """Declare a hook around each process: a generator function that sets up, yields once, and then cleans up.
 
-        It runs in the worker and in each process for `process=True`, an `async def` only in the worker's event loop.
+        A `def` runs in the worker and in each process for `process=True`. An `async def` runs only in the worker.
         """
         if not (inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function)):
             raise TypeError("around_process needs a generator function; add `yield` where the tasks run")
@@ -213,7 +216,7 @@ class Worker:
                 try:
                     runner.run(self.run_async(stop_within_s=stop_within_s))
                 finally:
-                    if self._owns_process:
+                    if self._owns_process:  # closing the runner hangs if a function ignores its cancellation
                         exit_timer.start()
         finally:
             exit_timer.cancel()
@@ -226,17 +229,19 @@ class Worker:
         if not self._functions:
             raise ValueError("the worker has no functions; declare them with @worker.task")
         async with AsyncClient(**self._connection) as client, AsyncExitStack() as stack:
-            for around in self._around_process:
-                if inspect.isasyncgen(steps := around()):
-                    await anext(steps)
-                    stack.push_async_callback(anext, steps, None)
+            for hook in self._around_process:
+                generator = hook()
+                if inspect.isasyncgen(generator):
+                    await anext(generator)
+                    stack.push_async_callback(anext, generator, None)
                 else:
-                    next(steps)
-                    stack.callback(next, steps, None)
+                    next(generator)
+                    stack.callback(next, generator, None)
+            is_init_process = self._owns_process and os.getpid() == 1
             loop = TaskLoop(
                 client,
                 f"{self.name}-{secrets.token_hex(4)}",
-                collect_orphans(self._execute) if self._owns_process and os.getpid() == 1 else self._execute,
+                collect_orphans(self._execute) if is_init_process else self._execute,
                 concurrency=self.concurrency,
                 roles=self.roles,
                 from_members=self.from_members,
@@ -247,13 +252,12 @@ class Worker:
                 loop.watchdog.allow_to_end_process()
             types = ", ".join(sorted(self._functions))
             url = client.workspace_url
-            number = self.concurrency
-            log.info("%s waits for tasks at %s: %s (concurrency %d)", self.name, url, types, number)
+            log.info("%s waits for tasks at %s: %s (concurrency %d)", self.name, url, types, self.concurrency)
             with stopped_by_signals(loop, stop_within_s):
                 try:
                     await loop.run()
                 finally:
-                    if "processes" in vars(self):
+                    if "processes" in vars(self):  # the cached property was used
                         self.processes.close()
 
     async def _execute(self, job: Job) -> Any:
@@ -262,7 +266,7 @@ class Worker:
 
 
 def _exit() -> None:
-    """End the process although functions of an event loop that has ended still run. Other workers have their tasks."""
+    """Exit at once, without waiting for functions that are still running. Their tasks have been released."""
     log.warning("some functions do not end; the process ends without them")
     with suppress(OSError, ValueError):
         sys.stdout.flush()
