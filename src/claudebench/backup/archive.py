@@ -28,7 +28,7 @@ MANIFEST = "manifest.json"
 MANIFEST_MAX = 2**16
 CHUNK = 2**20
 GZIP_LEVEL = 3  # most parts are compressed already
-RATIO_MAX = 200  # of unpacked to packed size; gzip can reach 1,000 with zeros only
+RATIO_MAX = 200  # unpacked size / packed size, against decompression bombs; gzip reaches 1,000 on zeros
 RATIO_FROM = 64 * 2**20  # smaller backups may have any ratio
 PADDING_MAX = 2**16  # after the last part
 PART_BYTES_MAX = {
@@ -47,13 +47,19 @@ REGULAR_TYPES = (tarfile.REGTYPE, tarfile.AREGTYPE)
 
 
 class BackupPart(msgspec.Struct, frozen=True):
+    """A file in a backup, with its size and checksum."""
+
     name: str
     bytes: int
     sha256: str
 
 
 class StoreCopy(msgspec.Struct, frozen=True):
-    """A snapshot of the engine (`rdb`), or a dump of single keys (`keys`). `keys` is their number, 0 for a snapshot."""
+    """The manifest's description of the copied store.
+
+    `kind` is `rdb` for an engine snapshot, or `keys` for a dump of single keys. `version` is the engine's version, and
+    `format` the schema version. `keys` counts the dumped keys, and is 0 for a snapshot.
+    """
 
     kind: str
     engine: str
@@ -74,6 +80,8 @@ class BackupManifest(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class _ManifestFormat(msgspec.Struct):
+    """The only field that the manifests of all formats share."""
+
     format: int
 
 
@@ -113,11 +121,13 @@ def write(
     try:
         with os.fdopen(descriptor, "wb") as file:
             with tarfile.open(fileobj=file, mode="w:gz", compresslevel=GZIP_LEVEL, format=tarfile.GNU_FORMAT) as tar:
-                _add(tar, MANIFEST, io.BytesIO(text := msgspec.json.encode(manifest)), len(text))
+                manifest_json = msgspec.json.encode(manifest)
+                _add(tar, MANIFEST, io.BytesIO(manifest_json), len(manifest_json))
                 for part in manifest.parts:
                     with (folder / part.name).open("rb") as content:
                         _add(tar, part.name, content, part.bytes)
-                    report_progress(done := done + part.bytes, total)
+                    done += part.bytes
+                    report_progress(done, total)
             file.flush()
             flush_to_disk(file.fileno())
         _publish(partial_file, target, overwrite=overwrite)
@@ -145,6 +155,7 @@ def _already_exists(target: Path) -> SettingsError:
 
 
 def _publish(partial_file: Path, target: Path, *, overwrite: bool) -> None:
+    """Give the finished file its final name in one atomic step."""
     check_target(target, overwrite=overwrite)
     if not overwrite:
         with suppress(PermissionError, NotImplementedError):  # a file system without hard links
@@ -190,7 +201,8 @@ def unpack(source: Path, folder: Path, report_progress: Callable[[int, int | Non
             if part is None:
                 raise InvalidBackup(f"{source} contains {member.name[:60]!r}, which is not in its manifest")
             _extract(source, stream, member, part, folder / part.name)
-            report_progress(done := done + part.bytes, total)
+            done += part.bytes
+            report_progress(done, total)
         if missing:
             raise InvalidBackup(f"{source} is incomplete: {', '.join(sorted(missing))} is missing")
         if len(stream.read(PADDING_MAX + 1)) > PADDING_MAX:  # gzip verifies its checksum at the end of the stream
@@ -202,7 +214,8 @@ def unpack(source: Path, folder: Path, report_progress: Callable[[int, int | Non
 def _check_size(source: Path, folder: Path, total: int) -> None:
     if total > max(RATIO_FROM, RATIO_MAX * source.stat().st_size):
         raise InvalidBackup(f"{source} would unpack to {total:,} bytes, which no backup of this size has")
-    if total > (free := shutil.disk_usage(folder).free):
+    free = shutil.disk_usage(folder).free
+    if total > free:
         raise InvalidBackup(f"{source} needs {total:,} bytes, but the disk of {folder.parent} has {free:,} left")
 
 
@@ -255,9 +268,11 @@ def _read_header(source: Path, stream: gzip.GzipFile) -> tarfile.TarInfo | None:
 def _read_content(stream: gzip.GzipFile, member: tarfile.TarInfo) -> Iterator[bytes]:
     left = member.size
     while left:
-        left -= len(chunk := _read_exactly(stream, min(left, CHUNK)))
+        chunk = _read_exactly(stream, min(left, CHUNK))
+        left -= len(chunk)
         yield chunk
-    _read_exactly(stream, -member.size % tarfile.BLOCKSIZE)
+    padding = -member.size % tarfile.BLOCKSIZE  # tar fills up the last block
+    _read_exactly(stream, padding)
 
 
 def _read_exactly(stream: gzip.GzipFile, size: int) -> bytes:
@@ -292,6 +307,6 @@ def _open_archive(source: Path) -> Iterator[gzip.GzipFile]:
         with gzip.open(source) as stream:
             yield stream
     except (tarfile.TarError, EOFError, zlib.error, OSError) as error:
-        if isinstance(error, OSError) and error.errno:
+        if isinstance(error, OSError) and error.errno:  # a system error; gzip's format errors have no errno
             raise
         raise InvalidBackup(f"{source} is not a complete backup: {error}") from None

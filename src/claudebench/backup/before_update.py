@@ -1,8 +1,8 @@
-"""Copies the data before another build first starts on it, and puts it back if that start fails.
+"""Copies the data before a new build first starts on it, and rolls back if that start fails.
 
-The files are copied while no store runs, so no newer engine or migration has touched them. The file `build` names the
-build that last started. A start ends by renaming `backups/pending`; a server of any build that finds this folder puts
-it back first, so a killed start is also undone. Each kept folder is a data directory of its own.
+The file `build` names the build that last started. If it differs, the data is copied to `backups/pending` while no
+store runs, so no newer engine or migration has touched it. A successful start renames that folder. A server that still
+finds it knows that the last start was killed, and rolls back first. Each copy is a complete data directory.
 """
 
 from __future__ import annotations
@@ -29,14 +29,17 @@ if TYPE_CHECKING:
     from claudebench.core.store.datadir import DataDir
 
 BACKUPS = "backups"
-KEPT = 2
-DATA = (APPEND_ONLY, "record.db", "record.db-wal", "engine.json", BUILD_FILE, WITNESS_FILE)
+BACKUPS_KEPT = 2
+DATA_FILES = ("record.db", "record.db-wal", "engine.json", BUILD_FILE, WITNESS_FILE)
+DATA = (APPEND_ONLY, *DATA_FILES)
 KEYS = ("token", "hook-token", "audit.key", SIGNATURES_FILE)
 
 
 @asynccontextmanager
 async def reversible_start(data_dir: DataDir, started: AsyncExitStack) -> AsyncIterator[None]:
-    """Enclose the start of a server in a locked directory. Closing `started` must stop all that writes there.
+    """Wrap a server's start: copy the data if the build is new, and roll back to the copy if the block fails.
+
+    The caller must hold the directory's lock. Closing `started` must stop everything that writes to the directory.
 
     Raises:
         SettingsError: the copy cannot be written, or the start of another build has failed.
@@ -44,12 +47,13 @@ async def reversible_start(data_dir: DataDir, started: AsyncExitStack) -> AsyncI
     path = data_dir.path
     pending = data_dir.path / BACKUPS / "pending"
     if pending.exists():
-        await _put_back(data_dir, pending)
-    former = read_last_build(path)
-    if former == running_build():
+        await _roll_back(data_dir, pending)
+    previous_build = read_last_build(path)
+    if previous_build == running_build():
         yield
         return
-    if has_data := (path / "engine.json").exists():
+    has_data = (path / "engine.json").exists()
+    if has_data:
         await _stop_orphan(data_dir)
         _save(path, pending)
     try:
@@ -59,14 +63,14 @@ async def reversible_start(data_dir: DataDir, started: AsyncExitStack) -> AsyncI
         if not has_data:
             raise
         await started.aclose()
-        await _put_back(data_dir, pending)
-        if not former or not isinstance(error, Exception):
+        await _roll_back(data_dir, pending)
+        if not previous_build or not isinstance(error, Exception):
             raise
         reason = error.message if isinstance(error, ClaudeBenchError) else f"{type(error).__name__}: {error}"
         raise SettingsError(f"the update has failed, and the data is unchanged: {reason}") from error
     if has_data:
         _rename(pending, f"before-update-{datetime.now(UTC):%Y%m%dT%H%M%S.%f}")
-        for old in list_backups(path)[:-KEPT]:
+        for old in list_backups(path)[:-BACKUPS_KEPT]:
             shutil.rmtree(old, ignore_errors=True)
 
 
@@ -76,6 +80,7 @@ def list_backups(data_dir: Path) -> list[Path]:
 
 
 def _save(path: Path, pending: Path) -> None:
+    """Copy the data and keys to the folder `pending`, which appears only when it is complete."""
     partial = pending.with_name("partial")
     shutil.rmtree(partial, ignore_errors=True)
     try:
@@ -90,28 +95,30 @@ def _save(path: Path, pending: Path) -> None:
     _rename(partial, pending.name)
 
 
-async def _put_back(data_dir: DataDir, pending: Path) -> None:
+async def _roll_back(data_dir: DataDir, pending: Path) -> None:
     """Replace the data by the copy. This can be repeated after a crash."""
     await _stop_orphan(data_dir)
     shutil.rmtree(data_dir.path / APPEND_ONLY, ignore_errors=True)
-    for name in (*DATA[1:], "record.db-shm"):
+    for name in (*DATA_FILES, "record.db-shm"):
         (data_dir.path / name).unlink(missing_ok=True)
     _copy(pending, data_dir.path, DATA)
-    shutil.rmtree(_rename(pending, "partial"))
+    discarded = _rename(pending, "partial")  # first, so that a half-deleted copy is never restored
+    shutil.rmtree(discarded)
 
 
 async def _stop_orphan(data_dir: DataDir) -> None:
     if data_dir.is_store_running():  # its server was killed
         orphan = EmbeddedStore(data_dir)
-        await orphan.start()
+        await orphan.start()  # attaches to the running store
         await orphan.stop()
 
 
 def _copy(source: Path, target: Path, names: tuple[str, ...]) -> None:
+    """Copy the named files and folders that exist, and flush them to disk."""
     for name in names:
         if (source / name).is_dir():
             (target / name).mkdir()
-            _copy(source / name, target / name, tuple(each.name for each in (source / name).iterdir()))
+            _copy(source / name, target / name, tuple(child.name for child in (source / name).iterdir()))
         elif (source / name).exists():
             shutil.copy(source / name, target / name)
             with (target / name).open("rb") as file:

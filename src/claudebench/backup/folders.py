@@ -49,7 +49,7 @@ async def lock(folder: Path) -> AsyncIterator[None]:
 def temporary_folder(parent: Path, prefix: str) -> Iterator[Path]:
     """Create a locked directory for the length of a block.
 
-    It gets its name after it is locked, so that no other process takes it for one that a killed process has left.
+    It gets its final name only after it is locked, so that `find_leftovers` in another process cannot claim it.
     """
     unlocked = Path(tempfile.mkdtemp(prefix=f".new{prefix}", dir=parent))
     with try_lock(unlocked):
@@ -61,7 +61,7 @@ def temporary_folder(parent: Path, prefix: str) -> Iterator[Path]:
 
 
 def find_leftovers(parent: Path, prefix: str) -> Iterator[Path]:
-    """Yield the directories that killed processes have left. Each one is locked until the next."""
+    """Yield the directories that killed processes have left. Each is locked while the caller handles it."""
     for path in parent.glob(f"{prefix}*"):
         with suppress(OSError), try_lock(path) as is_unused:
             if is_unused:

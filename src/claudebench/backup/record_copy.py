@@ -16,7 +16,7 @@ from sqlalchemy import delete, inspect, literal, select, text
 
 import claudebench.domains.hooks.projection
 import claudebench.domains.instances.projection
-import claudebench.domains.tasks.tables  # noqa: F401 - their tables
+import claudebench.domains.tasks.tables  # noqa: F401 - these imports add their tables to METADATA
 from claudebench.core.record.bulk_insert import BulkStatement
 from claudebench.core.record.database import Database, DatabaseAddress
 from claudebench.core.record.schema import VERSION_TABLE, newest_revision
@@ -65,7 +65,9 @@ def check_sqlite(path: Path) -> None:
     try:
         with closing(sqlite3.connect(path)) as connection:
             connection.execute("PRAGMA trusted_schema = OFF")
-            result = _find_foreign_object(connection) or connection.execute("PRAGMA quick_check(1)").fetchone()[0]
+            result = _find_foreign_object(connection)
+            if not result:
+                (result,) = connection.execute("PRAGMA quick_check(1)").fetchone()
             revision = connection.execute(f"SELECT max(version_num) FROM {VERSION_TABLE}").fetchone()[0]  # noqa: S608
     except (sqlite3.Error, UnicodeDecodeError) as error:
         result = str(error)
@@ -79,10 +81,13 @@ def check_sqlite(path: Path) -> None:
 
 
 def _find_foreign_object(connection: sqlite3.Connection) -> str:
-    """Return a trigger, view or virtual table. The record has none, and the server would run their code."""
+    """Return an error message if the database has a trigger, view or virtual table, or else ''.
+
+    A genuine record has none of these, and the server would run their code.
+    """
     query = "SELECT name FROM sqlite_master WHERE type NOT IN ('table', 'index') OR sql LIKE 'CREATE VIRTUAL%' LIMIT 1"
-    found = connection.execute(query).fetchone()
-    return f"it contains {str(found[0])[:60]!r}, which does not belong to ClaudeBench" if found else ""
+    row = connection.execute(query).fetchone()
+    return f"it contains {str(row[0])[:60]!r}, which does not belong to ClaudeBench" if row else ""
 
 
 async def copy_rows(url: str, folder: Path) -> Path:
@@ -205,11 +210,12 @@ def _batches(lines: Iterator[list[Any]]) -> Iterator[tuple[Table, list[tuple[Any
     table: Table | None = None
     rows: list[tuple[Any, ...]] = []
     for line in lines:
-        if isinstance(line[1], list) or len(rows) == ROWS_PER_BATCH:
+        is_header = isinstance(line[1], list)  # [table name, [column names]]
+        if is_header or len(rows) == ROWS_PER_BATCH:
             if table is not None and rows:
                 yield table, rows
             rows = []
-        if isinstance(line[1], list):
+        if is_header:
             table = METADATA.tables[line[0]]
         else:
             rows.append(tuple(line))

@@ -54,11 +54,12 @@ if TYPE_CHECKING:
     from claudebench.backup.archive import BackupManifest
     from claudebench.settings import Settings
 
-RECORD_KINDS = {
+RECORD_MISMATCH_ERRORS = {
     "tables": "the record in this backup is a copy of PostgreSQL; choose an empty database with --database-url",
     "sqlite": "the record in this backup is an SQLite file; restore it without --database-url",
     "none": "this backup has no record; restore it without --database-url",
 }
+# Files that the temporary store leaves behind, which do not belong in the restored directory.
 LOCAL_FILES = ("lock", "store.lock", "store.conf", "store.log", "store.sock", "reserve")
 # Constants of renameat2(2).
 RENAME_EXCHANGE = 2
@@ -140,10 +141,13 @@ def _check_manifest(manifest: BackupManifest, settings: Settings) -> None:
     if settings.redis_url and store.kind == "rdb":
         raise InvalidBackup("this backup is of an embedded store; restore it without --redis-url")
     address = DatabaseAddress.from_settings(settings.database_url, settings.data_dir, embedded=not settings.redis_url)
-    if (manifest.record == "tables") != bool(address and address.url):
-        raise InvalidBackup(RECORD_KINDS.get(manifest.record, f"unknown kind of record: {manifest.record!r}"))
+    backup_is_postgres = manifest.record == "tables"
+    target_is_postgres = bool(address and address.url)
+    if backup_is_postgres != target_is_postgres:
+        raise InvalidBackup(RECORD_MISMATCH_ERRORS.get(manifest.record, f"unknown kind of record: {manifest.record!r}"))
     names = {part.name for part in manifest.parts}
-    if {"rdb": SNAPSHOT_FILE, "keys": KEYS_FILE}.get(store.kind) not in names:
+    store_file = {"rdb": SNAPSHOT_FILE, "keys": KEYS_FILE}.get(store.kind)
+    if store_file not in names:
         raise InvalidBackup(f"the copy of the store ({store.kind!r}) is missing in this backup")
 
 
@@ -186,6 +190,7 @@ async def _check_targets_empty(new_dir: Path, settings: Settings) -> None:
 
 
 async def _build_data_dir(new_dir: Path, manifest: BackupManifest, settings: Settings, undo: AsyncExitStack) -> None:
+    """Turn an unpacked backup into a data directory, and fill the external store and database if there are any."""
     if manifest.store.kind == "rdb":
         convert_to_aof(new_dir / SNAPSHOT_FILE, new_dir, APPEND_ONLY, MANIFEST)
         await _load_store(new_dir, None)
@@ -243,7 +248,7 @@ async def _load_store(new_dir: Path, keys: Path | None) -> None:
                 if keys:
                     await restore_keys(connection, keys)
                 await read_schema_version(connection)
-                await connection.command("FUNCTION", "FLUSH")  # ClaudeBench has none, but a snapshot may contain some
+                await connection.command("FUNCTION", "FLUSH")  # do not trust code from a snapshot
                 await pause_restored(connection)
                 await forget_writers(connection)
         finally:
@@ -275,18 +280,19 @@ def _exchange(new_dir: Path, target: DataDir) -> str:
         return str(aside)
 
 
-def _swap_directories(one: Path, other: Path) -> None:
+def _swap_directories(first: Path, second: Path) -> None:
     """Exchange the names of two directories, atomically if the system supports it."""
     libc = ctypes.CDLL(None, use_errno=True)
-    with suppress(AttributeError):
-        if not libc.renameat2(AT_FDCWD, os.fsencode(one), AT_FDCWD, os.fsencode(other), RENAME_EXCHANGE):
+    with suppress(AttributeError):  # this libc has no renameat2
+        if libc.renameat2(AT_FDCWD, os.fsencode(first), AT_FDCWD, os.fsencode(second), RENAME_EXCHANGE) == 0:
             return
-        if (code := ctypes.get_errno()) not in (errno.ENOSYS, errno.EINVAL, errno.ENOTSUP):
-            raise OSError(code, os.strerror(code), str(other))
-    aside = other.with_name(f"{other.name}.swapping")
-    other.rename(aside)
-    one.rename(other)
-    aside.rename(one)
+        code = ctypes.get_errno()
+        if code not in (errno.ENOSYS, errno.EINVAL, errno.ENOTSUP):
+            raise OSError(code, os.strerror(code), str(second))
+    aside = second.with_name(f"{second.name}.swapping")
+    second.rename(aside)
+    first.rename(second)
+    aside.rename(first)
 
 
 def _temporary_prefix(target: Path) -> str:
@@ -307,6 +313,6 @@ async def stop_orphan(path: Path) -> bool:
         if not data_dir.is_store_running():
             return False
         orphan = EmbeddedStore(data_dir)
-        await orphan.start()
+        await orphan.start()  # attaches to the running store
         await orphan.stop()
     return True

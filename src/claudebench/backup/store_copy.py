@@ -35,26 +35,31 @@ _FORMAT_KEY = prefix(NO_WORKSPACE) + KEYS["format"].tail
 _WORKSPACES_KEY = prefix(NO_WORKSPACE) + KEYS["workspaces"].tail
 _KEY = re.compile(rb"cb:\{([a-z0-9-]{1,40}|_)\}:.", re.DOTALL)
 TOO_OLD = "this store was written by an earlier development version; only that version can back it up or restore it"
-_LENGTH = struct.Struct(">I")
+_LENGTH = struct.Struct(">I")  # precedes each dumped key in the file
+# Dumps all keys that match the pattern ARGV[1]. Returns nil if they have more than ARGV[2] bytes.
 _DUMP = """#!lua flags=no-writes
-local cursor, found, bytes = '0', {}, 0
+local cursor = '0'
+local entries = {}
+local bytes = 0
 repeat
   local page = redis.call('SCAN', cursor, 'MATCH', ARGV[1], 'COUNT', 1000)
   cursor = page[1]
   for _, key in ipairs(page[2]) do
     local dumped = redis.call('DUMP', key)
     if dumped then
-      found[#found + 1] = {key, redis.call('PEXPIRETIME', key), dumped}
+      entries[#entries + 1] = {key, redis.call('PEXPIRETIME', key), dumped}
       bytes = bytes + #dumped
       if bytes > tonumber(ARGV[2]) then return false end
     end
   end
 until cursor == '0'
-return found
+return entries
 """
 
 
 class _DumpedKey(msgspec.Struct, array_like=True):
+    """A key with its `DUMP` value. `expires_ms` is a Unix time, or -1 if the key does not expire."""
+
     key: bytes
     expires_ms: int
     dumped: bytes
@@ -75,8 +80,10 @@ async def _save_snapshot(connection: Connection, data_dir: Path, folder: Path) -
     before = await _wait_until_idle(connection)
     await connection.command("BGSAVE", "SCHEDULE")
     try:
-        while (status := await _wait_until_idle(connection))["rdb_saves"] == before["rdb_saves"]:  # noqa: ASYNC110
+        status = await _wait_until_idle(connection)
+        while status["rdb_saves"] == before["rdb_saves"]:
             await asyncio.sleep(POLL_S)
+            status = await _wait_until_idle(connection)
         if status["rdb_last_bgsave_status"] != "ok":  # `rdb_saves` also counts snapshots that failed
             raise Unavailable(f"the store could not write its snapshot; see {data_dir / 'store.log'}", reason="disk")
         await asyncio.to_thread(_move_file, snapshot, folder / SNAPSHOT_FILE)
@@ -156,8 +163,9 @@ async def dump_keys(connection: Connection, folder: Path) -> tuple[Path, int]:
 
 
 async def _workspaces(connection: Connection) -> list[str]:
-    """Return every workspace, starting with the keys of no workspace. A scan alone can miss one whose slot moves."""
-    names = {each.decode() for each in await connection.command("SMEMBERS", _WORKSPACES_KEY)}
+    """Return the names of all workspaces, with `NO_WORKSPACE` first."""
+    # A scan alone can miss a workspace whose Cluster slot is moving.
+    names = {name.decode() for name in await connection.command("SMEMBERS", _WORKSPACES_KEY)}
     async for keys in scan(connection, "cb:{*}:*"):
         names.update(key.decode().partition("{")[2].partition("}")[0] for key in keys)
     return sorted(names, key=lambda name: (name != NO_WORKSPACE, name))
@@ -171,8 +179,9 @@ async def check_empty(connection: Connection) -> None:
         Unavailable: the store does not answer.
     """
     schema = await connection.command("HGET", _FORMAT_KEY, "schema")
-    in_use = await _workspaces(connection) if schema is None else schema != str(RESTORING).encode()
-    if in_use:
+    if schema == str(RESTORING).encode():  # the remains of an interrupted restore may be replaced
+        return
+    if schema is not None or await _workspaces(connection):
         raise InvalidBackup(f"the store at {connection.address} is in use; restore the backup into an empty store")
 
 
@@ -198,18 +207,22 @@ async def delete_keys(connection: Connection) -> None:
         Unavailable: the store does not answer.
     """
     await connection.command("HSET", _FORMAT_KEY, "schema", RESTORING)
-    await _delete_keys(connection)
+    await _delete_all_but_format_key(connection)
     await connection.command("DEL", _FORMAT_KEY)
 
 
 async def _restore_keys(connection: Connection, source: Path) -> int:
     await connection.command("HSET", _FORMAT_KEY, "schema", RESTORING)
-    await _delete_keys(connection)
+    await _delete_all_but_format_key(connection)
     count = 0
     format_key = None
     for batch in _batches(source):
-        keys = [key for key in batch if key.key != _FORMAT_KEY.encode()]
-        format_key = format_key or next((key for key in batch if key.key == _FORMAT_KEY.encode()), None)
+        keys = []
+        for key in batch:
+            if key.key != _FORMAT_KEY.encode():
+                keys.append(key)
+            elif format_key is None:
+                format_key = key
         await asyncio.gather(*(_restore_key(connection, key) for key in keys))
         count += len(keys)
     if format_key is None:
@@ -221,25 +234,26 @@ async def _restore_keys(connection: Connection, source: Path) -> int:
 
 
 async def forget_writers(connection: Connection) -> None:
-    """Remove the servers that ran during the backup. A restore goes back on purpose, so it reports no loss."""
+    """Delete the list of servers that wrote to the store, so that the restore is not reported as a loss of data."""
     for workspace in await _workspaces(connection):
         await connection.at(workspace).command("DEL", prefix(workspace) + KEYS["writers"].tail)
 
 
 async def _restore_key(connection: Connection, key: _DumpedKey) -> None:
-    expiry = (key.expires_ms, key.dumped, "REPLACE", "ABSTTL") if key.expires_ms > 0 else (0, key.dumped, "REPLACE")
+    arguments = (key.expires_ms, key.dumped, "REPLACE", "ABSTTL") if key.expires_ms > 0 else (0, key.dumped, "REPLACE")
     try:
-        await connection.command("RESTORE", key.key, *expiry)
+        await connection.command("RESTORE", key.key, *arguments)
     except Internal as error:
         raise InvalidBackup(f"the store cannot restore {key.key!r}: {error.__cause__}") from None
 
 
-async def _delete_keys(connection: Connection) -> None:
+async def _delete_all_but_format_key(connection: Connection) -> None:
     async for keys in scan(connection, "cb:{*}:*"):
         await asyncio.gather(*(connection.command("UNLINK", key) for key in keys if key != _FORMAT_KEY.encode()))
 
 
 def _batches(source: Path) -> Iterator[list[_DumpedKey]]:
+    """Read and validate the dumped keys of a file, and yield them in batches."""
     decode: Any = msgspec.msgpack.Decoder(_DumpedKey).decode
     batch: list[_DumpedKey] = []
     with source.open("rb") as file:

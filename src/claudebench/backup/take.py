@@ -67,10 +67,11 @@ async def create_backup(
         parts = await asyncio.to_thread(archive.describe_parts, folder)
         manifest = BackupManifest(archive.FORMAT, __version__, now(), store, record, parts)
         await asyncio.to_thread(archive.write, target, manifest, folder, report_progress, overwrite=overwrite)
-    return manifest, list(_missing_parts({part.name for part in parts}, record, settings, is_recorded=is_recorded))
+    part_names = {part.name for part in parts}
+    return manifest, list(_missing_part_warnings(part_names, record, settings, is_recorded=is_recorded))
 
 
-def _missing_parts(names: set[str], record: str, settings: Settings, *, is_recorded: bool) -> Iterator[str]:
+def _missing_part_warnings(names: set[str], record: str, settings: Settings, *, is_recorded: bool) -> Iterator[str]:
     if record == "none" and is_recorded and settings.database_url != DATABASE_NONE:
         yield (
             "the backup has NO RECORD and no audit, but this store had one. Repeat it with the server's "
@@ -89,6 +90,7 @@ def _missing_parts(names: set[str], record: str, settings: Settings, *, is_recor
 
 
 async def _copy_record(settings: Settings, folder: Path) -> str:
+    """Copy the SQL record into the folder, and return its kind: `tables` (PostgreSQL), `sqlite` or `none`."""
     address = DatabaseAddress.from_settings(settings.database_url, settings.data_dir, embedded=not settings.redis_url)
     if address and address.url:
         await copy_rows(address.url, folder)
