@@ -74,12 +74,12 @@ async def run_demo(show: Callable[[str], None]) -> dict[str, Any]:
     with tempfile.TemporaryDirectory(prefix="claudebench-demo-") as name:
         folder = Path(name).resolve()  # noqa: ASYNC240 - nothing else runs yet
         async with serve(folder / "data") as server:
-            script = {text: each._replace(waits=True) for text, each in SCRIPT.items()}
+            script = {text: agent._replace(waits=True) for text, agent in SCRIPT.items()}
             return await Demo(ScratchProject(folder, CHECK, FILES, script), server.url, show).run()
 
 
 class Demo:
-    """The steps of the demo."""
+    """One run of the demo: types the commands, lets the agents finish in order, and shows what happens."""
 
     def __init__(self, project: ScratchProject, url: str, show: Callable[[str], None]) -> None:
         self._project = project
@@ -89,8 +89,8 @@ class Demo:
         project.environment["CLAUDEBENCH_URL"] = url
 
     async def run(self) -> dict[str, Any]:
-        self._type("cat todo.md")
-        self._type("claudebench task import todo.md")
+        self._run_command("cat todo.md")
+        self._run_command("claudebench task import todo.md")
         await self._start_worker()
         try:
             await self._work()
@@ -98,9 +98,9 @@ class Demo:
             with suppress(ProcessLookupError):
                 self._worker.kill()
             await self._worker.wait()
-        self._type("claudebench review")
-        self._type("claudebench review merge")
-        return self._examine()
+        self._run_command("claudebench review")
+        self._run_command("claudebench review merge")
+        return self._verify_main()
 
     async def _work(self) -> None:
         await self._wait_for("journal", id="t-2")  # it has begun without the change of t-1
@@ -118,8 +118,8 @@ class Demo:
         self._show_event("t-4", "denied", hook["permissionDecisionReason"])
         await self._finish("t-4", "landed")
         self._show("\n4. The receipt has waited for t-2 and t-3. Its agent starts with their code and their summaries.")
-        for each in (await self._wait_for("journal", id="t-5"))["task"]["dependencies"]:
-            self._show_event("t-5", "reads", f"{each['id']}: {each['summary']}")
+        for dependency in (await self._wait_for("journal", id="t-5"))["task"]["dependencies"]:
+            self._show_event("t-5", "reads", f"{dependency['id']}: {dependency['summary']}")
         await self._finish("t-5", "landed")
         self._show("\n5. The worker is killed (kill -9) while the README is half written. The next one continues it.")
         await self._wait_for("journal", id="t-6")
@@ -135,6 +135,7 @@ class Demo:
         self._worker = await self._project.start_worker(self._url, self._project.top, "--agents", "3", "--until-empty")
 
     async def _finish(self, task: str, *events: str) -> None:
+        """Let a task's agent exit, then wait for each of the worker's events and show it."""
         (self._project.folder / task).touch()
         for event in events:
             self._show_event(task, event, (await self._wait_for("events", id=task, event=event))["text"])
@@ -143,21 +144,23 @@ class Demo:
         self._show(fill(text, WIDTH, initial_indent=f"  {task}  {event:<14}", subsequent_indent=" " * 21))
 
     async def _wait_for(self, name: str, **fields: str) -> dict[str, Any]:
+        """Wait for the first entry with these fields in the file `journal` or `events`, and return it."""
+
         def find() -> list[dict[str, Any]]:
-            return [each for each in self._project.read(name) if fields.items() <= each.items()]
+            return [entry for entry in self._project.read(name) if fields.items() <= entry.items()]
 
         with suppress(AssertionError):
             await eventually(lambda: self._worker.returncode is not None or find(), STEP_WITHIN_S)
-        log = "".join((self._project.folder / each).read_text() for each in ("events", "workers.log"))
+        log = "".join((self._project.folder / file).read_text() for file in ("events", "workers.log"))
         _require(bool(find()), f"{' '.join(fields.values())} is missing. The worker printed:\n{log}")
         return find()[0]
 
-    def _type(self, line: str) -> None:
+    def _run_command(self, line: str) -> None:
         self._show(f"\n$ {line}")
         printed = self._project.shell(line.replace("claudebench", shlex.join(CLAUDEBENCH)))
         self._show(indent(printed.expandtabs(), "  "))
 
-    def _examine(self) -> dict[str, Any]:
+    def _verify_main(self) -> dict[str, Any]:
         project = self._project
         commits = project.find_commits("main")[1:]
         _require([task for _, task in commits] == [f"t-{n}" for n in range(1, 7)], "main lacks one commit per task")

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def end_with_this_process(folder: Path) -> None:
-    """Let all processes that work in `folder` be killed when this process has ended, even by SIGKILL."""
+    """Start a helper that kills all processes that use `folder` once this process has ended, even by SIGKILL."""
     process = multiprocessing.get_context("forkserver").Process(target=_kill_later, args=(str(folder),), daemon=True)
     process.start()
 

@@ -14,6 +14,7 @@ import asyncio
 import gc
 import json
 import sys
+from functools import partial
 from time import perf_counter_ns, process_time_ns
 from typing import TYPE_CHECKING, Any, cast
 from urllib.parse import urlsplit
@@ -44,7 +45,7 @@ OK = 200
 
 
 class LoadConnection(asyncio.Protocol):
-    """Sends the requests of a scenario and passes it the replies, until the scenario ends."""
+    """A connection that sends a scenario's requests and passes it the replies, until the scenario ends."""
 
     def __init__(self, scenario: Scenario[None]) -> None:
         self.done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -60,6 +61,7 @@ class LoadConnection(asyncio.Protocol):
             self.done.set_exception(WrongAnswer(f"the server closed a connection: {exc}"))
 
     def _on_reply(self, body: bytes | None) -> None:
+        """Pass a reply to the scenario, and send its next request. None starts the scenario."""
         try:
             self._transport.write(self._scenario.send(cast("bytes", body)))
         except StopIteration:
@@ -71,7 +73,7 @@ class LoadConnection(asyncio.Protocol):
 
 
 class HttpLoadConnection(LoadConnection):
-    """Skips the headers. `ResponseReader` would add 1.7 us to the 40 us of a request, on the cores of the server."""
+    """A load connection over HTTP. It ignores headers, because `ResponseReader` would add 1.7 µs to each request."""
 
     def __init__(self, scenario: Scenario[None]) -> None:
         super().__init__(scenario)
@@ -93,7 +95,7 @@ class HttpLoadConnection(LoadConnection):
 
 
 class StoreLoadConnection(LoadConnection):
-    """Connects to the store itself, with the Redis protocol."""
+    """A load connection directly to the store, with the Redis protocol."""
 
     def __init__(self, scenario: Scenario[None]) -> None:
         super().__init__(scenario)
@@ -101,7 +103,8 @@ class StoreLoadConnection(LoadConnection):
 
     def data_received(self, data: bytes) -> None:
         self._reader.feed(data)
-        if (reply := self._reader.gets()) is not False:
+        reply = self._reader.gets()
+        if reply is not False:  # False means that it is incomplete
             self._on_reply(reply)
 
 
@@ -143,7 +146,7 @@ def _connection_factories(
         return [lambda: StoreLoadConnection(store_scenario(stats))] * options.connections
     scenario = (SCENARIOS | CALL_SCENARIOS)[options.scenario]
     sessions = (ScenarioSession(encoder, stats, n) for n in range(options.connections))
-    return [lambda each=each: HttpLoadConnection(scenario(each)) for each in sessions]  # type: ignore[misc]
+    return [partial(HttpLoadConnection, scenario(session)) for session in sessions]
 
 
 async def _run(options: argparse.Namespace, factories: list[Callable[[], LoadConnection]]) -> None:
@@ -155,12 +158,15 @@ async def _run(options: argparse.Namespace, factories: list[Callable[[], LoadCon
 async def _connect(options: argparse.Namespace, factory: Callable[[], LoadConnection]) -> LoadConnection:
     loop = asyncio.get_running_loop()
     if options.store:
-        return (await loop.create_unix_connection(factory, options.store))[1]
-    parts = urlsplit(options.url)
-    return (await loop.create_connection(factory, parts.hostname, parts.port))[1]
+        _, connection = await loop.create_unix_connection(factory, options.store)
+    else:
+        address = urlsplit(options.url)
+        _, connection = await loop.create_connection(factory, address.hostname, address.port)
+    return connection
 
 
 async def _check_counts(options: argparse.Namespace, encoder: RequestEncoder, stats: LoadStats) -> str:
+    """Compare the server's task counts with ours. Return an error message, or '' if they agree."""
     try:
         await _run(options, [lambda: HttpLoadConnection(check_counts(ScenarioSession(encoder, stats, 0)))])
     except (WrongAnswer, OSError, TimeoutError) as error:
@@ -173,7 +179,8 @@ def summarise_samples(samples_ns: list[int], seconds: float) -> dict[str, Any]:
     ordered = sorted(samples_ns)
     summary: dict[str, Any] = {"operations": len(ordered), "rate": round(len(ordered) / seconds, 1)}
     for name, share in (("p50Ms", 0.5), ("p95Ms", 0.95), ("p99Ms", 0.99), ("maxMs", 1.0)):
-        summary[name] = round(ordered[min(int(share * len(ordered)), len(ordered) - 1)] / 1e6, 3) if ordered else None
+        index = min(int(share * len(ordered)), len(ordered) - 1)
+        summary[name] = round(ordered[index] / 1e6, 3) if ordered else None
     return summary
 
 

@@ -20,8 +20,9 @@ SAMPLE_S = 0.5
 
 
 class Machine(msgspec.Struct, frozen=True):
-    """`load` is how much of the processors other programs used before the benchmark, in percent.
+    """The hardware and software on which a benchmark ran.
 
+    `load` is the CPU use of other programs before the benchmark, in percent.
     `python` names the build, since one without PGO is up to a third slower.
     """
 

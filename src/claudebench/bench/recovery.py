@@ -1,4 +1,4 @@
-"""`claudebench bench recovery`: how long failures are felt, beside the times that the 2025 assessment claimed.
+"""`claudebench bench recovery`: measures recovery times, and compares them with the claims of the 2025 assessment.
 
 The workers of a fleet do tasks while one of its processes fails at a time. The event log shows when each failure was
 noticed and overcome. After that, a circuit opens, and a queue becomes full.
@@ -32,7 +32,8 @@ WORKER_KILLED = TITLES["kill", "worker"]
 class ClaimedRecovery(NamedTuple):
     """A row of the assessment's table "Failure Recovery Times".
 
-    `title` is that of the measured row.
+    `title` names the matching `RecoveryRow`. `detection`, `recovery` and `loss` are the claims. The last three fields
+    describe what we measure for each claim.
     """
 
     failure: str
@@ -96,23 +97,29 @@ class RecoveryReport(msgspec.Struct, rename="camel"):
     failures: list[str]
 
     def compare(self) -> Iterator[tuple[str, str, str, str]]:
-        """Yield failure, claimed time, measured time and what it means. The failure is only in its first line.
+        """Yield three table rows for each failure: its detection, its recovery and its loss.
 
+        The columns are the failure's name (in its first row only), the claim, the measurement and an explanation.
         A failure that did not happen has `-` as its measurements.
         """
         by_title = {row.title: row for row in self.rows}
         for claim in CLAIMS:
-            measured = ("-", "-", "-")
+            detection = "-"
+            recovery = "-"
+            loss = "-"
             if row := by_title.get(claim.title):
-                recovered = row.reassigned if claim.title == WORKER_KILLED else row.recovered
-                measured = (format_times(row.noticed), format_times(recovered), f"{row.lost} of {row.disturbed:,}")
-            yield claim.failure, claim.detection, measured[0], f"until {claim.detected_when}"
-            yield "", claim.recovery, measured[1], f"until {claim.recovered_when}"
-            yield "", claim.loss, measured[2], claim.harm
+                detection = format_times(row.noticed)
+                recovery = format_times(row.reassigned if claim.title == WORKER_KILLED else row.recovered)
+                loss = f"{row.lost} of {row.disturbed:,}"
+            yield claim.failure, claim.detection, detection, f"until {claim.detected_when}"
+            yield "", claim.recovery, recovery, f"until {claim.recovered_when}"
+            yield "", claim.loss, loss, claim.harm
 
 
 async def measure_recovery(report: Callable[[str], None], completed: Callable[[int, int], None]) -> RecoveryReport:
-    """Let everything fail once, which takes three minutes. `completed` receives the number of tasks done, and of all.
+    """Inject each kind of fault and measure the recovery, which takes three minutes.
+
+    `report` receives progress messages. `completed` receives the number of completed tasks and the total.
 
     Raises:
         DrillFailed: the fleet did not work any more.

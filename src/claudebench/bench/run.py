@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 from time import perf_counter
-from typing import TYPE_CHECKING, Any, Literal, cast
+from typing import TYPE_CHECKING, Any, Literal, TypedDict, cast
 from urllib.parse import urlsplit
 
 from click.exceptions import Exit
@@ -64,7 +64,10 @@ NO_TOOL_NOTE = (
 
 @dataclass(frozen=True, slots=True, eq=False)
 class BenchmarkRow:
-    """A row of the report. `scenario` and `connections` describe its load, if it has one."""
+    """A row of the report. `scenario` and `connections` describe its load, if it has one.
+
+    `floor` has the worst acceptable measurements, and `goal` the desired ones.
+    """
 
     name: str
     scenario: str = ""
@@ -83,10 +86,13 @@ class BenchmarkRow:
 
 
 def _meets(measurements: Measurements, limits: Measurements) -> bool:
-    return limits.keys() <= measurements.keys() and all(
-        measurements[name] >= limit if name in HIGHER_IS_BETTER else measurements[name] <= limit
-        for name, limit in limits.items()
-    )
+    for name, limit in limits.items():
+        if name not in measurements:
+            return False
+        is_met = measurements[name] >= limit if name in HIGHER_IS_BETTER else measurements[name] <= limit
+        if not is_met:
+            return False
+    return True
 
 
 def format_limits(limits: Measurements) -> str:
@@ -120,6 +126,28 @@ STORED_START = BenchmarkRow(
 ROWS = (STORE_LIMIT, *LOAD_ROWS, UNRECORDED, IDLE_MEMORY, LOADED_MEMORY, FLOODED_MEMORY, EMPTY_START, STORED_START)
 
 
+class MeasuredRow(TypedDict):
+    """The results of one `BenchmarkRow` in the JSON report."""
+
+    name: str
+    floor: str
+    goal: str
+    met: TargetLevel
+    medians: Measurements
+    rounds: list[Measurements]
+
+
+class BenchmarkReport(TypedDict):
+    """The JSON report of `claudebench bench`."""
+
+    date: str
+    machine: dict[str, Any]
+    limitTool: str
+    secondsPerRow: float
+    rows: list[MeasuredRow]
+    wrongAnswers: list[str]
+
+
 class BenchFailed(ClaudeBenchError):
     """The benchmark could not run."""
 
@@ -145,7 +173,11 @@ class BenchmarkRun:
                 await BenchmarkRound(self, number, bar, Path(folder)).run()
 
     def medians(self) -> dict[str, Measurements]:
-        return {row.name: _medians([each[row.name] for each in self.results if row.name in each]) for row in self.rows}
+        return {row.name: _medians(self.rounds_of(row)) for row in self.rows}
+
+    def rounds_of(self, row: BenchmarkRow) -> list[Measurements]:
+        """Return a row's measurements from each round that has them."""
+        return [round_results[row.name] for round_results in self.results if row.name in round_results]
 
 
 @dataclass(slots=True)
@@ -197,6 +229,7 @@ class BenchmarkRound:
             self._save(UNRECORDED, {"percent": measurements["unrecordedPercent"]})
 
     async def _measure_limit(self, server: Server) -> tuple[Measurements, str]:
+        """Measure how fast the store alone runs the create script. Also return the first wrong reply, or ''."""
         StorePipeline(_store_socket(server)).close()  # loads the script into the store
         tool = self.bench.limit_tool
         seconds = self.bench.seconds
@@ -240,17 +273,19 @@ async def measure_load(server: Server, row: BenchmarkRow, workspace: str, second
     server_s = server_usage(server).cpu_s
     store_s = read_usage(server.store_pid).cpu_s
     arguments = ("--url", server.url, "--scenario", row.scenario, "--workspace", workspace)
-    found, error = await run_load_process(row.connections, seconds, *arguments)
+    measured, error = await run_load_process(row.connections, seconds, *arguments)
     await wait_until_recorded(server)
-    started_s = found.pop("startedS")
-    ended_s = found.pop("endedS")
-    requests = max(found["requests"], 1)
-    return found | {
-        "replyRate": found["rate"],
-        "rate": found["rate"] * (ended_s - started_s) / (max(perf_counter(), ended_s) - started_s),
+    started_s = measured.pop("startedS")
+    ended_s = measured.pop("endedS")
+    requests = max(measured["requests"], 1)
+    load_s = ended_s - started_s
+    until_recorded_s = max(perf_counter(), ended_s) - started_s
+    return measured | {
+        "replyRate": measured["rate"],
+        "rate": measured["rate"] * load_s / until_recorded_s,
         "serverUs": (server_usage(server).cpu_s - server_s) * 1e6 / requests,
         "storeUs": (read_usage(server.store_pid).cpu_s - store_s) * 1e6 / requests,
-        "unrecordedPercent": 100 * found["unrecorded"] / requests,
+        "unrecordedPercent": 100 * measured["unrecorded"] / requests,
     }, error
 
 
@@ -279,7 +314,10 @@ def run(*, seconds: float, rounds: int, only: str | None, save: Path | None, jso
         bench = BenchmarkRun(seconds, rounds, select_rows(only), progress)
         asyncio.run(bench.run())
     document = build_report(bench)
-    print(jsonlib.dumps(document)) if json else print_report(bench, document)
+    if json:
+        sys.stdout.write(jsonlib.dumps(document) + "\n")
+    else:
+        print_report(bench, document)
     if save:
         save.write_text(jsonlib.dumps(document, indent=2) + "\n", encoding="utf-8")
     if bench.wrong_answers:
@@ -291,12 +329,14 @@ def select_rows(only: str | None) -> tuple[BenchmarkRow, ...]:
     rows = {row for row in ROWS if not only or only.lower() in row.name.lower()}
     if not rows:
         raise BenchFailed(f"no row matches {only!r}; choose from: {'; '.join(row.name for row in ROWS)}")
-    rows |= {PRE_TOOL} if UNRECORDED in rows else set()
-    rows |= {STORE_LIMIT} if rows & set(LOAD_ROWS) else set()
+    if UNRECORDED in rows:
+        rows.add(PRE_TOOL)
+    if rows.intersection(LOAD_ROWS):
+        rows.add(STORE_LIMIT)
     return tuple(row for row in ROWS if row in rows)
 
 
-def build_report(bench: BenchmarkRun) -> dict[str, Any]:
+def build_report(bench: BenchmarkRun) -> BenchmarkReport:
     medians = bench.medians()
     return {
         "date": datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ"),
@@ -310,7 +350,7 @@ def build_report(bench: BenchmarkRun) -> dict[str, Any]:
                 "goal": format_limits(row.goal),
                 "met": row.level_met(medians[row.name]),
                 "medians": medians[row.name],
-                "rounds": [each[row.name] for each in bench.results if row.name in each],
+                "rounds": bench.rounds_of(row),
             }
             for row in bench.rows
         ],
@@ -318,13 +358,14 @@ def build_report(bench: BenchmarkRun) -> dict[str, Any]:
     }
 
 
-COLUMNS = ("row", "per second", "p50 ms", "p99 ms", "ratio", "server µs", "store µs", "floor", "goal", "met")
+NUMBER_COLUMNS = ("per second", "p50 ms", "p99 ms", "ratio", "server µs", "store µs")
+COLUMNS = ("row", *NUMBER_COLUMNS, "floor", "goal", "met")
 
 
-def print_report(bench: BenchmarkRun, document: dict[str, Any]) -> None:
+def print_report(bench: BenchmarkRun, document: BenchmarkReport) -> None:
     table = Table(title=f"medians of {bench.rounds} rounds of {bench.seconds:g} s", title_justify="left")
     for name in COLUMNS:
-        table.add_column(name, justify="right" if name in COLUMNS[1:7] else "left")
+        table.add_column(name, justify="right" if name in NUMBER_COLUMNS else "left")
     for row in document["rows"]:
         table.add_row(*format_row(row))
     console = Console() if sys.stdout.isatty() else Console(width=200)
@@ -332,7 +373,7 @@ def print_report(bench: BenchmarkRun, document: dict[str, Any]) -> None:
     console.print(_format_footer(bench), highlight=False)
 
 
-def format_row(row: dict[str, Any]) -> list[str]:
+def format_row(row: MeasuredRow) -> list[str]:
     """Return the cells of a row of the document, for `COLUMNS`."""
     names = ("rate", "p50Ms", "p99Ms", "ratio", "serverUs", "storeUs")
     cells = (_format_cell(row["medians"], name) for name in names)
@@ -340,9 +381,10 @@ def format_row(row: dict[str, Any]) -> list[str]:
 
 
 def _format_cell(measurements: Measurements, name: str) -> str:
-    if name == "rate" and name not in measurements:  # rows without a load have one measurement instead
-        name = next(iter(measurements), name)
-        return MEASUREMENT_FORMATS[name].format(round(measurements[name], 2)) if name in measurements else ""
+    if name == "rate" and measurements and "rate" not in measurements:
+        # A row without a load has a single measurement, such as memory, which is shown in this column.
+        unit, value = next(iter(measurements.items()))
+        return MEASUREMENT_FORMATS[unit].format(round(value, 2))
     if name not in measurements:
         return ""
     return f"{measurements[name]:,.0f}" if name in ("rate", "serverUs", "storeUs") else f"{measurements[name]:.2f}"
@@ -353,8 +395,12 @@ def _format_footer(bench: BenchmarkRun) -> str:
         "ratio: rate / limit of the same round; µs: CPU time per request in all processes; both include the SQL record",
         f"{bench.machine}; limit by {bench.limit_tool}",
     ]
-    lines += [NO_TOOL_NOTE] if bench.limit_tool == "built-in" else []
-    lines += [f"WRONG ANSWER: {each}" for each in bench.wrong_answers] or ["all replies were checked and correct"]
+    if bench.limit_tool == "built-in":
+        lines.append(NO_TOOL_NOTE)
+    if bench.wrong_answers:
+        lines += [f"WRONG ANSWER: {answer}" for answer in bench.wrong_answers]
+    else:
+        lines.append("all replies were checked and correct")
     return "\n".join(lines)
 
 
@@ -425,5 +471,8 @@ def _find_benchmark_tool() -> str | None:
 
 
 def _medians(rounds: list[Measurements]) -> Measurements:
-    names = dict.fromkeys(name for measurements in rounds for name in measurements)
-    return {name: statistics.median(each[name] for each in rounds if name in each) for name in names}
+    values_by_name: dict[str, list[float]] = {}
+    for measurements in rounds:
+        for name, value in measurements.items():
+            values_by_name.setdefault(name, []).append(value)
+    return {name: statistics.median(values) for name, values in values_by_name.items()}

@@ -94,14 +94,14 @@ class _HealthReply(msgspec.Struct):
 
 
 ANY_REPLY = msgspec.json.Decoder(_RpcReply[Any])
-_created = msgspec.json.Decoder(_RpcReply[_CreateReply])
-_claimed = msgspec.json.Decoder(_RpcReply[_ClaimReply])
-_completed = msgspec.json.Decoder(_RpcReply[_CompleteReply])
-_decided = msgspec.json.Decoder(_RpcReply[_GuardReply])
-_beat = msgspec.json.Decoder(_RpcReply[_HeartbeatReply])
-_page = msgspec.json.Decoder(_RpcReply[_ListReply])
-_counts = msgspec.json.Decoder(_RpcReply[_CountReply])
-_health = msgspec.json.Decoder(_HealthReply)
+_CREATE_REPLY = msgspec.json.Decoder(_RpcReply[_CreateReply])
+_CLAIM_REPLY = msgspec.json.Decoder(_RpcReply[_ClaimReply])
+_COMPLETE_REPLY = msgspec.json.Decoder(_RpcReply[_CompleteReply])
+_GUARD_REPLY = msgspec.json.Decoder(_RpcReply[_GuardReply])
+_HEARTBEAT_REPLY = msgspec.json.Decoder(_RpcReply[_HeartbeatReply])
+_LIST_REPLY = msgspec.json.Decoder(_RpcReply[_ListReply])
+_COUNT_REPLY = msgspec.json.Decoder(_RpcReply[_CountReply])
+_HEALTH_REPLY = msgspec.json.Decoder(_HealthReply)
 _encode = msgspec.json.Encoder().encode
 
 
@@ -135,7 +135,7 @@ class LoadStats:
 
 
 class RequestEncoder:
-    """Encodes HTTP requests. The headers of each workspace are encoded once."""
+    """An encoder of HTTP requests that caches each workspace's headers."""
 
     def __init__(self, host: str) -> None:
         self._request_line_end = f" HTTP/1.1\r\nHost: {host}\r\n"
@@ -145,7 +145,8 @@ class RequestEncoder:
         return self.post(workspace, _encode({"jsonrpc": "2.0", "id": id_, "method": method, "params": params}))
 
     def post(self, workspace: str, body: bytes) -> bytes:
-        return b"%b%d\r\n\r\n%b" % (self._heads.get(workspace) or self._head(workspace), len(body), body)
+        head = self._heads.get(workspace) or self._head(workspace)
+        return b"%b%d\r\n\r\n%b" % (head, len(body), body)
 
     def get(self, path: str) -> bytes:
         return f"GET {path}{self._request_line_end}\r\n".encode()
@@ -199,7 +200,7 @@ def add_unique(seen: set[tuple[str, str]], workspace: str, id_: str, action: str
 
 
 def create(session: ScenarioSession) -> Scenario[None]:
-    """Create tasks. A new workspace is used before the queue of one is full."""
+    """Create tasks, and move to a new workspace before the current one's queue is full."""
     stats = session.stats
     index = session.index
     n = 0
@@ -208,7 +209,7 @@ def create(session: ScenarioSession) -> Scenario[None]:
         n += 1
         started = perf_counter_ns()
         text = f"Fix issue {n} of connection {index} in the parser module"
-        task = yield from session.call(_created, workspace, "task.create", text=text, priority=n % 101)
+        task = yield from session.call(_CREATE_REPLY, workspace, "task.create", text=text, priority=n % 101)
         stats.add_sample(started)
         add_unique(stats.created, workspace, task.id, "created")
 
@@ -226,15 +227,15 @@ def flow(session: ScenarioSession) -> Scenario[None]:
 
 def _run_flow(session: ScenarioSession, stats: LoadStats, worker: str) -> Scenario[None]:
     workspace = stats.workspace
-    task = yield from session.call(_created, workspace, "task.create", text=f"a task created by {worker}")
+    task = yield from session.call(_CREATE_REPLY, workspace, "task.create", text=f"a task created by {worker}")
     add_unique(stats.created, workspace, task.id, "created")
-    claim = yield from session.call(_claimed, workspace, "task.claim", instanceId=worker)
+    claim = yield from session.call(_CLAIM_REPLY, workspace, "task.claim", instanceId=worker)
     if len(claim.tasks) != 1 or claim.tasks[0].assigned_to != worker:
         raise WrongAnswer(f"{worker} claimed {claim.tasks} while a task was free")
     claimed = claim.tasks[0]
     add_unique(stats.claimed, workspace, claimed.id, "claimed")
     params = {"id": claimed.id, "instanceId": worker, "epoch": claimed.epoch, "result": {"ok": True}}
-    completed = yield from session.call(_completed, workspace, "task.complete", **params)
+    completed = yield from session.call(_COMPLETE_REPLY, workspace, "task.complete", **params)
     add_unique(stats.completed, workspace, completed.id, "completed")
 
 
@@ -250,10 +251,12 @@ def pre_tool(session: ScenarioSession) -> Scenario[None]:
         command = f"rm -rf / # {n}" if is_dangerous else SAFE_COMMANDS[n % command_count].replace("%d", str(n))
         started = perf_counter_ns()
         params = {"tool": "Bash", "params": {"command": command}, "sessionId": session_id, "cwd": "/work/project"}
-        decision = yield from session.call(_decided, stats.workspace, "hook.pre_tool", **params)
+        decision = yield from session.call(_GUARD_REPLY, stats.workspace, "hook.pre_tool", **params)
         stats.add_sample(started)
-        stats.unrecorded += decision.allow and not decision.recorded
-        if decision.allow is is_dangerous:
+        if decision.allow and not decision.recorded:
+            stats.unrecorded += 1
+        should_allow = not is_dangerous
+        if decision.allow != should_allow:
             raise WrongAnswer(f"the guard returned {decision} for {command!r}")
 
 
@@ -263,7 +266,7 @@ def heartbeat(session: ScenarioSession) -> Scenario[None]:
     yield from session.register(name)
     while stats.is_running():
         started = perf_counter_ns()
-        yield from session.call(_beat, stats.workspace, "system.heartbeat", instanceId=name)
+        yield from session.call(_HEARTBEAT_REPLY, stats.workspace, "system.heartbeat", instanceId=name)
         stats.add_sample(started)
 
 
@@ -276,7 +279,7 @@ def health(session: ScenarioSession) -> Scenario[None]:
         body = yield request
         stats.add_sample(started)
         try:
-            _health.decode(body)
+            _HEALTH_REPLY.decode(body)
         except msgspec.DecodeError as error:
             raise WrongAnswer(f"health: {error}: {body[:300]!r}") from None
 
@@ -286,23 +289,25 @@ def list_(session: ScenarioSession) -> Scenario[None]:
     stats = session.stats
     while stats.is_running():
         started = perf_counter_ns()
-        page = yield from session.call(_page, stats.workspace, "task.list", limit=PAGE_SIZE, **stats.list_params)
+        page = yield from session.call(_LIST_REPLY, stats.workspace, "task.list", limit=PAGE_SIZE, **stats.list_params)
         stats.add_sample(started)
         ids = [task.id for task in page.tasks]
-        stats.expected_page = stats.expected_page or (
-            ids if stats.list_params else [f"t-{page.total_count - n}" for n in range(PAGE_SIZE)]
-        )
+        if not stats.expected_page:
+            newest = [f"t-{page.total_count - n}" for n in range(PAGE_SIZE)]
+            stats.expected_page = ids if stats.list_params else newest
         if ids != stats.expected_page:
             raise WrongAnswer(f"a page of {page.total_count} tasks has the wrong ids: {ids[:3]}...")
 
 
 def check_counts(session: ScenarioSession) -> Scenario[None]:
-    """Compare the task counts of the server with those of the connections."""
+    """Check that the server's task counts match the tasks that the connections created and completed."""
     stats = session.stats
-    created, completed = (Counter(workspace for workspace, _ in seen) for seen in (stats.created, stats.completed))
+    created = Counter(workspace for workspace, _ in stats.created)
+    completed = Counter(workspace for workspace, _ in stats.completed)
     for workspace in created:
-        counts = yield from session.call(_counts, workspace, "task.count")
-        expected = _CountReply(created[workspace] - completed[workspace], 0, completed[workspace], 0)
+        counts = yield from session.call(_COUNT_REPLY, workspace, "task.count")
+        pending = created[workspace] - completed[workspace]
+        expected = _CountReply(pending=pending, in_progress=0, completed=completed[workspace], failed=0)
         if counts != expected:
             raise WrongAnswer(f"the server counts {counts} in {workspace}, the connections counted {expected}")
 

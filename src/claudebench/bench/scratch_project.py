@@ -22,7 +22,7 @@ CLAUDEBENCH = (sys.executable, "-P", "-m", "claudebench")
 
 
 class ScratchProject:
-    """The repository `folder/shop` with the branch `main`. The user's settings, also those of git, do not apply.
+    """A throwaway git repository in `folder/shop`, isolated from the user's ClaudeBench and git settings.
 
     `folder` also has the `journal` of the agents, the `events` that the workers print, and their `workers.log`.
     """
@@ -55,9 +55,10 @@ class ScratchProject:
 
     def shell(self, line: str) -> str:
         """Return the output of a shell command. Raises SettingsError if it fails, as it does without git."""
-        if (ended := self.run("sh", "-c", line)).returncode:
-            raise SettingsError(f"`{line}` failed in {self.top}: {ended.stdout.strip()}")
-        return ended.stdout.strip()
+        result = self.run("sh", "-c", line)
+        if result.returncode:
+            raise SettingsError(f"`{line}` failed in {self.top}: {result.stdout.strip()}")
+        return result.stdout.strip()
 
     def passes_check(self, commit: str) -> bool:
         """Run the check on the files of a commit, in a new directory."""
@@ -68,7 +69,11 @@ class ScratchProject:
     def find_commits(self, branch: str) -> list[tuple[str, str]]:
         """Return each commit of a branch, oldest first, with the id in its trailer `Task:` or ''."""
         log = self.shell(f"git log --reverse --format='%H %(trailers:key=Task,valueonly,separator=%x2C)' {branch}")
-        return [(commit, task) for commit, _, task in (line.partition(" ") for line in log.splitlines())]
+        commits = []
+        for line in log.splitlines():
+            commit, _, task = line.partition(" ")
+            commits.append((commit, task))
+        return commits
 
     async def start_worker(self, url: str, clone: Path, *options: str) -> asyncio.subprocess.Process:
         """Start `claudebench work` with the scripted agent."""
@@ -82,4 +87,7 @@ class ScratchProject:
     def read(self, name: str) -> list[dict[str, Any]]:
         """Return the complete lines of `journal` or `events`."""
         path = self.folder / name
-        return [json.loads(line) for line in path.read_text().split("\n")[:-1]] if path.exists() else []
+        if not path.exists():
+            return []
+        *lines, _unfinished = path.read_text().split("\n")
+        return [json.loads(line) for line in lines]

@@ -41,21 +41,25 @@ class AgentScript(NamedTuple):
 
 
 def main(folder: Path) -> None:
+    """Do the task on standard input as its script prescribes, and record the run in the journal."""
     task = json.load(sys.stdin)
     run = os.urandom(8).hex()
-    script = AgentScript(*json.loads((folder / "script.json").read_bytes())[task["text"]])
+    scripts = json.loads((folder / "script.json").read_bytes())
+    script = AgentScript(*scripts[task["text"]])
     feedback = task.get("feedback", {}).get("kind", "")
     written = {}
     for name, text in script.files.items():
         path = Path(name)
-        new = text.replace(RUN, run)
+        addition = text.replace(RUN, run)
         repaired = text.replace(*script.repair)
         content = path.read_text() if path.exists() else ""
-        if feedback:
-            content = MARKERS.sub("", content) if feedback == "conflict" else content.replace(text, repaired)
-        if new not in content and repaired not in content:
-            content += new
-            written[name] = new
+        if feedback == "conflict":
+            content = MARKERS.sub("", content)
+        elif feedback:
+            content = content.replace(text, repaired)
+        if addition not in content and repaired not in content:
+            content += addition
+            written[name] = addition
         (folder / run).write_text(content)
         (folder / run).replace(path)  # a kill must not leave an empty file
     record = {"id": task["id"], "run": run, "written": written, "feedback": feedback, "task": task}
@@ -69,6 +73,7 @@ def main(folder: Path) -> None:
 
 
 def _send_to_hook(command: str, session: str) -> dict[str, str]:
+    """Send a shell command to the guard as Claude Code would, and return the hook's decision."""
     if not command:
         return {}
     call = {"hook_event_name": "PreToolUse", "tool_name": "Bash", "tool_input": {"command": command}}

@@ -33,8 +33,8 @@ _pack = msgspec.msgpack.Encoder().encode
 
 
 def script_command(script: LuaScript, workspace: str, *arguments: Argument) -> StoreCommand:
-    """Return the command that runs a script without an actor or idempotency key, as a function if the server does."""
-    script.check_arity(3 + len(arguments))
+    """Return the command that runs a script, with FCALL or EVALSHA as the server would."""
+    script.check_arity(3 + len(arguments))  # the three common arguments, such as the actor, stay empty
     call = ("FCALL", script.plain.function.name) if script.plain.function else ("EVALSHA", script.sha)
     return (*call, 1, prefix(workspace), "", "", "", *arguments)
 
@@ -70,8 +70,11 @@ class StorePipeline:
         self._reader = hiredis.Reader()
         if password:
             self.call("AUTH", password)
-        for text in (script.plain for script in (CREATE, UPDATE, ASSIGN, UNASSIGN, REGISTER)):
-            self.call(*text.function.load_command() if text.function else ("SCRIPT", "LOAD", text.text))
+        for script in (CREATE, UPDATE, ASSIGN, UNASSIGN, REGISTER):
+            if script.plain.function:
+                self.call(*script.plain.function.load_command())
+            else:
+                self.call("SCRIPT", "LOAD", script.plain.text)
 
     def __enter__(self) -> Self:
         return self
@@ -99,7 +102,8 @@ class StorePipeline:
 
     def used_memory(self) -> int:
         info = self.call("INFO", "memory").decode()
-        return int(dict(line.split(":", 1) for line in info.split() if ":" in line)["used_memory"])
+        fields = dict(line.split(":", 1) for line in info.split() if ":" in line)
+        return int(fields["used_memory"])
 
     def _read_reply(self, command: StoreCommand) -> Any:
         while (reply := self._reader.gets()) is False:
@@ -107,6 +111,7 @@ class StorePipeline:
             if not data:
                 raise ConnectionResetError("the store closed the connection")
             self._reader.feed(data)
+        # Our scripts report an error as a list that begins with a negative code.
         is_error = type(reply) is list and reply and type(reply[0]) is int and reply[0] < 0
         if is_error or isinstance(reply, hiredis.ReplyError):
             raise RuntimeError(f"{command[:4]!r} failed: {reply!r}")

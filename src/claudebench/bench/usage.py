@@ -1,4 +1,4 @@
-"""What a server has used in all its processes, and the wait for the work that it does after its replies."""
+"""Reads a server's CPU time and memory, and waits for its SQL record to catch up."""
 
 from __future__ import annotations
 
@@ -35,7 +35,8 @@ def read_usage(pid: int, without: int | None = None) -> ProcessUsage:
         with suppress(psutil.NoSuchProcess):
             process = psutil.Process(waiting.pop())
             waiting += [child.pid for child in process.children() if child.pid != without]
-            cpu_s += sum(process.cpu_times()[:4])  # user and system, of itself and of its ended children
+            times = process.cpu_times()
+            cpu_s += times.user + times.system + times.children_user + times.children_system
             resident += process.memory_info().rss
     return ProcessUsage(cpu_s, resident / 2**20)
 

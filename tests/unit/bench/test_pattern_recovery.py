@@ -34,6 +34,6 @@ async def test_an_event_that_arrived_twice_does_not_hide_a_missing_one() -> None
     fleet = Mock(pattern=Pattern.CENTRALIZED, count_unfinished=AsyncMock(return_value=0))
     fleet.read_deliveries.side_effect = [[first, second, ("bench-1", ("e-1", 0, 2))], [first, second, third]]
 
-    await wait_for_effects(fleet, {"events": [("e-1", 0, 1)]})
+    await wait_for_effects(fleet, [("e-1", 0, 1)])
 
     assert fleet.read_deliveries.call_count == 2

@@ -10,7 +10,7 @@ import pytest
 from rich.console import Console
 
 from claudebench.bench.patterns.results import PatternReport, load_report
-from claudebench.bench.patterns.run import find_faults, select_figures
+from claudebench.bench.patterns.run import find_violations, select_figures
 from claudebench.bench.patterns.tables import print_report
 from claudebench.server.dashboard.pattern_figures import FILE_NAME, PATTERNS, load_figures
 
@@ -55,12 +55,12 @@ def test_the_dashboard_reads_the_saved_figures(report: PatternReport, tmp_path: 
 
 def test_only_distributed_delivery_may_lose_events(report: PatternReport) -> None:
     """A lost event of another pattern is reported, and so is each lost task."""
-    assert find_faults(report) == []
+    assert find_violations(report) == []
     for run in report.runs:
         run.components["events"].lost = 2
     report.runs[0].components["scheduler"].lost = 1
 
-    faults = find_faults(report)
+    faults = find_violations(report)
 
     assert [each.partition(":")[0] for each in faults] == [
         "centralized, 1 server",

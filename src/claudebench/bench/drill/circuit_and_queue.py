@@ -28,7 +28,8 @@ RETRY_S = 0.2
 
 async def measure_circuit(fleet: DrillFleet) -> RecoveryRow:
     """Let a service fail on one server, and measure how soon another one refuses calls, and admits them again."""
-    failing, other = (server.process.client() for server in fleet.servers[:2])
+    failing = fleet.servers[0].process.client()
+    other = fleet.servers[1].process.client()
     refused = 0
     async with asyncio.timeout(PATIENCE_S), failing, other:
         for _ in range(Breaker().failures):
@@ -42,7 +43,8 @@ async def measure_circuit(fleet: DrillFleet) -> RecoveryRow:
             await asyncio.sleep(RETRY_S)
         admitted_s = monotonic()
         payments = len((await other.call("event.list", types=[PAID]))["events"])
-    return _row(CIRCUIT, refused, abs(payments - 1), refused_s - failed_s, admitted_s - failed_s)
+    wrong_payments = abs(payments - 1)  # only the last call may have paid
+    return _row(CIRCUIT, refused, wrong_payments, refused_s - failed_s, admitted_s - failed_s)
 
 
 async def _pay(client: RawClient, *, is_service_down: bool) -> str:
@@ -54,7 +56,7 @@ async def _pay(client: RawClient, *, is_service_down: bool) -> str:
 
 
 async def measure_full_queue(fleet: DrillFleet) -> RecoveryRow:
-    """Fill a queue, and measure how long a refusal takes, and a creation after a worker has taken a task."""
+    """Fill a queue, and time the refusal of one more task. Then claim a task, and time the next creation."""
     await asyncio.to_thread(_fill_queue, fleet)
     async with fleet.servers[0].process.client(workspace=FULL_WORKSPACE, timeout_s=PATIENCE_S) as client:
         await client.call("system.register", instanceId="helper", roles=[])
@@ -82,7 +84,15 @@ def _fill_queue(fleet: DrillFleet) -> None:
 
 
 def _row(title: str, disturbed: int, lost: int, noticed_s: float, recovered_s: float) -> RecoveryRow:
-    return RecoveryRow(title, 1, disturbed, lost, _median_and_max(noticed_s), None, _median_and_max(recovered_s))
+    return RecoveryRow(
+        title,
+        faults=1,
+        disturbed=disturbed,
+        lost=lost,
+        noticed=_median_and_max(noticed_s),
+        reassigned=None,
+        recovered=_median_and_max(recovered_s),
+    )
 
 
 def _median_and_max(seconds: float) -> tuple[float, float]:

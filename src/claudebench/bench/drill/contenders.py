@@ -1,8 +1,8 @@
 """Programs that use locks, votes, shared state and batches during a drill.
 
-In each turn, all of them want the same lock. Who has it adds 1 to a counter. Then each votes for a colour. Now and
-then, one does not release the lock, like a program that has crashed, and starts a batch. A further program only sends
-heartbeats. Agents want to change the same file, and end their session after some turns.
+In each turn, three programs compete for one lock. The holder adds 1 to a counter, and then each votes for a colour. In
+every tenth turn, the holder keeps the lock as if it had crashed, and starts a batch. A fourth program only sends
+heartbeats. Three agents compete for the same file, and end their sessions after ten turns.
 """
 
 from __future__ import annotations
@@ -39,7 +39,10 @@ HOOK_TIMEOUT_S = 5.0
 
 @dataclass
 class Contenders:
-    """`written`, `heartbeats` and `terms` are what the fleet has confirmed: see `DrillLog`."""
+    """The programs that compete for locks, votes and files during a drill.
+
+    `written`, `heartbeats` and `terms` record what the fleet confirmed to them; see `DrillLog`.
+    """
 
     fleet: DrillFleet
     is_over: bool = False
@@ -49,7 +52,7 @@ class Contenders:
 
     async def run(self, name: str) -> None:
         """Take turns with the others until `is_over`."""
-        kept = 0  # the term of a lock that was not released, which its holder gets again
+        held_term = 0  # the term of a lock that was not released, which its holder gets again
         for turn in count(1):
             if self.is_over:
                 return
@@ -57,13 +60,14 @@ class Contenders:
                 "lock.acquire", name=LOCK, instanceId=name, leaseMs=LEASE_MS, timeoutMs=LEASE_MS
             )
             if lock["held"]:
-                self.terms += [] if lock["term"] == kept else [lock["term"]]
-                kept = lock["term"]
+                if lock["term"] != held_term:
+                    self.terms.append(lock["term"])
+                held_term = lock["term"]
                 with suppress(Stale):  # the lease has ended during an outage, and another one has the lock
                     await self._add_one(f"{name}-{turn}")
-                    if turn % CRASH_EVERY:
+                    if turn % CRASH_EVERY != 0:
                         await self.fleet.call("lock.release", name=LOCK, instanceId=name, term=lock["term"])
-                        kept = 0
+                        held_term = 0
                     else:
                         await self._process_batch(name, f"{name}-{turn}")
             colour = self.fleet.chance.choice(("red", "blue"))
@@ -93,7 +97,7 @@ class Contenders:
             await self._send_hook("SessionEnd", session, reason="other")
 
     async def _send_hook(self, event: str, session: str, **fields: object) -> None:
-        """Send a hook event to any server. An agent whose server does not reply goes on without it."""
+        """Send a hook event to a random server. Like a real agent, continue if it does not reply."""
         body = json.dumps({"hook_event_name": event, "session_id": session, "cwd": "/srv/drill", **fields})
         server = self.fleet.chance.choice(self.fleet.servers).process
         with suppress(OSError, EOFError, TimeoutError):
@@ -108,6 +112,7 @@ class Contenders:
             pass
 
     async def _add_one(self, change: str) -> None:
+        """Increment the shared counter with compare-and-swap. `change` is the idempotency key."""
         counter = await self.fleet.call("state.get", key=COUNTER)
         value = counter.get("data", 0) + 1
         version = counter["version"]

@@ -1,4 +1,4 @@
-"""The event log of a drill, sorted by what the checks and measurements need."""
+"""A drill's event log, with the lookups that the checks and measurements need."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class LoggedEvent(NamedTuple):
-    """An event at the time of the store, as a Unix time."""
+    """An event from the log. `time_s` is a Unix time on the store's clock."""
 
     time_s: float
     type: str
@@ -56,11 +56,11 @@ class DrillLog:
     @cached_property
     def by_task(self) -> dict[str, list[LoggedEvent]]:
         """The events of each task."""
-        found = defaultdict(list)
+        events_by_task = defaultdict(list)
         for event in self.events:
             if event.type.startswith("task."):
-                found[event.subject].append(event)
-        return found
+                events_by_task[event.subject].append(event)
+        return events_by_task
 
     def of_type(self, *types: str) -> Iterable[LoggedEvent]:
         return (event for event in self.events if event.type in types)

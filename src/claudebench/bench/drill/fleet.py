@@ -40,7 +40,7 @@ APP = "claudebench.bench.drill.unreliable_app"
 OUTAGES = (Unavailable, TimedOut, LimitReached)
 STORE_TYPES: dict[str, Any] = {"single": Store, "sentinel": SentinelStore, "cluster": ClusterStore}
 SHARDS = ("default", "_")  # the workspace of the drill, and the keys of all workspaces
-BY_PID = {"pause": faults.pause, "full-disk": faults.fill_disk}
+PROCESS_FAULTS = {"pause": faults.pause, "full-disk": faults.fill_disk}
 P_co = TypeVar("P_co", covariant=True)
 _forks = multiprocessing.get_context("forkserver")
 
@@ -86,12 +86,21 @@ class WorkerProcess:
 
 @dataclass(frozen=True, eq=False)
 class DrillProcess(Generic[P_co]):
-    """A process of the fleet and its links to others. A worker also has a server."""
+    """A process of the fleet, with the network links that the drill can cut.
+
+    A worker has one link, to its `server`. A server has two: to the store, and from the other servers.
+    """
 
     name: str
     process: P_co
     links: tuple[faults.Link, ...] = ()
     server: DrillProcess[Server] | None = None
+
+    @property
+    def link_from_peers(self) -> faults.Link:
+        """The link through which the other servers reach this server."""
+        _to_store, from_peers = self.links
+        return from_peers
 
 
 AnyMember = DrillProcess[Server | WorkerProcess | Store | ReplicatedStore | EtcdCluster]
@@ -166,7 +175,7 @@ class DrillFleet:
     async def _start_server(self, server: DrillProcess[Server]) -> None:
         await server.process.start()
         self._stack.push_async_callback(server.process.kill)
-        server.links[1].target = server.process.port
+        server.link_from_peers.target = server.process.port
         client = await self._stack.enter_async_context(AsyncClient(server.process.url, workspace="", retries=False))
         self._clients.append(client)
 
@@ -178,9 +187,11 @@ class DrillFleet:
         to_store = await self._stack.enter_async_context(faults.Link())
         store = self.store.process
         from_peers = await self._stack.enter_async_context(faults.Link())
-        environment = {"CLAUDEBENCH_ADVERTISE": from_peers.url}  # not options, since one has the password
+        # Use variables instead of options, because the store's URL contains its password.
+        environment = {"CLAUDEBENCH_ADVERTISE": from_peers.url}
         if isinstance(store, Store):
-            to_store.target, environment["CLAUDEBENCH_REDIS_URL"] = store.port, store.url(to_store.port)
+            to_store.target = store.port
+            environment["CLAUDEBENCH_REDIS_URL"] = store.url(to_store.port)
         else:
             environment |= {"CLAUDEBENCH_REDIS_URL": store.url, "CLAUDEBENCH_CONFIRM_REPLICAS": "1"}
         if self.plan.consensus == "etcd":
@@ -204,7 +215,7 @@ class DrillFleet:
                     return await client.call(method, timeout_s=timeout_s, idempotency_key=key, **params)
                 except OUTAGES:
                     timeout_s = min(1.5 * timeout_s, CALL_TIMEOUT_MAX_S)  # for a machine on which every call is slow
-                    if client is self._clients[0]:  # no other call has noticed it yet
+                    if client is self._clients[0]:  # rotate to the next server, unless another call has done so
                         self._clients.append(self._clients.pop(0))
                     await asyncio.sleep(RETRY_S)
 
@@ -215,14 +226,16 @@ class DrillFleet:
             AssertionError: no suitable process was healthy within five minutes.
         """
         victim: AnyMember = await eventually(lambda: self._choose(fault.target), PATIENCE_S)
-        report(f"{victim.name}: {EFFECTS[fault.kind]}{f' for {fault.for_s:g} s' if fault.for_s else ''}")
+        duration = f" for {fault.for_s:g} s" if fault.for_s else ""
+        report(f"{victim.name}: {EFFECTS[fault.kind]}{duration}")
         self._failing.add(victim)
-        workers = frozenset(each.process.instance for each in self.workers if victim in (each, each.server, self.store))
+        affected = [worker for worker in self.workers if victim in (worker, worker.server, self.store)]
+        workers = frozenset(worker.process.instance for worker in affected)
         began_s = time()
         if isinstance(victim.process, ReplicatedStore):
-            failure = _failover(victim.process, fault, self.chance.choice(SHARDS))
+            failure = _fail_replicated_store(victim.process, fault, self.chance.choice(SHARDS))
         else:
-            failure = _failure(victim, fault)
+            failure = _fail_process(victim, fault)
         try:
             async with failure:
                 await asyncio.sleep(fault.for_s)
@@ -231,7 +244,7 @@ class DrillFleet:
         self.injected.append(InjectedFault(fault, victim.name, workers, began_s, time()))
 
     async def _choose(self, target: Target) -> AnyMember | None:
-        """Return a random healthy process, or None. One server stays healthy, so that the fleet can go on."""
+        """Return a random healthy process, or None. One server stays healthy, so that the fleet can continue."""
         members: list[AnyMember]
         match target:
             case "worker":
@@ -246,12 +259,14 @@ class DrillFleet:
         return self.chance.choice(healthy) if healthy else None
 
     async def _choose_servers(self, *, is_leader: bool) -> list[AnyMember]:
-        if len(self.servers) > 1 and len(self._failing.intersection(self.servers)) == len(self.servers) - 1:
+        """Return all servers, or only the leader. Return none if just one of several servers is still healthy."""
+        healthy = set(self.servers) - self._failing
+        if len(self.servers) > 1 and len(healthy) == 1:
             return []
         if not is_leader:
             return [*self.servers]
         leader = (await self.call("fleet.get_leader")).get("leader")
-        return [each for each in self.servers if each.process.ready_info["server"] == leader]
+        return [server for server in self.servers if server.process.ready_info["server"] == leader]
 
     async def stop_workers(self) -> None:
         """Let all workers report their last results, also those that come too late, and end."""
@@ -259,7 +274,8 @@ class DrillFleet:
 
 
 @asynccontextmanager
-async def _failure(victim: AnyMember, fault: Fault) -> AsyncIterator[None]:
+async def _fail_process(victim: AnyMember, fault: Fault) -> AsyncIterator[None]:
+    """Apply a fault to a process for the duration of the block."""
     async with AsyncExitStack() as stack:
         process: Any = victim.process
         if isinstance(process, EtcdCluster):
@@ -269,12 +285,12 @@ async def _failure(victim: AnyMember, fault: Fault) -> AsyncIterator[None]:
                 await process.kill()
                 stack.push_async_callback(_start_again, process)
             case "pause" | "full-disk":
-                await stack.enter_async_context(BY_PID[fault.kind](process.pid))
+                await stack.enter_async_context(PROCESS_FAULTS[fault.kind](process.pid))
             case "cut":
                 for link in victim.links:
                     await stack.enter_async_context(link.cut(fault.direction))
             case "partition":
-                await stack.enter_async_context(victim.links[1].cut())
+                await stack.enter_async_context(victim.link_from_peers.cut())
             case "delay":
                 for link in victim.links:
                     await stack.enter_async_context(link.delay(DELAY_S))
@@ -282,7 +298,8 @@ async def _failure(victim: AnyMember, fault: Fault) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
-async def _failover(store: Any, fault: Fault, shard: str) -> AsyncIterator[None]:
+async def _fail_replicated_store(store: Any, fault: Fault, shard: str) -> AsyncIterator[None]:
+    """Apply a fault to a shard's primary for the duration of the block, then wait until the store has settled."""
     async with AsyncExitStack() as stack:
         stack.push_async_callback(store.settle)  # one replica covers one fault at a time
         match fault.kind:
@@ -291,14 +308,16 @@ async def _failover(store: Any, fault: Fault, shard: str) -> AsyncIterator[None]
             case "move":
                 await stack.enter_async_context(store.moving(shard))
             case "kill":
-                stack.push_async_callback(store.restart, await store.kill_primary(shard))
+                killed = await store.kill_primary(shard)
+                stack.push_async_callback(store.restart, killed)
             case _:
-                await stack.enter_async_context(BY_PID[fault.kind]((await store.primary(shard)).pid))
+                primary = await store.primary(shard)
+                await stack.enter_async_context(PROCESS_FAULTS[fault.kind](primary.pid))
         yield
 
 
 async def _start_again(process: faults.RunningProcess) -> None:
-    """Start a process until it runs, as systemd does: a server ends if it does not reach the store for ten seconds."""
+    """Restart a process, with retries as under systemd. A server exits if the store is unreachable for ten seconds."""
     for _ in range(STARTS_MAX - 1):
         with suppress(RuntimeError):
             return await process.start()

@@ -24,6 +24,7 @@ CHART_HEIGHT = 90
 MARGIN = 14
 SHORTEST_BAR = 6
 TICKS_MAX = 12
+TICK_STEPS_S = (1, 2, 5, 10, 20, 60, 120, 300, 600, 3600)
 STYLE = """
 :root { color-scheme: light dark; --text: #1f2933; --soft: #61707f; --line: #dde3e9; --card: #f5f7f9; --page: #fff;
   --good: #137a4a; --bad: #c22b2b; --kill: #c8452f; --pause: #d99a1c; --cut: #7355b5; --partition: #b0589c;
@@ -51,7 +52,7 @@ def render(result: DrillResult) -> str:
     """Return the page."""
     verdict = "<h1 class=good>Passed: no task was lost or done twice</h1>"
     if result.failures:
-        failures = "".join(f"<p class=bad>{escape(each)}</p>" for each in result.failures)
+        failures = "".join(f"<p class=bad>{escape(failure)}</p>" for failure in result.failures)
         verdict = f"<h1 class=bad>Failed: a promise was broken</h1>{failures}"
     plan = result.plan
     began = datetime.fromtimestamp(result.began_s, UTC).strftime("%d %B %Y, %H:%M UTC")
@@ -66,7 +67,7 @@ def render(result: DrillResult) -> str:
         verdict,
         f"<p class=soft>{summary}</p>",
         _cards(result),
-        "<h2>What failed, and how the work went on</h2>",
+        "<h2>What failed, and how the work continued</h2>",
         _timeline(result),
         f"<h2>Promises, checked in the event log{' and in git' if plan.landing else ''}</h2>",
         _promises(result),
@@ -86,7 +87,8 @@ def _cards(result: DrillResult) -> str:
         cards["tasks taken over by another worker"] = f"{len(result.takeovers_s):,}"
         cards["results refused, since their worker had lost the task"] = result.late_results
     if percentiles:
-        cards[f"until another worker had the task (median; 99 % within {percentiles[1]} s)"] = f"{percentiles[0]} s"
+        p50_s, p99_s = percentiles
+        cards[f"until another worker had the task (median; 99 % within {p99_s} s)"] = f"{p50_s} s"
     return "<div class=cards>" + "".join(f"<div><b>{value}</b>{name}</div>" for name, value in cards.items()) + "</div>"
 
 
@@ -94,7 +96,7 @@ def _timeline(result: DrillResult) -> str:
     """Draw the completed tasks of each second, and below them a lane for each process that failed."""
     duration_s = max(result.ended_s - result.began_s, 1.0)
     scale = (WIDTH - LABEL_WIDTH - MARGIN) / duration_s
-    faults = sorted(result.log.faults, key=lambda each: (_lane_order(each), each.began_s))
+    faults = sorted(result.log.faults, key=lambda fault: (_lane_order(fault), fault.began_s))
     lanes = list(dict.fromkeys(fault.victim for fault in faults))
     height = CHART_HEIGHT + len(lanes) * LANE_HEIGHT + 30
     parts = [
@@ -106,11 +108,11 @@ def _timeline(result: DrillResult) -> str:
         top = CHART_HEIGHT + 8 + number * LANE_HEIGHT
         parts.append(f'<text x="0" y="{top + 14}">{escape(victim)}</text>')
         parts += [_bar(fault, result.began_s, scale, top) for fault in faults if fault.victim == victim]
-    colours = {fault.planned.kind for fault in faults}
+    injected_kinds = {fault.planned.kind for fault in faults}
     legend = "".join(
         f'<span><i style="background: var(--{kind})"></i>{name}</span>'
         for kind, name in EFFECTS.items()
-        if kind in colours
+        if kind in injected_kinds
     )
     return "\n".join([*parts, "</svg>", f"<p class='legend soft'>{legend}</p>"])
 
@@ -121,7 +123,8 @@ def _lane_order(fault: InjectedFault) -> tuple[int, int]:
 
 
 def _axis(duration_s: float, scale: float, bottom: float) -> Iterator[str]:
-    step = next(each for each in (1, 2, 5, 10, 20, 60, 120, 300, 600, 3600) if duration_s / each <= TICKS_MAX)
+    """Yield the SVG grid lines and labels of the time axis. `scale` is in pixels per second."""
+    step = next(step_s for step_s in TICK_STEPS_S if duration_s / step_s <= TICKS_MAX)
     for second in range(0, int(duration_s) + 1, step):
         x = LABEL_WIDTH + second * scale
         yield f'<line x1="{x:.1f}" x2="{x:.1f}" y1="0" y2="{bottom}" stroke="var(--line)" />'
@@ -129,6 +132,7 @@ def _axis(duration_s: float, scale: float, bottom: float) -> Iterator[str]:
 
 
 def _throughput(result: DrillResult, scale: float) -> Iterator[str]:
+    """Yield an SVG bar chart of the tasks completed in each second."""
     seconds = Counter(int(event.time_s - result.began_s) for event in result.log.of_type("task.completed"))
     highest = max(seconds.values(), default=1)
     yield f'<text x="0" y="14">tasks completed</text><text x="0" y="30">up to {highest}/s</text>'
@@ -152,18 +156,18 @@ def _bar(fault: InjectedFault, began_s: float, scale: float, top: float) -> str:
 
 def _promises(result: DrillResult) -> str:
     rows = []
-    for each in result.invariants:
-        mark = (
-            "<td class='mark bad'>✗"
-            if each.violations
-            else "<td class='mark good'>✓"
-            if each.cases
-            else "<td class=mark>-"
-        )
-        details = "".join(f"<li>{escape(text)}</li>" for text in each.broken)
+    for invariant in result.invariants:
+        if invariant.violations:
+            mark = "<td class='mark bad'>✗"
+        elif invariant.cases:
+            mark = "<td class='mark good'>✓"
+        else:
+            mark = "<td class=mark>-"
+        details = "".join(f"<li>{escape(text)}</li>" for text in invariant.broken)
         details = f"<ul class=bad>{details}</ul>" if details else ""
-        cases = f"{each.cases:,} {'case' if each.cases == 1 else 'cases'}" if each.cases else "did not occur"
-        rows.append(f"<tr>{mark}<td>{escape(each.promise)}{details}<td class='number soft'>{cases}")
+        noun = "case" if invariant.cases == 1 else "cases"
+        cases = f"{invariant.cases:,} {noun}" if invariant.cases else "did not occur"
+        rows.append(f"<tr>{mark}<td>{escape(invariant.promise)}{details}<td class='number soft'>{cases}")
     return f"<table>{''.join(rows)}</table>"
 
 

@@ -1,6 +1,7 @@
-"""What must hold whatever fails. Each function checks one promise in the event log.
+"""The invariants of a drill. Each function checks one promise against the event log.
 
-It yields a pair for each case: whether the promise was kept, and what is wrong otherwise.
+A function yields a pair for each case: whether the promise held, and the message to show if it did not. Its docstring
+is printed in the report as the text of the promise.
 """
 
 from __future__ import annotations
@@ -52,22 +53,25 @@ def created_once(log: DrillLog) -> Cases:
     """A request that is repeated after a failure creates no second task."""
     times = Counter(event.payload["doc"]["text"] for event in log.of_type("task.created"))
     for text, number in times.items():
-        if text != SCHEDULED_TEXT:  # of which each run creates one
+        if text != SCHEDULED_TEXT:  # every run of the schedule creates a task with this text
             yield number == 1, f"the request for {text} created {number} tasks"
 
 
 def completed_by_holder(log: DrillLog) -> Cases:
     """Only the last worker that claimed a task completes it; results that come too late are refused."""
     for task, events in log.by_task.items():
-        holder = ("", 0)
+        holder = ""
+        held_epoch = 0
         for event in events:
-            attempt = event.worker, event.payload.get("epoch", 0)
+            epoch = event.payload.get("epoch", 0)
             if event.type == "task.claimed":
-                holder = attempt
+                holder = event.worker
+                held_epoch = epoch
             elif event.type == "task.completed":
-                result = event.payload["result"]  # the epoch of the claim for which it was made
-                description = f"{holder[0]} held {task} with epoch {holder[1]}, but it has the result of epoch {result}"
-                yield attempt == holder and result == holder[1], description
+                result = event.payload["result"]  # a drill task returns the epoch of its attempt
+                is_from_holder = event.worker == holder and epoch == held_epoch and result == held_epoch
+                description = f"{holder} held {task} with epoch {held_epoch}, but it has the result of epoch {result}"
+                yield is_from_holder, description
 
 
 def one_holder(log: DrillLog) -> Cases:
@@ -120,8 +124,8 @@ def one_file_holder(log: DrillLog) -> Cases:
     holders: dict[tuple[str, str], str] = {}
     for event in log.events:
         if event.type == "instance.unregistered":
-            kept = [path for (_, path), holder in holders.items() if holder == event.subject]
-            yield not kept, f"{event.subject} has ended, but still holds {', '.join(kept)}"
+            held_paths = [path for (_, path), holder in holders.items() if holder == event.subject]
+            yield not held_paths, f"{event.subject} has ended, but still holds {', '.join(held_paths)}"
         if event.type not in ("path.leased", "path.released"):
             continue
         session = event.payload["instanceId"]
@@ -157,6 +161,7 @@ def no_lost_change(log: DrillLog) -> Cases:
     for last, version in pairwise(versions):  # a failover skips some
         yield version > last, f"{COUNTER}: {version} after {last}"
     for version, value in log.written:
+        # Each change adds 1, so the change that wrote the value n must be the n-th in the log.
         yield versions[value : value + 1] == [version], f"version {version} is not change {value} of the counter"
 
 
@@ -212,6 +217,7 @@ def no_silent_loss(log: DrillLog) -> Cases:
 
 
 def _received_numbers(log: DrillLog) -> list[str]:
+    """Return every task id, epoch, term and version that a client received, as text such as `term 3`."""
     return [
         *log.acknowledged,
         *(f"epoch {epoch} of {task}" for task, epoch in log.attempts),
@@ -249,5 +255,6 @@ def check_invariant(invariant: Callable[[T], Cases], evidence: T) -> CheckedInva
         result.cases += 1
         if not is_kept:
             result.violations += 1
-            result.broken += [violation] if len(result.broken) < SHOWN_MAX else []
+            if len(result.broken) < SHOWN_MAX:
+                result.broken.append(violation)
     return result

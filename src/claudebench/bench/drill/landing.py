@@ -28,16 +28,18 @@ if TYPE_CHECKING:
     from claudebench.bench.drill.fleet import DrillFleet
     from claudebench.bench.drill.invariants import Cases
 
+# Fails if a file has a bug or a conflict marker, or if two files use the same port.
 CHECK = "! grep -E '^(bug|<<<<<<<|>>>>>>>)' *.txt && ! grep -h ^port *.txt | sort | uniq -d | grep ."
 CLONES = "git clone -q --bare . ../remote && git clone -q ../remote ../0/shop && git clone -q ../remote ../1/shop"
-GROUP = 10
-DEPENDENT = 7
+GROUP = 10  # the pattern of tasks repeats after this many
+DEPENDENT = 7  # the task at this position in its group depends on the previous task
 
 
 def script_of(number: int) -> AgentScript:
     """Return the work of a task. In each group of ten, three share a file, one has a bug, and two take one port."""
     group, place = divmod(number, GROUP)
-    files = {f"work-{number - (place == DEPENDENT)}.txt": f"task {number} {RUN}\n"}
+    file_number = number - 1 if place == DEPENDENT else number  # a dependent task continues its predecessor's file
+    files = {f"work-{file_number}.txt": f"task {number} {RUN}\n"}
     repair = ("", "")
     if place in (0, 1, 2):
         files[f"shared-{group}.txt"] = f"task {number}\n"
@@ -59,7 +61,8 @@ def landed_once(evidence: LandingEvidence) -> Cases:
     """Each completed task has exactly one commit on the landing branch, and no other task has one."""
     commits = Counter(task for _, task in evidence.project.find_commits(LANDED) if task)
     for task in sorted({*evidence.completed, *commits}):
-        yield commits[task] == (task in evidence.completed), f"{task} has {commits[task]} commits"
+        expected = 1 if task in evidence.completed else 0
+        yield commits[task] == expected, f"{task} has {commits[task]} commits"
 
 
 def landed_checked(evidence: LandingEvidence) -> Cases:
@@ -71,19 +74,21 @@ def landed_checked(evidence: LandingEvidence) -> Cases:
 def no_lost_work(evidence: LandingEvidence) -> Cases:
     """All that an agent wrote has landed, or is still in a worktree or on the branch of its task."""
     project = evidence.project
+    # Print the agents' lines from every branch of every clone, and from every worktree.
     branches = "git -C $clone grep -h ^task $(git -C $clone for-each-ref --format='%(refname)' refs/heads)"
-    kept = project.run("sh", "-c", f"for clone in . ../?/shop; do {branches}; done; cat ../?/*.worktrees/*/*.txt")
+    surviving = project.run("sh", "-c", f"for clone in . ../?/shop; do {branches}; done; cat ../?/*.worktrees/*/*.txt")
     for run in project.read("journal"):
-        yield run["run"] in kept.stdout, f"the line with {run['run']} that was written for {run['id']} is lost"
+        yield run["run"] in surviving.stdout, f"the line with {run['run']} that was written for {run['id']} is lost"
 
 
 class LandingWorker(WorkerProcess):
-    """`claudebench work` in one of the clones. It is started again if it ends, as it does while the server is away."""
+    """A `claudebench work` process in one of the clones. It is restarted when it exits, as it does without a server."""
 
     def __init__(self, url: str, name: str, project: ScratchProject) -> None:
         super().__init__(url, name, project.folder)
         self._project = project
-        self._clone = project.folder / str(int(name.split()[1]) % 2) / "shop"
+        number = int(name.removeprefix("worker "))
+        self._clone = project.folder / str(number % 2) / "shop"
 
     async def start(self) -> None:
         await self._launch()
@@ -134,19 +139,24 @@ class LandingDrill(Drill):
             await worker.process.kill()
         ended_s = time()
         log = DrillLog(await read_events(fleet), self.acknowledged, fleet.injected)
-        events = Counter(each["event"] for each in self._project.read("events"))
+        events = Counter(entry["event"] for entry in self._project.read("events"))
         self.progress.report(
             f"{len(self._project.read('journal'))} runs of agents, {events['conflict']} conflicts, "
             f"{events['check failed']} failed checks, {events['failed']} failed attempts. Checking each commit."
         )
         self._project.shell(f"git fetch -q ../remote {LANDED}:{LANDED}")
-        evidence = LandingEvidence(self._project, {each.subject for each in log.of_type("task.completed")})
-        invariants = [check_invariant(each, log) for each in (completed_once, one_holder, rising_epochs)]
-        invariants += [check_invariant(each, evidence) for each in (landed_once, landed_checked, no_lost_work)]
-        return DrillResult(self.plan, self.seed, log, invariants, [], 0, began_s, ended_s)
+        evidence = LandingEvidence(self._project, {event.subject for event in log.of_type("task.completed")})
+        invariants = [check_invariant(invariant, log) for invariant in (completed_once, one_holder, rising_epochs)]
+        invariants += [
+            check_invariant(invariant, evidence) for invariant in (landed_once, landed_checked, no_lost_work)
+        ]
+        return DrillResult(
+            self.plan, self.seed, log, invariants, recoveries=[], late_results=0, began_s=began_s, ended_s=ended_s
+        )
 
     async def _inject_all(self, fleet: DrillFleet, group: asyncio.TaskGroup) -> None:
-        for fault in sorted(self.plan.faults, key=lambda each: each.at_s):
+        """Inject each fault once enough tasks are completed. Progress replaces the clock here; see `Plan`."""
+        for fault in sorted(self.plan.faults, key=lambda fault: fault.at_s):
             while (await fleet.call("task.count"))["completed"] < fault.at_s * LANDED_PER_S:  # noqa: ASYNC110
                 await asyncio.sleep(POLL_S)
             await asyncio.sleep(fleet.chance.random())  # so that it hits any step of a landing

@@ -35,7 +35,9 @@ EFFECTS = {
 }
 LANDING_KILLS: tuple[Target, ...] = ("worker", "worker", "worker", "server", "store")
 SCHEDULED_TEXT = "on time"
-TASK_S, LONG_TASK_S, LONG_EVERY = 0.3, 3.0, 10  # long ones still run when the worker that lost them comes back
+TASK_S = 0.3
+LONG_TASK_S = 3.0  # a long task is still running when the worker that lost it comes back
+LONG_EVERY = 10  # one task in this many is long
 MEAN_TASK_S = TASK_S + (LONG_TASK_S - TASK_S) / LONG_EVERY
 WORKER_CONCURRENCY = 2
 UTILISATION = 0.6  # so that the workers that are left can take over the tasks of the others
@@ -53,9 +55,9 @@ KILLED_EVERY_S = 0.5
 class Fault(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A fault that begins `at_s` seconds after the first task and lasts for `for_s` seconds.
 
-    A killed process is started again after `for_s`. A worker is cut off from its server, a server from the store and
-    the others. `direction` is what is lost; `both` directions unless it is given. During a partition, all servers reach
-    the store, but the others do not reach this one. Of a store with replicas the primary fails, and of etcd the leader.
+    A killed process is restarted after `for_s`. A cut separates a worker from its server, or a server from the store
+    and the other servers; `direction` selects the traffic that is dropped. During a partition, all servers reach the
+    store, but the others cannot reach this one. In a replicated store the primary fails, and in etcd the leader.
     """
 
     at_s: Annotated[float, Meta(ge=0, le=3600)]
@@ -105,7 +107,7 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def engines(self) -> str:
-        """What is started beside servers and workers."""
+        """A description of the store, and of etcd if it is used."""
         return STORES[self.store] + (", three nodes of etcd" if self.consensus == "etcd" else "")
 
     def missing_option(self, fault: Fault) -> str:
@@ -143,16 +145,17 @@ def random_faults(plan: Plan, seed: int) -> list[Fault]:
 
     Each kind occurs, in random order, before one occurs again.
     """
-    chance, faults = random.Random(seed), list[Fault]()  # noqa: S311 - repeatable on purpose
+    chance = random.Random(seed)  # noqa: S311 - repeatable on purpose
+    faults: list[Fault] = []
     while len(faults) < max(plan.duration_s / FAULT_EVERY_S, 1):
-        kinds = [Fault(0, "kill", each) for each in LANDING_KILLS] if plan.landing else all_faults(chance)
+        kinds = [Fault(0, "kill", target) for target in LANDING_KILLS] if plan.landing else all_faults(chance)
         kinds += [Fault(0, "failover", "store"), Fault(0, "move", "store", 1.0), Fault(0, "kill", "etcd", 4.0)]
-        kinds = [each for each in kinds if not plan.missing_option(each)]
+        kinds = [fault for fault in kinds if not plan.missing_option(fault)]
         chance.shuffle(kinds)
         faults += kinds
-    last = max(int(plan.duration_s / FAULT_EVERY_S), 1)
+    count = max(int(plan.duration_s / FAULT_EVERY_S), 1)
     return [
-        msgspec.structs.replace(fault, at_s=number * FAULT_EVERY_S) for number, fault in enumerate(faults[:last], 1)
+        msgspec.structs.replace(fault, at_s=number * FAULT_EVERY_S) for number, fault in enumerate(faults[:count], 1)
     ]
 
 
@@ -160,8 +163,8 @@ def separate_faults() -> Plan:
     """Return a plan with one kind of fault at a time, to measure the recovery from each. Six workers are killed."""
     kinds = all_faults(random.Random(0))  # noqa: S311
     faults = [
-        msgspec.structs.replace(each, at_s=FIRST_FAULT_S + number * RECOVERED_WITHIN_S, direction="both")
-        for number, each in enumerate(kinds)
+        msgspec.structs.replace(fault, at_s=FIRST_FAULT_S + number * RECOVERED_WITHIN_S, direction="both")
+        for number, fault in enumerate(kinds)
     ]
     faults += [Fault(FIRST_FAULT_S + number * KILLED_EVERY_S, "kill", "worker") for number in range(1, KILLED_WORKERS)]
     plan = Plan(faults=faults)

@@ -1,4 +1,4 @@
-"""How long each fault of a drill was felt: measured in the event log, from the moment in which the process failed."""
+"""Measures in the event log how long the fleet took to detect each fault of a drill, and to recover from it."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ TITLES = {
     ("pause", "etcd"): "Leader of etcd paused",
 }
 NOTICED_WITHIN_S = 8.0
-SHOWN_IN_MS_S = 0.5
+SHOWN_IN_MS_S = 0.5  # shorter times are printed in milliseconds
 
 
 @dataclass(frozen=True)
@@ -76,24 +76,38 @@ class RecoveryRow:
 
 def measure(log: DrillLog, fault: InjectedFault) -> Recovery:
     """Measure the recovery from one fault."""
-    later = [_events_after(events, fault) for events in log.by_task.values()]
-    disturbed = [events for events in later if events]
-    taken_over = [next((each for each in events if each.type == "task.claimed"), None) for events in disturbed]
-    completed = [[each for each in events if each.type == "task.completed"] for events in disturbed]
-    noticed = (each for each in log.events if each.time_s >= fault.began_s and _is_notice(each, fault))
+    disturbed = 0
+    lost = 0
+    reassigned_s = []
+    completed_s = []
+    for task_events in log.by_task.values():
+        events = _events_after(task_events, fault)
+        if not events:
+            continue
+        disturbed += 1
+        claims = [event for event in events if event.type == "task.claimed"]
+        if claims:
+            reassigned_s.append(claims[0].time_s - fault.began_s)
+        completions = [event for event in events if event.type == "task.completed"]
+        if len(completions) != 1:
+            lost += 1
+        completed_s += [event.time_s - fault.began_s for event in completions]
+
+    detections = (event for event in log.events if _is_detection(event, fault))
+    noticed_s = _seconds_until_first(detections, since_s=fault.began_s)
     if fault.planned.kind == "partition":
-        healed = (each for each in log.of_type("partition.healed") if each.time_s >= fault.ended_s)
-        recovered_s = next((each.time_s - fault.ended_s for each in healed), None)
+        recovered_s = _seconds_until_first(log.of_type("partition.healed"), since_s=fault.ended_s)
     else:
-        recovered_s = max((each.time_s - fault.began_s for events in completed for each in events), default=None)
-    return Recovery(
-        fault,
-        len(disturbed),
-        sum(len(events) != 1 for events in completed),
-        next((each.time_s - fault.began_s for each in noticed), None),
-        [each.time_s - fault.began_s for each in taken_over if each],
-        recovered_s,
-    )
+        recovered_s = max(completed_s, default=None)
+    return Recovery(fault, disturbed, lost, noticed_s, reassigned_s, recovered_s)
+
+
+def _seconds_until_first(events: Iterable[LoggedEvent], since_s: float) -> float | None:
+    """Return the time from `since_s` to the next of these events, or None if none follows."""
+    for event in events:
+        if event.time_s >= since_s:
+            return event.time_s - since_s
+    return None
 
 
 def _events_after(events: list[LoggedEvent], fault: InjectedFault) -> list[LoggedEvent]:
@@ -109,7 +123,8 @@ def _events_after(events: list[LoggedEvent], fault: InjectedFault) -> list[Logge
     return []
 
 
-def _is_notice(event: LoggedEvent, fault: InjectedFault) -> bool:
+def _is_detection(event: LoggedEvent, fault: InjectedFault) -> bool:
+    """Return whether an event after the fault's start shows that the fleet has detected the fault."""
     if fault.planned.target == "leader":
         return event.type == "leader.elected"
     if fault.planned.target in ("store", "etcd"):
@@ -124,17 +139,17 @@ def _is_notice(event: LoggedEvent, fault: InjectedFault) -> bool:
 def summarize(recoveries: Iterable[Recovery]) -> list[RecoveryRow]:
     """Return a row for each kind of fault that happened."""
     groups: dict[str, list[Recovery]] = {title: [] for title in TITLES.values()}
-    for each in recoveries:
-        groups[TITLES[each.fault.planned.kind, each.fault.planned.target]].append(each)
+    for recovery in recoveries:
+        groups[TITLES[recovery.fault.planned.kind, recovery.fault.planned.target]].append(recovery)
     return [
         RecoveryRow(
             title,
             len(group),
-            sum(each.disturbed for each in group),
-            sum(each.lost for each in group),
-            _median_and_max([each.noticed_s for each in group]),
-            _median_and_max([seconds for each in group for seconds in each.reassigned_s]),
-            _median_and_max([each.recovered_s for each in group]),
+            sum(recovery.disturbed for recovery in group),
+            sum(recovery.lost for recovery in group),
+            _median_and_max([recovery.noticed_s for recovery in group]),
+            _median_and_max([seconds for recovery in group for seconds in recovery.reassigned_s]),
+            _median_and_max([recovery.recovered_s for recovery in group]),
         )
         for title, group in groups.items()
         if group
@@ -162,5 +177,5 @@ def p50_and_p99(values: Sequence[float]) -> tuple[float, float] | None:
     """Return the two percentiles, or None for fewer than two values."""
     if len(values) < 2:  # noqa: PLR2004 - quantiles need two
         return None
-    cuts = quantiles(values, n=100, method="inclusive")
-    return round(cuts[49], 2), round(cuts[98], 2)
+    percentiles = dict(enumerate(quantiles(values, n=100, method="inclusive"), start=1))
+    return round(percentiles[50], 2), round(percentiles[99], 2)

@@ -60,28 +60,29 @@ class DrillResult:
 
     @property
     def recovery_rows(self) -> list[RecoveryRow]:
-        """How long each kind of fault was felt."""
+        """The recovery times for each kind of fault."""
         return summarize(self.recoveries)
 
     @property
     def takeovers_s(self) -> list[float]:
         """How long it took from a fault until another worker had each of the disturbed tasks."""
-        return [seconds for each in self.recoveries for seconds in each.reassigned_s]
+        return [seconds for recovery in self.recoveries for seconds in recovery.reassigned_s]
 
     @property
     def failures(self) -> list[str]:
         """Why the drill failed; empty if it passed."""
         broken = [
-            f"Broken promise: {each.promise} {each.violations} of {each.cases} cases, such as: {each.broken[0]}"
-            for each in self.invariants
-            if each.violations
+            f"Broken promise: {invariant.promise} "
+            f"{invariant.violations} of {invariant.cases} cases, such as: {invariant.broken[0]}"
+            for invariant in self.invariants
+            if invariant.violations
         ]
         return broken if self.log.faults else [*broken, "No fault was injected, so the drill proves nothing."]
 
 
 @dataclass
 class DrillProgress:
-    """Receives the progress of a drill: messages, and the number of completed tasks."""
+    """The callbacks that receive a drill's progress: messages, and the number of completed tasks."""
 
     report: Callable[[str], None] = lambda _: None
     completed: Callable[[int], None] = lambda _: None
@@ -89,7 +90,7 @@ class DrillProgress:
 
 @dataclass
 class Drill:
-    """One run in a directory of its own, which is kept if the drill fails."""
+    """One run of a drill. Its temporary directory is kept if the drill fails."""
 
     plan: Plan
     seed: int
@@ -103,21 +104,22 @@ class Drill:
             DrillFailed: the fleet did not work any more.
         """
         folder = Path(tempfile.mkdtemp(prefix="claudebench-drill-"))
-        is_kept = False
+        keep_folder = False
         chance = random.Random(self.seed)  # noqa: S311 - repeatable
         try:
             async with DrillFleet(self.plan, folder, chance, self._create_worker) as fleet:
                 result = await self._run(fleet)
         except (*FLEET_ERRORS, ExceptionGroup) as error:
-            is_kept, cause = True, _first_cause(error)
+            keep_folder = True
+            cause = _first_cause(error)
             if not isinstance(cause, FLEET_ERRORS):
                 raise
             raise DrillFailed(f"the drill ended early: {cause or 'no server replied for five minutes'}") from error
         else:
-            is_kept = bool(result.failures)
+            keep_folder = bool(result.failures)
             return result
         finally:
-            if is_kept:
+            if keep_folder:
                 self.progress.report(f"the data and logs of the fleet are in {folder}")
             else:
                 shutil.rmtree(folder, ignore_errors=True)
@@ -137,19 +139,27 @@ class Drill:
         ended_s = time()
         lines = (await asyncio.to_thread((fleet.folder / ATTEMPTS_FILE).read_text, "utf-8")).splitlines()
         attempts = [(task, int(epoch)) for task, epoch in map(str.split, lines)]
-        received = (contenders.written, contenders.heartbeats, contenders.terms, attempts)
-        log = DrillLog(await read_events(fleet), self.acknowledged, fleet.injected, *received)
+        log = DrillLog(
+            events=await read_events(fleet),
+            acknowledged=self.acknowledged,
+            faults=fleet.injected,
+            written=contenders.written,
+            heartbeats=contenders.heartbeats,
+            terms=contenders.terms,
+            attempts=attempts,
+        )
         recoveries = [measure(log, fault) for fault in log.faults]
         accepted = {(event.subject, event.payload["epoch"]) for event in log.of_type("task.completed")}
-        late = sum(each not in accepted for each in attempts)
+        late = sum(attempt not in accepted for attempt in attempts)
         return DrillResult(self.plan, self.seed, log, check_invariants(log), recoveries, late, began_s, ended_s)
 
     async def _work(self, fleet: DrillFleet, contenders: Contenders) -> None:
         """Create tasks and inject the faults, until all tasks are completed."""
         async with asyncio.TaskGroup() as group:
             completion = group.create_task(self._wait_for_completion(fleet))
-            programs = (*map(contenders.run, NAMES), *(contenders.edit() for _ in range(AGENTS)), contenders.listen())
-            contests = [group.create_task(each) for each in programs]
+            contests = [group.create_task(contenders.run(name)) for name in NAMES]
+            contests += [group.create_task(contenders.edit()) for _ in range(AGENTS)]
+            contests.append(group.create_task(contenders.listen()))
             faults = [group.create_task(self._inject(fleet, fault)) for fault in self.plan.faults]
             await self._create_tasks(fleet)
             await asyncio.gather(*faults)

@@ -11,7 +11,7 @@ PAID = "x.drill.paid"
 
 
 class Payment(msgspec.Struct, forbid_unknown_fields=True):
-    """drill.pay."""
+    """The request of `drill.pay`."""
 
     is_service_down: bool
 

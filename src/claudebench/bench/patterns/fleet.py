@@ -27,8 +27,9 @@ if TYPE_CHECKING:
 
     from claudebench.core.patterns.label import Pattern
 
-LIMIT_PER_S, LIMIT_BURST = 25, 50
-"""How many events a caller may send. `load.Agents` has one that sends more."""
+# The rate limit for one caller's events. One caller in `load.Agents` exceeds it on purpose.
+LIMIT_PER_S = 25
+LIMIT_BURST = 50
 WITHIN_S = 60.0
 
 
@@ -40,13 +41,12 @@ class LoadProcess:
     began_ns: int
     result_file: Path
 
-    async def finish(self) -> dict[str, Any]:
-        """Wait for the result of agents, or stop workers and return theirs."""
+    async def finish(self) -> Any:
+        """Wait for agents to end and return their `AgentResults`, or stop workers and return their `WorkerResults`."""
         await self.process.communicate(b"")  # closes its standard input
         if self.process.returncode:
             raise BenchFailed("the load failed; its error is above")
-        result: dict[str, Any] = json.loads(self.result_file.read_bytes())
-        return result
+        return json.loads(self.result_file.read_bytes())
 
 
 class Usage(NamedTuple):
@@ -61,7 +61,7 @@ class Usage(NamedTuple):
 
 @dataclass(frozen=True)
 class PatternFleet:
-    """Living servers on one store."""
+    """The running servers of one measurement, and their store."""
 
     servers: list[Server]
     store: Store
@@ -86,13 +86,13 @@ class PatternFleet:
         async with self.servers[0].client() as client:
 
             async def are_running() -> bool:
-                views = (await client.call("pattern.get"))["components"]
-                states = [
-                    [member["state"] for member in view["members"]]
-                    for view in views
-                    if (view["component"], view["strategy"]) != ("scheduler", "distributed")  # it has no process
-                ]
-                return all(each == ["running"] * len(self.servers) for each in states)
+                for view in (await client.call("pattern.get"))["components"]:
+                    if view["component"] == "scheduler" and view["strategy"] == "distributed":
+                        continue  # this strategy runs nothing on the servers
+                    states = [member["state"] for member in view["members"]]
+                    if states != ["running"] * len(self.servers):
+                        return False
+                return True
 
             await eventually(are_running, WITHIN_S)
 
@@ -100,7 +100,7 @@ class PatternFleet:
     async def start_load(self, role: str, **options: Any) -> AsyncIterator[LoadProcess]:
         """Run agents or workers; see `load`. They are killed at the end of the block, if they still run."""
         result_file = self.folder / f"{role}-{monotonic_ns()}.json"
-        arguments = json.dumps({"urls": [each.url for each in self.servers], "result": str(result_file), **options})
+        arguments = json.dumps({"urls": [server.url for server in self.servers], "result": str(result_file), **options})
         process = await asyncio.create_subprocess_exec(
             sys.executable, "-P", "-m", load.__name__, role, arguments,
             stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE,
@@ -120,7 +120,7 @@ class PatternFleet:
         """Kill the server that leads the workspace, or any if none does."""
         async with self.servers[0].client() as client:
             leader = (await client.call("fleet.get_leader")).get("leader")
-        server = next((each for each in self.servers if each.ready_info["server"] == leader), self.servers[-1])
+        server = next((server for server in self.servers if server.ready_info["server"] == leader), self.servers[-1])
         self.servers.remove(server)
         await server.kill()
 
@@ -131,24 +131,36 @@ class PatternFleet:
         return int(counts["pending"] + counts["inProgress"] + counts["failed"])
 
     async def read_usage(self, **clients: int) -> Usage:
-        """Return what the servers and the store have used, and the processes of `clients`, by role."""
-        pids = {"servers": [each.pid for each in self.servers], "store": [self.store.pid]}
+        """Return the resource usage by role. `clients` gives the process ids of roles besides servers and store."""
+        pids = {"servers": [server.pid for server in self.servers], "store": [self.store.pid]}
         pids |= {role: [pid] for role, pid in clients.items()}
-        processes = {role: [psutil.Process(pid) for pid in each] for role, each in pids.items()}
-        stats, commands = [
-            dict(line.split(":", 1) for line in (await self.connection.command("INFO", part)).decode().splitlines()[1:])
-            for part in ("stats", "commandstats")
-        ]
-        calls = [commands.get(f"cmdstat_{name}", "calls=0,") for name in ("evalsha", "fcall", "publish")]
-        return Usage(
-            time_s=monotonic(),
-            cpu_s={role: sum(sum(each.cpu_times()[:2]) for each in found) for role, found in processes.items()},
-            memory_mb={
-                role: sum(each.memory_info().rss for each in found) / 2**20 for role, found in processes.items()
-            },
-            store_bytes=int(stats["total_net_input_bytes"]) + int(stats["total_net_output_bytes"]),
-            store_calls=sum(int(each.partition("calls=")[2].partition(",")[0]) for each in calls),
-        )
+        stats = await self._read_store_info("stats")
+        store_bytes = int(stats["total_net_input_bytes"]) + int(stats["total_net_output_bytes"])
+        store_calls = await self._count_store_calls()
+        time_s = monotonic()
+        cpu_s = dict.fromkeys(pids, 0.0)
+        memory_mb = dict.fromkeys(pids, 0.0)
+        for role, role_pids in pids.items():
+            for process in map(psutil.Process, role_pids):
+                times = process.cpu_times()
+                cpu_s[role] += times.user + times.system
+                memory_mb[role] += process.memory_info().rss / 2**20
+        return Usage(time_s, cpu_s, memory_mb, store_bytes, store_calls)
+
+    async def _count_store_calls(self) -> int:
+        """Return how many scripts and PUBLISH commands the store has run."""
+        command_stats = await self._read_store_info("commandstats")
+        total = 0
+        for command in ("evalsha", "fcall", "publish"):
+            if line := command_stats.get(f"cmdstat_{command}"):  # such as "calls=12,usec=340"
+                fields = dict(field.split("=") for field in line.split(","))
+                total += int(fields["calls"])
+        return total
+
+    async def _read_store_info(self, section: str) -> dict[str, str]:
+        reply = await self.connection.command("INFO", section)
+        _heading, *lines = reply.decode().splitlines()
+        return dict(line.split(":", 1) for line in lines)
 
     def read_deliveries(self) -> list[tuple[str, load.Operation]]:
         """Return the group and the event of each delivery."""

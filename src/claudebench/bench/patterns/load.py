@@ -21,7 +21,7 @@ from contextlib import suppress
 from itertools import count
 from pathlib import Path
 from time import monotonic_ns
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypedDict
 from urllib.parse import urlsplit
 
 import msgspec
@@ -45,8 +45,26 @@ _encode = msgspec.json.Encoder().encode
 _decode = msgspec.json.Decoder().decode
 
 
+class AgentResults(TypedDict):
+    """The agents' result file. `refused` has the rate-limited events, and `transferred` the network bytes."""
+
+    toolCalls: list[Operation]
+    tasks: list[Operation]
+    events: list[Operation]
+    refused: list[Operation]
+    transferred: int
+
+
+class WorkerResults(TypedDict):
+    """The workers' result file: the tasks that each worker started, the completed task ids, and the network bytes."""
+
+    started: dict[str, list[Operation]]
+    completed: list[str]
+    transferred: int
+
+
 class RpcConnection(AsyncConnection):
-    """Sends one command at a time to a server. `transferred` counts the bytes in both directions."""
+    """A connection that sends one command at a time. `transferred` counts the bytes in both directions."""
 
     def __init__(self, host: str) -> None:
         super().__init__()
@@ -89,7 +107,7 @@ class Clients:
 
     @property
     def transferred(self) -> int:
-        return sum(each.transferred for each in self._opened)
+        return sum(connection.transferred for connection in self._opened)
 
     async def call(self, number: int, method: str, caller: str, **params: Any) -> Any:
         """Run a command on one of the servers, which `number` selects. Raises the errors of `RpcConnection.call`."""
@@ -123,11 +141,14 @@ class Agents:
         self.seconds = options["seconds"]
         self.rate = options.get("rate")
         self.callers = options.get("callers", 0)
-        self.operations: dict[str, list[Operation]] = {"toolCalls": [], "tasks": [], "events": [], "refused": []}
+        self.tool_calls: list[Operation] = []
+        self.tasks: list[Operation] = []
+        self.events: list[Operation] = []
+        self.refused: list[Operation] = []
         self._numbers = count()
 
     async def run(self) -> None:
-        """Begin `rate` operations of each kind a second, or let `callers` do one after the other."""
+        """Start `rate` operations of each kind per second. Without a rate, run `callers` loops that never pause."""
         began_ns = _print_begin()
         async with asyncio.TaskGroup() as group:
             if not self.rate:
@@ -135,7 +156,8 @@ class Agents:
                     group.create_task(self._keep_busy(began_ns + int(self.seconds * 1e9)))
                 return
             for number in range(int(self.seconds * self.rate)):
-                await asyncio.sleep(number / self.rate - (monotonic_ns() - began_ns) / 1e9)
+                elapsed_s = (monotonic_ns() - began_ns) / 1e9
+                await asyncio.sleep(number / self.rate - elapsed_s)
                 for operation in (self.call_tool(number), self.create_task(number), self.send_event(number, "busy")):
                     group.create_task(_ignore_outage(operation))
 
@@ -157,13 +179,13 @@ class Agents:
         tool = {"tool": "Bash", "params": {"command": command}, "sessionId": session, "cwd": "/work/project"}
         decision = await self.clients.call(number, "hook.pre_tool", session, **tool)
         assert decision["allow"], decision
-        self._finish("toolCalls", str(number), began_ns)
+        self.tool_calls.append((str(number), began_ns, monotonic_ns()))
 
     async def create_task(self, number: int) -> str:
         began_ns = monotonic_ns()
         text = f"task {number} {began_ns}"
         task = await self.clients.call(number, "task.create", f"agent-{number % AGENTS}", text=text)
-        self._finish("tasks", task["id"], began_ns)
+        self.tasks.append((task["id"], began_ns, monotonic_ns()))
         return str(task["id"])
 
     async def send_event(self, number: int, caller: str) -> None:
@@ -172,12 +194,9 @@ class Agents:
         try:
             sent = await self.clients.call(number, "event.emit", caller, **event)
         except RateLimited:
-            self._finish("refused", str(number), began_ns)
+            self.refused.append((str(number), began_ns, monotonic_ns()))
         else:
-            self._finish("events", sent["id"], began_ns)
-
-    def _finish(self, kind: str, id_: str, began_ns: int) -> None:
-        self.operations[kind].append((id_, began_ns, monotonic_ns()))
+            self.events.append((sent["id"], began_ns, monotonic_ns()))
 
 
 async def _ignore_outage(operation: Coroutine[Any, Any, object]) -> None:
@@ -203,8 +222,8 @@ class Workers:
         for worker in workers:
             worker.cancel()
         await asyncio.wait(workers)
-        for each in ended:
-            each.result()  # raises the error of a worker that failed
+        for task in ended:
+            task.result()  # raises the error of a worker that failed
 
     async def _register(self, number: int, name: str, boot: int) -> None:
         await self.clients.call(number, "system.register", name, instanceId=name, roles=[], bootId=str(boot))
@@ -216,28 +235,32 @@ class Workers:
                 while True:
                     claim = await self.clients.call(number, "task.claim", name, instanceId=name, waitMs=WAIT_MS)
                     for task in claim["tasks"]:
-                        created_ns = int(task["text"].rpartition(" ")[2])
+                        created_ns = int(task["text"].split()[-1])  # written by `Agents.create_task`
                         self.started[name].append((task["id"], created_ns, monotonic_ns()))
                         done = {"id": task["id"], "instanceId": name, "epoch": task["epoch"]}
                         await self.clients.call(number, "task.complete", name, **done)
                         self.completed.append(task["id"])
 
 
-async def run_load(role: str, options: dict[str, Any]) -> dict[str, Any]:
+async def run_load(role: str, options: dict[str, Any]) -> AgentResults | WorkerResults:
     """Run the agents or the workers and return their operations."""
     gc.disable()
     if role == "workers":
         workers = Workers(options)
         await workers.run()
-        return {
-            "started": workers.started,
-            "completed": workers.completed,
-            "transferred": workers.clients.transferred,
-        }
+        return WorkerResults(
+            started=workers.started, completed=workers.completed, transferred=workers.clients.transferred
+        )
     agents = Agents(options)
     await agents.run()
     await asyncio.to_thread(sys.stdin.read)
-    return {**agents.operations, "transferred": agents.clients.transferred}
+    return AgentResults(
+        toolCalls=agents.tool_calls,
+        tasks=agents.tasks,
+        events=agents.events,
+        refused=agents.refused,
+        transferred=agents.clients.transferred,
+    )
 
 
 def _print_begin() -> int:

@@ -21,13 +21,13 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from claudebench.bench.patterns.fleet import PatternFleet, Usage
-    from claudebench.bench.patterns.load import Operation
+    from claudebench.bench.patterns.load import AgentResults, Operation, WorkerResults
 
 WORKERS = 8
-WARMUP_S = 1.0  # the operations of this time do not count for latencies
-LOST_AFTER_S = 3.0  # without any progress. Only distributed delivery loses events
-DELAYED_S = 1.0  # a killed server delays operations that began so long before its end
-RECOVERED = 0.8  # of the rate before the failure
+WARMUP_S = 1.0  # operations that begin in this time are left out of the latencies
+LOST_AFTER_S = 3.0  # with distributed delivery, missing events count as lost after this long without progress
+DELAYED_S = 1.0  # killing a server can delay operations that began up to this long before
+RECOVERED = 0.8  # the share of the earlier rate at which the fleet counts as recovered
 STEP_S = 0.1
 
 
@@ -50,11 +50,18 @@ class LoadPlan(NamedTuple):
 QUICK = LoadPlan(steady_s=3, failure_s=0, saturated_s=2, calls_s=2)
 
 
+class FleetCost(NamedTuple):
+    """The cost of a load: the CPU time of servers and store per 1,000 operations, and the store calls per operation."""
+
+    cpu_ms: float
+    store_calls: float
+
+
 @dataclass(frozen=True)
 class LoadResult:
-    """What agents requested, and what came of it.
+    """The operations of one load, their effects, and the resources that they used.
 
-    The load began at `began_ns`. A server was killed at `steady_until_ns`, or the measurement of latencies ended.
+    The steady phase lasts from `began_ns` to `steady_until_ns`. If `was_disturbed`, a server was killed at its end.
     """
 
     began_ns: int
@@ -100,12 +107,12 @@ class LoadResult:
         }
 
     @property
-    def cost(self) -> dict[str, float]:
-        """The CPU time of the servers and the store for 1,000 operations, and the calls of the store for each."""
+    def cost(self) -> FleetCost:
+        """The cost of the operations in the steady phase."""
         count = sum(ended_ns <= self.steady_until_ns for *_, ended_ns in self.requests)
         cpu_s = sum(self.after.cpu_s[role] - self.before.cpu_s[role] for role in ("servers", "store"))
         calls = self.after.store_calls - self.before.store_calls
-        return {"cpu_ms": round(cpu_s / count * 1e6), "store_calls": round(calls / count, 2)}
+        return FleetCost(cpu_ms=round(cpu_s / count * 1e6), store_calls=round(calls / count, 2))
 
     @property
     def throughput(self) -> float:
@@ -116,29 +123,34 @@ class LoadResult:
     def latency_ms(self, *kinds: Iterable[Operation]) -> Percentiles:
         """Return the percentiles of all operations that a killed server could not delay."""
         from_ns = self.began_ns + int(WARMUP_S * 1e9)
-        until_ns = self.steady_until_ns - int(DELAYED_S * 1e9 if self.was_disturbed else 0)
+        until_ns = self.steady_until_ns
+        if self.was_disturbed:
+            until_ns -= int(DELAYED_S * 1e9)
         took_ms = [
             (ended_ns - began_ns) / 1e6
             for _, began_ns, ended_ns in chain.from_iterable(kinds)
             if from_ns <= began_ns < until_ns
         ]
-        cuts = quantiles(took_ms, n=100, method="inclusive")
-        return round(cuts[49], 2), round(cuts[94], 2), round(cuts[98], 2)
+        percentiles = dict(enumerate(quantiles(took_ms, n=100, method="inclusive"), start=1))
+        return round(percentiles[50], 2), round(percentiles[95], 2), round(percentiles[99], 2)
 
     def per_second(self, operations: Iterable[Operation], seconds: int) -> list[float]:
+        """Return how many operations ended in each second of the load."""
         counts = Counter((ended_ns - self.began_ns) // 10**9 for _, _, ended_ns in operations)
         return [float(counts[second]) for second in range(seconds)]
 
 
 def find_recovery_s(ended_s: Sequence[float], killed_s: float, seconds: float) -> float:
-    """Return the time from the end of a server until every later second had the former rate.
+    """Return how long after a server was killed the rate returned to 80 % of its earlier value, and stayed there.
 
-    All times are seconds since the load began. `ended_s` are those of the operations, `seconds` is the end of the load.
+    All times are seconds since the load began. `ended_s` has each operation's end, and `seconds` is the load's end.
     """
-    former_rate = sum(WARMUP_S <= each < killed_s for each in ended_s) / (killed_s - WARMUP_S)
+    earlier_rate = sum(WARMUP_S <= end_s < killed_s for end_s in ended_s) / (killed_s - WARMUP_S)
+    # Slide a one-second window backwards from the end, to find the last one that was too slow.
     from_s = seconds - 1
     while from_s > killed_s:
-        if sum(from_s <= each < from_s + 1 for each in ended_s) < RECOVERED * former_rate:
+        window_rate = sum(from_s <= end_s < from_s + 1 for end_s in ended_s)
+        if window_rate < RECOVERED * earlier_rate:
             return round(from_s + 1 - killed_s, 1)
         from_s -= STEP_S
     return 0.0
@@ -156,7 +168,7 @@ async def measure_pattern(pattern: Pattern, servers: int, plan: LoadPlan, folder
         latency_ms=steady.latency_ms(steady.tool_calls, steady.starts, steady.deliveries),
         operations_per_s=round(saturated.throughput, 1),
         roles=steady.roles,
-        cpu_ms=saturated.cost["cpu_ms"],
+        cpu_ms=saturated.cost.cpu_ms,
         components=_describe_components(steady, saturated.cost, plan.steady_s + failure_s),
     )
 
@@ -174,9 +186,9 @@ async def _run_load(fleet: PatternFleet, steady_s: int, failure_s: int, **option
             if failure_s:
                 await fleet.kill_leader()
             steady_until_ns = monotonic_ns()
-            requested = await agents.finish()
-        await wait_for_effects(fleet, requested)
-        worked = await workers.finish()
+            requested: AgentResults = await agents.finish()
+        await wait_for_effects(fleet, requested["events"])
+        worked: WorkerResults = await workers.finish()
     bytes_per_s = {
         "store": (after.store_bytes - before.store_bytes) / (after.time_s - before.time_s),
         "workers": worked["transferred"] / seconds,
@@ -192,7 +204,7 @@ async def _run_load(fleet: PatternFleet, steady_s: int, failure_s: int, **option
         refused=requested["refused"],
         started=worked["started"],
         completed=worked["completed"],
-        delivered=_find_deliveries(fleet, requested),
+        delivered=_find_deliveries(fleet, requested["events"]),
         before=before,
         after=after,
         bytes_per_s=bytes_per_s,
@@ -200,15 +212,15 @@ async def _run_load(fleet: PatternFleet, steady_s: int, failure_s: int, **option
     )
 
 
-async def wait_for_effects(fleet: PatternFleet, requested: dict[str, list[Operation]]) -> None:
+async def wait_for_effects(fleet: PatternFleet, events: list[Operation]) -> None:
     """Wait until all tasks are completed, and all events have arrived or are lost."""
     quiet_s = LOST_AFTER_S if fleet.pattern == Pattern.DISTRIBUTED else WITHIN_S
     missing = -1
     since_s = monotonic()
     while monotonic() < since_s + quiet_s:
         now_missing = await fleet.count_unfinished()
-        received = _find_received(_find_deliveries(fleet, requested))
-        now_missing += len(requested["events"]) * len(GROUPS) - len(received)
+        received = _find_received(_find_deliveries(fleet, events))
+        now_missing += len(events) * len(GROUPS) - len(received)
         if not now_missing:
             return
         if now_missing != missing:
@@ -217,9 +229,15 @@ async def wait_for_effects(fleet: PatternFleet, requested: dict[str, list[Operat
         await asyncio.sleep(STEP_S)
 
 
-def _find_deliveries(fleet: PatternFleet, requested: dict[str, list[Operation]]) -> list[tuple[str, Operation]]:
-    sent = {id_ for id_, *_ in requested["events"]}
-    return [(group, operation) for group, operation in fleet.read_deliveries() if operation[0] in sent]
+def _find_deliveries(fleet: PatternFleet, events: list[Operation]) -> list[tuple[str, Operation]]:
+    """Return the deliveries of these events, each with its subscriber's group."""
+    sent_ids = {id_ for id_, *_ in events}
+    deliveries = []
+    for group, delivery in fleet.read_deliveries():
+        event_id, _, _ = delivery
+        if event_id in sent_ids:
+            deliveries.append((group, delivery))
+    return deliveries
 
 
 def _find_received(deliveries: Iterable[tuple[str, Operation]]) -> set[tuple[str, str]]:
@@ -227,8 +245,8 @@ def _find_received(deliveries: Iterable[tuple[str, Operation]]) -> set[tuple[str
     return {(group, id_) for group, (id_, *_) in deliveries}
 
 
-def _describe_components(result: LoadResult, cost: dict[str, float], seconds: int) -> dict[str, StrategyFigures]:
-    """Return the figures of each component. `cost` is that of the whole fleet."""
+def _describe_components(result: LoadResult, cost: FleetCost, seconds: int) -> dict[str, StrategyFigures]:
+    """Return the figures of each component. All of them show the whole fleet's `cost`."""
 
     def describe(operations: list[Operation], **figures: Any) -> StrategyFigures:
         if result.was_disturbed:
@@ -236,11 +254,17 @@ def _describe_components(result: LoadResult, cost: dict[str, float], seconds: in
             killed_s = (result.steady_until_ns - result.began_ns) / 1e9
             figures["recovery_s"] = find_recovery_s(ended_s, killed_s, seconds)
         per_second = result.per_second(operations, seconds)
-        return StrategyFigures(latency_ms=result.latency_ms(operations), per_second=per_second, **cost, **figures)
+        return StrategyFigures(
+            latency_ms=result.latency_ms(operations),
+            per_second=per_second,
+            cpu_ms=cost.cpu_ms,
+            store_calls=cost.store_calls,
+            **figures,
+        )
 
     received = _find_received(result.delivered)
     started = {id_ for id_, *_ in result.starts}
-    counts = [len(each) for each in result.started.values()]
+    tasks_per_worker = [len(tasks) for tasks in result.started.values()]
     sending_s = (max(ended_ns for *_, ended_ns in result.events) - result.began_ns) / 1e9
     allowed = LIMIT_BURST + LIMIT_PER_S * sending_s
     return {
@@ -253,7 +277,7 @@ def _describe_components(result: LoadResult, cost: dict[str, float], seconds: in
             result.starts,
             lost=sum(id_ not in started for id_, *_ in result.tasks),
             repeated=len(result.completed) - len(set(result.completed)),
-            imbalance=round(max(counts) / max(min(counts), 1), 2),
+            imbalance=round(max(tasks_per_worker) / max(min(tasks_per_worker), 1), 2),
         ),
         "resilience": describe(
             result.events + result.refused, excess=round(max(len(result.events) / allowed - 1, 0), 3)

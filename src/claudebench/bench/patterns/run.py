@@ -57,8 +57,8 @@ def run(*, quick: bool, save: Path | None, data_dir: Path, json: bool) -> None:
         save.write_bytes(document)
     if not quick and data_dir.is_dir():
         (data_dir / FILE_NAME).write_bytes(msgspec.json.encode(select_figures(report)))
-    if faults := find_faults(report):
-        Console(stderr=True).print(*faults, sep="\n")
+    if violations := find_violations(report):
+        Console(stderr=True).print(*violations, sep="\n")
         raise Exit(1)
 
 
@@ -89,8 +89,8 @@ async def measure_all(plan: LoadPlan, progress: Progress) -> PatternReport:
 
 def select_figures(report: PatternReport) -> PatternFigures:
     """Return the figures of several servers, one of which was killed, by component and strategy."""
-    runs = [each for each in report.runs if each.servers == max(SERVERS)]
-    components = {name: {each.pattern: each.components[name] for each in runs} for name in runs[0].components}
+    runs = [run for run in report.runs if run.servers == max(SERVERS)]
+    components = {name: {run.pattern: run.components[name] for run in runs} for name in runs[0].components}
     return PatternFigures(
         measured_at=report.measured_at,
         rate=report.rate,
@@ -102,15 +102,16 @@ def select_figures(report: PatternReport) -> PatternFigures:
     )
 
 
-def find_faults(report: PatternReport) -> list[str]:
+def find_violations(report: PatternReport) -> list[str]:
     """Return broken guarantees. Only distributed delivery may lose events, and only the others may repeat them."""
-    faults = []
+    violations = []
     for run in report.runs:
         tasks = run.components["scheduler"]
         events = run.components["events"]
         where = f"{run.pattern}, {format_servers(run.servers)}"
         if tasks.lost or tasks.repeated:
-            faults.append(f"{where}: {tasks.lost:g} tasks were lost and {tasks.repeated:g} done twice.")
-        if events.repeated if run.pattern == Pattern.DISTRIBUTED else events.lost:
-            faults.append(f"{where}: {events.lost:g} events were lost and {events.repeated:g} arrived twice.")
-    return faults
+            violations.append(f"{where}: {tasks.lost:g} tasks were lost and {tasks.repeated:g} done twice.")
+        forbidden_events = events.repeated if run.pattern == Pattern.DISTRIBUTED else events.lost
+        if forbidden_events:
+            violations.append(f"{where}: {events.lost:g} events were lost and {events.repeated:g} arrived twice.")
+    return violations

@@ -32,10 +32,15 @@ def _call(session: ScenarioSession, workspace: str, method: str, expected: Field
 
 
 def _call_together(session: ScenarioSession, workspace: str, calls: list[Call]) -> Scenario[None]:
-    batch = [{"jsonrpc": "2.0", "id": id_, "method": call[0], "params": call[2]} for id_, call in enumerate(calls)]
+    """Measure several calls that are sent as one JSON-RPC batch, and check each result."""
+    batch = [
+        {"jsonrpc": "2.0", "id": id_, "method": method, "params": params}
+        for id_, (method, _, params) in enumerate(calls)
+    ]
     session.stats.requests += len(calls)
     started = perf_counter_ns()
-    replies = json.decode((yield session.encoder.post(workspace, json.encode(batch))))
+    body = yield session.encoder.post(workspace, json.encode(batch))
+    replies = json.decode(body)
     if type(replies) is not list or len(replies) != len(calls):
         raise WrongAnswer(f"a batch returned {replies}")
     for reply, (_, expected, _) in zip(replies, calls, strict=True):
@@ -49,12 +54,14 @@ def _check(result: Fields, expected: Fields) -> None:
 
 
 def task_handlers(session: ScenarioSession) -> Scenario[None]:
+    """Run the calls of pattern A: create, update, assign and complete one task after another."""
     stats = session.stats
     worker = f"w-{session.index}"
     call = partial(_call, session, stats.workspace)
     yield from session.register(worker)
     while stats.is_running():
-        id_ = (yield from call("task.create", {"status": "pending"}, text=f"Fix issue {stats.requests}"))["id"]
+        task = yield from call("task.create", {"status": "pending"}, text=f"Fix issue {stats.requests}")
+        id_ = task["id"]
         add_unique(stats.created, stats.workspace, id_, "created")
         yield from call("task.update", {"id": id_, "priority": 80}, id=id_, updates={"priority": 80})
         yield from call("task.assign", {"taskId": id_, "instanceId": worker}, taskId=id_, instanceId=worker)
@@ -63,9 +70,10 @@ def task_handlers(session: ScenarioSession) -> Scenario[None]:
 
 
 def reports_and_votes(session: ScenarioSession, *, is_shared: bool) -> Scenario[None]:
+    """Run the calls of pattern B: gossip reports and votes. With `is_shared`, ten calls share one request."""
     stats = session.stats
     voters = [f"w-{session.index + number}" for number in range(len(BALLOTS))]
-    report = {"observer": voters[0], "views": [{"subject": each, "status": "reachable"} for each in voters[1:]]}
+    report = {"observer": voters[0], "views": [{"subject": peer, "status": "reachable"} for peer in voters[1:]]}
     while stats.is_running():
         workspace = f"{stats.workspace}-{stats.requests // CALLS_PER_WORKSPACE}"
         calls = list[Call]()
@@ -81,15 +89,17 @@ def reports_and_votes(session: ScenarioSession, *, is_shared: bool) -> Scenario[
 
 
 def items_and_events(session: ScenarioSession, items: int, events: int) -> Scenario[None]:
+    """Run the calls of pattern C in a loop: a batch that creates `items` tasks, followed by `events` events."""
     stats = session.stats
     completed = {"state": "completed", "itemsProcessed": items, "itemsFailed": 0}
     while stats.is_running():
         workspace = f"{stats.workspace}-{stats.requests // CALLS_PER_WORKSPACE}"
         name = f"import-{stats.requests}"
         call = partial(_call, session, workspace)
-        if tasks := [{"text": f"Fix issue {number} of {name}"} for number in range(items)]:
+        if items:
+            tasks = [{"text": f"Fix issue {number} of {name}"} for number in range(items)]
             yield from call("system.batch.process", completed, batchId=name, method="task.create", items=tasks)
-            stats.created.update((workspace, each["text"]) for each in tasks)  # the server must count as many
+            stats.created.update((workspace, task["text"]) for task in tasks)  # the server must count as many
         for number in range(events):
             event = yield from call("event.emit", {}, type="x.build.done", subject=name, payload={"step": number})
             add_unique(stats.emitted, workspace, event["id"], "returned")

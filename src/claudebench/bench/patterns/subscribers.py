@@ -34,4 +34,5 @@ def _create_subscriber(group: str) -> Callable[[Event], Awaitable[None]]:
     return write_down
 
 
+# The server finds subscribers among the module's attributes, so each needs a name.
 first, second, third = map(_create_subscriber, GROUPS)

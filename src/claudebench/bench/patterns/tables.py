@@ -27,20 +27,14 @@ class AssessmentClaim(NamedTuple):
     usage: str
 
 
-CLAIMS = dict(
-    zip(
-        PATTERNS,
-        map(
-            AssessmentClaim,
-            PUBLISHED_MS,
-            ("1,000-2,000", "5,000-10,000", "2,000-5,000"),
-            ("60-80 %, 200-500 MB, low", "30-50 %, 100-300 MB, high", "40-60 %, 150-400 MB, medium"),
-        ),
-        strict=True,
-    )
-)
+CLAIMED_LATENCY_MS = dict(zip(PATTERNS, PUBLISHED_MS, strict=True))
+CLAIMS = {
+    "centralized": AssessmentClaim(CLAIMED_LATENCY_MS["centralized"], "1,000-2,000", "60-80 %, 200-500 MB, low"),
+    "distributed": AssessmentClaim(CLAIMED_LATENCY_MS["distributed"], "5,000-10,000", "30-50 %, 100-300 MB, high"),
+    "hybrid": AssessmentClaim(CLAIMED_LATENCY_MS["hybrid"], "2,000-5,000", "40-60 %, 150-400 MB, medium"),
+}
 ROLES = ("servers", "store", "workers", "agents")
-TEXT_COLUMNS = 2
+TEXT_COLUMNS = 2  # the first columns are aligned left, and the numbers after them right
 EXPLANATION = """\
 Single calls go to one server with its default settings, as JSON-RPC over HTTP. Each connection sends its next request
 when it has checked the reply to the last one. Latency is the time until the caller has the reply. The rate includes the
@@ -65,11 +59,11 @@ class ReportTable(NamedTuple):
 
 
 def print_report(report: PatternReport, console: Console) -> None:
-    for each in create_tables(report):
-        table = Table(title=each.title, title_justify="left")
-        for number, column in enumerate(each.columns):
+    for content in create_tables(report):
+        table = Table(title=content.title, title_justify="left")
+        for number, column in enumerate(content.columns):
             table.add_column(column, justify="left" if number < TEXT_COLUMNS else "right")
-        for row in each.rows:
+        for row in content.rows:
             if row[0]:
                 table.add_section()
             table.add_row(*row)
@@ -86,33 +80,35 @@ def create_tables(report: PatternReport) -> tuple[ReportTable, ...]:
         ReportTable(
             "Single calls",
             ("pattern", "", "connections", "p50 ms", "p95 ms", "p99 ms", "calls/s", "CPU µs each"),
-            [*_calls(report)],
+            [*_call_rows(report)],
         ),
         ReportTable(
             "Latency and throughput of whole operations",
             ("pattern", "", "p50 ms", "p95 ms", "p99 ms", "operations/s", "CPU µs each"),
-            [*_latencies(report)],
+            [*_latency_rows(report)],
         ),
-        ReportTable("Resources: CPU, memory, network", ("pattern", "", *ROLES), [*_usage(report)]),
+        ReportTable("Resources: CPU, memory, network", ("pattern", "", *ROLES), [*_usage_rows(report)]),
         ReportTable(
             "Components on several servers",
             ("pattern", "", "p50 / p99 ms", "recovery after a killed server", "faults"),
-            [*_components(report)],
+            [*_component_rows(report)],
         ),
     )
 
 
-def _calls(report: PatternReport) -> Iterator[Sequence[str]]:
+def _call_rows(report: PatternReport) -> Iterator[Sequence[str]]:
     for pattern, claim in CLAIMS.items():
         yield _title(pattern), "claimed in 2025", "", *map(str, claim.latency_ms), claim.operations_per_s, ""
-        for row in (each for each in CALL_ROWS if CALL_ROWS[each] == pattern):
-            found = report.calls[row.scenario]
-            latencies = (format_ms(found[name]) for name in ("p50Ms", "p95Ms", "p99Ms"))
-            cpu_us = found["serverUs"] + found["storeUs"] + found["loadUs"]
-            yield "", row.name, str(row.connections), *latencies, f"{found['rate']:,.0f}", f"{cpu_us:,.0f}"
+        for row, row_pattern in CALL_ROWS.items():
+            if row_pattern != pattern:
+                continue
+            measured = report.calls[row.scenario]
+            latencies = (format_ms(measured[name]) for name in ("p50Ms", "p95Ms", "p99Ms"))
+            cpu_us = measured["serverUs"] + measured["storeUs"] + measured["loadUs"]
+            yield "", row.name, str(row.connections), *latencies, f"{measured['rate']:,.0f}", f"{cpu_us:,.0f}"
 
 
-def _latencies(report: PatternReport) -> Iterator[Sequence[str]]:
+def _latency_rows(report: PatternReport) -> Iterator[Sequence[str]]:
     for pattern, runs in _by_pattern(report):
         claim = CLAIMS[pattern]
         yield _title(pattern), "claimed in 2025", *map(str, claim.latency_ms), claim.operations_per_s, ""
@@ -121,19 +117,22 @@ def _latencies(report: PatternReport) -> Iterator[Sequence[str]]:
             yield "", format_servers(run.servers), *map(format_ms, run.latency_ms), *costs
 
 
-def _usage(report: PatternReport) -> Iterator[Sequence[str]]:
+def _usage_rows(report: PatternReport) -> Iterator[Sequence[str]]:
     for pattern, runs in _by_pattern(report):
         yield _title(pattern), "claimed in 2025", CLAIMS[pattern].usage, "", "", ""
         for run in runs:
             yield "", format_servers(run.servers), *(format_usage(run.roles[role]) for role in ROLES)
 
 
-def _components(report: PatternReport) -> Iterator[Sequence[str]]:
+def _component_rows(report: PatternReport) -> Iterator[Sequence[str]]:
     """Yield what the components do on several servers, one of which is killed."""
     for pattern, runs in _by_pattern(report):
         for name, figures in runs[-1].components.items():
             title = _title(pattern) if name == next(iter(COMPONENTS)) else ""
-            latency = " / ".join(format_ms(each) for each in (figures.latency_ms or ())[::2])
+            latency = ""
+            if figures.latency_ms:
+                p50_ms, _, p99_ms = figures.latency_ms
+                latency = f"{format_ms(p50_ms)} / {format_ms(p99_ms)}"
             yield title, COMPONENTS[name].title, latency, _format_recovery(figures), format_faults(figures)
 
 
@@ -143,8 +142,8 @@ def _by_pattern(report: PatternReport) -> Iterator[tuple[str, list[PatternRun]]]
 
 
 def _title(pattern: str) -> str:
-    at = PATTERNS.index(pattern)
-    return f"{'ABC'[at]} {NAMES[at].lower()}"
+    index = PATTERNS.index(pattern)
+    return f"{'ABC'[index]} {NAMES[index].lower()}"
 
 
 def format_servers(count: int) -> str:
@@ -152,7 +151,9 @@ def format_servers(count: int) -> str:
 
 
 def format_ms(milliseconds: float) -> str:
-    return f"{float(f'{milliseconds:.3g}'):,g}"
+    """Format a number with three significant digits, such as `0.512` or `1,230`."""
+    rounded = float(f"{milliseconds:.3g}")
+    return f"{rounded:,g}"
 
 
 def format_usage(usage: RoleUsage) -> str:
@@ -167,6 +168,6 @@ def format_faults(figures: StrategyFigures) -> str:
     faults = {
         "lost": figures.lost,
         "twice": figures.repeated,
-        "% over the limit": figures.excess and figures.excess * 100,
+        "% over the limit": 100 * (figures.excess or 0),
     }
     return ", ".join(f"{value:g} {name}" for name, value in faults.items() if value) or "none"
