@@ -18,8 +18,8 @@ from claudebench.core.store.workspaces import Workspaces
 from claudebench.domains.webhooks import delivery
 from claudebench.domains.webhooks.allowed_hosts import AllowedHosts
 from claudebench.domains.webhooks.delivery import WebhookSubscriptions
-from claudebench.domains.webhooks.http_client import WebhookResponse
 from claudebench.domains.webhooks.model import WebhookSpec
+from claudebench.domains.webhooks.response import WebhookResponse
 from claudebench.domains.webhooks.sender import WebhookSender
 from claudebench.domains.webhooks.webhooks import LIST, WebhookStore
 from claudebench.server.app import SCRIPTS

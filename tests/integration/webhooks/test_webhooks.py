@@ -504,3 +504,36 @@ async def test_killed_server_leaves_no_event_unsent(tmp_path: Path) -> None:
 async def has_received_all(hooks: WebhookWorkspace, id_: str) -> bool:
     """Whether a webhook has received every event."""
     return bool((await hooks.client.call("webhook.get", id=id_))["behind"] == 0)
+
+
+IMPORTS_APP = '''
+import sys
+import msgspec
+from claudebench import handler
+
+class Request(msgspec.Struct): ...
+
+class Modules(msgspec.Struct):
+    names: list[str]
+
+@handler("imports.list", changes=False)
+async def list_modules(request: Request) -> Modules:
+    """List the modules that the server has imported."""
+    return Modules(list(sys.modules))
+'''
+
+
+async def test_the_http_library_is_imported_on_first_use(tmp_path: Path) -> None:
+    """A server starts without httpcore2, and imports it to send its first message."""
+    app = tmp_path / "imports_app.py"
+    app.write_text(IMPORTS_APP)
+    async with (
+        serve(tmp_path / "data", *ALLOW, "--app", str(app), fresh=True) as server,
+        receiver() as to,
+        open_workspace(server, to, "default") as hooks,
+    ):
+        assert "httpcore2" not in (await hooks.client.call("imports.list"))["names"]
+        await hooks.add()
+        await hooks.emit("first")
+        await hooks.received()
+        assert "httpcore2" in (await hooks.client.call("imports.list"))["names"]

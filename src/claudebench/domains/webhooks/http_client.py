@@ -1,21 +1,21 @@
-"""A minimal HTTP client for webhooks: one POST on a new connection to a given address.
+"""Sends one webhook request with httpcore2, on a new connection to an address that has been checked.
 
-It uses no proxy and follows no redirect, so it connects to no address that was not checked. It reads only the status,
-Retry-After, and up to 4 KiB of the text of an error response.
+httpcore2 is the HTTP client underneath httpx2. It receives a connection that is already open, so it cannot resolve the
+host again, use a proxy or reuse the connection. It has no redirects, cookies, .netrc or decompression.
 """
 
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 import ssl
-from contextlib import suppress
-from dataclasses import dataclass
-from datetime import UTC, datetime
-from email.utils import parsedate_to_datetime
+from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING
 
-import httptools
+import httpcore2
+
+from claudebench.domains.webhooks.response import NoConnection, NoResponse, WebhookResponse
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -23,114 +23,71 @@ if TYPE_CHECKING:
     from claudebench.domains.webhooks.allowed_hosts import WebhookTarget
 
 CONNECT_TIMEOUT_S = 5.0
-TEXT_TIMEOUT_S = 1.0
-TEXT_MAX = 4096
-HEADERS_MAX = 65_536
-CHUNK = 4096
-OK = 200
-MULTIPLE_CHOICES = 300
+TEXT_TIMEOUT_S = 1.0  # for reading the body of an error response
+TEXT_MAX = 4096  # bytes kept of that body
+RESPONSE_MAX = 65_536  # bytes read from a connection
+
+# Its debug log quotes responses, and a receiver can repeat the secret URL in them.
+logging.getLogger("httpcore2.http11").setLevel(logging.INFO)
 
 
-class NoResponse(Exception):
-    """There was no valid HTTP response."""
+class LimitedStream(httpcore2.AsyncNetworkStream):
+    """An open connection from which httpcore2 can read at most `RESPONSE_MAX` bytes.
 
+    httpcore2 limits the headers of one response, but accepts any number of informational (1xx) responses.
+    """
 
-class NoConnection(NoResponse):
-    """The connection failed, so nothing was sent."""
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self._reader = reader
+        self._writer = writer
+        self._bytes_left = RESPONSE_MAX
 
+    async def read(self, max_bytes: int, timeout: float | None = None) -> bytes:  # noqa: ARG002, ASYNC109
+        if self._bytes_left == 0:
+            raise NoResponse(f"the headers of the response exceed {RESPONSE_MAX} bytes")
+        data = await self._reader.read(min(max_bytes, self._bytes_left))
+        if not data:
+            raise NoResponse("the connection was closed without a response")
+        self._bytes_left -= len(data)
+        return data
 
-@dataclass(slots=True)
-class WebhookResponse:
-    status: int = 0
-    text: bytes = b""
-    retry_after: str = ""
+    async def write(self, buffer: bytes, timeout: float | None = None) -> None:  # noqa: ARG002, ASYNC109
+        # Do not wait until the data is sent: a receiver may respond without reading the body.
+        if not self._writer.is_closing():
+            self._writer.write(buffer)
 
-    @property
-    def is_success(self) -> bool:
-        return OK <= self.status < MULTIPLE_CHOICES
-
-    def retry_after_s(self, max_s: float) -> float:
-        """Return the delay that the receiver requested, from 0 to `max_s`. An invalid header counts as 0."""
-        return min(max(_parse_retry_after(self.retry_after), 0.0), max_s)
-
-
-def _parse_retry_after(text: str) -> float:
-    if text.isascii() and text.isdigit():
-        return float(text[:9])
-    try:
-        retry_at = parsedate_to_datetime(text)
-    except (ValueError, TypeError, OverflowError):
-        return 0.0
-    return ((retry_at if retry_at.tzinfo else retry_at.replace(tzinfo=UTC)) - datetime.now(UTC)).total_seconds()
-
-
-class ResponseParser:
-    """Parses a response. The `on_` methods are callbacks of httptools."""
-
-    def __init__(self) -> None:
-        self.response = WebhookResponse()
-        self.is_complete = False
-        self._text = bytearray()
-        self._parser = httptools.HttpResponseParser(self)
-
-    def feed(self, data: bytes) -> None:
-        """Parse more data.
-
-        Raises:
-            NoResponse: the data are not HTTP.
-        """
-        try:
-            self._parser.feed_data(data)
-        except httptools.HttpParserUpgrade:
-            self.is_complete = True
-        except httptools.HttpParserError:
-            if not self.response.status:
-                raise NoResponse("the response is not valid HTTP") from None
-            self.is_complete = True
-
-    def on_header(self, name: bytes, value: bytes) -> None:
-        if name.lower() == b"retry-after":
-            self.response.retry_after = value[:100].decode("latin-1").strip()
-
-    def on_headers_complete(self) -> None:
-        status = self._parser.get_status_code()
-        if status >= OK:
-            self.response.status = status
-            self.is_complete = self.response.is_success
-
-    def on_body(self, data: bytes) -> None:
-        self._text += data[: TEXT_MAX - len(self._text)]
-        self.response.text = bytes(self._text)
-        self.is_complete |= len(self._text) >= TEXT_MAX
-
-    def on_message_complete(self) -> None:
-        self.is_complete |= bool(self.response.status)  # an informational response (1xx) has none yet
+    async def aclose(self) -> None:
+        self._writer.transport.abort()
 
 
 async def post(
     target: WebhookTarget, address: str, headers: Mapping[str, str], body: bytes, tls: ssl.SSLContext | None
 ) -> WebhookResponse:
-    """Send a POST request for `target` to one of its addresses.
+    """Send a POST request for `target` to one of its addresses. The caller must limit the total time.
 
     Raises:
         NoConnection: the connection failed, so another address can be tried.
         NoResponse: there was no valid response.
     """
+    url = httpcore2.URL(scheme=target.scheme, host=target.host, port=target.port, target=target.path)
+    all_headers = [("Host", target.authority), ("Connection", "close"), *headers.items()]
     reader, writer = await _connect(target, address, tls)
     try:
-        fixed = {"Host": target.authority, "Content-Length": str(len(body)), "Connection": "close"}
-        lines = [f"POST {target.path} HTTP/1.1", *(f"{name}: {value}" for name, value in {**fixed, **headers}.items())]
-        writer.write("\r\n".join([*lines, "", ""]).encode("ascii") + body)
-        return await _read_response(reader)
+        async with (
+            httpcore2.AsyncHTTP11Connection(url.origin, LimitedStream(reader, writer)) as connection,
+            connection.stream("POST", url, headers=all_headers, content=body) as response,
+        ):
+            return await _read_response(response)
+    except httpcore2.RemoteProtocolError:
+        raise NoResponse("the response is not valid HTTP") from None  # the original error quotes the response
     except OSError as error:
         raise NoResponse(f"the connection was lost: {_error_text(error)}") from None
-    finally:
-        writer.transport.abort()
 
 
 async def _connect(
     target: WebhookTarget, address: str, tls: ssl.SSLContext | None
 ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    """Connect to an IP address. With TLS, SNI and the certificate check use the target's host name."""
     try:
         async with asyncio.timeout(CONNECT_TIMEOUT_S):
             if tls is None:
@@ -150,19 +107,23 @@ def _error_text(error: OSError) -> str:
     return os.strerror(error.errno) if error.errno else type(error).__name__
 
 
-async def _read_response(reader: asyncio.StreamReader) -> WebhookResponse:
-    parser = ResponseParser()
-    bytes_left = HEADERS_MAX
-    while not parser.response.status:
-        data = await reader.read(CHUNK)
-        bytes_left -= len(data)
-        if not data:
-            raise NoResponse("the connection was closed without a response")
-        if bytes_left < 0:
-            raise NoResponse(f"the headers of the response exceed {HEADERS_MAX} bytes")
-        parser.feed(data)
-    with suppress(OSError, TimeoutError):
-        async with asyncio.timeout(TEXT_TIMEOUT_S):
-            while not parser.is_complete and (data := await reader.read(CHUNK)):
-                parser.feed(data)
-    return parser.response
+async def _read_response(response: httpcore2.Response) -> WebhookResponse:
+    result = WebhookResponse(response.status)
+    for name, value in response.headers:
+        if name.lower() == b"retry-after":
+            result.retry_after = value[:100].decode("latin-1").strip()
+    if not result.is_success:
+        result.text = await _read_error_text(response)
+    return result
+
+
+async def _read_error_text(response: httpcore2.Response) -> bytes:
+    """Return the start of the body. If the body is slow, truncated or invalid, return the part that has arrived."""
+    text = b""
+    with suppress(OSError, TimeoutError, NoResponse, httpcore2.RemoteProtocolError):
+        async with asyncio.timeout(TEXT_TIMEOUT_S), aclosing(response.aiter_stream()) as chunks:
+            async for chunk in chunks:
+                text += chunk
+                if len(text) >= TEXT_MAX:
+                    break
+    return text[:TEXT_MAX]

@@ -30,7 +30,7 @@ from claudebench.domains.webhooks.allowed_hosts import (
     parse_url,
     resolve_target,
 )
-from claudebench.domains.webhooks.http_client import NoConnection, NoResponse, WebhookResponse, post
+from claudebench.domains.webhooks.response import NoConnection, NoResponse, WebhookResponse
 from claudebench.guard.secrets.copies import mask_payload
 
 if TYPE_CHECKING:
@@ -160,6 +160,9 @@ class WebhookSender:
     async def _post_to(
         self, address: str, target: WebhookTarget, webhook: StoredWebhook, message: WebhookMessage
     ) -> WebhookResponse:
+        # Imported on first use, because most servers have no webhooks and the HTTP library slows down their start.
+        from claudebench.domains.webhooks.http_client import post  # noqa: PLC0415
+
         headers = {"Content-Type": "application/json", "User-Agent": USER_AGENT, **message.headers}
         headers |= sign_headers(webhook.secrets, message.id, int(time()), message.body)
         with begin_span("webhook", target.authority) as span:

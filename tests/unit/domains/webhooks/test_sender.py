@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import gzip
+import logging
 import ssl
 import subprocess
+import traceback
 from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from email.utils import format_datetime
@@ -20,8 +23,8 @@ from claudebench.core.log.event import Event
 from claudebench.core.telemetry.timestamps import iso
 from claudebench.domains.webhooks import sender as sender_module
 from claudebench.domains.webhooks.allowed_hosts import AllowedHosts, TargetNotAllowed
-from claudebench.domains.webhooks.http_client import NoResponse, ResponseParser, WebhookResponse
 from claudebench.domains.webhooks.model import StoredWebhook, WebhookSpec
+from claudebench.domains.webhooks.response import WebhookResponse
 from claudebench.domains.webhooks.sender import WebhookMessage, WebhookNotSent, WebhookSender, new_secret, sign_headers
 
 if TYPE_CHECKING:
@@ -111,9 +114,9 @@ async def test_the_first_final_status_counts(response: bytes, status: int) -> No
     ("response", "error"),
     [
         (b"", "without a response"),
-        (b"\r\n", "without a response"),
+        (b"\r\n", "not valid HTTP"),
         (b"HTTP/1.1 100 Continue\r\n\r\n", "without a response"),
-        (b"220 mail.example ESMTP\r\n", "not valid HTTP"),
+        (b"220 mail.example ESMTP\r\n500 What?\r\n\r\n", "not valid HTTP"),
         (b"HTTP/1.1 2000 No\r\n\r\n", "not valid HTTP"),
         (b"HTTP/1.1 204 No\r\nX: " + b"a" * 100_000, "headers of the response exceed"),
         (b"HTTP/1.1 204 No\r\n" + b"X: a\r\n" * 20_000, "headers of the response exceed"),
@@ -132,16 +135,42 @@ async def test_invalid_responses_are_errors(response: bytes, error: str) -> None
 RESPONSE = b"HTTP/1.1 503 Away\r\nRetry-After: 5\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n"
 
 
-@given(st.integers(0, len(RESPONSE)), st.integers(0, 8), st.binary(max_size=12), st.integers(1, len(RESPONSE)))
-def test_damaged_responses_are_parsed_or_rejected(at: int, removed: int, inserted: bytes, step: int) -> None:
-    """No change to the bytes of a response causes another exception than NoResponse."""
-    response = RESPONSE[:at] + inserted + RESPONSE[at + removed :]
-    parser = ResponseParser()
-    with suppress(NoResponse):
-        for start in range(0, len(response), step):
-            parser.feed(response[start : start + step])
-    assert parser.response.status == 0 or 200 <= parser.response.status <= 999
-    assert len(parser.response.text) <= 4096
+@given(st.integers(0, len(RESPONSE)), st.integers(0, 8), st.binary(max_size=12))
+async def test_damaged_responses_are_parsed_or_rejected(at: int, removed: int, inserted: bytes) -> None:
+    """No change to the bytes of a response causes an exception other than WebhookNotSent."""
+    async with run_receiver(RESPONSE[:at] + inserted + RESPONSE[at + removed :]) as url:
+        with suppress(WebhookNotSent):
+            assert 200 <= (await send(url)).status <= 999
+
+
+async def test_compressed_responses_are_not_expanded() -> None:
+    """The size limit counts the bytes on the wire, and they stay compressed."""
+    bomb = gzip.compress(bytes(10_000_000))
+    async with run_receiver(b"HTTP/1.1 500 No\r\nContent-Encoding: gzip\r\n\r\n" + bomb) as url:
+        assert (await send(url)).text == bomb[:4096]
+
+
+async def test_a_stalled_error_body_keeps_its_status() -> None:
+    """The sender stops waiting for the body, returns the part that has arrived, and closes the connection."""
+
+    async def stall(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(b"HTTP/1.1 500 No\r\nContent-Length: 99\r\n\r\nsorry")
+        await reader.read()
+
+    async with run_receiver(stall) as url:
+        assert await send(url) == WebhookResponse(500, b"sorry")
+
+
+async def test_logs_and_tracebacks_hide_the_path(caplog: pytest.LogCaptureFixture) -> None:
+    """The path stays secret at every log level, even if the receiver repeats it."""
+    caplog.set_level(logging.DEBUG)
+    async with run_receiver(b"HTTP/1.1 308 Moved\r\nLocation: /secret-path/\r\n\r\n") as url:
+        assert (await send(url)).status == 308
+    async with run_receiver(b"POST /secret-path HTTP/1.1\r\n\r\n") as url:
+        with pytest.raises(WebhookNotSent) as failed:
+            await send(url)
+    assert "secret-path" not in caplog.text
+    assert "secret-path" not in "".join(traceback.format_exception(failed.value))
 
 
 async def test_error_texts_are_cut_and_masked() -> None:
@@ -249,6 +278,56 @@ async def test_every_connection_checks_the_address() -> None:
         with pytest.raises(TargetNotAllowed, match="loopback"):
             await sender.check(url)
         assert (server.connections, len(hosts)) == (0, 3)
+
+
+async def test_the_checked_address_gets_the_request() -> None:
+    """The host is resolved once. The request has its name and the unchanged path."""
+    addresses = ["127.0.0.1"]
+
+    async def resolve_once(_host: str) -> list[str]:
+        return [addresses.pop()]
+
+    async with receiver() as server:
+        url = f"http://hooks.example:{server.port}/a/../%2f?b=[c]"
+        await send(url, sender=WebhookSender(LOCAL, look_up=resolve_once))
+    (request,) = server.requests
+    assert request.line == "POST /a/../%2f?b=[c] HTTP/1.1"
+    assert request.headers["host"] == f"hooks.example:{server.port}"
+
+
+async def test_connections_are_not_reused() -> None:
+    """Two hosts with one address get separate connections, even if the receiver keeps them open."""
+    connections = set[asyncio.StreamWriter]()
+
+    async def keep_alive(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        connections.add(writer)
+        while await reader.readuntil(b"\r\n\r\n"):
+            writer.write(b"HTTP/1.1 500 No\r\nConnection: keep-alive\r\nContent-Length: 0\r\n\r\n")
+
+    async def local(_host: str) -> list[str]:
+        return ["127.0.0.1"]
+
+    sender = WebhookSender(LOCAL, look_up=local)
+    async with run_receiver(keep_alive) as url:
+        for host in ("hooks.example", "other.example"):
+            await send(url.replace("127.0.0.1", host), sender=sender)
+    assert len(connections) == 2
+
+
+async def test_netrc_and_cookies_are_ignored(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """A request has no credentials from the user's files or from an earlier response."""
+    netrc = tmp_path / ".netrc"
+    netrc.write_text("default login alice password hunter22")
+    netrc.chmod(0o600)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv("NETRC", str(netrc))
+    sender = WebhookSender(LOCAL)
+    async with receiver() as server:
+        server.answer = lambda _: "200 OK\nSet-Cookie: session=1; Path=/"
+        await send(server.url, sender=sender)
+        await send(server.url, sender=sender)
+    first, second = server.requests
+    assert {"authorization", "cookie"}.isdisjoint(first.headers | second.headers)
 
 
 async def test_proxy_settings_are_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
